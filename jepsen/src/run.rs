@@ -11,16 +11,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, bail};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 
 use crate::checker::sample_set::Verdict;
 use crate::checker::{self, Judgement};
-use crate::client::Client;
 use crate::cluster::{Cluster, Ground};
 use crate::disk::image::Medium;
-use crate::history::{self, Action, Level, RETENTION_MARGIN_MS};
+use crate::history::{self, Action, Level};
 use crate::ledger::{Line, Profile};
 use crate::leftovers::Claim;
 use crate::nemesis::kind::Kind;
@@ -28,6 +26,7 @@ use crate::nemesis::member;
 use crate::nemesis::swarm::{self, Fate, Means, Stroke, Swarm, possible, subset};
 use crate::nemesis::world::World;
 use crate::network::lan::Lan;
+use crate::observers::expiry;
 use crate::observers::log_keeper::LogKeeper;
 use crate::observers::watch::Watch;
 use crate::shell;
@@ -60,8 +59,6 @@ const AGED_SHARDS: u64 = 18;
 const AGED_LENGTH_MIN: Duration = Duration::from_secs(600);
 /// One run in so many is aged, where nobody says which.
 const AGED_SHARE: u64 = 4;
-/// Nodes drop what has expired each in its own time.
-const EXPIRY_LIMIT: Duration = Duration::from_secs(480);
 
 /// What a run is made of.
 #[derive(Clone, Debug)]
@@ -341,8 +338,7 @@ impl Run {
         self.watch.abort();
         let _ = (&mut self.watch).await;
         if plan.profile == Profile::Aged {
-            let blocks = self.wait_expired().await;
-            self.checked.extend(blocks.map(|blocks| ("blocks on disks".to_owned(), blocks)));
+            self.check_expiry().await;
         }
         self.compare_replicas().await;
         let operations = self.world.field.take_operations();
@@ -390,40 +386,15 @@ impl Run {
         }
     }
 
-    /// Waits until no node has a block on its disk whose last sample is older than retention.
-    /// Answers how many blocks there are.
-    async fn wait_expired(&self) -> Option<u64> {
-        let clients = self.world.cluster().await.clients();
-        let result = wait::until("what is older than retention to leave all disks", EXPIRY_LIMIT, || async {
-            let mut looked_at = 0;
-            for (node, client) in &clients {
-                match self.count_blocks(client).await {
-                    Ok((blocks, 0)) => looked_at += blocks,
-                    other => {
-                        wait::pace(Duration::from_secs(1)).await;
-                        let seen = other.map_or_else(|error| format!("{error:#}"), |(all, old)| format!("{old} of {all} blocks are old"));
-                        return Err(format!("node {node}: {seen}"));
-                    }
-                }
-            }
-            Ok(looked_at)
-        });
-        match result.await {
-            Ok(looked_at) => Some(looked_at),
-            Err(error) => {
-                self.fault(format!("{error:#}"));
-                None
-            }
+    async fn check_expiry(&mut self) {
+        if let Err(error) = expiry::read_expired(&self.streams).await {
+            self.fault(format!("reads of expired samples: {error:#}"));
         }
-    }
-
-    /// How many blocks a node has on its disk, and how many of them should have gone.
-    async fn count_blocks(&self, client: &Client) -> anyhow::Result<(u64, u64)> {
-        let status = client.get("/api/v1/status/tsdb/blocks", &[]).await?.data()?;
-        let blocks = status["blocks"].as_array().context("no blocks")?;
-        let oldest_ms = self.world.field.wall_ms() - RETENTION.as_millis() as i64 - RETENTION_MARGIN_MS;
-        let is_old = |block: &&Value| block["maxTime"].as_i64().is_some_and(|end_ms| end_ms < oldest_ms);
-        Ok((blocks.len() as u64, blocks.iter().filter(is_old).count() as u64))
+        let nodes = self.world.cluster().await.clients();
+        match expiry::wait_blocks_deleted(&self.world.field, &nodes).await {
+            Ok(blocks) => self.checked.extend([("blocks on disks".to_owned(), blocks)]),
+            Err(error) => self.fault(format!("{error:#}")),
+        }
     }
 
     async fn compare_replicas(&mut self) {

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use super::sample_set::Report;
-use crate::history::{Action, Lifetime, Operation, Outcome, StreamSeries};
+use crate::history::{Action, Lifetime, Operation, Outcome, RETENTION_MARGIN_MS, StreamSeries};
 
 /// Stands for: not yet, never.
 const NEVER: u64 = u64::MAX;
@@ -63,6 +63,18 @@ pub fn check(operations: &[Operation]) -> Report {
     let end_ns = reads.last().map_or(0, |read| read.complete_ns);
     streams.iter().for_each(|(client, stream)| classify(*client, stream, end_ns, &mut report));
     report
+}
+
+/// The time from which a read of all streams tests retention: an acknowledged sample has expired, and no clock was behind recently.
+pub fn expiry_judged_from_ns(operations: &[Operation]) -> u64 {
+    let first_expiry_ns = |stream: &Stream| {
+        let Lifetime { start_ms, step_ms, wall_ms, retention_ms } = stream.lifetime?;
+        let number = stream.acknowledged_ns.iter().position(|&at_ns| at_ns != NEVER)? as i64;
+        Some((start_ms + number * step_ms + retention_ms + RETENTION_MARGIN_MS - wall_ms).max(0) as u64 * 1_000_000)
+    };
+    let expired_ns = collect_writes(operations).values().filter_map(first_expiry_ns).min().unwrap_or(0);
+    let behind = operations.iter().filter(|operation| operation.action == Action::ClockBehind);
+    behind.map(|clock| clock.complete_ns + BEHIND_AFTER_NS + 1).fold(expired_ns, u64::max)
 }
 
 fn collect_writes(operations: &[Operation]) -> Streams {
@@ -369,6 +381,17 @@ mod tests {
         assert_eq!(history(6, &[(0, 9)]).verdict(), Verdict::Valid);
         assert_eq!(history(6, &[(0, 7)]).lost.count, 2);
         assert_eq!(history(3, &[(0, 9)]).overdue.count, 2, "that was long ago");
+    }
+
+    #[test]
+    fn expiry_is_judged_from_the_announced_time_and_not_before() {
+        for clock_minutes in [vec![], vec![1, 3, 5, 7, 9]] {
+            let mut history = vec![lifetime(), write_aged(0, Outcome::Ok), aged(1, &[(0, 9)])];
+            history.extend(clock_minutes.into_iter().map(|minute| minutes(minute, Action::ClockBehind)));
+            let from_ns = expiry_judged_from_ns(&history);
+            let is_judged = |at_ns| check(&[history.clone(), vec![read(at_ns, vec![])]].concat()).expired > 0;
+            assert_eq!([from_ns - 1, from_ns].map(is_judged), [false, true]);
+        }
     }
 
     #[test]

@@ -156,6 +156,11 @@ impl Field {
         self.operations.lock().unwrap_or_else(PoisonError::into_inner).push(operation);
     }
 
+    /// Calls `read` with the operations recorded so far.
+    pub fn with_operations<T>(&self, read: impl FnOnce(&[Operation]) -> T) -> T {
+        read(&self.operations.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     pub fn take_operations(&self) -> Vec<Operation> {
         std::mem::take(&mut *self.operations.lock().unwrap_or_else(PoisonError::into_inner))
     }
