@@ -475,6 +475,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// Lines that contain `pattern` in the logs of all nodes, including removed ones.
+    pub fn log_lines(&self, pattern: &str) -> anyhow::Result<Vec<String>> {
+        log_lines_in(self.directory.path(), self.nodes.iter().map(|node| node.number), pattern)
+    }
+
     /// Lines of all logs that tell of a panic or a failed assertion. Empty after a healthy run.
     pub fn panics(&self) -> anyhow::Result<Vec<String>> {
         panics_in(self.directory.path(), self.nodes.iter().map(|node| node.number))
@@ -483,12 +488,16 @@ impl Cluster {
 
 /// The same for the nodes of a run that somebody else may have started.
 pub fn panics_in(run_directory: &Path, numbers: impl IntoIterator<Item = u64>) -> anyhow::Result<Vec<String>> {
+    log_lines_in(run_directory, numbers, "panicked at")
+}
+
+fn log_lines_in(run_directory: &Path, numbers: impl IntoIterator<Item = u64>, pattern: &str) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for number in numbers {
         let log = run_directory.join(format!("node{number}.log"));
         let text = std::fs::read(&log).with_context(|| format!("read {}", log.display()))?;
         let text = String::from_utf8_lossy(&text);
-        found.extend(text.lines().filter(|line| line.contains("panicked at")).map(|line| format!("node {number}: {line}")));
+        found.extend(text.lines().filter(|line| line.contains(pattern)).map(|line| format!("node {number}: {line}")));
     }
     Ok(found)
 }

@@ -26,9 +26,9 @@ use crate::nemesis::member;
 use crate::nemesis::swarm::{self, Fate, Means, Stroke, Swarm, possible, subset};
 use crate::nemesis::world::World;
 use crate::network::lan::Lan;
-use crate::observers::expiry;
 use crate::observers::log_keeper::LogKeeper;
 use crate::observers::watch::Watch;
+use crate::observers::{consistency, expiry};
 use crate::shell;
 use crate::wait;
 use crate::workload::alerts::sink::Sink;
@@ -168,6 +168,11 @@ fn means(plan: &Plan) -> Means {
     Means { images, clocks: true, previous: plan.previous.is_some(), nodes: plan.nodes, aged: plan.profile == Profile::Aged }
 }
 
+/// Whether every binary of the run compares digests of replicas.
+fn has_consistency_check(plan: &Plan) -> anyhow::Result<bool> {
+    Ok(consistency::is_supported(&plan.binary)? && plan.previous.as_deref().map_or(Ok(true), consistency::is_supported)?)
+}
+
 fn names(kinds: &[Kind]) -> String {
     kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(" ")
 }
@@ -186,6 +191,9 @@ async fn build(plan: &Plan, claim: &Claim, kinds: &[Kind]) -> anyhow::Result<(Ar
     };
     let ground = Ground { lan: Some(lan.clone()), medium: plan.medium, disk_bytes: DISK_BYTES, clocks };
     let mut arguments = arguments(plan.seed, plan.profile, plan.nodes);
+    if has_consistency_check(plan)? {
+        arguments.extend(consistency::ARGUMENTS.map(str::to_owned));
+    }
     // The targets' clock is the machine's.
     let mut targets = match plan.profile {
         Profile::Ordinary if plan.targets > 0 => Some(Targets::start(lan.client_address(), plan.targets).await?),
@@ -210,6 +218,7 @@ struct Run {
     logs: LogKeeper,
     others: Vec<JoinHandle<()>>,
     watch: JoinHandle<()>,
+    checks: JoinHandle<u64>,
     /// What is wrong already, apart from what histories tell.
     faults: Arc<Mutex<Vec<String>>>,
     /// What keeps the run from being a proof.
@@ -248,8 +257,9 @@ impl Run {
             most_resident: Arc::clone(&most_resident),
         };
         let watch = tokio::spawn(watch.run());
+        let checks = tokio::spawn(consistency::count_checks(world.clone()));
         let (doubts, checked) = (Vec::new(), BTreeMap::new());
-        Run { world, streams, targets, logs, others, watch, faults, doubts, checked, most_descriptors, most_resident }
+        Run { world, streams, targets, logs, others, watch, checks, faults, doubts, checked, most_descriptors, most_resident }
     }
 
     fn fault(&self, fault: String) {
@@ -341,6 +351,7 @@ impl Run {
             self.check_expiry().await;
         }
         self.compare_replicas().await;
+        self.check_consistency(plan).await?;
         let operations = self.world.field.take_operations();
         let directory = self.world.cluster().await.run_directory().to_owned();
         let history = directory.join("history.jsonl");
@@ -395,6 +406,21 @@ impl Run {
             Ok(blocks) => self.checked.extend([("blocks on disks".to_owned(), blocks)]),
             Err(error) => self.fault(format!("{error:#}")),
         }
+    }
+
+    async fn check_consistency(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        let checks = (&mut self.checks).await?;
+        self.checked.insert("consistency checks".to_owned(), checks);
+        if checks == 0 && has_consistency_check(plan)? {
+            self.doubts.push("the server ran no consistency check".to_owned());
+        }
+        for pattern in consistency::MISMATCHES {
+            let lines = self.world.cluster().await.log_lines(pattern)?;
+            if let Some(first) = lines.first() {
+                self.fault(format!("{} log lines like {first}", lines.len()));
+            }
+        }
+        Ok(())
     }
 
     async fn compare_replicas(&mut self) {

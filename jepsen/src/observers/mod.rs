@@ -1,5 +1,6 @@
-//! Those who look on while a run is under way: at the nodes' processes, and at their Raft logs.
+//! Those who look on while a run is under way: at the nodes' processes, Raft logs, consistency checks and retention.
 
+pub mod consistency;
 pub mod expiry;
 pub mod log_keeper;
 pub mod watch;
