@@ -51,8 +51,8 @@ pub struct Ground {
     /// Size of each node's disk, if it has one of its own.
     pub disk_bytes: u64,
     /// Each node has a wall clock of its own (libfaketime), for [`Cluster::set_clock`]. Right clocks are so
-    /// many seconds ahead of the machine's.
-    pub clocks: Option<u64>,
+    /// many seconds ahead of the machine's; negative: behind.
+    pub clocks: Option<i64>,
 }
 
 impl Ground {
@@ -223,7 +223,7 @@ impl Cluster {
         };
         if let Some(ahead_seconds) = self.ground.clocks {
             // It keeps the last speed that it was told, so the speed is always named.
-            self.set_clock(number, &format!("+{ahead_seconds}s x1.0"))?;
+            self.set_clock(number, &format!("{ahead_seconds:+}s x1.0"))?;
             // Only the wall clock: timers and elections run on the monotonic one, which no administrator can set either.
             command.env("LD_PRELOAD", FAKETIME).env("FAKETIME_TIMESTAMP_FILE", self.clock_file(number));
             command.env("FAKETIME_CACHE_DURATION", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("DONT_FAKE_MONOTONIC", "1");

@@ -122,11 +122,11 @@ pub fn arguments(seed: u64, profile: Profile, nodes: u64) -> Vec<String> {
     arguments.iter().flat_map(|some| some.split(' ')).map(str::to_owned).collect()
 }
 
-/// By how much the right clocks of an aged cluster are ahead of the machine's.
-fn seconds_ahead() -> u64 {
+/// By how much the right clocks of an aged cluster are ahead of the machine's. Never positive: Prometheus rejects samples from the future.
+fn seconds_ahead() -> i64 {
     const DAY_SECONDS: u64 = 86_400;
     let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    (DAY_SECONDS + AGED_START_SECONDS - now_seconds % DAY_SECONDS) % DAY_SECONDS
+    -(((now_seconds + DAY_SECONDS - AGED_START_SECONDS) % DAY_SECONDS) as i64)
 }
 
 /// Carries out a run. An error is a fault of the harness or of the machine; what the cluster did wrong is in the outcome.
@@ -185,7 +185,7 @@ async fn build(plan: &Plan, claim: &Claim, kinds: &[Kind]) -> anyhow::Result<(Ar
     let (clocks, times) = match plan.profile {
         Profile::Aged => {
             let ahead = seconds_ahead();
-            (Some(ahead), Times { ahead_ms: ahead as i64 * 1000, retention_ms: Some(RETENTION.as_millis() as i64) })
+            (Some(ahead), Times { ahead_ms: ahead * 1000, retention_ms: Some(RETENTION.as_millis() as i64) })
         }
         Profile::Ordinary => (needs_clocks.then_some(0), Times::default()),
     };

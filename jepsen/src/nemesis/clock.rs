@@ -39,7 +39,7 @@ pub async fn days(world: &World, dice: &mut StdRng, hold: Duration) -> anyhow::R
 
 /// Clocks are never false on more than a minority: one of these faults comes after the other.
 async fn falsify(world: &World, nodes: &[u64], hold: Duration, seconds: i64, speed: f64) -> anyhow::Result<Effect> {
-    let ahead = world.cluster().await.ground().clocks.context("nodes have no clocks of their own")? as i64;
+    let ahead = world.cluster().await.ground().clocks.context("nodes have no clocks of their own")?;
     let text = |seconds: i64, speed: f64| format!("{:+}s x{speed:.1}", ahead + seconds);
     let mut before = Vec::new();
     for &node in nodes {
