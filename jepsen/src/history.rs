@@ -158,6 +158,44 @@ pub struct ScrapedTarget {
     pub scrapes: Vec<(i64, Option<u64>)>,
 }
 
+/// A receiver of the cluster's remote write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Store {
+    Prometheus,
+    VictoriaMetrics,
+}
+
+/// What a store has of one client's stream.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoredStream {
+    pub client: u32,
+    /// How many series the client writes.
+    pub series_written: u32,
+    pub series: Vec<StreamSeries>,
+}
+
+/// Everything that a store has at the end of a run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoreContent {
+    pub store: Store,
+    pub restarts: u64,
+    pub streams: Vec<StoredStream>,
+    /// Label sets that belong to no stream.
+    pub unknown_series: Vec<String>,
+}
+
+/// The result of remote write, and the events that allow duplicates.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Forwarding {
+    pub stores: Vec<StoreContent>,
+    /// The most samples that one round of requests of all shards carries to one store.
+    pub round_samples_max: u64,
+    /// How many rounds the faults may have interrupted; 0 if all faults were orderly.
+    pub interrupted_rounds: u64,
+    /// How often a shard was resent by time because no Raft log reached back far enough.
+    pub resends: u64,
+}
+
 /// The content of an operation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
@@ -276,6 +314,7 @@ pub enum Action {
     },
     Scraping(Scraping),
     ScrapedTarget(ScrapedTarget),
+    Forwarding(Forwarding),
 }
 
 /// One operation of one client.

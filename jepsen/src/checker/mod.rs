@@ -9,6 +9,7 @@ pub mod prune;
 pub mod alerts;
 pub mod logs;
 pub mod scraping;
+pub mod forwarding;
 
 use std::fmt;
 
@@ -25,6 +26,7 @@ pub struct Judgement {
     pub prune: prune::Report,
     pub alerts: alerts::Report,
     pub scraping: scraping::Report,
+    pub forwarding: forwarding::Report,
 }
 
 /// Judges a history that may hold operations of all workloads.
@@ -37,6 +39,7 @@ pub fn judge(operations: &[Operation]) -> Judgement {
         prune: prune::check(operations),
         alerts: alerts::check(operations),
         scraping: scraping::check(operations),
+        forwarding: forwarding::check(operations),
     }
 }
 
@@ -50,6 +53,7 @@ impl Judgement {
             self.prune.verdict(),
             self.alerts.verdict(),
             self.scraping.verdict(),
+            self.forwarding.verdict(),
         ];
         verdicts.into_iter().max().unwrap_or(Verdict::Unknown)
     }
@@ -72,7 +76,7 @@ impl Judgement {
             ("targets that were down", self.scraping.down),
             ("stale markers", self.scraping.markers),
         ];
-        counts.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| (name.to_owned(), count))
+        counts.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| (name.to_owned(), count)).chain(self.forwarding.checked())
     }
 
     /// Acknowledged samples of all workloads.
@@ -93,6 +97,9 @@ impl fmt::Display for Judgement {
         write!(formatter, "alerts      {}", self.alerts)?;
         if self.scraping.targets > 0 {
             write!(formatter, "scraping    {}", self.scraping)?;
+        }
+        if !self.forwarding.stores.is_empty() {
+            write!(formatter, "forwarding  {}", self.forwarding)?;
         }
         Ok(())
     }
