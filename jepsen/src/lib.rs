@@ -35,6 +35,7 @@ pub mod cluster;
 pub mod workload;
 pub mod nemesis;
 pub mod observers;
+pub mod stores;
 pub mod ledger;
 pub mod run;
 pub mod commands;

@@ -23,7 +23,7 @@ enum Arguments {
     /// Reads a history of JSON lines and says whether every promise was kept. Exit code 1 when not, 2 when that cannot be told.
     Check { file: PathBuf },
     /// Starts a cluster in network namespaces, loads it, hurts it, and judges. Exit codes as for check. Needs root.
-    Run(RunArguments),
+    Run(Box<RunArguments>),
     /// Starts a cluster in network namespaces for experiments by hand (partition.sh), and stops it on Ctrl-C or SIGTERM. Needs root.
     Up {
         #[arg(long, default_value = "target/release/tern")]
@@ -83,6 +83,9 @@ struct RunArguments {
     /// Targets that the cluster scrapes every 5 s, at least 10; 0: none.
     #[arg(long, default_value_t = 0)]
     targets: u32,
+    /// A directory with `prometheus` and `victoria-metrics`. Both receive the cluster's remote write, are restarted, and are judged.
+    #[arg(long)]
+    stores: Option<PathBuf>,
     /// Where the run's line is added.
     #[arg(long, default_value = "jepsen/ledger.jsonl")]
     ledger: PathBuf,
@@ -98,7 +101,7 @@ struct RunArguments {
 async fn main() -> anyhow::Result<ExitCode> {
     match Arguments::parse() {
         Arguments::Check { file } => check(&file),
-        Arguments::Run(arguments) => run_once(arguments).await,
+        Arguments::Run(arguments) => run_once(*arguments).await,
         Arguments::Up { tern, nodes, state } => {
             by_hand::stay_up(&absolute(&tern)?, nodes, &state).await?;
             Ok(ExitCode::SUCCESS)
@@ -152,7 +155,8 @@ async fn run_once(arguments: RunArguments) -> anyhow::Result<ExitCode> {
         commit: arguments.commit.unwrap_or_else(|| ledger::commit_of(Path::new("."))),
         keep: arguments.keep,
     };
-    let outcome = run::run(&plan).await?;
+    let stores = arguments.stores.map(|directory| directory.canonicalize()).transpose().context("find the directory of --stores")?;
+    let outcome = run::run_with_stores(&plan, stores.as_deref()).await?;
     print!("{}", outcome.judgement);
     println!("{}", serde_json::to_string(&outcome.line)?);
     if let Some(directory) = &outcome.directory {

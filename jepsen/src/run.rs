@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufWriter;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -30,9 +30,11 @@ use crate::observers::log_keeper::LogKeeper;
 use crate::observers::watch::Watch;
 use crate::observers::{consistency, expiry};
 use crate::shell;
+use crate::stores::receivers::Receivers;
 use crate::wait;
 use crate::workload::alerts::sink::Sink;
 use crate::workload::field::{Field, Times};
+use crate::workload::prometheus_config::PrometheusConfig;
 use crate::workload::sessions::{Generation, Running};
 use crate::workload::streams::Streams;
 use crate::workload::targets::Targets;
@@ -131,25 +133,37 @@ fn seconds_ahead() -> i64 {
 
 /// Carries out a run. An error is a fault of the harness or of the machine; what the cluster did wrong is in the outcome.
 pub async fn run(plan: &Plan) -> anyhow::Result<Outcome> {
+    run_with_stores(plan, None).await
+}
+
+/// As [`run`]. The cluster forwards to the `prometheus` and the `victoria-metrics` in the directory `stores`.
+pub async fn run_with_stores(plan: &Plan, stores: Option<&Path>) -> anyhow::Result<Outcome> {
     shell::require_root()?;
     let claim = Claim::take(plan.seed)?;
     let mut terminated = signal(SignalKind::terminate())?;
     tokio::select! {
-        result = run_claimed(plan, &claim) => result,
+        result = run_claimed(plan, stores, &claim) => result,
         // Dropping the run ends its processes; dropping the claim sweeps the rest.
         _ = tokio::signal::ctrl_c() => bail!("interrupted"),
         _ = terminated.recv() => bail!("terminated"),
     }
 }
 
-async fn run_claimed(plan: &Plan, claim: &Claim) -> anyhow::Result<Outcome> {
+async fn run_claimed(plan: &Plan, stores: Option<&Path>, claim: &Claim) -> anyhow::Result<Outcome> {
     let kinds = match &plan.nemeses {
         Some(kinds) => kinds.clone(),
         None => subset(&possible(means(plan)), plan.seed),
     };
     let minutes = plan.length.as_secs_f64() / 60.0;
     println!("seed {}, {:?}, {} nodes, {minutes:.1} min; nemeses: {}", plan.seed, plan.profile, plan.nodes, names(&kinds));
-    let (world, targets) = build(plan, claim, &kinds).await?;
+    let lan = Arc::new(Lan::create(claim.run_name())?);
+    let mut receivers = match stores {
+        Some(binaries) => Some(Receivers::start(binaries, lan.receiver_address(), plan.rate).await?),
+        None => None,
+    };
+    let config = Arc::new(PrometheusConfig::create(receivers.iter().map(Receivers::remote_write_section).collect())?);
+    let (world, targets) = build(plan, lan, &config, &kinds).await?;
+    receivers.iter_mut().for_each(|receivers| receivers.begin_restarts(&world, plan.seed));
     let sink = Sink::listen(&world.field, world.lan.receiver_address()).await?;
     let run = Run::start(plan, world, &sink, targets);
     run.wait_flowing().await?;
@@ -160,7 +174,7 @@ async fn run_claimed(plan: &Plan, claim: &Claim) -> anyhow::Result<Outcome> {
     run.world.end_faults();
     let strokes = swarm.ended().await;
     run.recover().await;
-    run.finish(plan, strokes).await
+    run.finish(plan, strokes, receivers).await
 }
 
 fn means(plan: &Plan) -> Means {
@@ -177,9 +191,13 @@ fn names(kinds: &[Kind]) -> String {
     kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(" ")
 }
 
-/// Network, disks, clocks, nodes.
-async fn build(plan: &Plan, claim: &Claim, kinds: &[Kind]) -> anyhow::Result<(Arc<World>, Option<Targets>)> {
-    let lan = Arc::new(Lan::create(claim.run_name())?);
+/// Disks, clocks, nodes.
+async fn build(
+    plan: &Plan,
+    lan: Arc<Lan>,
+    config: &Arc<PrometheusConfig>,
+    kinds: &[Kind],
+) -> anyhow::Result<(Arc<World>, Option<Targets>)> {
     // Reading a false clock costs time, so only runs that want one have it.
     let needs_clocks = kinds.iter().any(|kind| matches!(kind, Kind::ClockJump | Kind::ClockDrift | Kind::ClockDays));
     let (clocks, times) = match plan.profile {
@@ -196,10 +214,10 @@ async fn build(plan: &Plan, claim: &Claim, kinds: &[Kind]) -> anyhow::Result<(Ar
     }
     // The targets' clock is the machine's.
     let mut targets = match plan.profile {
-        Profile::Ordinary if plan.targets > 0 => Some(Targets::start(lan.client_address(), plan.targets).await?),
+        Profile::Ordinary if plan.targets > 0 => Some(Targets::start(lan.client_address(), plan.targets, config.clone()).await?),
         _ => None,
     };
-    arguments.extend(targets.iter().flat_map(Targets::arguments));
+    arguments.extend(config.arguments());
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let cluster = Cluster::start_on(ground, &plan.binary, plan.nodes, &arguments).await?;
     if let Some(targets) = &mut targets {
@@ -324,7 +342,7 @@ impl Run {
         Ok(())
     }
 
-    async fn finish(mut self, plan: &Plan, strokes: Vec<Stroke>) -> anyhow::Result<Outcome> {
+    async fn finish(mut self, plan: &Plan, strokes: Vec<Stroke>, receivers: Option<Receivers>) -> anyhow::Result<Outcome> {
         if let Some(name) = self.idle_load() {
             self.doubts.push(format!("{name} did nothing"));
         }
@@ -343,6 +361,11 @@ impl Run {
             if let Err(error) = targets.finish(field, &processes, strokes.iter().map(fault).collect()).await {
                 self.fault(format!("targets: {error:#}"));
             }
+        }
+        if let Some(receivers) = receivers
+            && let Err(error) = receivers.finish(&self.world, &self.streams, &strokes).await
+        {
+            self.doubts.push(format!("stores: {error:#}"));
         }
         self.compare_logs().await;
         self.watch.abort();

@@ -22,4 +22,5 @@ pub mod register;
 pub mod prune;
 pub mod alerts;
 pub mod idle;
+pub mod prometheus_config;
 pub mod targets;

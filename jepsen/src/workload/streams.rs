@@ -24,7 +24,7 @@ use crate::client::{Answer, Client, RemoteWriteVersion, outcome_of};
 use crate::history::{Action, Lifetime, Outcome, Sample, StreamSeries};
 use crate::remote_write::{TimeSeries, encode_v1, encode_v2};
 
-const METRIC: &str = "jepsen_stream";
+pub const METRIC: &str = "jepsen_stream";
 /// Distance between samples of a series.
 pub const STEP_MS: i64 = 10;
 /// Series of each client: enough to touch every shard.
@@ -62,9 +62,9 @@ pub struct Streams {
 /// What one client writes.
 pub struct Stream {
     field: Arc<Field>,
-    client: u32,
-    series: u32,
-    start_ms: i64,
+    pub client: u32,
+    pub series: u32,
+    pub start_ms: i64,
     /// When samples expire, if they do within a run.
     lifetime: Option<Lifetime>,
     /// How old they are then when they are written.
@@ -114,6 +114,11 @@ impl Streams {
         stream
     }
 
+    /// Every stream that was begun.
+    pub fn all(&self) -> Vec<Arc<Stream>> {
+        lock(&self.all).clone()
+    }
+
     pub fn add_task(&self, task: JoinHandle<()>) {
         lock(&self.tasks).push(task);
     }
@@ -128,7 +133,7 @@ impl Streams {
 
     /// Reads everything from every node.
     pub async fn read_everything(&self) -> anyhow::Result<()> {
-        let all = lock(&self.all).clone();
+        let all = self.all();
         for (node, target) in self.field.targets() {
             for stream in &all {
                 let end = stream.frontier();
@@ -274,7 +279,8 @@ impl Stream {
     }
 }
 
-fn labels_of(client: u32, index: u32) -> Vec<(String, String)> {
+/// The labels of a series, sorted by name.
+pub fn labels_of(client: u32, index: u32) -> Vec<(String, String)> {
     let pairs = [("__name__", METRIC.to_owned()), ("client", client.to_string()), ("index", index.to_string())];
     pairs.map(|(name, value)| (name.to_owned(), value)).to_vec()
 }
@@ -377,25 +383,35 @@ fn condense(
     range: std::ops::Range<u64>,
     values: &[(f64, Cow<'_, str>)],
 ) -> anyhow::Result<StreamSeries> {
+    let samples = values.iter().map(|(seconds, text)| Ok(((seconds * 1000.0).round() as i64, text.parse()?)));
+    condense_samples(start_ms, client, index, range, &samples.collect::<anyhow::Result<Vec<Sample>>>()?)
+}
+
+/// The same for parsed samples, which must be sorted by time.
+pub fn condense_samples(
+    start_ms: i64,
+    client: u32,
+    index: u32,
+    range: std::ops::Range<u64>,
+    samples: &[Sample],
+) -> anyhow::Result<StreamSeries> {
     let mut series = StreamSeries { index, ..StreamSeries::default() };
     let mut last = None;
-    for (seconds, text) in values {
-        let timestamp_ms = (seconds * 1000.0).round() as i64;
+    for &(timestamp_ms, value) in samples {
         let number = u64::try_from((timestamp_ms - start_ms) / STEP_MS).unwrap_or(u64::MAX);
-        let value: f64 = text.parse()?;
         if !range.contains(&number) || timestamp_of(start_ms, number) != timestamp_ms {
             series.strangers.push(timestamp_ms);
             continue;
         }
         ensure!(last.is_none_or(|last| last <= number), "samples of series {index} are not sorted by time");
+        if value.to_bits() != value_of(client, index, number).to_bits() {
+            series.wrong.push((number, value.to_bits()));
+        }
         if last == Some(number) {
             series.twice.push(number);
             continue;
         }
         last = Some(number);
-        if value.to_bits() != value_of(client, index, number).to_bits() {
-            series.wrong.push((number, value.to_bits()));
-        }
         match series.present.last_mut() {
             Some((_, end)) if *end + 1 == number => *end = number,
             _ => series.present.push((number, number)),

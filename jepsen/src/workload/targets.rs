@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use super::field::Field;
+use super::prometheus_config::{NO_TARGETS, PrometheusConfig};
 use crate::client::Client;
 use crate::history::{Action, ScrapeRequest, ScrapedTarget, Scraping};
 use crate::remote_read::{self, Match, Query};
@@ -46,13 +46,13 @@ pub struct Targets {
     count: u32,
     requests: Requests,
     serving: JoinHandle<()>,
-    folder: tempfile::TempDir,
+    config: Arc<PrometheusConfig>,
     from_ms: i64,
 }
 
 impl Targets {
     /// Listens, and writes the configuration that the nodes are to be started with.
-    pub async fn start(address: Ipv4Addr, count: u32) -> anyhow::Result<Targets> {
+    pub async fn start(address: Ipv4Addr, count: u32, config: Arc<PrometheusConfig>) -> anyhow::Result<Targets> {
         let listener = TcpListener::bind((address, 0)).await.with_context(|| format!("listen at {address}"))?;
         let address = listener.local_addr()?;
         let requests: Requests = Arc::new(Mutex::new(vec![Vec::new(); count as usize]));
@@ -65,18 +65,9 @@ impl Targets {
                 }
             }
         });
-        let targets = Targets { count, requests, serving, folder: tempfile::tempdir()?, from_ms: 0 };
-        std::fs::write(targets.configuration(), configuration(address, count)).context("write the configuration of scraping")?;
+        let targets = Targets { count, requests, serving, config, from_ms: 0 };
+        targets.config.set_scraping(&configuration(address, count))?;
         Ok(targets)
-    }
-
-    fn configuration(&self) -> PathBuf {
-        self.folder.path().join("prometheus.yml")
-    }
-
-    /// What every node is started with.
-    pub fn arguments(&self) -> [String; 2] {
-        ["--prometheus-config".to_owned(), self.configuration().display().to_string()]
     }
 
     /// Waits until every target was scraped, and all nodes take part.
@@ -101,7 +92,7 @@ impl Targets {
     /// Takes all targets out of the configuration, waits until their series have ended, and records what there is of them.
     pub async fn finish(self, field: &Field, processes: &[u32], faults: Vec<(String, i64, i64)>) -> anyhow::Result<()> {
         let until_ms = now_ms();
-        std::fs::write(self.configuration(), "scrape_configs: []\n").context("write the configuration of scraping")?;
+        self.config.set_scraping(NO_TARGETS)?;
         for process in processes {
             shell::run("kill", &["-HUP", &process.to_string()])?;
         }
