@@ -37,5 +37,6 @@ pub mod nemesis;
 pub mod observers;
 pub mod stores;
 pub mod ledger;
+pub mod profile;
 pub mod run;
 pub mod commands;

@@ -15,7 +15,7 @@ use tern_jepsen::ledger::Profile;
 use tern_jepsen::nemesis::kind::Kind;
 use tern_jepsen::nemesis::swarm;
 use tern_jepsen::run::{self, Plan};
-use tern_jepsen::{history, ledger, leftovers};
+use tern_jepsen::{history, ledger, leftovers, profile};
 
 #[derive(Parser)]
 #[command(name = "jepsen", about = "Judges what a Tern cluster did under faults")]
@@ -145,7 +145,7 @@ async fn run_once(arguments: RunArguments) -> anyhow::Result<ExitCode> {
         nodes: arguments.nodes,
         length,
         seed,
-        profile: arguments.profile.unwrap_or_else(|| run::draw_profile(seed, length)),
+        profile: arguments.profile.unwrap_or_else(|| profile::draw_profile(seed, length)),
         medium: arguments.disks,
         nemeses: arguments.nemeses,
         stroke_seconds: arguments.stroke_seconds,

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, Ground};
 use crate::ledger::Profile;
 use crate::leftovers::Claim;
 use crate::network::lan::Lan;
-use crate::run::arguments;
+use crate::profile::arguments;
 use crate::shell;
 use crate::wait;
 

@@ -3,6 +3,8 @@
 //! Nodes keep their ports for the life of the [`Cluster`], dead or alive. Everything is stopped when it is dropped; the directory with data
 //! and logs is kept, and named, unless the run ended with [`Cluster::finish`].
 
+mod node_logs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,6 +22,8 @@ use crate::ports::Port;
 use crate::process::{Process, Signal};
 use crate::run_directory::RunDirectory;
 use crate::wait;
+use node_logs::log_lines_in;
+pub use node_logs::panics_in;
 
 /// Longest wait for a node to be ready: start, replay of the log and elections on a busy machine.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -484,22 +488,6 @@ impl Cluster {
     pub fn panics(&self) -> anyhow::Result<Vec<String>> {
         panics_in(self.directory.path(), self.nodes.iter().map(|node| node.number))
     }
-}
-
-/// The same for the nodes of a run that somebody else may have started.
-pub fn panics_in(run_directory: &Path, numbers: impl IntoIterator<Item = u64>) -> anyhow::Result<Vec<String>> {
-    log_lines_in(run_directory, numbers, "panicked at")
-}
-
-fn log_lines_in(run_directory: &Path, numbers: impl IntoIterator<Item = u64>, pattern: &str) -> anyhow::Result<Vec<String>> {
-    let mut found = Vec::new();
-    for number in numbers {
-        let log = run_directory.join(format!("node{number}.log"));
-        let text = std::fs::read(&log).with_context(|| format!("read {}", log.display()))?;
-        let text = String::from_utf8_lossy(&text);
-        found.extend(text.lines().filter(|line| line.contains(pattern)).map(|line| format!("node {number}: {line}")));
-    }
-    Ok(found)
 }
 
 /// The leader that a group's status names; 0 and null stand for none.
