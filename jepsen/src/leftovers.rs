@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::network::lan::PREFIX;
-use crate::shell::run;
+use crate::shell::{lock_machine, run};
 
 const STATE: &str = "/run/tern-jepsen";
 const MEMORY: &str = "/dev/shm";
@@ -41,6 +41,7 @@ pub struct Claim {
 impl Claim {
     /// Takes a name that no run has, from a seed.
     pub fn take(seed: u64) -> anyhow::Result<Claim> {
+        let _lock = lock_machine()?;
         for attempt in 0..1000_u64 {
             let run_name = format!("{:04x}", (seed ^ u64::from(std::process::id()).wrapping_mul(0x9e37)).wrapping_add(attempt) & 0xffff);
             let directory = state_directory(&run_name);
@@ -146,6 +147,8 @@ fn remove_entries(folder: &Path, prefix: &str, remove: impl Fn(&Path) -> std::io
 
 /// Removes what runs have left behind whose process is gone; their names.
 pub fn clean() -> Vec<String> {
+    // A run that is taking its name has no owner yet. Only root can take the lock, or remove anything.
+    let _lock = lock_machine();
     let runs = abandoned();
     runs.iter().for_each(|run_name| sweep(run_name));
     runs

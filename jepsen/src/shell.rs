@@ -2,6 +2,7 @@
 //!
 //! The harness leaves to them what the kernel offers through them: they are there on every Debian, and what they did can be repeated by hand.
 
+use std::fs::File;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
@@ -25,6 +26,13 @@ pub fn run_with_input(program: &str, arguments: &[&str], input: &str) -> anyhow:
         bail!("{program} {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Takes the lock that all runs on this machine share, until the file is dropped. It guards the choice of names and networks.
+pub fn lock_machine() -> anyhow::Result<File> {
+    let file = File::create("/run/tern-jepsen.lock").context("create the lock file of all runs")?;
+    file.lock().context("take the lock of all runs")?;
+    Ok(file)
 }
 
 /// Namespaces, mounts and packet filters are root's.

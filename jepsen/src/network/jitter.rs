@@ -63,7 +63,7 @@ pub fn restore(namespace: &str, senders: &[Ipv4Addr], duplicate_percent: u32) ->
 
 /// Packets that went through the queue so far.
 pub fn diverted(namespace: &str) -> anyhow::Result<u64> {
-    let listing = run("ip", &["netns", "exec", namespace, "iptables-legacy", "-L", "INPUT", "-v", "-n", "-x"])?;
+    let listing = run("ip", &["netns", "exec", namespace, "iptables-legacy", "--wait", "-L", "INPUT", "-v", "-n", "-x"])?;
     let rules = listing.lines().filter(|line| line.contains("NFQUEUE"));
     Ok(rules.filter_map(|line| line.split_ascii_whitespace().next()?.parse::<u64>().ok()).sum())
 }
@@ -71,7 +71,7 @@ pub fn diverted(namespace: &str) -> anyhow::Result<u64> {
 fn iptables(namespace: &str, action: &str, sender: Ipv4Addr) -> anyhow::Result<()> {
     let (sender, queue) = (sender.to_string(), QUEUE.to_string());
     let rule = [action, "INPUT", "-s", &sender, "-j", "NFQUEUE", "--queue-num", &queue, "--queue-bypass"];
-    run("ip", &[&["netns", "exec", namespace, "iptables-legacy"], &rule[..]].concat()).map(drop)
+    run("ip", &[&["netns", "exec", namespace, "iptables-legacy", "--wait"], &rule[..]].concat()).map(drop)
 }
 
 fn own_address(namespace: &str) -> anyhow::Result<String> {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 
-use crate::shell::run;
+use crate::shell::{lock_machine, run};
 
 /// Begins the name of everything that a run creates in the system.
 pub const PREFIX: &str = "tern-";
@@ -35,6 +35,8 @@ impl Lan {
     /// Creates the bridge and the machine's own end.
     pub fn create(run_name: &str) -> anyhow::Result<Lan> {
         ensure!(run_name.len() == 4 && run_name.bytes().all(|byte| byte.is_ascii_hexdigit()), "a run is named by four hexadecimal digits");
+        // The network looks free to other runs until its route exists.
+        let _lock = lock_machine()?;
         let network = free_network(run_name)?;
         let lan = Lan { run: run_name.to_owned(), network, nodes: Default::default() };
         let (bridge, client) = (lan.bridge_namespace(), lan.client_interface());
