@@ -177,7 +177,7 @@ async fn build(
         targets.wait_begun(plan.nodes).await?;
     }
     println!("files in {}", cluster.run_directory().display());
-    let field = Field::new(cluster.clients(), times);
+    let field = Field::with_rate(cluster.clients(), times, plan.rate);
     Ok((Arc::new(World::new(cluster, lan, field, plan.binary.clone(), plan.previous.clone())), targets))
 }
 

@@ -174,7 +174,8 @@ pub async fn late(world: &World, dice: &mut StdRng, hold: Duration) -> anyhow::R
 pub async fn slow_link(world: &World, dice: &mut StdRng, hold: Duration) -> anyhow::Result<Effect> {
     let node = world.leading_node(dice).await?;
     let namespace = world.lan.namespace(node);
-    let kilobits = dice.random_range(200..2000_u32);
+    // A low rate needs a narrower link. Traffic falls less than the rate does, because heartbeats stay.
+    let kilobits = dice.random_range(200..2000_u32) / world.field.slowdown().sqrt() as u32;
     let rate = format!("{kilobits}kbit");
     let shape = ["qdisc", "replace", "dev", "eth0", "root", "tbf", "rate", &rate, "burst", "8k", "latency", "500ms"];
     let process = process_of(world, node).await;

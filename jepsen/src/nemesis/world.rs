@@ -22,6 +22,8 @@ use crate::workload::field::Field;
 
 /// A node that does not say how it sees the cluster within this time is taken for one that does not answer.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
+/// Between two polls of all nodes during a long wait.
+const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What became of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,6 +155,16 @@ impl World {
         Look: FnMut() -> Seen,
         Seen: Future<Output = Result<T, String>>,
     {
+        let mut look = || {
+            let seen = look();
+            async move {
+                let seen = seen.await;
+                if seen.is_err() {
+                    wait::pace(STATUS_INTERVAL).await;
+                }
+                seen
+            }
+        };
         let was_quiet = self.is_quiet();
         match wait::until(what, limit, &mut look).await {
             Ok(value) => return Ok(value),

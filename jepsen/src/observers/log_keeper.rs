@@ -18,6 +18,8 @@ use crate::workload::field::Field;
 
 /// Between two looks at a node: less than a head lives, so little is purged unread.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The same at a low rate. The checker of alerts expects a new term to be seen within 2 s.
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// A node that does not answer for so long is asked again later.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const FAULTS_MAX: usize = 10;
@@ -90,7 +92,7 @@ async fn read_on(world: Arc<World>, kept: Arc<Mutex<Kept>>) {
                 readers.insert(node, tokio::spawn(async move { drop(read_news(&kept, node, &client).await) }));
             }
         }
-        wait::pace(INTERVAL).await;
+        wait::pace(INTERVAL.mul_f64(world.field.slowdown()).min(INTERVAL_MAX)).await;
     }
 }
 

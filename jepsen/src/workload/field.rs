@@ -24,6 +24,11 @@ const START_BEFORE_NOW_MS: i64 = 24 * 3_600_000;
 /// In this time every load has written to all its shards, as long as nobody hurts the cluster.
 const SETTLING: Duration = Duration::from_secs(4);
 
+/// Below this many samples a second, all workloads slow down in proportion.
+const FULL_SPEED_RATE: f64 = 4000.0;
+/// Even then each client sends several requests during a fault.
+const SLOWDOWN_MAX: f64 = 10.0;
+
 /// What time it is for the cluster, and how long it keeps samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Times {
@@ -37,6 +42,7 @@ pub struct Times {
 pub struct Field {
     targets: RwLock<Vec<(u64, Client)>>,
     times: Times,
+    slowdown: f64,
     /// The cluster's time when the record began.
     wall_ms: i64,
     began: Instant,
@@ -84,9 +90,15 @@ fn machine_ms() -> i64 {
 
 impl Field {
     pub fn new(targets: Vec<(u64, Client)>, times: Times) -> Arc<Field> {
+        Field::with_rate(targets, times, FULL_SPEED_RATE)
+    }
+
+    /// For a run whose streams write `rate` samples a second.
+    pub fn with_rate(targets: Vec<(u64, Client)>, times: Times, rate: f64) -> Arc<Field> {
         Arc::new(Field {
             targets: RwLock::new(targets),
             times,
+            slowdown: (FULL_SPEED_RATE / rate).clamp(1.0, SLOWDOWN_MAX),
             wall_ms: machine_ms() + times.ahead_ms,
             began: Instant::now(),
             stop: AtomicBool::new(false),
@@ -212,6 +224,16 @@ impl Field {
 
     pub fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
+    }
+
+    /// The factor by which a low rate stretches the intervals between requests. It is 1 until all workloads have found their shards.
+    pub fn slowdown(&self) -> f64 {
+        if self.began.elapsed() < SETTLING { 1.0 } else { self.slowdown }
+    }
+
+    /// Pauses between two requests of a client; `interval` applies at full speed.
+    pub async fn throttle(&self, interval: Duration) {
+        self.pause(interval.mul_f64(self.slowdown())).await;
     }
 
     /// Sleeps in short pieces, so that a stop is noticed.

@@ -143,7 +143,7 @@ impl Pruner {
             };
             chooser.learn(node, outcome);
             self.field.occupy(self.shard.as_slice());
-            self.field.pause(PAUSE).await;
+            self.field.throttle(PAUSE).await;
         }
         self.read_everywhere().await;
     }

@@ -47,7 +47,9 @@ impl Registers {
         let mut known: Option<(String, u64, u64)> = None;
         while !self.field.is_stopped() {
             let Some((node, target)) = chooser.choose(&self.field, &mut self.dice) else { continue };
-            let key = format!("jepsen/{}/{}", self.field.now_ns() / EPOCH_NS, self.dice.random_range(0..KEYS));
+            // Slow clients share fewer keys, so that they still compete.
+            let keys = (KEYS as f64 / self.field.slowdown()).ceil() as u64;
+            let key = format!("jepsen/{}/{}", self.field.now_ns() / EPOCH_NS, self.dice.random_range(0..keys));
             let value = self.values.fetch_add(1, Ordering::Relaxed);
             let swap = known.take().filter(|_| self.dice.random_range(0..3) > 0);
             let (key, call) = match (swap, self.dice.random_range(0..10)) {
@@ -60,7 +62,7 @@ impl Registers {
             let (outcome, found) = self.call(node, &target, &key, call).await;
             known = found.map(|(value, version)| (key, value, version));
             chooser.learn(node, outcome);
-            self.field.pause(PAUSE).await;
+            self.field.throttle(PAUSE).await;
         }
     }
 

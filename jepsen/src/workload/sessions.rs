@@ -75,7 +75,7 @@ impl Session {
                 _ => self.read(node, &target, Level::Eventual).await,
             };
             chooser.learn(node, outcome);
-            self.field.pause(PAUSE).await;
+            self.field.throttle(PAUSE).await;
         }
     }
 

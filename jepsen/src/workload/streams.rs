@@ -75,11 +75,11 @@ pub struct Stream {
 
 impl Streams {
     /// Starts `clients` writers and as many readers; all writers together aim at `rate` samples a second.
-    /// Where samples expire, both follow from that.
+    /// Where samples expire, there is one writer for each age, and the rate has an upper limit.
     pub fn start(field: &Arc<Field>, clients: u32, rate: f64, seed: u64) -> Arc<Streams> {
         let streams = Arc::new(Streams { field: field.clone(), all: Mutex::default(), tasks: Mutex::default() });
         let (clients, rate) = match field.retention_ms() {
-            Some(_) => (LEFT_SECONDS.len() as u32, AGED_SPEED * f64::from(AGED_SERIES)),
+            Some(_) => (LEFT_SECONDS.len() as u32, (AGED_SPEED * f64::from(AGED_SERIES)).min(rate / LEFT_SECONDS.len() as f64)),
             None => (clients, rate / f64::from(clients)),
         };
         for client in 0..clients {
@@ -299,7 +299,7 @@ fn native_body(client: u32, samples: &[Vec<Sample>]) -> String {
 async fn read_until_stopped(stream: Arc<Stream>, mut dice: StdRng) {
     let mut chooser = Chooser::default();
     while !stream.field.is_stopped() {
-        stream.field.pause(READ_PAUSE).await;
+        stream.field.throttle(READ_PAUSE).await;
         stream.read_somewhere(&mut chooser, &mut dice).await;
     }
 }
