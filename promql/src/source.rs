@@ -177,6 +177,7 @@ pub struct SampleBucket {
     /// The last value.
     pub last: f64,
     /// How much a counter grew from the first to the last sample.
+    /// With resets, a `first` or `last` that is not finite counts as 0; without any, this is not read.
     pub increase: f64,
     /// How often a value was smaller than the one before.
     pub resets: u64,

@@ -17,7 +17,8 @@ pub struct Aggregates {
     pub first: f64,
     /// The last value.
     pub last: f64,
-    /// How much a counter grew between first and last: `last - first`, plus the value before each reset.
+    /// How much a counter grew between first and last: `last - first`, plus the value before each reset. Where there are resets, a
+    /// `first` or `last` that is not finite counts as 0, so that they are not lost with it.
     pub increase: f64,
     /// Times a value was smaller than the one before.
     pub resets: u64,
@@ -73,8 +74,7 @@ impl Aggregates {
 
 fn increase(first: f64, last: f64, before_resets: Sum) -> f64 {
     let mut sum = before_resets;
-    sum.add(last);
-    sum.add(-first);
+    [last, -first].into_iter().filter(|end| end.is_finite()).for_each(|end| sum.add(end));
     sum.total()
 }
 

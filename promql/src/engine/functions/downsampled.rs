@@ -127,13 +127,15 @@ impl Downsampled<'_> {
 
     /// As `rate` of samples: the increase from the first to the last known time, carried on to the edges of the window.
     fn growth(&self, kind: RateKind) -> Option<f64> {
-        let step = |before: f64, after: f64| if kind.is_counter() && after < before { after } else { after - before };
+        let step = |before: f64, after: f64| if kind.is_counter() { counter_step(before, after) } else { finite(after) - finite(before) };
         let mut growth = 0.0;
         let mut first: Option<(i64, f64)> = None;
         let mut last: Option<(i64, f64)> = None;
         for bucket in self.buckets {
             let (from_ms, to_ms) = self.cut(bucket);
-            let increase = if kind.is_counter() { bucket.increase } else { bucket.last - bucket.first };
+            let bucket = if (from_ms, to_ms) == (bucket.first_ms, bucket.last_ms) { *bucket } else { with_finite_ends(bucket) };
+            let increase =
+                if kind.is_counter() && bucket.resets > 0 { bucket.increase } else { finite(bucket.last) - finite(bucket.first) };
             // Only the first and the last bucket can be cut, and then nothing lies before or behind the cut.
             let length = (bucket.last_ms - bucket.first_ms).max(1) as f64;
             let from = if from_ms > bucket.first_ms {
@@ -150,11 +152,13 @@ impl Downsampled<'_> {
             first = first.or(Some((from_ms, from)));
             last = Some((to_ms, bucket.last));
         }
-        if let (Some((_, from)), Some((to_ms, to))) = (self.samples.first(), self.samples.last()) {
-            growth += last.map_or(0.0, |(_, before)| step(before, *from)) + if kind.is_counter() { self.grown } else { to - from };
+        if let (Some((from_ms, from)), Some((to_ms, to))) = (self.samples.first(), self.samples.last()) {
+            growth += last.map_or(0.0, |(_, before)| step(before, *from)) + if kind.is_counter() { self.grown } else { step(*from, *to) };
+            first = first.or(Some((from_ms, *from)));
             last = Some((to_ms, *to));
         }
-        let ((first_ms, first), (last_ms, _)) = (first?, last?);
+        let ((first_ms, first), (last_ms, last)) = (first?, last?);
+        growth += (last - finite(last)) - (first - finite(first));
         if last_ms <= first_ms {
             return None;
         }
@@ -165,14 +169,29 @@ impl Downsampled<'_> {
     }
 }
 
+/// In Prometheus an increase is the last value less the first, plus the value before each reset, so a NaN in between does no harm. To
+/// cancel out in a sum of steps as well, it counts as 0 there.
+fn finite(value: f64) -> f64 {
+    if value.is_finite() { value } else { 0.0 }
+}
+
+/// For interpolating within a bucket: an end that is not finite is taken from the other samples, as if they rose.
+fn with_finite_ends(bucket: &SampleBucket) -> SampleBucket {
+    let pick = |values: [f64; 3]| values.into_iter().find(|value| value.is_finite()).unwrap_or(values[0]);
+    let (min, max) = if bucket.resets == 0 { (bucket.min, bucket.max) } else { (bucket.max, bucket.min) };
+    let (first, last) = (pick([bucket.first, min, bucket.last]), pick([bucket.last, max, bucket.first]));
+    let increase = bucket.increase + (finite(last) - finite(bucket.last)) - (finite(first) - finite(bucket.first));
+    SampleBucket { first, last, increase, ..*bucket }
+}
+
+fn counter_step(before: f64, after: f64) -> f64 {
+    if after < before { finite(after) + (before - finite(before)) } else { finite(after) - finite(before) }
+}
+
 /// How much a counter has grown since its first sample, at each of them.
 pub fn growth_up_to(values: &[f64]) -> Vec<f64> {
     let mut grown = 0.0;
-    let step = |at: usize| match at {
-        0 => 0.0,
-        _ if values[at] < values[at - 1] => values[at],
-        _ => values[at] - values[at - 1],
-    };
+    let step = |at: usize| if at == 0 { 0.0 } else { counter_step(values[at - 1], values[at]) };
     let sums = (0..values.len()).map(|at| {
         grown += step(at);
         grown
