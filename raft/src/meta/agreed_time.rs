@@ -3,6 +3,9 @@
 //! The leader of the meta group asks all members for their clocks and writes down what a majority has reached. A jump of more than
 //! [`JUMP_MS`] counts only when the clocks have gone on from there for as long ([`AgreedTime::expiry_ms`]): a cluster whose clocks are
 //! all set a month ahead by mistake keeps its data for a day, in which somebody notices.
+//!
+//! A cluster that is switched on for some hours now and then would never believe its clocks that way. So a jump at a start is believed after
+//! [`USUAL_PAUSE_MS`] when the session before began with a similar one, which nobody corrected.
 
 use super::command::MetaCommand;
 use super::kv::Expect;
@@ -13,6 +16,8 @@ use serde::{Deserialize, Serialize};
 const KEY: &str = "tern/time";
 /// A step of more than this is a jump, and a jump is believed after this time.
 pub const JUMP_MS: i64 = 24 * 3_600_000;
+/// A jump that is at most twice as long as the previous one is believed after this time.
+const USUAL_PAUSE_MS: i64 = 1_800_000;
 /// It is written down again when it has gone on by this much.
 pub const STEP_MS: i64 = 60_000;
 
@@ -27,6 +32,18 @@ pub struct AgreedTime {
     trusted_ms: i64,
     /// The first time after the jump that is not believed yet.
     jumped_to_ms: Option<i64>,
+    /// The last jump ahead, if it came with a new term, until the clocks have gone on for a day or were set back.
+    #[serde(default)]
+    pause: Option<Pause>,
+}
+
+/// A time in which the cluster seems to have been switched off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Pause {
+    length_ms: i64,
+    end_ms: i64,
+    /// Whether the previous one was similar.
+    is_usual: bool,
 }
 
 impl AgreedTime {
@@ -37,19 +54,29 @@ impl AgreedTime {
 
     /// The first time ever is believed.
     fn first(now_ms: i64, term: u64) -> Self {
-        Self { now_ms, term, trusted_ms: now_ms, jumped_to_ms: None }
+        Self { now_ms, term, trusted_ms: now_ms, jumped_to_ms: None, pause: None }
     }
 
     fn after(self, now_ms: i64, term: u64) -> Self {
         let is_near = |other: i64| now_ms.abs_diff(other) <= JUMP_MS as u64;
-        if is_near(self.trusted_ms) {
-            return Self::first(now_ms, term);
+        let pause = match is_near(self.now_ms) {
+            true => self.pause.filter(|pause| now_ms - pause.end_ms < JUMP_MS),
+            false => self.pause_until(now_ms).filter(|_| term != self.term && !is_near(self.trusted_ms)),
+        };
+        if is_near(self.trusted_ms) || pause.is_some_and(|pause| pause.is_usual && now_ms - pause.end_ms >= USUAL_PAUSE_MS) {
+            return Self { pause, ..Self::first(now_ms, term) };
         }
         let jumped_to_ms = self.jumped_to_ms.filter(|since| is_near(self.now_ms) && now_ms >= *since).unwrap_or(now_ms);
         match now_ms - jumped_to_ms >= JUMP_MS {
             true => Self::first(now_ms, term),
-            false => Self { now_ms, term, jumped_to_ms: Some(jumped_to_ms), ..self },
+            false => Self { now_ms, term, jumped_to_ms: Some(jumped_to_ms), pause, ..self },
         }
+    }
+
+    fn pause_until(self, end_ms: i64) -> Option<Pause> {
+        let length_ms = end_ms.saturating_sub(self.now_ms);
+        let is_usual = self.pause.is_some_and(|last| self.now_ms - last.end_ms >= USUAL_PAUSE_MS && length_ms / 2 <= last.length_ms);
+        (length_ms > 0).then_some(Pause { length_ms, end_ms, is_usual })
     }
 
     /// [`Self::expiry_ms`] as it will be when a majority's clocks at `now_ms` are written down.
@@ -117,6 +144,18 @@ mod tests {
         let right_again = time.after(START + 23 * HOUR, 1);
         assert_eq!(right_again, AgreedTime::first(START + 23 * HOUR, 1), "as if nothing had been");
         assert_eq!(run(time, ahead + 23 * HOUR, HOUR).expiry_ms(), ahead + 24 * HOUR, "a day long is long enough");
+    }
+
+    #[test]
+    fn a_cluster_that_runs_now_and_then_believes_its_usual_pauses_only() {
+        let mut time = AgreedTime::first(START, 0);
+        // The day of each session of two hours, and the day as of which samples expire at its end.
+        for (term, (day, expiry)) in (1..).zip([(7, 0), (14, 14), (17, 17), (27, 17), (30, 30), (400, 30), (37, 30), (44, 30), (51, 51)]) {
+            for hour in 0..=2 {
+                time = time.after(START + (day * 24 + hour) * HOUR, term);
+            }
+            assert_eq!((time.expiry_ms() - START) / (24 * HOUR), expiry, "day {day}");
+        }
     }
 
     #[test]
