@@ -111,12 +111,16 @@ raft:
   log_retain_bytes: 128MiB
   # Leadership is spread evenly over the nodes after the cluster was calm for this long. 0s: never.
   balance_after: 10s
+  # This often a node has the replicas of one shard that it leads compare digests of their samples, for as many series as take 0.1 s to read.
+  # One that differs from the majority fetches the shard anew. 0s: never.
+  consistency_check_interval: 1m
   # Threads for agreement and node-to-node traffic, apart from HTTP so that parsing never delays heartbeats.
   threads: 2
 
 # ---- Disk ----
 storage:
-  # Samples older than this are refused, and those that are there become aggregates, a day at a time. Give all nodes the same times: a series leaves the
+  # Samples older than this are refused, and those that are there become aggregates, a day at a time. Give all nodes the same times: a day is
+  # aggregated when it is too old for a shard's leader and a majority of its replicas, and a series leaves the
   # index only when a node that keeps samples longest leads its shard.
   retention: 15d
   # How long the aggregates (count, sum, min, max, first, last, increase) over five minutes and over an hour are kept. Queries use them where
@@ -174,8 +178,8 @@ ingest:
   # The same for the series of a selector, one to a line: how many with samples of today the cluster takes. Example:
   # - '{team="search"} 200000'
   series_max_by_selector: ""
-  # Two Prometheus servers that scrape the same targets and write here: the shortest scrape interval of theirs. Of samples that are closer together the one
-  # that comes first is stored, so what one server misses the other one has. 0s: both are stored.
+  # Two Prometheus servers that scrape the same targets and write here: the shortest scrape interval of theirs. Each series' own interval is learnt
+  # from its samples. Of each scrape the sample that comes first is stored, so what one server misses the other one has. 0s: both are stored.
   dedup_interval: 0s
   # The external label in which the two differ; series are stored without it. No target may have a label of this name.
   dedup_label: __replica__

@@ -109,6 +109,7 @@ pub struct IngestMetrics {
     pub samples_conflicting: Counter,
     pub samples_out_of_bounds: Counter,
     pub samples_over_limit: Counter,
+    pub samples_downsampled: Counter,
     pub series_created: Counter,
     pub requests_unavailable: Counter,
     pub series_cache_hits: Counter,
@@ -289,6 +290,8 @@ impl IngestMetrics {
         for (outcome, counter) in outcomes {
             page.sample(name, &format!("outcome=\"{outcome}\""), counter.get() as f64);
         }
+        let help = "Samples that came to an hour of which their series had an aggregate already, which stays as it is.";
+        page.counter("tern_ingest_samples_already_downsampled_total", help, self.samples_downsampled.get());
         page.counter("tern_ingest_series_created_total", "Series first seen in writes through this node.", self.series_created.get());
         page.counter("tern_ingest_unavailable_total", "Write requests answered 503.", self.requests_unavailable.get());
         page.counter("tern_ingest_series_cache_hits_total", "Series found by their raw labels.", self.series_cache_hits.get());

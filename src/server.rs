@@ -293,6 +293,7 @@ fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
         quorum_wait: raft.quorum_wait,
         log_retain_bytes: raft.log_retain_bytes as u64,
         balance_interval: raft.balance_after,
+        consistency_check_interval: raft.consistency_check_interval,
         seal_bytes: storage.head_bytes as u64,
         seal_interval: storage.head_age,
         seal_log_bytes: storage.log_bytes as u64,

@@ -10,7 +10,7 @@ use tern_jepsen::wait;
 use crate::failures::membership::{admin, member_id, wait_replaced};
 use crate::support::*;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(90);
 const SERIES: i64 = 50;
 
 async fn wait_count(client: &Client, query: &str, expected: i64) -> TestResult {
@@ -34,8 +34,21 @@ async fn start_both(folder: &std::path::Path) -> anyhow::Result<(Cluster, Cluste
          - {{source_labels: [__name__], regex: private, action: drop}}\n"
     );
     std::fs::write(&file, config)?;
-    let cluster =
-        Cluster::start_with(TERN, 3, &["--prometheus-config", file.to_str().unwrap_or_default(), "--raft-log-retain-bytes", "0"]).await?;
+    let cluster = Cluster::start_with(
+        TERN,
+        3,
+        &[
+            "--web-lifecycle",
+            "true",
+            "--storage-head-age",
+            "1s",
+            "--prometheus-config",
+            file.to_str().unwrap_or_default(),
+            "--raft-log-retain-bytes",
+            "0",
+        ],
+    )
+    .await?;
     let start = recent_second() - 300;
     // A store gets what comes from its first moment on.
     let mut probe = 0;
@@ -55,46 +68,58 @@ async fn start_both(folder: &std::path::Path) -> anyhow::Result<(Cluster, Cluste
     Ok((store, cluster))
 }
 
-/// Its log begins behind what the store has: it came as an image.
 #[tokio::test]
-async fn a_store_that_was_away_gets_everything_from_a_new_replica() -> TestResult {
+async fn a_replica_that_has_the_log_sends_what_a_store_has_missed() -> TestResult {
+    store_is_away_while_nodes_are_replaced(1).await
+}
+
+#[tokio::test]
+async fn late_samples_reach_a_store_though_no_replica_has_their_log() -> TestResult {
+    store_is_away_while_nodes_are_replaced(3).await
+}
+
+/// The log of a new node begins after what the store has: it came as an image. Every other sample is an hour late.
+async fn store_is_away_while_nodes_are_replaced(replaced: u64) -> TestResult {
     let folder = tempfile::tempdir()?;
     let (mut store, mut cluster) = start_both(folder.path()).await?;
     let (start, client) = (recent_second() - 300, cluster.client(1));
-    // The mark is moved every five seconds. The log before it goes, so that a new replica needs an image.
-    tokio::time::sleep(Duration::from_secs(6)).await;
+    // The log before the checkpoint goes, so that a new replica needs an image.
+    wait::until("the logs to be purged", LIMIT, || async {
+        let is_purged = |group: &Value| group["group"] == 0 || group["purgedIndex"] != 0;
+        let _ = client.ingest(&(0..SERIES).map(|n| element("probe", &[("n", &n.to_string())], start, n)).collect()).await;
+        for node in 1..=3 {
+            let status = cluster.status(node).await.map_err(|error| error.to_string())?;
+            status["groups"].as_array().filter(|groups| groups.iter().all(is_purged)).ok_or_else(|| status.to_string())?;
+        }
+        Ok(())
+    })
+    .await?;
     for (_, client) in cluster.clients() {
         expect_status(&client.post("/debug/flush", &[], "").await?, 204);
     }
     store.kill(1)?;
     let rounds = 20;
     for round in 0..rounds {
-        let samples = (0..SERIES).map(|n| element("sent", &[("n", &n.to_string())], start + round, round * n));
+        let samples = (0..SERIES).map(|n| element("sent", &[("n", &n.to_string())], start + round - round % 2 * 3600, round * n));
         expect_status(&client.ingest(&samples.collect()).await?, 204);
     }
     for (_, client) in cluster.clients() {
         expect_status(&client.post("/debug/flush", &[], "").await?, 204);
     }
-    cluster.kill(3)?;
-    cluster.wipe(3)?;
-    let newcomer = cluster.join(1).await?;
-    let id = member_id(&cluster, 1, newcomer).await?;
-    admin(&cluster, 1, &["replace", "3", &id.to_string()])?;
-    wait_replaced(&cluster, 1, 3, id).await?;
-    cluster.wait_node_ready(newcomer).await?;
-    for (group, _) in cluster.leaders(1).await?.into_iter().filter(|(group, leader)| *group > 0 && *leader != id) {
-        admin(&cluster, 1, &["transfer-leader", &group.to_string(), "--to", &id.to_string()])?;
+    for (old, through) in (1..=replaced).zip([3, 3, 4]) {
+        cluster.kill(old)?;
+        cluster.wipe(old)?;
+        let newcomer = cluster.join(through).await?;
+        let id = member_id(&cluster, through, newcomer).await?;
+        admin(&cluster, through, &["replace", &old.to_string(), &id.to_string()])?;
+        wait_replaced(&cluster, through, old, id).await?;
+        cluster.wait_node_ready(newcomer).await?;
     }
-    wait::until("the new replicas to lead", LIMIT, || async {
-        let leaders = cluster.leaders(1).await.map_err(|error| error.to_string())?;
-        if leaders.iter().all(|(group, leader)| *group == 0 || *leader == id) { Ok(()) } else { Err(format!("{leaders:?}")) }
-    })
-    .await?;
     store.start_node(1)?;
     store.wait_ready().await?;
-    wait_count(&store.client(1), r#"sum(count_over_time(sent{cluster="first"}[10m]))"#, rounds * SERIES).await?;
-    let log = std::fs::read_to_string(cluster.log_file(newcomer))?;
-    assert!(log.contains("the log is too short"), "the new replica has the whole log, so this has shown nothing");
+    wait_count(&store.client(1), r#"sum(count_over_time(sent{cluster="first"}[2h]))"#, rounds * SERIES).await?;
+    let is_short = |node: &u64| std::fs::read_to_string(cluster.log_file(*node)).is_ok_and(|log| log.contains("the log is too short"));
+    assert_eq!(cluster.numbers().iter().any(is_short), replaced == 3, "samples are sent by time only when no replica has the log");
     cluster.finish()?;
     store.finish()
 }
@@ -140,4 +165,67 @@ async fn a_store_elsewhere_gets_everything_though_leaders_die_and_it_is_away() -
     assert_eq!(copy.number("count(private)", now_ms() as f64 / 1000.0).await?, None);
     cluster.finish()?;
     store.finish()
+}
+
+/// The store counts what it is sent a second time.
+#[tokio::test]
+async fn restarts_reloads_and_retried_writes_send_nothing_twice() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let (store, mut cluster) = start_both(folder.path()).await?;
+    let (start, file) = (recent_second() - 300, folder.path().join("prometheus.yml"));
+    for round in 0..9 {
+        let node = round as u64 % 3 + 1;
+        // Each request repeats all before it, of which some are sealed by now.
+        let places = (0..=round).flat_map(|round| (0..SERIES).map(move |n| (round, n)));
+        let samples = places.map(|(round, n)| element("sent", &[("n", &n.to_string())], start + round, n));
+        expect_status(&cluster.client(node).ingest(&samples.collect()).await?, 204);
+        if round % 2 == 0 {
+            cluster.terminate(node).await?;
+            cluster.start_node(node)?;
+            cluster.wait_node_ready(node).await?;
+        } else {
+            std::fs::write(&file, std::fs::read_to_string(&file)?.replace("regex: ", "regex: other|"))?;
+            expect_status(&cluster.client(node).post("/-/reload", &[], "").await?, 200);
+        }
+    }
+    wait_count(&store.client(1), "sum(count_over_time(sent[10m]))", 9 * SERIES).await?;
+    let metrics = store.client(1).get("/metrics", &[]).await?.text();
+    let duplicates = metrics.lines().find_map(|line| line.strip_prefix(r#"tern_ingest_samples_total{outcome="duplicate"} "#));
+    assert_eq!(duplicates, Some("0"));
+    cluster.finish()?;
+    store.finish()
+}
+
+/// Prometheus refuses what is an hour older than its newest sample, so the shards must catch up together.
+#[tokio::test]
+async fn a_prometheus_gets_a_backlog_of_hours() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let store = tern_jepsen::peers::prometheus(folder.path(), "global: {scrape_interval: 1h}\n").await?;
+    let file = folder.path().join("tern.yml");
+    let to = |address: &str| format!("remote_write:\n  - {{name: copy, url: 'http://{address}/api/v1/write'}}\n");
+    std::fs::write(&file, to("127.0.0.1:1"))?;
+    let cluster = Cluster::start_with(TERN, 1, &["--web-lifecycle", "true", "--prometheus-config", &file.to_string_lossy()]).await?;
+    let (client, start) = (cluster.client(1), recent_second() - 4 * 3600);
+    let write = async |minute: i64| -> TestResult {
+        let samples = (0..SERIES).map(|n| element("sent", &[("n", &n.to_string())], start + minute * 60, 1));
+        expect_status(&client.ingest(&samples.collect()).await?, 204);
+        Ok(())
+    };
+    let configure = async |text: &str| -> TestResult {
+        std::fs::write(&file, text)?;
+        expect_status(&client.post("/-/reload", &[], "").await?, 200);
+        Ok(())
+    };
+    for minute in (0..240).step_by(4) {
+        write(minute).await?;
+    }
+    wait::until("requests of all shards to fail", LIMIT, || async {
+        let metrics = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
+        let retried = metrics.lines().find(|line| line.starts_with("prometheus_remote_storage_samples_retried_total"));
+        retried.and_then(|line| line.rsplit(' ').next()?.parse::<i64>().ok()).filter(|count| *count > 9 * SERIES).ok_or(String::new())
+    })
+    .await?;
+    configure(&to(&store.address())).await?;
+    wait_count(&store.client(), "sum(count_over_time(sent[5h]))", 60 * SERIES).await?;
+    cluster.finish()
 }

@@ -168,15 +168,14 @@ impl SampleColumns {
         if entry.form == KeyForm::KeptWithCommon { seed ^ self.kept[usize::from(entry.keeper)].seed } else { seed }
     }
 
-    /// Whether the first series has a label. Those of one Prometheus server all have its external ones.
-    pub fn has_label(&self, body: &[u8], label: &str) -> bool {
+    /// For each series, the value of the label that [`Self::leave_out`] has named; empty where it has none.
+    pub fn left_out_values<'a>(&'a self, body: &'a [u8]) -> impl Iterator<Item = &'a str> {
         let mut pairs = Vec::new();
-        self.series_count() > 0 && self.pairs(body, 0, &mut pairs).is_ok() && pairs.iter().any(|(name, _)| *name == label)
-    }
-
-    /// Whether a label was taken away.
-    pub fn leaves_out(&self) -> bool {
-        self.left_out.is_some()
+        (0..self.series_count()).map(move |series| {
+            pairs.clear();
+            let read = self.pairs(body, series, &mut pairs).ok();
+            read.and_then(|()| pairs.iter().find(|(name, _)| Some(*name) == self.left_out.as_deref())).map_or("", |(_, value)| *value)
+        })
     }
 
     /// Takes a label away from all series.

@@ -13,7 +13,7 @@ use proto::raft as wire;
 use proto::raft::append_answer::Outcome as AppendOutcome;
 use proto::raft::transfer_leader_answer::Outcome as TransferOutcome;
 
-use storage::PartOutcome;
+use storage::{DayDigest, Digest, DigestPart, PartOutcome};
 
 use crate::batch_id::{self, BatchId};
 use crate::types::{
@@ -264,10 +264,32 @@ pub fn outcome_to_proto(outcome: PartOutcome) -> wire::WriteOutcome {
         conflicts: outcome.conflicts,
         unknown_series: outcome.unknown_series,
         new_series: outcome.new_series,
+        downsampled: outcome.downsampled,
         first_problem: outcome.first_problem,
         exemplars: outcome.exemplars,
         exemplars_out_of_order: outcome.exemplars_out_of_order,
     }
+}
+
+pub fn digest_to_proto(digest: Digest, took_ms: u64) -> wire::DigestAnswer {
+    let day = |(day, DayDigest { series, count, hash })| wire::digest_answer::Day { day, series, count, hash };
+    let part = |part: DigestPart| wire::digest_answer::Part {
+        start_ms: part.start_ms,
+        expired_ms: part.expired_ms,
+        days: part.days.into_iter().map(day).collect(),
+    };
+    wire::DigestAnswer { parts: digest.parts.map(part).into(), pending_days: digest.pending_days.into_iter().collect(), took_ms }
+}
+
+/// `None` when it has other parts than this build knows.
+pub fn digest_from_proto(answer: wire::DigestAnswer) -> Option<Digest> {
+    let day = |wire::digest_answer::Day { day, series, count, hash }| (day, DayDigest { series, count, hash });
+    let part = |part: wire::digest_answer::Part| DigestPart {
+        start_ms: part.start_ms,
+        expired_ms: part.expired_ms,
+        days: part.days.into_iter().map(day).collect(),
+    };
+    Some(Digest { parts: <[_; 3]>::try_from(answer.parts).ok()?.map(part), pending_days: answer.pending_days.into_iter().collect() })
 }
 
 pub fn outcome_from_proto(outcome: wire::WriteOutcome) -> PartOutcome {
@@ -277,6 +299,7 @@ pub fn outcome_from_proto(outcome: wire::WriteOutcome) -> PartOutcome {
         conflicts: outcome.conflicts,
         unknown_series: outcome.unknown_series,
         new_series: outcome.new_series,
+        downsampled: outcome.downsampled,
         first_problem: outcome.first_problem,
         exemplars: outcome.exemplars,
         exemplars_out_of_order: outcome.exemplars_out_of_order,

@@ -38,7 +38,7 @@ mod suite;
 
 pub use cluster::replacement;
 pub use error::{NodeError, ReadError, WriteError};
-pub use groups::applied_entries::AppliedEntries;
+pub use groups::applied_entries::AppliedEntry;
 pub use identity::node_id;
 #[doc(hidden)]
 pub use log::record;

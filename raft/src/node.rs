@@ -24,19 +24,20 @@ use tower::util::BoxCloneSyncService;
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::controller::Controller;
+use crate::cluster::data_copy;
 use crate::cluster::founding::{Applicant, Founding, join};
 use crate::cluster::replicas::{Announcement, Keeper};
 use crate::cluster::status;
 use crate::error::{NodeError, ReadError, WriteError};
-use crate::groups::applied_entries::{AppliedEntries, applied_entries};
+use crate::groups::applied_entries::{AppliedEntry, applied_entries};
 use crate::groups::group::Common;
 use crate::identity::{self, Directory};
 use crate::log::log_writer::LogWriter;
-use crate::maintenance::{expiry, pressure, sealing};
+use crate::maintenance::{consistency_check, expiry, pressure, roll_up, sealing};
 use crate::meta::agreed_time::AgreedTime;
 use crate::meta::{MetaAnswer, MetaCommand, MetaState, ShardMap};
 use crate::node_config::{Bootstrap, NodeConfig};
-use crate::requests::proposals::{FORMAT, FORMAT_WITH_IGNORED_STALE_MARKERS, FORMAT_WITH_REMOVALS};
+use crate::requests::proposals::FORMAT;
 use crate::runtime;
 use crate::service::{AdminService, RaftService};
 use crate::space::{Room, Space};
@@ -74,6 +75,7 @@ impl Node {
         let peers = Arc::new(Peers::new(identity.node_id, &settings, config.tls.clone()));
         peers.set_cluster(&identity.cluster_id);
         learn_peers(&peers, &config, &writer)?;
+        data_copy::bump_if_restored(identity.node_id, &writer, &settings).await.map_err(|e| NodeError::storage("start from a copy", e))?;
         let start = identity::count_start(&writer, 0).await.map_err(|e| NodeError::storage("count this start", e))?;
 
         let (stopped, stopped_groups) = mpsc::unbounded_channel();
@@ -150,7 +152,7 @@ impl Node {
         if identity::directory(&identity) == Directory::Fresh {
             founding.check_directory(context, Directory::Fresh).await?;
             identity.admitted = true;
-            save_identity(&context.common.writer, &identity).await?;
+            identity::save(&context.common.writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
         }
         let meta = context.groups.open(META_GROUP, 0).await?;
         if !founders.is_empty() {
@@ -174,6 +176,8 @@ impl Node {
         self.spawn(controller.run());
         self.spawn(sealing::run(Arc::clone(context)));
         self.spawn(expiry::run(Arc::clone(context)));
+        self.spawn(roll_up::run(Arc::clone(context)));
+        self.spawn(consistency_check::run(Arc::clone(context)));
         self.spawn(pressure::run(Arc::clone(context)));
         Ok(())
     }
@@ -219,9 +223,25 @@ impl Node {
         self.context.common.engine.shard(shard)
     }
 
-    /// Some batches of a shard's log that are applied here, behind the entry `after`. `None`: no replica here.
-    pub fn applied_entries(&self, shard: ShardId, after: u64) -> Option<std::io::Result<AppliedEntries>> {
-        self.context.groups.get(group_of(shard)).map(|group| applied_entries(&group, after))
+    /// The local replica, if writes may use its series ids: one that is being filled lacks some, and a diverged one has wrong ones.
+    pub fn replica_for_lookups(&self, shard: ShardId) -> Option<Arc<Shard>> {
+        self.context.groups.get(group_of(shard)).filter(|group| group.is_verified() && self.shard_map().holds(self.id(), shard))?;
+        self.replica(shard)
+    }
+
+    /// Some applied entries of a shard that follow the entry `after` without a gap; none where this node's log does not have them.
+    pub fn applied_entries(&self, shard: ShardId, after: u64) -> std::io::Result<Vec<AppliedEntry>> {
+        self.context.groups.get(group_of(shard)).map_or(Ok(Vec::new()), |group| applied_entries(&group, after))
+    }
+
+    /// Index of the last entry that is purged from the local log of a group.
+    pub fn purged(&self, group: GroupId) -> Option<u64> {
+        self.context.groups.get(group)?.log.purged_index()
+    }
+
+    /// Copies the data directory into an empty folder, by hard links. A node can be started from there.
+    pub async fn copy_data(&self, folder: &std::path::Path) -> std::io::Result<()> {
+        data_copy::write(&self.context, folder).await
     }
 
     /// Keeps a shard's log, up to a limit, behind the entries that its readers have reached, by their names.
@@ -231,14 +251,9 @@ impl Node {
         }
     }
 
-    /// Whether all members read batches with the policy `Apart`.
-    pub fn supports_spacing(&self) -> bool {
-        self.meta().format() >= FORMAT_WITH_REMOVALS
-    }
-
-    /// Whether all of them know that stale markers may keep nothing away.
-    pub fn ignores_stale_markers(&self) -> bool {
-        self.meta().format() >= FORMAT_WITH_IGNORED_STALE_MARKERS
+    /// Whether all members have said that they read the log format of this build.
+    pub fn is_upgraded(&self) -> bool {
+        self.meta().format() >= FORMAT
     }
 
     /// Whether the image of the local replica of a shard is known to be damaged, or is being replaced.
@@ -386,8 +401,9 @@ impl Node {
 
     async fn hand_over(&self) {
         let led: Vec<_> = self.context.groups.all().into_iter().filter(|group| group.leads()).collect();
-        let transfers =
-            led.iter().filter_map(|group| Some((group, heir(&status::group_status(group, self.context.leader_patience()), self.id())?)));
+        let transfers = led
+            .iter()
+            .filter_map(|group| Some((group, status::heir(&status::group_status(group, self.context.leader_patience()), self.id())?)));
         let waits = transfers.map(|(group, heir)| async move {
             if group.raft.trigger().transfer_leader(heir).await.is_ok() {
                 let mut view = group.watch_view();
@@ -406,12 +422,6 @@ impl Drop for Node {
     }
 }
 
-/// The voter that has most of the log.
-fn heir(group: &wire::GroupStatus, local: NodeId) -> Option<NodeId> {
-    let others = group.lags.iter().filter(|lag| lag.node_id != local && group.voters.contains(&lag.node_id));
-    others.min_by_key(|lag| lag.entries).map(|lag| lag.node_id)
-}
-
 /// A log that is shorter than what was synced has forgotten what this node promised: it must not vote.
 fn refuse_shortened(log_db: &LogDb) -> Result<(), NodeError> {
     if SeededBug::ShortenedLogAccepted.is_on() {
@@ -424,10 +434,6 @@ fn refuse_shortened(log_db: &LogDb) -> Result<(), NodeError> {
             Err(NodeError::Refused(format!("the log lost entries that were synced ({first:?}): wipe this node and join under a new id")))
         }
     }
-}
-
-async fn save_identity(writer: &LogWriter, identity: &wire::Identity) -> Result<(), NodeError> {
-    identity::save(writer, identity).await.map_err(|e| NodeError::storage("save identity", e))
 }
 
 async fn establish_identity(config: &NodeConfig, writer: &LogWriter) -> Result<wire::Identity, NodeError> {
@@ -443,7 +449,7 @@ async fn establish_identity(config: &NodeConfig, writer: &LogWriter) -> Result<w
         }
         Bootstrap::Join { members } if identity.node_id == 0 => {
             // Before asking: the token must be the same when the answer is lost and the process starts again.
-            save_identity(writer, &identity).await?;
+            identity::save(writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
             let applicant =
                 Applicant { grpc: &config.grpc_address, http: &config.http_address, directory_id: identity.directory_id, replaces: None };
             let answer = join(&applicant, members, config.tls.as_ref(), config.settings.connect_timeout).await?;
@@ -456,7 +462,7 @@ async fn establish_identity(config: &NodeConfig, writer: &LogWriter) -> Result<w
         }
         Bootstrap::Founder { .. } | Bootstrap::Join { .. } => return Ok(identity),
     }
-    save_identity(writer, &identity).await?;
+    identity::save(writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
     Ok(identity)
 }
 

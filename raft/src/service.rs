@@ -20,6 +20,7 @@ use crate::cluster::{controller, heal, members, status};
 use crate::error::WriteError;
 use crate::groups::group::Group;
 use crate::groups::proposer::{Proposal, Rejected};
+use crate::maintenance::consistency_check;
 use crate::meta::{Member, MetaAnswer, MetaCommand};
 use crate::requests::forward;
 use crate::runtime;
@@ -79,7 +80,7 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 
 async fn hear_heartbeat(context: &NodeContext, request: wire::AppendRequest) -> Result<wire::AppendAnswer, Status> {
     let group = group(context, request.group)?;
-    let request = convert::append_from_proto(request).map_err(invalid)?;
+    let request = check_append(&group, request)?;
     group.hear();
     let (previous, last) = (request.prev_log_id, request.prev_log_id);
     let answer = group.raft.append_entries(request).await.map_err(stopped)?;
@@ -193,14 +194,15 @@ impl RaftPeer for RaftService {
         let first = frames.message().await?.and_then(|frame| frame.head);
         let head = first.ok_or_else(|| Status::invalid_argument("a snapshot without a head"))?;
         let head = Head::parse(head).map_err(invalid)?;
-        let raft = group(&self.context, head.group)?.raft.clone();
+        let group = group(&self.context, head.group)?;
+        group.check_leader(&head.vote, head.marker.meta.last_log_id).map_err(stopped)?;
         if self.context.common.space.get() != Space::Ample {
             return Err(Status::resource_exhausted("the disk of this node is nearly full"));
         }
         let begun = Instant::now();
         let data = transfer::receive(&head, &self.context.common.engine, frames).await.map_err(stopped)?;
         let snapshot = Snapshot { meta: head.marker.meta, snapshot: data };
-        let answer = raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
+        let answer = group.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
         tracing::info!(group = head.group, took_ms = begun.elapsed().as_millis() as u64, "snapshot received");
         Ok(Response::new(wire::SnapshotAnswer { vote: Some(convert::vote_to_proto(&answer.vote)) }))
     }
@@ -232,7 +234,8 @@ impl RaftPeer for RaftService {
         let limit = Duration::from_millis(request.deadline_ms.into());
         let index = tokio::time::timeout(limit, self.context.barriers.read_index(request.group)).await.ok().flatten();
         let leader = local.view().leader;
-        let answer = wire::ReadIndexAnswer { confirmed: index.is_some(), index: index.unwrap_or(0), leader };
+        let entry = index.unwrap_or_default();
+        let answer = wire::ReadIndexAnswer { confirmed: index.is_some(), index: entry.index, term: entry.term, leader };
         Ok(Response::new(answer))
     }
 
@@ -276,6 +279,16 @@ impl RaftPeer for RaftService {
         Ok(Response::new(Box::pin(frames)))
     }
 
+    async fn digest(&self, request: Request<wire::DigestRequest>) -> Reply<wire::DigestAnswer> {
+        let answer = consistency_check::local_digest(&self.context, request.into_inner()).await;
+        answer.map(Response::new).ok_or_else(|| Status::unavailable("this replica has no digest as of that entry"))
+    }
+
+    async fn report_mismatch(&self, request: Request<wire::Mismatch>) -> Reply<wire::MismatchAnswer> {
+        consistency_check::accept_mismatch(&self.context, request.get_ref());
+        Ok(Response::new(wire::MismatchAnswer {}))
+    }
+
     async fn peer_status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::NodeStatus> {
         if let Some(clock_ms) = request.into_inner().cluster_time_ms {
             self.context.time.be_told(clock_ms);
@@ -300,7 +313,7 @@ fn checked(
         while let Some(Ok(request)) = requests.next().await {
             group.hear();
             let request = match check_room(&group, space.get(), &request) {
-                Ok(()) if request.group == group.id => convert::append_from_proto(request).map_err(invalid),
+                Ok(()) if request.group == group.id => check_append(&group, request),
                 Ok(()) => Err(invalid("another group on the same stream".to_owned())),
                 Err(status) => Err(status),
             };
@@ -314,6 +327,13 @@ fn checked(
         }
     };
     (requests, refused)
+}
+
+fn check_append(group: &Group, request: wire::AppendRequest) -> Result<AppendRequest, Status> {
+    let request = convert::append_from_proto(request).map_err(invalid)?;
+    let named = request.entries.iter().map(|entry| entry.log_id).chain(request.prev_log_id).chain(request.leader_commit);
+    group.check_leader(&request.vote, named).map_err(stopped)?;
+    Ok(request)
 }
 
 /// A follower whose disk is all but full takes only what is small.

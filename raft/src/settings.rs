@@ -70,6 +70,8 @@ pub struct Settings {
     pub balance_interval: Option<Duration>,
     /// The replicas of a node that has been silent for this long move to others, if there are any without one. None: never.
     pub replace_after: Option<Duration>,
+    /// A node compares the replicas of one shard that it leads this often. None: never.
+    pub consistency_check_interval: Option<Duration>,
     /// Shutdown waits this long for other nodes to take over leadership.
     pub hand_over_timeout: Duration,
     /// Shards created when the cluster is, for each founder. None: one, and at least three in all.
@@ -117,6 +119,7 @@ impl Default for Settings {
             reconcile_interval: Duration::from_millis(500),
             balance_interval: Some(Duration::from_secs(10)),
             replace_after: Some(Duration::from_secs(600)),
+            consistency_check_interval: Some(Duration::from_secs(60)),
             hand_over_timeout: Duration::from_secs(3),
             shards_per_node: None,
             replicas: 3,

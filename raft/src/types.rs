@@ -55,6 +55,13 @@ pub struct EntryAt {
     pub index: u64,
 }
 
+impl EntryAt {
+    /// Whether a log that ends with this entry can hold the other one.
+    pub fn covers(self, other: Self) -> bool {
+        self.index >= other.index && self.term >= other.term
+    }
+}
+
 impl From<&LogId> for EntryAt {
     fn from(id: &LogId) -> Self {
         Self { term: id.committed_leader_id().term, index: id.index() }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use formats::otlp::settings::OtlpSettings;
 use promql::regex::AnchoredRegex;
-use storage::batch::ConflictPolicy;
 
 use super::alertmanager::AlertmanagerSettings;
 use super::bulk_read::BulkReadSettings;
@@ -89,6 +88,7 @@ pub struct RaftSettings {
     pub log_retain_bytes: usize,
     /// None: leadership stays where elections put it.
     pub balance_after: Option<Duration>,
+    pub consistency_check_interval: Option<Duration>,
     pub threads: usize,
 }
 
@@ -122,14 +122,6 @@ pub struct DedupSettings {
     pub label: Arc<str>,
     /// The shortest time between two scrapes of a target. Zero: both are stored.
     pub interval: Duration,
-}
-
-impl DedupSettings {
-    /// `None` when both are stored. Scrapes of one server are never closer together than three fifths of the interval, and those of two always are.
-    pub fn policy(&self, ignores_stale_markers: bool) -> Option<ConflictPolicy> {
-        let least_ms = u32::try_from(self.interval.as_millis() * 3 / 5).unwrap_or(u32::MAX);
-        (least_ms > 0).then_some(ConflictPolicy::Apart { least_ms, ignores_stale_markers })
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -331,6 +323,7 @@ fn read_raft(layers: &Layers) -> Result<RaftSettings, ConfigError> {
             }
         })?,
         log_retain_bytes: layers.read("raft.log_retain_bytes", value::parse_size)?,
+        consistency_check_interval: Some(layers.read("raft.consistency_check_interval", value::duration)?).filter(|it| !it.is_zero()),
         balance_after: Some(layers.read("raft.balance_after", value::duration)?).filter(|after| !after.is_zero()),
         threads: layers.read("raft.threads", value::count_above_zero)?,
     })

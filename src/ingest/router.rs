@@ -57,6 +57,9 @@ pub struct Routed {
     bounds: Bounds,
     /// Series whose oldest time is later than that of all, in their order.
     kept_shorter: Vec<(u32, i64)>,
+    /// For each series the server of an HA pair that it is from, or 0; empty without deduplication.
+    ha_replicas: Vec<u32>,
+    ha_interval_ms: u32,
     pub refusals: Refusals,
 }
 
@@ -87,9 +90,8 @@ impl Topology {
 impl Routed {
     /// Pass 1. Errors when a request with new series turns out to be malformed.
     pub fn new(columns: SampleColumns, body: Bytes, bounds: Bounds, cache: &SeriesCache, secret: u64) -> Result<Routed, DecodeError> {
-        let refusals = Refusals::default();
-        let mut routed =
-            Routed { columns, body, locations: Vec::new(), resolved: Resolved::default(), bounds, kept_shorter: Vec::new(), refusals };
+        let (locations, resolved, kept_shorter, ha_replicas, refusals) = Default::default();
+        let mut routed = Routed { columns, body, locations, resolved, bounds, kept_shorter, ha_replicas, ha_interval_ms: 0, refusals };
         routed.look_into_cache(cache, secret);
         if routed.presumes_too_much() {
             v1::decode_again(&routed.body, &mut routed.columns)?;
@@ -99,6 +101,24 @@ impl Routed {
         }
         routed.refusals = Refusals::of_decoder(&routed.columns.refused);
         Ok(routed)
+    }
+
+    /// Reads the replica label of every series, which the columns leave out. `interval` is `ingest.dedup_interval`.
+    pub fn find_ha_replicas(&mut self, interval: Duration) {
+        let replica = |value: &str| if value.is_empty() { 0 } else { xxhash_rust::xxh3::xxh3_64(value.as_bytes()) as u32 | 1 };
+        self.ha_replicas = self.columns.left_out_values(&self.body).map(replica).collect();
+        self.ha_interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
+    }
+
+    pub fn has_ha_replicas(&self) -> bool {
+        self.ha_replicas.iter().any(|replica| *replica != 0)
+    }
+
+    #[inline]
+    fn name_ha_replica(&self, series: usize, encoder: &mut ShardEncoder) {
+        if let Some(replica) = self.ha_replicas.get(series) {
+            encoder.set_ha_replica(*replica, self.ha_interval_ms);
+        }
     }
 
     /// Whether a key holds more than labels. None that the cache knows does.
@@ -328,6 +348,7 @@ impl Routed {
             next_resolved += usize::from(is_resolved);
             // A refused series stands at a shard beyond the last.
             let Some(encoder) = encoders.get_mut(location.shard as usize) else { continue };
+            self.name_ha_replica(series, encoder);
             let range = self.columns.samples(series);
             let bounds = self.bounds_of(series);
             let is_new = location.series == UNKNOWN_SERIES;
@@ -375,6 +396,7 @@ impl Routed {
             }
             canonical.clear();
             if labels::canonicalize(&mut pairs, &mut canonical).is_ok() {
+                self.name_ha_replica(series, &mut encoder);
                 let (range, bounds) = (self.columns.samples(series), self.bounds_of(series));
                 let samples = self.columns.timestamps[range.clone()].iter().zip(&self.columns.values[range.clone()]);
                 if self.columns.has_histograms(&range) {

@@ -28,6 +28,18 @@ pub struct ShardBatch {
     pub payload: Bytes,
 }
 
+/// Groups batches that come in the order of their shards.
+pub fn by_shard(batches: Vec<ShardBatch>) -> Vec<Vec<ShardBatch>> {
+    let mut parts: Vec<Vec<ShardBatch>> = Vec::new();
+    for batch in batches {
+        match parts.last_mut().filter(|part| part[0].shard == batch.shard) {
+            Some(part) => part.push(batch),
+            None => parts.push(vec![batch]),
+        }
+    }
+    parts
+}
+
 /// Collects one shard's batches.
 pub struct ShardEncoder {
     shard: ShardId,
@@ -40,6 +52,11 @@ pub struct ShardEncoder {
 impl ShardEncoder {
     pub fn new(shard: ShardId, policy: ConflictPolicy) -> ShardEncoder {
         ShardEncoder { shard, builder: BatchBuilder::new(policy), label_bytes: 0, histograms: 0, done: Vec::new() }
+    }
+
+    /// See [`BatchBuilder::set_ha_replica`].
+    pub fn set_ha_replica(&mut self, replica: u32, interval_ms: u32) {
+        self.builder.set_ha_replica(replica, interval_ms);
     }
 
     /// Samples of a series whose id is known.

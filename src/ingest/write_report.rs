@@ -26,6 +26,15 @@ pub struct WriteReport {
     pub entries: Vec<ShardEntry>,
 }
 
+impl WriteReport {
+    /// What the sender should know although the write is acknowledged.
+    pub fn warning(&self) -> Option<String> {
+        let cure = "these stay as they are; to replace them, delete the time range first";
+        let count = self.outcome.downsampled;
+        (count > 0).then(|| format!("{count} samples fall into hours of which their series have aggregates already: {cure}"))
+    }
+}
+
 /// An entry of a shard's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardEntry {
@@ -83,6 +92,7 @@ pub fn merge(into: &mut PartOutcome, outcome: PartOutcome) {
     into.duplicates += outcome.duplicates;
     into.conflicts += outcome.conflicts;
     into.unknown_series += outcome.unknown_series;
+    into.downsampled += outcome.downsampled;
     into.new_series += outcome.new_series;
     into.exemplars += outcome.exemplars;
     into.exemplars_out_of_order += outcome.exemplars_out_of_order;

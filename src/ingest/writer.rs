@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use raft::{Node, Space, Written};
 use storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
 use storage::labels::ShardId;
-use storage::{HashKey, PartOutcome, Shard};
+use storage::{HashKey, PartOutcome};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::clock;
@@ -26,7 +26,7 @@ use crate::ingest::router::{Bounds, Routed, ShardLookup, Topology};
 use crate::ingest::sent_metadata::SentMetadata;
 use crate::ingest::series_cache::SeriesCache;
 use crate::ingest::series_limit::SeriesLimits;
-use crate::ingest::shard_encoder::ShardBatch;
+use crate::ingest::shard_encoder::{ShardBatch, by_shard};
 use crate::ingest::stage::Stage;
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::peers::Peers;
@@ -41,6 +41,7 @@ const WAITING_FACTOR: usize = 10;
 /// A lookup of series ids at another node must not hold up the write for longer; without it labels are sent.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
+const HA_SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// What routing takes for each series that the cache does not know: places, keys, hashes.
 const ROUTING_BYTES: usize = 64;
 
@@ -87,6 +88,7 @@ pub struct Writer {
     waiting: Semaphore,
     /// Jobs that may parse at once.
     parsers: Arc<Semaphore>,
+    warnings: raft::RateLimitedLog,
 }
 
 impl Writer {
@@ -107,6 +109,7 @@ impl Writer {
             waiting: Semaphore::new(settings.concurrency * WAITING_FACTOR),
             parsers: Arc::new(Semaphore::new(cores)),
             secret: rand::random(),
+            warnings: Default::default(),
             incarnations: Mutex::new(Vec::new()),
             columns: Mutex::new(Vec::new()),
             node,
@@ -166,7 +169,7 @@ impl Writer {
         self: &Arc<Self>,
         body: Bytes,
         stage: Stage,
-        mut rules: WriteRules,
+        rules: WriteRules,
         parse: P,
         deadline: Instant,
     ) -> Result<WriteReport, WriteFailure>
@@ -174,19 +177,9 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         let topology = self.topology()?;
-        let spacing = self.settings.dedup.policy(self.node.ignores_stale_markers());
-        let spacing = spacing.filter(|_| rules.has_pairs && self.node.supports_spacing());
-        let label = spacing.map(|_| Arc::clone(&self.settings.dedup.label));
-        let parse = move |body: Bytes, columns: &mut SampleColumns| {
-            let body = parse(body, columns)?;
-            if let Some(label) = label.filter(|label| columns.has_label(&body, label)) {
-                columns.leave_out(label);
-            }
-            Ok(body)
-        };
-        let (mut routed, foreign, _reservation) = self.parse_and_route(body, stage, topology, parse).await?;
-        if let Some(spacing) = spacing.filter(|_| routed.columns().leaves_out()) {
-            rules.conflicts = spacing;
+        let (mut routed, foreign, _reservation) = self.parse_and_route(body, stage, topology, rules, parse).await?;
+        if routed.has_ha_replicas() {
+            self.wait_for_ha_support().await?;
         }
         let silent = self.look_up_elsewhere(&mut routed, &foreign).await;
         if self.limits.has_selectors() && routed.cache_misses() > 0 {
@@ -205,7 +198,7 @@ impl Writer {
             self.sent_metadata.remember(&routed.columns().metadata);
             if routed.cache_misses() <= REMEMBERED_MAX {
                 routed.remember_new(&self.cache, |shard, hashes, ids| {
-                    self.own_replica(shard).map(|replica| replica.lookup(hashes, ids)).is_some()
+                    self.node.replica_for_lookups(shard).map(|replica| replica.lookup(hashes, ids)).is_some()
                 });
             }
         }
@@ -213,25 +206,38 @@ impl Writer {
         report
     }
 
+    /// Nodes say what they read within moments after a cluster is founded. Until then the samples of a pair would be stored twice.
+    async fn wait_for_ha_support(&self) -> Result<(), WriteFailure> {
+        let mut meta = self.node.watch_meta();
+        let deadline = tokio::time::Instant::now() + HA_SUPPORT_TIMEOUT;
+        while !self.node.is_upgraded() {
+            if !matches!(tokio::time::timeout_at(deadline, meta.changed()).await, Ok(Ok(()))) {
+                return Err(WriteFailure::Unavailable("HA pairs are deduplicated once all nodes run this version; try again".to_owned()));
+            }
+        }
+        Ok(())
+    }
+
     async fn parse_and_route<P>(
         self: &Arc<Self>,
         body: Bytes,
         stage: Stage,
         topology: Topology,
+        rules: WriteRules,
         parse: P,
     ) -> Result<(Routed, Vec<ShardLookup>, Reservation), WriteFailure>
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         if stage == Stage::Here {
-            return self.parse_and_route_now(body, topology, parse);
+            return self.parse_and_route_now(body, topology, rules, parse);
         }
         let parser = Arc::clone(&self.parsers).acquire_owned().await.map_err(|error| WriteFailure::Internal(error.to_string()))?;
         let writer = Arc::clone(self);
         let job = tokio::task::spawn_blocking(move || {
             // Until the work ends, not until its client has gone.
             let _parser = parser;
-            writer.parse_and_route_now(body, topology, parse)
+            writer.parse_and_route_now(body, topology, rules, parse)
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("parse a write: {error}")))?
     }
@@ -240,6 +246,7 @@ impl Writer {
         &self,
         body: Bytes,
         topology: Topology,
+        rules: WriteRules,
         parse: P,
     ) -> Result<(Routed, Vec<ShardLookup>, Reservation), WriteFailure>
     where
@@ -265,14 +272,17 @@ impl Writer {
             self.keep(columns);
             return Err(error.into());
         }
+        let dedup = Some(&self.settings.dedup).filter(|dedup| rules.has_pairs && !dedup.interval.is_zero());
+        dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
         let mut routed = Routed::new(columns, body, self.bounds(), &self.cache, self.secret)?;
+        dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // One that was decoded again may hold more.
         if let Err(error) = reservation.grow(needed(routed.columns()).saturating_sub(needed_at_first)) {
             self.keep(routed.into_columns());
             return Err(error.into());
         }
         let foreign = routed.resolve(&self.cache, topology, |shard, hashes, ids| {
-            let Some(replica) = self.own_replica(shard) else { return false };
+            let Some(replica) = self.node.replica_for_lookups(shard) else { return false };
             self.limits.look_up(&replica, topology.shards, hashes, ids);
             true
         });
@@ -286,11 +296,6 @@ impl Writer {
         self.metrics.ingest.series_cache_misses.add(misses);
         self.metrics.ingest.series_cache_hits.add(routed.columns().series_count() as u64 - misses);
         Ok((routed, foreign, reservation))
-    }
-
-    /// This node's replica of a shard. One that is still being filled would take known series for new ones.
-    fn own_replica(&self, shard: ShardId) -> Option<Arc<Shard>> {
-        self.node.replica(shard).filter(|_| self.node.shard_map().holds(self.node.id(), shard))
     }
 
     /// About how many series the cluster has: they are spread evenly over the shards.
@@ -431,6 +436,8 @@ impl Writer {
         metrics.samples_accepted.add(report.outcome.accepted);
         metrics.samples_duplicate.add(report.outcome.duplicates);
         metrics.samples_conflicting.add(report.outcome.conflicts);
+        metrics.samples_downsampled.add(report.outcome.downsampled);
+        report.warning().filter(|_| self.warnings.is_due()).inspect(|warning| tracing::warn!("{warning}"));
         metrics.series_created.add(report.outcome.new_series);
         self.count_refused(&report.refusals);
     }
@@ -470,18 +477,6 @@ impl Writer {
             pool.push(columns);
         }
     }
-}
-
-/// Batches come in the order of their shards.
-fn by_shard(batches: Vec<ShardBatch>) -> Vec<Vec<ShardBatch>> {
-    let mut parts: Vec<Vec<ShardBatch>> = Vec::new();
-    for batch in batches {
-        match parts.last_mut().filter(|part| part[0].shard == batch.shard) {
-            Some(part) => part.push(batch),
-            None => parts.push(vec![batch]),
-        }
-    }
-    parts
 }
 
 #[cfg(test)]

@@ -222,6 +222,12 @@ impl<'a> Cluster<'a> {
             let remedy = "It fetches them from other nodes by itself. If that comes again, replace the disk.";
             found.push((format!("Node {id} found damaged files: {}.", damaged.join(", ")), remedy.to_owned()));
         }
+        for mismatch in node.json["mismatches"].as_array().into_iter().flatten() {
+            let (group, description) =
+                (group_name(mismatch["group"].as_u64().unwrap_or(0)), mismatch["description"].as_str().unwrap_or("-"));
+            let remedy = "This is shown for an hour. See TernReplicasDiffer in the runbook.";
+            found.push((format!("Node {id} reports that replicas of {group} differed: {description}."), remedy.to_owned()));
+        }
         let late: Vec<String> =
             node.replicas.iter().filter(|replica| self.behind(replica) > LAG_MAX).map(|replica| group_name(replica.group)).collect();
         if !late.is_empty() {

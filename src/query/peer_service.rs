@@ -218,7 +218,8 @@ impl Query for PeerService {
 
     async fn lookup(&self, request: Request<wire::LookupRequest>) -> Result<Response<wire::LookupAnswer>, Status> {
         let request = request.into_inner();
-        let replica = self.node()?.replica(request.shard).ok_or_else(|| no_replica(request.shard))?;
+        let replica = self.node()?.replica_for_lookups(request.shard);
+        let replica = replica.ok_or_else(|| Status::unavailable(format!("no replica of shard {} is ready here", request.shard)))?;
         let (packed, rest) = request.hashes.as_chunks::<16>();
         if !rest.is_empty() {
             return Err(Status::invalid_argument("hashes are 16 bytes each"));

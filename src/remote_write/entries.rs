@@ -1,141 +1,161 @@
-//! What entries of a shard's log say, as series to be sent.
+//! The samples that entries of a shard's log have stored, relabeled and divided into rounds of requests.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use anyhow::Context;
 use formats::stored_series::StoredSeries;
 use promql::labels::Labels;
+use raft::AppliedEntry;
 use scraping::relabel::{Rule, relabel};
-use storage::batch::{self, BatchReader, Columns, ConflictPolicy};
+use storage::batch::{self, BatchReader, Columns};
 use storage::labels::SeriesId;
-use storage::{Histogram, Shard, UNKNOWN_SERIES, histogram};
+use storage::{Histogram, Shard, Skipped, histogram};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::checkpoint::{Position, Round};
+use super::store::Sample;
 
 /// Series whose labels are remembered; beyond that all are looked up anew.
-const KNOWN_MAX: usize = 1 << 18;
+const KNOWN_MAX: usize = 1 << 20;
+/// No further entry is decoded while so many samples wait.
+const QUEUED_MAX: usize = 1 << 17;
+
+/// What the configuration makes of series before they are sent.
+#[derive(Clone)]
+pub struct Relabeling {
+    pub external_labels: Vec<(String, String)>,
+    pub rules: Vec<Rule>,
+    pub sends_histograms: bool,
+}
+
+/// The labels with which a series is sent, and a hash of those with which it is stored. `None`: it is not sent.
+type Outgoing = Option<(Labels, u64)>;
 
 /// Reads the log of one shard for one store.
 pub struct EntryReader {
     shard: Arc<Shard>,
-    external: Vec<(String, String)>,
-    rules: Vec<Rule>,
-    with_histograms: bool,
-    /// Labels as they are sent; `None`: the series is not.
-    known: HashMap<SeriesId, Option<Labels>>,
-    columns: Columns,
+    relabeling: Relabeling,
+    known: HashMap<SeriesId, Outgoing>,
+    /// Each sample with the position before it and the hash of its series.
+    queue: VecDeque<(Position, u64, Sample)>,
+    /// Everything before it was read.
+    read: Position,
+}
+
+impl Relabeling {
+    /// The samples of a series that was read from the shard.
+    pub fn samples_of(&self, series: StoredSeries) -> Vec<Sample> {
+        let Some((labels, _)) = self.apply(series.labels.iter().map(|label| (&*label.name, &*label.value))) else { return Vec::new() };
+        let sample = |time_ms, value, histogram| Sample { labels: labels.clone(), time_ms, value, histogram };
+        let floats = series.timestamps.into_iter().zip(series.values).map(|(time_ms, value)| sample(time_ms, value, None));
+        let histograms = series.histograms.into_iter().filter(|_| self.sends_histograms);
+        floats.chain(histograms.map(|(time_ms, histogram)| sample(time_ms, 0.0, Some(Box::new(histogram))))).collect()
+    }
+
+    fn apply<'l>(&self, labels: impl Iterator<Item = (&'l str, &'l str)>) -> Outgoing {
+        let mut labels: scraping::labels::Labels = labels.collect();
+        let hash = labels.iter().fold(0, |hash, (_, value)| xxh3_64_with_seed(value.as_bytes(), hash));
+        for (name, value) in self.external_labels.iter().filter(|(name, _)| !labels.contains(name)).collect::<Vec<_>>() {
+            labels.set(name, value.clone());
+        }
+        relabel(&self.rules, &mut labels).then(|| (Labels::from_pairs(labels.iter()), hash))
+    }
 }
 
 impl EntryReader {
-    pub fn new(shard: Arc<Shard>, external: Vec<(String, String)>, rules: Vec<Rule>, with_histograms: bool) -> EntryReader {
-        EntryReader { shard, external, rules, with_histograms, known: HashMap::new(), columns: Columns::default() }
+    pub fn new(shard: Arc<Shard>, relabeling: Relabeling, from: Position) -> EntryReader {
+        EntryReader { shard, relabeling, known: HashMap::new(), queue: VecDeque::new(), read: from }
     }
 
-    /// The samples of some entries: each series once, its samples in the order of the log.
-    pub fn read(&mut self, payloads: &[Bytes]) -> Result<Vec<StoredSeries>, String> {
+    /// Everything before this was read.
+    pub fn position(&self) -> Position {
+        self.read
+    }
+
+    /// Samples that were read and not taken.
+    pub fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Reads the first of the entries that follow [`Self::position`], or all. Errors when the shard no longer knows what became of one.
+    pub fn read(&mut self, entries: &[AppliedEntry]) -> anyhow::Result<()> {
         if self.known.len() > KNOWN_MAX {
             self.known.clear();
         }
-        let mut found = Found::default();
-        for payload in payloads {
-            for part in batch::parts(payload).map_err(|error| error.to_string())? {
-                self.read_batch(part, &mut found)?;
-            }
-        }
-        Ok(found.series)
-    }
-
-    fn read_batch(&mut self, part: &[u8], found: &mut Found) -> Result<(), String> {
-        let reader = BatchReader::parse(part).map_err(|error| error.to_string())?;
-        let mut columns = std::mem::take(&mut self.columns);
-        reader.decode_into(&mut columns).map_err(|error| error.to_string())?;
-        let defined: Vec<Option<Labels>> =
-            reader.definitions().iter().map(|canonical| self.sent_as(storage::labels::iter(canonical))).collect();
-        // A marker that was not taken would cut a series that goes on, and a sample of the second of two servers would double it.
-        let may_be_left = matches!(reader.policy(), ConflictPolicy::OnlyNewest | ConflictPolicy::Apart { .. });
-        // Samples travel with labels also when the gateway did not know that the series is there.
-        let numbers = if may_be_left { self.shard.find(reader.definitions()).map_err(|error| error.to_string())? } else { Vec::new() };
-        let mut histograms = columns.histograms.iter();
-        for (at, &target) in columns.targets.iter().enumerate() {
-            let (time, value) = (columns.timestamps[at], columns.values[at]);
-            let encoded = if histogram::is_marker(value.to_bits()) { histograms.next() } else { None };
-            if encoded.is_some() && !self.with_histograms {
-                continue;
-            }
-            let is_defined = at < reader.new_samples();
-            let series = if is_defined { numbers.get(target as usize).copied().unwrap_or(UNKNOWN_SERIES) } else { target };
-            if may_be_left && !self.is_stored(series, time)? {
-                continue;
-            }
-            let labels = if is_defined { defined[target as usize].as_ref() } else { self.labels_of(target) };
-            let Some(labels) = labels else { continue };
-            let series = found.of(labels);
-            match encoded {
-                None => {
-                    series.timestamps.push(time);
-                    series.values.push(value);
+        for AppliedEntry { index, batches } in entries {
+            assert_eq!(*index, self.read.index + 1, "invariant: remote write reads entries without a gap");
+            let skipped = self.shard.skipped(*index).context("the log was purged while it was read")?;
+            let mut next = Position::after(self.read.index);
+            // Of a malformed entry nothing was stored.
+            for (at, batch) in batches.iter().filter_map(|joined| batch::parts(joined).ok()).flatten().enumerate() {
+                let skipped = skipped.iter().find(|(of, _)| *of == at).map(|(_, skipped)| skipped);
+                if !skipped.is_some_and(Skipped::is_all) {
+                    self.read_batch(batch, skipped, &mut next)?;
                 }
-                Some(encoded) => series.histograms.push((time, Histogram::decode(encoded).map_err(|error| error.to_string())?)),
+            }
+            self.read = Position::after(*index);
+            if self.queue.len() >= QUEUED_MAX {
+                break;
             }
         }
-        self.columns = columns;
         Ok(())
     }
 
-    /// A series that was read from the shard, as the store gets it. `None`: the rules drop it, or it has nothing that is sent.
-    pub fn as_sent(&self, series: StoredSeries) -> Option<StoredSeries> {
-        let labels = self.sent_as(series.labels.iter().map(|label| (&*label.name, &*label.value)))?;
-        let histograms = if self.with_histograms { series.histograms } else { Vec::new() };
-        Some(StoredSeries { labels, histograms, ..series }).filter(|series| !series.is_empty())
-    }
-
-    /// The shard whose log this reads.
-    pub fn shard(&self) -> &Shard {
-        &self.shard
-    }
-
-    fn labels_of(&mut self, series: SeriesId) -> Option<&Labels> {
-        if !self.known.contains_key(&series) {
-            let labels = self.shard.labels(series);
-            let sent = labels.and_then(|labels| self.sent_as(labels.iter().map(|(name, value)| (&**name, &**value))));
-            self.known.insert(series, sent);
-        }
-        self.known.get(&series)?.as_ref()
-    }
-
-    /// Labels with the external ones that they lack, rewritten by the rules. `None`: the rules drop the series.
-    fn sent_as<'l>(&self, labels: impl Iterator<Item = (&'l str, &'l str)>) -> Option<Labels> {
-        let mut labels: scraping::labels::Labels = labels.collect();
-        for (name, value) in self.external.iter().filter(|(name, _)| !labels.contains(name)).collect::<Vec<_>>() {
-            labels.set(name, value.clone());
-        }
-        relabel(&self.rules, &mut labels).then(|| Labels::from_pairs(labels.iter()))
-    }
-
-    fn is_stored(&self, series: SeriesId, time: i64) -> Result<bool, String> {
-        let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-        self.shard.reader().read(series, time, time, &mut timestamps, &mut values).map_err(|error| error.to_string())?;
-        Ok(!timestamps.is_empty())
-    }
-}
-
-/// Series by their labels.
-#[derive(Default)]
-struct Found {
-    series: Vec<StoredSeries>,
-    places: HashMap<Labels, usize>,
-}
-
-impl Found {
-    fn of(&mut self, labels: &Labels) -> &mut StoredSeries {
-        let place = match self.places.get(labels) {
-            Some(place) => *place,
-            None => {
-                self.places.insert(labels.clone(), self.series.len());
-                self.series.push(StoredSeries { labels: labels.clone(), ..StoredSeries::default() });
-                self.series.len() - 1
+    fn read_batch(&mut self, batch: &[u8], skipped: Option<&Skipped>, next: &mut Position) -> anyhow::Result<()> {
+        let (reader, mut columns) = (BatchReader::parse(batch)?, Columns::default());
+        reader.decode_into(&mut columns)?;
+        let defined: Vec<_> = reader.definitions().iter().map(|labels| self.relabeling.apply(storage::labels::iter(labels))).collect();
+        let mut histograms = columns.histograms.iter();
+        for (at, &target) in columns.targets.iter().enumerate() {
+            let (time_ms, value, position) = (columns.timestamps[at], columns.values[at], *next);
+            let encoded = if histogram::is_marker(value.to_bits()) { histograms.next() } else { None };
+            if skipped.is_some_and(|skipped| skipped.contains(at)) {
+                continue;
             }
-        };
-        &mut self.series[place]
+            next.samples += 1;
+            if position < self.read || encoded.is_some() && !self.relabeling.sends_histograms {
+                continue;
+            }
+            let outgoing = if at < reader.new_samples() { defined[target as usize].clone() } else { self.outgoing(target) };
+            if let Some((labels, hash)) = outgoing {
+                let histogram = encoded.map(|encoded| Histogram::decode(encoded).map(Box::new)).transpose()?;
+                self.queue.push_back((position, hash, Sample { labels, time_ms, value, histogram }));
+            }
+        }
+        Ok(())
+    }
+
+    fn outgoing(&mut self, series: SeriesId) -> Outgoing {
+        let look_up = || self.relabeling.apply(self.shard.labels(series)?.iter().map(|(name, value)| (&**name, &**value)));
+        self.known.entry(series).or_insert_with(look_up).clone()
+    }
+
+    /// The time of the next sample.
+    pub fn next_ms(&self) -> Option<i64> {
+        self.queue.front().map(|(.., sample)| sample.time_ms)
+    }
+
+    /// The next round of so many requests: it ends where one of them would get more than `samples_max` samples, or one after `end_ms`.
+    pub fn plan(&self, requests: usize, samples_max: usize, end_ms: i64) -> Round {
+        let mut counts = vec![0; requests];
+        let too_much = self.queue.iter().find(|(_, hash, sample)| {
+            let count = &mut counts[(hash % requests as u64) as usize];
+            *count += 1;
+            *count > samples_max || sample.time_ms > end_ms
+        });
+        Round { end: too_much.map_or(self.read, |(position, ..)| *position), done: vec![false; requests] }
+    }
+
+    /// The samples of each request of a round; none for those that are done. They are the same on every replica.
+    pub fn take(&mut self, round: &Round) -> Vec<Vec<Sample>> {
+        assert!(round.end <= self.read, "invariant: a round ends at {:?}, and the log was read up to {:?}", round.end, self.read);
+        let mut requests = vec![Vec::new(); round.done.len()];
+        while let Some((_, hash, sample)) = self.queue.pop_front_if(|(position, ..)| *position < round.end) {
+            let request = (hash % round.done.len() as u64) as usize;
+            requests[request].extend((!round.done[request]).then_some(sample));
+        }
+        requests
     }
 }
 
@@ -144,7 +164,7 @@ mod tests {
     use super::*;
     use scraping::labels::NameValidation;
     use scraping::relabel::{Action, RuleFields};
-    use storage::batch::BatchBuilder;
+    use storage::batch::{BatchBuilder, ConflictPolicy};
     use storage::{Engine, EngineOptions, HashKey, MemoryDisk};
 
     fn canonical(name: &str) -> Vec<u8> {
@@ -164,7 +184,11 @@ mod tests {
         builder.push_defined(dropped, 1_000, 2.0);
         let first = batch::join(&[builder.encode().into()]);
         let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        // A retry and a conflicting value.
+        builder.push(0, 1_000, 1.0);
+        builder.push(0, 1_000, 9.0);
         builder.push(0, 2_000, 3.0);
+        builder.push(0, 3_000, 5.0);
         builder.push(1, 2_000, 4.0);
         let second = batch::join(&[builder.encode().into()]);
         // A marker of a series that goes on is not stored, so it is not sent.
@@ -187,9 +211,21 @@ mod tests {
         };
         let rules = vec![Rule::new(rule, NameValidation::Utf8).expect("a rule")];
         let external = vec![("cluster".to_owned(), "c1".to_owned()), ("job".to_owned(), "other".to_owned())];
-        let series = EntryReader::new(shard, external, rules, false).read(&entries).expect("entries");
-        let labels = Labels::from_pairs([("__name__", "kept"), ("cluster", "c1"), ("job", "a")]);
-        assert_eq!(series.len(), 1);
-        assert_eq!((&series[0].labels, &series[0].timestamps[..], &series[0].values[..]), (&labels, &[1_000, 2_000][..], &[1.0, 3.0][..]));
+        let relabeling = Relabeling { external_labels: external, rules, sends_histograms: false };
+        let entries: Vec<_> = (1..).zip(entries).map(|(index, batches)| AppliedEntry { index, batches: Some(batches) }).collect();
+        // A new reader for each round, as after a restart; the first round ends within an entry.
+        let (mut position, mut rounds) = (Position::default(), Vec::new());
+        while position < Position::after(4) {
+            let mut reader = EntryReader::new(Arc::clone(&shard), relabeling.clone(), position);
+            reader.read(&entries[position.index as usize..]).expect("entries");
+            let round = reader.plan(1, 2, i64::MAX);
+            let samples = reader.take(&round).remove(0);
+            assert!(
+                samples.iter().all(|sample| sample.labels == Labels::from_pairs([("__name__", "kept"), ("cluster", "c1"), ("job", "a")]))
+            );
+            rounds.push(samples.iter().map(|sample| (sample.time_ms, sample.value)).collect::<Vec<_>>());
+            position = round.end;
+        }
+        assert_eq!(rounds, [vec![(1_000, 1.0), (2_000, 3.0)], vec![(3_000, 5.0)]]);
     }
 }

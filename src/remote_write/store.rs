@@ -1,14 +1,18 @@
-//! One store elsewhere: `POST` with requests of remote write 1.0, repeated until they are taken.
+//! One store elsewhere: `POST` with requests of remote write 1.0.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use formats::stored_series::StoredSeries;
 use formats::write_request;
-use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use promql::labels::Labels;
+use raft::RateLimitedLog;
 use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use scraping::prometheus_config::remote::RemoteWrite;
-use storage::Metadata;
+use storage::{Histogram, Metadata};
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::self_metrics::Counter;
@@ -16,9 +20,11 @@ use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 
 /// Requests of one shard under way at the same time; a series' samples go one after the other.
-const LANES_MAX: usize = 8;
-/// Into how many parts a request is taken apart at most, when the store refuses it.
-const PARTS_MAX: u32 = 64;
+const REQUESTS_MAX: usize = 8;
+/// Prometheus answers "out of bounds" to all samples that are so much older than its newest one; "too old sample" beyond its out-of-order window.
+const OUT_OF_BOUNDS_AGE_MS: i64 = 3_600_000;
+/// For so long, samples that are older still are not tried one by one.
+const OUT_OF_BOUNDS_KEPT: Duration = Duration::from_secs(60);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// A store that wants to be left alone for longer is asked again after this time.
 const WAIT_MAX: Duration = Duration::from_secs(600);
@@ -34,6 +40,42 @@ pub struct Store {
     pub sent: Counter,
     pub refused: Counter,
     pub retried: Counter,
+    /// The newest timestamp that the store has called too old, and when.
+    out_of_bounds: Mutex<Option<(i64, Instant)>>,
+    /// The newest timestamp that it has taken.
+    newest_ms: AtomicI64,
+    refusals: RateLimitedLog,
+    failures: RateLimitedLog,
+}
+
+/// A sample as it is sent.
+#[derive(Clone)]
+pub struct Sample {
+    pub labels: Labels,
+    pub time_ms: i64,
+    /// Means nothing beside a histogram.
+    pub value: f64,
+    pub histogram: Option<Box<Histogram>>,
+}
+
+/// Samples that are sent together, or in parts when the store refuses them together.
+pub struct Request {
+    /// Those that are left, the next one last. Samples are in the order of time.
+    parts: Vec<Vec<Sample>>,
+    /// Before the next attempt.
+    pub backoff: Duration,
+}
+
+impl Request {
+    pub fn new(mut samples: Vec<Sample>) -> Self {
+        samples.sort_by_key(|sample| sample.time_ms);
+        Self { parts: Some(samples).filter(|samples| !samples.is_empty()).into_iter().collect(), backoff: Duration::ZERO }
+    }
+
+    /// Whether the store has taken each sample, or refused it for good.
+    pub fn is_done(&self) -> bool {
+        self.parts.is_empty()
+    }
 }
 
 /// Why a request was not taken.
@@ -59,7 +101,8 @@ pub fn unusable(config: &RemoteWrite) -> Option<&'static str> {
 impl Store {
     pub fn new(name: String, config: RemoteWrite) -> Store {
         let client = WebClient::new(&config.http_config);
-        Store { name, config, client, sent: Counter::default(), refused: Counter::default(), retried: Counter::default() }
+        let (sent, refused, retried, newest_ms, out_of_bounds, refusals, failures) = Default::default();
+        Store { name, config, client, sent, refused, retried, newest_ms, out_of_bounds, refusals, failures }
     }
 
     /// The name that is written, or else one made of the address, without secrets.
@@ -73,75 +116,69 @@ impl Store {
         usize::try_from(self.config.queue_config.max_samples_per_send).unwrap_or(usize::MAX).max(1)
     }
 
-    /// Returns when the store has taken everything, or refused it for good.
-    pub async fn send(&self, series: &[StoredSeries]) {
-        let samples: usize = series.iter().map(size).sum();
-        let most = usize::try_from(self.config.queue_config.max_shards).unwrap_or(LANES_MAX).min(LANES_MAX);
-        let lanes = samples.div_ceil(self.request_samples()).clamp(1, most.max(1));
-        let lane = |lane: usize| series.iter().skip(lane).step_by(lanes).collect::<Vec<_>>();
-        futures::future::join_all((0..lanes).map(lane).filter(|lane| !lane.is_empty()).map(|lane| self.send_lane(lane))).await;
+    /// Among how many concurrent requests so many samples are divided.
+    pub fn requests_for(&self, samples: usize) -> usize {
+        let most = usize::try_from(self.config.queue_config.max_shards).unwrap_or(REQUESTS_MAX).clamp(1, REQUESTS_MAX);
+        samples.div_ceil(self.request_samples()).clamp(1, most)
     }
 
-    async fn send_lane(&self, series: Vec<&StoredSeries>) {
-        let mut rest = &series[..];
-        while !rest.is_empty() {
-            let mut samples = 0;
-            let mut fits = |series: &&&StoredSeries| {
-                let before = samples;
-                samples += size(series);
-                before < self.request_samples()
-            };
-            let count = rest.iter().take_while(&mut fits).count();
-            let (now, later) = rest.split_at(count.max(1));
-            self.send_parts(now, &AtomicU32::new(PARTS_MAX)).await;
-            rest = later;
+    /// Returns when the request is done, or has failed in a way that a retry may mend. Prometheus refuses a whole request for one sample, so what
+    /// is refused is sent again in halves, down to single samples.
+    pub async fn send(&self, request: &mut Request) {
+        let RemoteWrite { remote_timeout, queue_config, .. } = &self.config;
+        while let Some(mut part) = request.parts.pop() {
+            let answer = tokio::time::timeout(*remote_timeout, self.post(encode(&part))).await;
+            match answer.unwrap_or_else(|_| Err(Failure::Failed(format!("no answer within {remote_timeout:?}"), None))) {
+                Ok(()) => {
+                    self.sent.add(part.len() as u64);
+                    self.newest_ms.fetch_max(part.last().map_or(0, |last| last.time_ms), Ordering::Relaxed);
+                }
+                Err(Failure::Refused(Refusal { answer, may_be_partial })) => {
+                    let too_old = self.count_too_old(&part, &answer);
+                    let mut rest = part.split_off(if may_be_partial && part.len() > 1 { too_old } else { part.len() });
+                    self.report_refused(&part, &answer);
+                    let later = rest.split_off(rest.len() / 2);
+                    request.parts.extend([later, rest].into_iter().filter(|half| !half.is_empty()));
+                }
+                Err(Failure::Failed(error, wait)) => {
+                    self.retried.add(part.len() as u64);
+                    if self.failures.is_due() {
+                        tracing::warn!(store = self.name, error, "remote write: a request failed and is retried");
+                    }
+                    let backoff = (request.backoff * 2).max(queue_config.min_backoff).min(queue_config.max_backoff);
+                    request.backoff = wait.unwrap_or(backoff).clamp(PAUSE_MIN, WAIT_MAX);
+                    return request.parts.push(part);
+                }
+            }
         }
     }
 
-    /// A store refuses a whole request for one sample, such as one that it has already. So what is refused is sent again in halves, until it is
-    /// clear which samples they are.
-    fn send_parts<'s>(&'s self, series: &'s [&'s StoredSeries], parts_left: &'s AtomicU32) -> BoxFuture<'s, ()> {
-        Box::pin(async move {
-            let samples: usize = series.iter().map(|series| size(series)).sum();
-            let Err(refusal) = self.send_request(series, samples).await else { return self.sent.add(samples as u64) };
-            let Refusal { answer, may_be_partial } = refusal;
-            let has_parts_left = parts_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
-            match series {
-                [] => {}
-                _ if samples < 2 || !may_be_partial || !has_parts_left => {
-                    tracing::warn!(store = self.name, samples, answer, "remote write: the store refuses samples");
-                    self.refused.add(samples as u64);
-                }
-                [series] => {
-                    let (first, second) = halves(series);
-                    self.send_parts(&[&first], parts_left).await;
-                    self.send_parts(&[&second], parts_left).await;
-                }
-                _ => {
-                    let (first, second) = series.split_at(series.len() / 2);
-                    self.send_parts(first, parts_left).await;
-                    self.send_parts(second, parts_left).await;
-                }
-            }
-        })
+    /// How many of the refused samples, from the first on, are known to be too old for the store. Without this an import of the past would
+    /// hold up new samples for two requests a sample.
+    fn count_too_old(&self, refused: &[Sample], answer: &str) -> usize {
+        let is_out_of_bounds = answer.ends_with(": out of bounds");
+        if !is_out_of_bounds && !answer.ends_with(": too old sample") {
+            return 0;
+        }
+        let bound_ms = self.newest_ms.load(Ordering::Relaxed) - OUT_OF_BOUNDS_AGE_MS;
+        let mut known = self.out_of_bounds.lock();
+        known.take_if(|(_, since)| since.elapsed() > OUT_OF_BOUNDS_KEPT);
+        if let [only] = refused
+            && only.time_ms < bound_ms
+        {
+            *known = (*known).max(Some((only.time_ms, Instant::now())));
+        }
+        let too_old_ms = if is_out_of_bounds { bound_ms - 1 } else { known.map_or(i64::MIN, |(time_ms, _)| time_ms) };
+        refused.partition_point(|sample| sample.time_ms <= too_old_ms)
     }
 
-    /// Repeats a request until it is taken or refused; the error is what the store said.
-    async fn send_request(&self, series: &[&StoredSeries], samples: usize) -> Result<(), Refusal> {
-        let body = write_request::encode(series.iter().copied());
-        let mut pause = self.config.queue_config.min_backoff;
-        loop {
-            let answer = tokio::time::timeout(self.config.remote_timeout, self.post(body.clone())).await;
-            match answer.unwrap_or_else(|_| Err(Failure::Failed(format!("no answer within {:?}", self.config.remote_timeout), None))) {
-                Ok(()) => return Ok(()),
-                Err(Failure::Refused(refusal)) => return Err(refusal),
-                Err(Failure::Failed(error, wait)) => {
-                    self.retried.add(samples as u64);
-                    tracing::debug!(store = self.name, error, "remote write: trying again");
-                    tokio::time::sleep(wait.unwrap_or(pause).clamp(PAUSE_MIN, WAIT_MAX)).await;
-                    pause = (pause * 2).min(self.config.queue_config.max_backoff);
-                }
-            }
+    fn report_refused(&self, samples: &[Sample], answer: &str) {
+        self.refused.add(samples.len() as u64);
+        if let Some(Sample { labels, time_ms, .. }) = samples.first()
+            && self.refusals.is_due()
+        {
+            let total = self.refused.get();
+            tracing::warn!(store = self.name, series = %labels, time_ms, total, answer, "remote write: the store refuses samples");
         }
     }
 
@@ -182,35 +219,31 @@ impl Store {
             return Err(Failure::Failed(text, wait));
         }
         // Others are about who asks, or how often.
-        Err(Failure::Refused(Refusal { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 413 | 422) }))
+        Err(Failure::Refused(Refusal { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) }))
     }
 }
 
-fn size(series: &StoredSeries) -> usize {
-    series.timestamps.len() + series.histograms.len()
-}
-
-/// The earlier and the later samples of a series, each time once.
-fn halves(series: &StoredSeries) -> (StoredSeries, StoredSeries) {
-    let mut floats: Vec<(i64, f64)> = series.timestamps.iter().copied().zip(series.values.iter().copied()).collect();
-    floats.sort_by_key(|sample| sample.0);
-    floats.dedup_by_key(|sample| sample.0);
-    let mut histograms = series.histograms.clone();
-    histograms.sort_by_key(|sample| sample.0);
-    histograms.dedup_by_key(|sample| sample.0);
-    let later = (floats.split_off(floats.len() / 2), histograms.split_off(histograms.len() / 2));
-    let part = |(floats, histograms): (Vec<(i64, f64)>, _)| {
-        let (timestamps, values) = floats.into_iter().unzip();
-        StoredSeries { labels: series.labels.clone(), timestamps, values, histograms }
-    };
-    (part((floats, histograms)), part(later))
+/// The body of a request: each series once.
+fn encode(samples: &[Sample]) -> Vec<u8> {
+    let mut all: HashMap<&Labels, StoredSeries> = HashMap::new();
+    for Sample { labels, time_ms, value, histogram } in samples {
+        let series = all.entry(labels).or_insert_with(|| StoredSeries { labels: labels.clone(), ..StoredSeries::default() });
+        match histogram {
+            Some(histogram) => series.histograms.push((*time_ms, Histogram::clone(histogram))),
+            None => {
+                series.timestamps.push(*time_ms);
+                series.values.push(*value);
+            }
+        }
+    }
+    write_request::encode(all.values())
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::sync::atomic::AtomicU32;
 
-    use promql::labels::Labels;
     use scraping::prometheus_config::WebUrl;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
@@ -251,17 +284,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_refused_sample_costs_no_other() {
+    async fn refused_samples_cost_no_others_however_many_they_are() {
         let (address, taken) = strict_store().await;
         let config = RemoteWrite { url: WebUrl(format!("http://{address}/")), ..RemoteWrite::default() };
         let store = Store::new("one".to_owned(), config);
-        let series = |n: usize| StoredSeries {
-            labels: Labels::from_pairs([("__name__", "m".to_owned()), ("n", n.to_string())]),
-            timestamps: (0..20).collect(),
-            values: (0..20).map(|at| if (n, at) == (7, 5) { 13.0 } else { 1.0 }).collect(),
-            histograms: Vec::new(),
+        let sample = |n: i64| Sample {
+            labels: Labels::from_pairs([("__name__", "m".to_owned()), ("n", (n % 30).to_string())]),
+            time_ms: n / 30,
+            value: if n % 4 == 0 { 13.0 } else { 1.0 },
+            histogram: None,
         };
-        store.send(&(0..30).map(series).collect::<Vec<_>>()).await;
-        assert_eq!((taken.load(Ordering::SeqCst), store.sent.get(), store.refused.get()), (599, 599, 1));
+        store.send(&mut Request::new((0..600).map(sample).collect())).await;
+        assert_eq!((taken.load(Ordering::SeqCst), store.sent.get(), store.refused.get()), (450, 450, 150));
     }
 }

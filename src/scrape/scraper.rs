@@ -48,7 +48,9 @@ pub struct Scraper {
     pools: ArcSwap<Pools>,
     own: Mutex<OwnTargets>,
     opinion: Arc<SecondOpinion>,
-    /// Version of the configuration that is in force here.
+    /// Version of the configuration that is in force here,
+    in_force: Mutex<u64>,
+    /// and of the one that was read last.
     configured: Mutex<u64>,
     /// The configuration itself, for those who use other parts of it, with the version that was read last.
     configuration: watch::Sender<(u64, Arc<Config>)>,
@@ -89,6 +91,7 @@ impl Scraper {
             opinion,
             configured: Mutex::new(0),
             configuration: watch::Sender::default(),
+            in_force: Mutex::default(),
         })
     }
 
@@ -192,6 +195,12 @@ impl Scraper {
         tracing::info!(jobs = config.scrape_configs.len(), "a configuration of scraping is in force");
         self.knowledge.set_jobs(pools::jobs(&config, &self.knowledge.jobs()));
         self.configuration.send_replace((version, Arc::new(config)));
+        *self.in_force.lock() = version;
+    }
+
+    /// Whether the configuration that `meta` holds is the one in force here.
+    pub fn is_in_force(&self, meta: &raft::MetaState) -> bool {
+        meta.kv.get(CONFIG).is_some_and(|entry| entry.version == *self.in_force.lock())
     }
 
     /// The configuration that is in force here; an empty one before there is any.

@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 
 use crate::disk::damage;
 use crate::fault::{Result, StorageError};
-use crate::index::DAY_MS;
 use crate::labels::{HashKey, ShardId};
 use crate::rocks::Caching;
 use crate::rocks::memory_disk::MemoryDisk;
+use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotWriter;
 use crate::shard::state::{ShardState, remove_content, tables_on_disk};
 use crate::shard::{Shard, ShardStats};
@@ -70,7 +70,7 @@ impl Engine {
 
     /// How old samples and rollups become at most, in milliseconds.
     pub fn history_ms(&self) -> i64 {
-        self.db.options.retention_ms.max(self.db.options.rollups.longest_ms())
+        self.db.options.history_ms()
     }
 
     /// Sets the cluster's hash key, durably, once; needed before the first shard is opened. Setting the
@@ -182,11 +182,16 @@ impl Engine {
     pub fn expire(&self, now_ms: i64) -> Result<usize> {
         let first_bucket = bucket_of(now_ms.saturating_sub(self.history_ms()));
         let first_day = day_of_bucket(first_bucket);
-        self.db.expire_before(first_bucket);
+        self.db.expire_before(first_bucket, now_ms);
+        if let Err(error) = self.db.note_expiry(now_ms) {
+            // A full disk needs the room all the more.
+            tracing::warn!(%error, "note what expires");
+        }
         let rocks = &self.db.rocks;
         let mut dropped = 0;
         for shard in self.shards() {
             let state = shard.state();
+            state.forget_digest_view();
             dropped += state.remove_before(first_bucket);
             if shard.forget_days_before(first_day) {
                 let mut writer = CatalogWriter::new(rocks, state.owner());
@@ -206,25 +211,20 @@ impl Engine {
         Ok(dropped)
     }
 
-    /// Shards for which [`Self::roll_up`] has something to do.
-    pub fn shards_to_roll_up(&self, now_ms: i64) -> Vec<ShardId> {
-        let options = &self.db.options;
-        if options.rollups.longest_ms() <= options.retention_ms {
-            return Vec::new();
-        }
-        self.shards().iter().filter(|shard| shard.is_to_roll_up(now_ms)).map(|shard| shard.id()).collect()
+    /// The age at which this node is configured to roll samples up, in milliseconds; `None` when it drops them instead.
+    pub fn roll_up_after_ms(&self) -> Option<i64> {
+        Some(self.db.options.retention_ms).filter(|retention_ms| *retention_ms < self.history_ms())
     }
 
-    /// Rolls up the days of a shard whose samples are all older than their retention, and then drops these. Answers how many days were
-    /// written. `now_ms` as in [`Self::expire`]; the shard has applied what was acknowledged so far. This reads and writes much; one call at a
-    /// time. It ends with an error, and begins the day anew at the next call, once `goes_on` answers false.
-    pub fn roll_up(&self, shard: ShardId, now_ms: i64, goes_on: &dyn Fn() -> bool) -> Result<usize> {
+    /// Rolls up the days of a shard that its log has named, and drops their raw samples. Answers how many days there were. This reads and
+    /// writes much. It ends with an error, and begins the day anew at the next call, once `goes_on` answers false.
+    pub fn roll_up(&self, shard: ShardId, goes_on: &dyn Fn() -> bool) -> Result<usize> {
         let Some(shard) = self.shard(shard) else { return Ok(0) };
-        let days = shard.roll_up(now_ms, goes_on)?;
-        if days > 0 {
-            self.drop_empty_families(now_ms.saturating_sub(self.db.options.retention_ms).div_euclid(DAY_MS))?;
+        let days = shard.roll_up(goes_on)?;
+        if let Some(last) = days.last() {
+            self.drop_empty_families(last.saturating_add(1))?;
         }
-        Ok(days)
+        Ok(days.len())
     }
 
     /// Drops the families of days before this one that have no tables. Late samples may still come to the day before.
@@ -238,11 +238,15 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes all files anew that hold samples which deletions hide; answers the samples written. What is not sealed yet is
-    /// sealed without them anyway. It ends early once `goes_on` answers false.
+    /// Writes all files anew that hold samples which deletions hide; answers the samples written. Deletions that are not sealed yet
+    /// are sealed first. It ends early once `goes_on` answers false.
     pub fn clean_tombstones(&self, goes_on: &dyn Fn() -> bool) -> Result<u64> {
         let mut samples = 0;
         for shard in self.shards() {
+            shard.state().forget_digest_view();
+            if shard.stats().tombstones > 0 {
+                shard.freeze().map_or(Ok(()), Frozen::seal)?;
+            }
             for bucket in shard.state().unclean() {
                 if !goes_on() {
                     return Ok(samples);
@@ -256,9 +260,12 @@ impl Engine {
     }
 
     /// Puts an image of everything sealed so far into `directory`, which must not exist. An engine opens from it as from its own.
+    /// On return, [`Shard::stamp`] counts every seal that is in it.
     pub fn checkpoint(&self, directory: &Path) -> Result<()> {
         std::fs::create_dir_all(directory).map_err(|e| StorageError::file("create directory", directory, e))?;
-        self.db.rocks.checkpoint(&directory.join("rocks"))
+        self.db.rocks.checkpoint(&directory.join("rocks"))?;
+        self.shards().iter().for_each(|shard| shard.state().wait_for_seal());
+        Ok(())
     }
 
     /// Why nothing in here can be trusted any more, if so. The engine must be opened anew in an empty directory, and its shards
@@ -275,6 +282,11 @@ impl Engine {
     /// Whether a shard's content cannot be trusted any more.
     pub fn is_damaged(&self, id: ShardId) -> bool {
         self.db.damages.has(id)
+    }
+
+    /// Reports a shard as damaged for a reason that was found elsewhere.
+    pub fn report_damage(&self, id: ShardId, reason: &str) {
+        self.db.damages.report(id, &StorageError::corrupt("replica", reason));
     }
 
     /// Keeps the next start from trusting this directory.

@@ -38,6 +38,10 @@ pub enum SeededBug {
     ExpiryByOwnClock,
     /// A file that cannot be opened counts as one that is not there.
     UnreadableIsMissing,
+    /// A follower takes for granted that its leader has all committed entries.
+    LeaderNotChecked,
+    /// An entry changes a day whether or not this replica has rolled it up yet.
+    RollUpNotAwaited,
 }
 
 impl SeededBug {

@@ -114,6 +114,11 @@ impl SeriesSet {
         Some(Self { bitmap })
     }
 
+    /// How many bytes `from_bytes` has read for this set.
+    pub fn read_bytes(&self) -> usize {
+        self.bitmap.get_serialized_size_in_bytes::<Portable>()
+    }
+
     /// Bytes of memory, roughly.
     pub fn memory_bytes(&self) -> usize {
         self.bitmap.get_serialized_size_in_bytes::<Portable>() + 64

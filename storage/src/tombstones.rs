@@ -5,8 +5,8 @@
 //! What is sealed later holds either samples that came after the deletion, or what sealing and compaction have let through: both
 //! leave out what is hidden. So numbers of seals differ between replicas, and what their readers see does not.
 //!
-//! When a shard is loaded and a deletion is replayed, its new bound may cover tables with samples that came after it. That is right:
-//! these samples come again with the log, and a hidden sample is no reason to refuse one or to take it for a duplicate.
+//! A deletion changes files only once a seal has made it part of the image ([`Tombstones::before`]). Until then a restart replays the entries
+//! before it, and these must find the samples that they found the first time.
 //!
 //! A tombstone is forgotten when nothing that it could hide is left.
 
@@ -53,6 +53,12 @@ impl Tombstones {
     /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = &Tombstone> {
         self.list.iter().map(|tombstone| &**tombstone)
+    }
+
+    /// Those of deletions that were applied before a seal began.
+    pub fn before(&self, seal: u64) -> Self {
+        let list: Vec<_> = self.list.iter().filter(|tombstone| tombstone.bound < seal).cloned().collect();
+        Self { last: list.last().map_or(0, |tombstone| tombstone.number), list }
     }
 
     /// How many there are.

@@ -103,14 +103,23 @@ impl World {
     }
 
     /// What happens every minute, as of the beginning of a day.
-    fn maintain(&self, day: i64) -> usize {
+    fn maintain(&mut self, day: i64) -> usize {
         let now_ms = day * DAY_MS + 3_600_000;
         self.engine.expire(now_ms).unwrap();
         self.roll_up(now_ms, &|| true).unwrap()
     }
 
-    fn roll_up(&self, now_ms: i64, goes_on: &dyn Fn() -> bool) -> tern_storage::Result<usize> {
-        self.engine.shards_to_roll_up(now_ms).into_iter().map(|shard| self.engine.roll_up(shard, now_ms, goes_on)).sum()
+    fn roll_up(&mut self, now_ms: i64, goes_on: &dyn Fn() -> bool) -> tern_storage::Result<usize> {
+        self.order_roll_up(now_ms);
+        self.engine.roll_up(0, goes_on)
+    }
+
+    /// As the leader does.
+    fn order_roll_up(&mut self, now_ms: i64) {
+        let days = self.shard.raw_days_before((now_ms - options().retention_ms - 3_600_000).div_euclid(DAY_MS));
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        builder.set_command(&batch::Command::RollUp { now_ms, days });
+        self.apply(builder);
     }
 
     fn restart(&mut self) {
@@ -167,7 +176,7 @@ fn rollups_of_a_shard_without_new_samples_leave_the_disk() {
     world.write_days(FIRST_DAY..FIRST_DAY + 1);
     world.seal();
     assert_eq!(world.maintain(FIRST_DAY + 5), 1);
-    let on_disk_at = |day: i64| {
+    let mut on_disk_at = |day: i64| {
         world.maintain(day);
         let mut bytes = 0;
         let mut count = |more| {
@@ -222,6 +231,7 @@ fn a_deletion_takes_the_buckets_that_it_touches() {
     };
     assert_eq!(hidden(&world.shard), (47, 576 - 12, 48), "hidden at once");
     assert_eq!(world.shard.stats().tombstones, 1);
+    world.seal();
     world.maintain(FIRST_DAY + 4);
     assert_eq!(hidden(&world.shard), (47, 576 - 12, 48), "gone");
     assert_eq!(world.shard.stats().tombstones, 0);
@@ -250,7 +260,10 @@ fn a_new_replica_gets_the_rollups_too() {
         let mut import = engine.import(0, 1).unwrap();
         frames.iter().for_each(|frame| import.push(frame).unwrap());
         import.finish().unwrap();
-        let (_, shard) = open(&disk);
+        let (engine, shard) = open(&disk);
+        // The log after the image: for the late one it is a replay.
+        let mut copy = World { disk, engine, shard: Arc::clone(&shard), entries: world.entries - 1 };
+        copy.maintain(FIRST_DAY + 4);
         for resolution in Resolution::ALL {
             for series in [0, 1] {
                 let days = FIRST_DAY..FIRST_DAY + 3;
@@ -506,14 +519,14 @@ fn a_seal_beside_a_rollup_keeps_its_files() {
         world.write(days.clone().map(|day| (0, day * DAY_MS + round * 3_600_000 + 1, 1.0)));
         world.seal();
         world.write(days.clone().map(|day| (0, day * DAY_MS + (round + 12) * 3_600_000 + 1, 1.0)));
+        world.order_roll_up(now_ms);
         let frozen = shard.freeze().unwrap();
         let engine = Arc::clone(&world.engine);
-        let rolling = std::thread::spawn(move || engine.roll_up(0, now_ms, &|| true));
-        let sealed = frozen.persist().unwrap();
+        let rolling = std::thread::spawn(move || engine.roll_up(0, &|| true));
+        frozen.persist().unwrap();
         rolling.join().unwrap().unwrap();
-        assert_eq!(sealed.samples, DAYS as u64);
         shard.release(frozen);
-        world.engine.roll_up(0, now_ms, &|| true).unwrap();
+        world.roll_up(now_ms, &|| true).unwrap();
         let (buckets, raw) = read(&world.shard, 0, days.clone(), Resolution::Hour);
         assert_eq!(count(&buckets) as i64 + raw as i64, DAYS * 2 * (round + 1), "round {round}");
     }

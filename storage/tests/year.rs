@@ -93,7 +93,11 @@ impl World {
             self.shard.compact(bucket).unwrap();
         }
         self.engine.expire(now_ms).unwrap();
-        self.engine.roll_up(0, now_ms, &|| true).unwrap();
+        let days = self.shard.raw_days_before((now_ms - self.engine.roll_up_after_ms().unwrap() - 3_600_000).div_euclid(DAY_MS));
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        builder.set_command(&batch::Command::RollUp { now_ms, days });
+        self.apply(builder.encode().into());
+        self.engine.roll_up(0, &|| true).unwrap();
         let candidates = self.shard.series_without_samples(None, 1 << 20);
         if !candidates.is_empty() {
             let token = self.entry;

@@ -11,4 +11,5 @@ pub mod membership;
 mod prometheus;
 mod old_directories;
 mod history;
+mod divergence;
 mod chaos;

@@ -71,3 +71,33 @@ async fn two_servers_become_one_without_gaps() -> TestResult {
     assert_eq!(cluster.client(1).number("count_over_time(alone[20m])", (start / 1000 + 600) as f64).await?, Some(2.0));
     cluster.finish()
 }
+
+#[tokio::test]
+async fn each_series_of_a_request_or_import_is_judged_by_its_own_label() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 3, &ARGUMENTS).await?;
+    let (start, client) = (recent_second() - 900, cluster.client(1));
+    let series = |name: &str, replica: &str, second: i64| TimeSeries {
+        labels: labels(&[("__name__", name), ("replica", replica)][..if replica.is_empty() { 1 } else { 2 }]),
+        samples: vec![Sample { value: 1.0, timestamp: (start + second) * 1000 }],
+        ..TimeSeries::default()
+    };
+    for scrape in 0..6 {
+        let mut timeseries = vec![series("paired", "a", scrape * 60), series("alone", "", scrape), series("paired", "b", scrape * 60 + 30)];
+        timeseries.rotate_left(scrape as usize % 3);
+        let request = WriteRequest { timeseries, metadata: Vec::new() };
+        expect_status(&client.remote_write(RemoteWriteVersion::V1, compressed(&request)).await?, 204);
+    }
+    for (replica, offset) in [("a", 0), ("b", 20)] {
+        let times: Vec<i64> = (0..6).map(|scrape| (start + scrape * 60 + offset) * 1000).collect();
+        let line = serde_json::json!({"metric": {"__name__": "imported", "replica": replica}, "values": vec![1; 6], "timestamps": times});
+        expect_status(&client.post("/api/v1/import", &[], format!("{line}\n")).await?, 204);
+    }
+    for name in ["paired", "alone", "imported"] {
+        assert_eq!(
+            client.number(&format!("count_over_time({name}{{replica=\"\"}}[20m])"), (start + 600) as f64).await?,
+            Some(6.0),
+            "{name}"
+        );
+    }
+    cluster.finish()
+}

@@ -89,6 +89,7 @@ fn settings(chance: &mut Chance) -> Settings {
         meta_seal_entries: chance.between(3, 100),
         reconcile_interval: Duration::from_millis(250),
         balance_interval: chance.per_mille(500).then(|| Duration::from_secs(5)),
+        consistency_check_interval: Some(Duration::from_secs(1)),
         snapshot_idle_timeout: Duration::from_secs(5),
         replace_after: chance.per_mille(500).then(|| chance.milliseconds(500, 8_000)),
         ..Settings::default()

@@ -143,6 +143,7 @@ impl Run {
                 }
             }
         }
+        tell!(self.trace, "{} consistency checks", self.cluster.up().map(|(_, it)| it.node.status().consistency_checks).sum::<u64>());
         let oracle = self.oracle.lock();
         tell!(self.trace, "{} samples acknowledged, {} reads, {} writes without an answer", oracle.total(), oracle.reads, oracle.refused);
         Ok(())

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster::check_results::CheckResults;
 use crate::cluster::cluster_time::ClusterTime;
 use crate::groups::group::Common;
 use crate::groups::open_groups::OpenGroups;
@@ -30,6 +32,9 @@ pub struct NodeContext {
     pub groups: Arc<OpenGroups>,
     pub proposals: Proposals,
     pub barriers: Arc<ReadBarriers>,
+    pub check_results: Mutex<CheckResults>,
+    /// When the data directory was last copied before a replica was replaced; locked while it is.
+    pub copy_kept_at: tokio::sync::Mutex<Option<tokio::time::Instant>>,
 }
 
 impl NodeContext {
@@ -42,7 +47,20 @@ impl NodeContext {
         let proposals = Proposals::new(common.clone(), Arc::clone(&groups), leaders, start, closing.clone());
         let (ready, time) = (AtomicBool::new(false), ClusterTime::begin());
         let started_ms = runtime::clock_ms();
-        Arc::new(Self { common, meta, shard_map, closing, ready, started_ms, time, groups, proposals, barriers })
+        Arc::new(Self {
+            common,
+            meta,
+            shard_map,
+            closing,
+            ready,
+            started_ms,
+            time,
+            groups,
+            proposals,
+            barriers,
+            check_results: Mutex::default(),
+            copy_kept_at: None.into(),
+        })
     }
 
     pub fn local(&self) -> NodeId {

@@ -11,6 +11,9 @@
 //!    follows them: they go. Then the group is opened; the log behind the image is applied.
 //!
 //! A log that was never purged needs no image: everything is applied anew.
+//!
+//! A replica whose committed entries the leader lacks has *diverged* (`Group::check_leader`). Its log is as wrong as its image, so it is closed
+//! at once, and both are replaced by an image of a leader that a majority confirms. This holds for the meta group too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,15 +21,17 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use proto::raft as wire;
-use storage::{SeededBug, SnapshotImport};
+use storage::SeededBug;
 
 use crate::cluster::context::NodeContext;
-use crate::cluster::status;
+use crate::cluster::{data_copy, status};
 use crate::error::NodeError;
 use crate::groups::group::Group;
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::Request;
-use crate::state_machine::snapshot::{Image, Snapshot, blocking, write_marker};
+use crate::state_machine::snapshot::{
+    Image, KEY_MARKER, KEY_META_IMAGE, Snapshot, blocking, encode_marker, encode_meta_image, write_marker,
+};
 use crate::transport::network::peer_client;
 use crate::transport::peers::Lane;
 use crate::transport::transfer::{self, Head};
@@ -37,14 +42,39 @@ const SEAL_PATIENCE: Duration = Duration::from_secs(120);
 /// Between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// For a leader to confirm that it leads.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What is wrong with a replica.
+#[derive(Clone, Copy)]
+pub enum Fault {
+    /// Its image is damaged, incomplete, or differs from the majority's.
+    Image,
+    /// Its log contradicts that of this leader.
+    Diverged { leader: NodeId },
+}
+
 /// Heals a group, however often it takes; ends early only when the node closes.
-pub async fn run(context: Arc<NodeContext>, group: GroupId, incarnation: u64, reason: String) {
+pub async fn run(context: Arc<NodeContext>, group: GroupId, incarnation: u64, fault: Fault, reason: String) {
     let node = context.local();
-    tracing::error!(node, group, reason, "the replica's image is damaged; another one is fetched, and this one is kept until then");
+    if let Fault::Diverged { .. } = fault {
+        let index = context.groups.get(group).and_then(|group| group.applied()).unwrap_or(0);
+        let description = format!("node {node} has diverged from the leader and is fetched anew: {reason}");
+        context.check_results.lock().report(&wire::Mismatch { group, index, description });
+    } else {
+        tracing::error!(node, group, reason, "the replica's image is damaged; another one is fetched, and this one is kept until then");
+    }
     loop {
-        match context.closing.run_until_cancelled(heal(&context, group, incarnation)).await {
+        let attempt = async {
+            match fault {
+                Fault::Image => heal(&context, group, incarnation).await,
+                Fault::Diverged { leader } => replace_diverged(&context, group, incarnation, leader).await,
+            }
+        };
+        match context.closing.run_until_cancelled(attempt).await {
             None | Some(Err(NodeError::ShuttingDown)) => return,
             Some(Ok(())) => {
+                context.check_results.lock().outvoted.remove(&group);
                 tracing::info!(node, group, "the replica is healed");
                 return;
             }
@@ -52,6 +82,46 @@ pub async fn run(context: Arc<NodeContext>, group: GroupId, incarnation: u64, re
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+}
+
+async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, incarnation: u64, leader: NodeId) -> Result<(), NodeError> {
+    context.groups.close(id).await;
+    keep_copy(context).await?;
+    let (leader, committed) = confirmed_leader(context, id, leader).await?;
+    let Received { marker, image } = receive(context, leader, id, committed).await?;
+    let last = marker.meta.last_log_id.ok_or_else(|| NodeError::Refused("the leader's image is empty".into()))?;
+    let replace = async {
+        let log = LogStore::open(id, context.common.writer.clone(), &context.common.settings)?;
+        match image {
+            Image::Meta(image) => log.reset((KEY_META_IMAGE, encode_meta_image(id, &marker, &image)), last).await,
+            Image::ReceivedShard { import, .. } => {
+                log.reset((KEY_MARKER, encode_marker(&Marker { image: import.stamp(), ..marker })), last).await?;
+                blocking(move || import.finish()).await.map(drop)
+            }
+            Image::LocalShard { .. } => Err(std::io::Error::other("no image was received")),
+        }
+    };
+    replace.await.map_err(|e| NodeError::storage("replace log and image", e))?;
+    context.groups.open(id, incarnation).await.map(drop)
+}
+
+/// The leader that a majority confirms without this node, and its commit index. An image up to there holds all that this replica's log
+/// may be counted for.
+async fn confirmed_leader(context: &NodeContext, group: GroupId, last_leader: NodeId) -> Result<(NodeId, u64), NodeError> {
+    for node in std::iter::once(last_leader).chain(donors(context, group)) {
+        let request = wire::ReadIndexRequest { group, deadline_ms: READ_INDEX_TIMEOUT.as_millis() as u32 };
+        if let Ok(mut client) = peer_client(&context.common.peers, node, Lane::Control)
+            && let Ok(Ok(answer)) = tokio::time::timeout(READ_INDEX_TIMEOUT, client.read_index(request)).await
+            && answer.get_ref().confirmed
+        {
+            return Ok((node, answer.get_ref().index));
+        }
+    }
+    Err(NodeError::Refused("no leader has a majority without this node; start the other nodes".into()))
+}
+
+async fn keep_copy(context: &NodeContext) -> Result<(), NodeError> {
+    data_copy::keep_before_replacing(context).await.map_err(|e| NodeError::storage("keep a copy of the data directory", e))
 }
 
 /// Nodes that have another replica of the group.
@@ -86,9 +156,14 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId, incarnation: u64) -> Resu
             LogStore::open(id, context.common.writer.clone(), &context.common.settings).map_err(|e| NodeError::storage("open log", e))?
         }
     };
-    let received = match log.purged_index() {
+    // Applying its own log again might lead to the same difference, so the image must reach beyond it.
+    let outvoted_at = context.check_results.lock().outvoted.get(&id).copied();
+    if outvoted_at.is_some() {
+        keep_copy(context).await?;
+    }
+    let received = match log.purged_index().max(outvoted_at) {
         None => None,
-        Some(purged) => Some(receive_from_any(context, id, purged).await?),
+        Some(at_least) => Some(receive_from_any(context, id, at_least).await?),
     };
     context.groups.close(id).await;
     match received {
@@ -107,7 +182,7 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId, incarnation: u64) -> Resu
 /// A donor's image, complete and not yet in the place of the shard's content.
 struct Received {
     marker: Marker,
-    import: Box<SnapshotImport>,
+    image: Image,
 }
 
 /// Puts a received image in the place of the shard's content. The group is closed.
@@ -115,7 +190,9 @@ struct Received {
 /// The marker comes first, with the stamp of the new image: the present content may go further than the received one, and a marker that says
 /// so must never stand behind that. After a crash between the two the present content is too old for its marker, so it is healed again.
 async fn install(context: &NodeContext, group: GroupId, log: &LogStore, received: Received) -> Result<(), NodeError> {
-    let Received { marker, import } = received;
+    let Received { marker, image: Image::ReceivedShard { import, .. } } = received else {
+        return Err(NodeError::Refused("the image is not a shard's".into()));
+    };
     let purged = log.purged_index();
     let applied = marker.meta.last_log_id;
     if applied.map(|id| id.index()) < purged {
@@ -156,10 +233,7 @@ async fn receive(context: &Arc<NodeContext>, donor: NodeId, group: GroupId, at_l
         return Err(failed("use an image")("it is not the one that was asked for".into()));
     }
     let data = transfer::receive(&head, &context.common.engine, frames).await.map_err(|e| failed("receive an image")(e.to_string()))?;
-    let Image::ReceivedShard { import, .. } = data.image else {
-        return Err(failed("use an image")("it is not a shard's".into()));
-    };
-    Ok(Received { marker: head.marker, import })
+    Ok(Received { marker: head.marker, image: data.image })
 }
 
 /// For a donor: an image that contains the entries up to `at_least`. A replica that doubts its own image gives none.

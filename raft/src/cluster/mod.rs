@@ -3,11 +3,13 @@
 //! [`controller`] changes the cluster while this node leads the meta group, and [`replicas`] follows what was decided.
 
 pub mod cluster_time;
+pub mod check_results;
 pub mod context;
 pub mod status;
 pub mod members;
 pub mod founding;
 pub mod replacement;
+pub mod data_copy;
 pub mod heal;
 pub mod replicas;
 pub mod controller;

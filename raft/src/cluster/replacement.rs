@@ -33,8 +33,8 @@ use crate::types::{GroupId, NodeId, shard_of};
 const TOKEN_FILE: &str = "replacement";
 /// Folders with this prefix hold what was put aside.
 const ASIDE_PREFIX: &str = "damaged-";
-const LOG: &str = "log";
-const STATE: &str = "state";
+pub(super) const LOG: &str = "log";
+pub(super) const STATE: &str = "state";
 /// Between two questions for who has a sound replica.
 const DONOR_INTERVAL: Duration = Duration::from_secs(1);
 const DONOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -172,7 +172,7 @@ fn set_aside(folder: &Path, node: u64) -> std::io::Result<()> {
 }
 
 /// A new folder for damaged files.
-fn aside(folder: &Path, node: NodeId) -> std::io::Result<PathBuf> {
+pub(super) fn aside(folder: &Path, node: NodeId) -> std::io::Result<PathBuf> {
     let mut number = 1;
     loop {
         let aside = folder.join(format!("{ASIDE_PREFIX}{node}-{number}"));

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::cluster::context::NodeContext;
 use crate::cluster::founding::{self, initialize};
 use crate::cluster::heal;
+use crate::cluster::heal::Fault;
 use crate::error::NodeError;
 use crate::groups::group::{Common, Group, StopReason, Stopped};
 use crate::identity::{self, Card};
@@ -108,7 +109,7 @@ impl Keeper {
             }
             let open = match self.context.groups.open(group, incarnation).await {
                 Err(NodeError::ImageLost { reason, .. }) => {
-                    self.heal(group, incarnation, reason);
+                    self.heal(group, incarnation, Fault::Image, reason);
                     continue;
                 }
                 opened => opened?,
@@ -144,19 +145,19 @@ impl Keeper {
         }
         for (shard, reason) in engine.damaged_shards() {
             if let Some(&incarnation) = wanted.get(&group_of(shard)) {
-                self.heal(group_of(shard), incarnation, reason);
+                self.heal(group_of(shard), incarnation, Fault::Image, reason);
             }
         }
     }
 
-    fn heal(&self, group: GroupId, incarnation: u64, reason: String) {
+    fn heal(&self, group: GroupId, incarnation: u64, fault: Fault, reason: String) {
         // Alone, it goes on with what can be read, and says of the rest that it cannot.
         if heal::donors(&self.context, group).is_empty() || !self.context.groups.begin_healing(group) {
             return;
         }
         let context = Arc::clone(&self.context);
         runtime::spawn(async move {
-            heal::run(Arc::clone(&context), group, incarnation, reason).await;
+            heal::run(Arc::clone(&context), group, incarnation, fault, reason).await;
             context.groups.end_healing(group);
         });
     }
@@ -312,6 +313,10 @@ impl Keeper {
                 }
                 tracing::error!(group, reason, "storage failed; the process ends");
                 runtime::end_process(&reason);
+            }
+            StopReason::Diverged { leader, reason } => {
+                let Some(open) = self.context.groups.get(group) else { return };
+                self.heal(group, open.incarnation, Fault::Diverged { leader }, reason);
             }
             StopReason::Panic => {
                 let Some(dead) = self.context.groups.get(group) else { return };

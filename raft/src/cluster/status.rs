@@ -34,6 +34,7 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         state: format!("{:?}", member.state).to_lowercase(),
     });
     let room = context.common.space.room();
+    let results = context.check_results.lock();
     wire::NodeStatus {
         node_id: context.local(),
         cluster_id: state.cluster_id.clone(),
@@ -47,6 +48,10 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         disk_bytes: room.map(|room| room.total),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_ms: Some(context.started_ms),
+        roll_up_after_ms: context.common.engine.roll_up_after_ms(),
+        consistency_checks: results.checks,
+        consistency_mismatches: results.mismatches,
+        mismatches: results.recent(),
     }
 }
 
@@ -152,4 +157,10 @@ fn damaged_groups(context: &NodeContext) -> Vec<GroupId> {
 /// Whether a node says that it holds a group with everything up to an entry, and knows of no damage.
 pub fn has_whole(status: &wire::NodeStatus, group: GroupId, upto: u64) -> bool {
     !status.damaged_groups.contains(&group) && status.groups.iter().any(|it| it.group == group && it.applied_index >= upto)
+}
+
+/// The voter that has most of the log.
+pub fn heir(group: &wire::GroupStatus, local: NodeId) -> Option<NodeId> {
+    let others = group.lags.iter().filter(|lag| lag.node_id != local && group.voters.contains(&lag.node_id));
+    others.min_by_key(|lag| lag.entries).map(|lag| lag.node_id)
 }

@@ -7,26 +7,26 @@ use bytes::Bytes;
 use crate::groups::group::Group;
 use crate::types::EntryPayload;
 
-/// Entries of one shard.
-pub struct AppliedEntries {
-    /// Batches joined, as `storage::batch::parts` takes them, one for each entry that has some.
-    pub payloads: Vec<Bytes>,
-    /// The last entry that was looked at.
-    pub upto: u64,
-    /// The log begins behind this entry.
-    pub purged: u64,
+/// An applied entry of a shard.
+pub struct AppliedEntry {
+    pub index: u64,
+    /// Joined, as `storage::batch::parts` takes them; `None` for entries of Raft itself.
+    pub batches: Option<Bytes>,
 }
 
-/// Those behind the entry `after` that are applied here, as many as are read at once.
-pub fn applied_entries(group: &Group, after: u64) -> io::Result<AppliedEntries> {
-    let purged = group.log.purged_index().unwrap_or(0);
-    let from = after.max(purged);
-    let applied = group.applied().unwrap_or(0);
-    let entries = if applied > from { group.log.entries(from + 1..applied + 1)? } else { Vec::new() };
-    let upto = entries.last().map_or(from, |entry| entry.log_id.index());
-    let payloads = entries.into_iter().filter_map(|entry| match entry.payload {
-        EntryPayload::Normal(payload) => Some(payload.body),
-        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+/// The applied entries that follow the entry `after`, without a gap, as many as are read at once. None when the log is purged there.
+pub fn applied_entries(group: &Group, after: u64) -> io::Result<Vec<AppliedEntry>> {
+    let entries = group.log.entries(after + 1..group.applied().unwrap_or(0) + 1)?;
+    // After reading: a purge may have come at any moment.
+    if group.log.purged_index() > Some(after) {
+        return Ok(Vec::new());
+    }
+    let entries = (after + 1..).zip(entries).map(|(index, entry)| {
+        assert_eq!(entry.log_id.index(), index, "invariant: the log of group {} has a gap", group.id);
+        match entry.payload {
+            EntryPayload::Normal(payload) => AppliedEntry { index, batches: Some(payload.body) },
+            EntryPayload::Blank | EntryPayload::Membership(_) => AppliedEntry { index, batches: None },
+        }
     });
-    Ok(AppliedEntries { payloads: payloads.collect(), upto, purged })
+    Ok(entries.collect())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
-use storage::Engine;
+use storage::{Engine, SeededBug};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ use crate::state_machine::snapshot::{read_marker, read_meta_image};
 use crate::transport::network::NetworkFactory;
 use crate::transport::peers::Peers;
 use crate::transport::transfer::SnapshotsUnderWay;
-use crate::types::{GroupId, META_GROUP, Marker, NodeId, TypeConfig, shard_of};
+use crate::types::{EntryAt, GroupId, LogId, META_GROUP, Marker, NodeId, TypeConfig, Vote, shard_of};
 
 /// Raft with our state machine.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -58,6 +58,8 @@ pub struct Stopped {
 pub enum StopReason {
     /// Disk or a poisoned replica: the process must end.
     Storage(String),
+    /// The log of this leader lacks entries that are committed here: the replica is fetched anew.
+    Diverged { leader: NodeId, reason: String },
     /// A panic in Raft's own task: the group is opened anew.
     Panic,
 }
@@ -87,7 +89,11 @@ pub struct Group {
     heard: Mutex<Instant>,
     /// Whether entries were refused for want of room: what is applied here may be old.
     behind: AtomicBool,
-    applied: watch::Receiver<Option<u64>>,
+    has_diverged: AtomicBool,
+    /// The term of the vote when the group was opened.
+    opened_in_term: u64,
+    stopped: mpsc::UnboundedSender<Stopped>,
+    applied: watch::Receiver<Option<EntryAt>>,
     view: watch::Receiver<(View, Instant)>,
 }
 
@@ -97,6 +103,7 @@ impl Group {
     pub async fn open(id: GroupId, incarnation: u64, common: &Common) -> Result<Arc<Self>, NodeError> {
         let log = LogStore::open(id, common.writer.clone(), &common.settings).map_err(|e| NodeError::storage("open log", e))?;
         let opened_at = log.last_index();
+        let opened_in_term = log.vote_and_committed().0.map_or(0, |vote| vote.leader_id.term);
         let (machine, durable) = open_machine(id, incarnation, common, &log)?;
         let durable = Arc::new(durable);
         let (applied_sender, applied) = watch::channel(None);
@@ -126,6 +133,9 @@ impl Group {
             image_lock,
             heard: Mutex::new(Instant::now()),
             behind: AtomicBool::new(false),
+            has_diverged: AtomicBool::new(false),
+            opened_in_term,
+            stopped: common.stopped.clone(),
             applied,
             view,
         }))
@@ -139,6 +149,33 @@ impl Group {
     /// To be called when another node's request as the group's leader arrives.
     pub fn hear(&self) {
         *self.heard.lock() = Instant::now();
+    }
+
+    /// To be called with the entries that a leader's request names, before Raft sees it. Raft relies on every leader having all committed
+    /// entries, and does not check. That is not so after nodes were restored from copies of different ages.
+    ///
+    /// Errors when the replica has diverged; it takes no further request then, and is fetched anew.
+    pub fn check_leader(&self, leader: &Vote, named: impl IntoIterator<Item = LogId>) -> Result<(), String> {
+        let durable = self.durable.last();
+        let (vote, committed) = self.log.vote_and_committed();
+        if let Some(committed) = committed.max(durable).filter(|_| !SeededBug::LeaderNotChecked.is_on())
+            && vote.is_none_or(|vote| vote.leader_id <= leader.leader_id)
+            && *committed.committed_leader_id() <= leader.leader_id
+            && let Some(entry) = named.into_iter().find(|entry| !fit_one_log(entry, &committed))
+            && !self.has_diverged.swap(true, Ordering::SeqCst)
+        {
+            let reason = format!("entry {committed} is committed here, and the leader has {entry}");
+            let _ =
+                self.stopped.send(Stopped { group: self.id, reason: StopReason::Diverged { leader: leader.leader_id.node_id, reason } });
+        }
+        if self.has_diverged.load(Ordering::SeqCst) { Err(format!("this replica of group {} is being replaced", self.id)) } else { Ok(()) }
+    }
+
+    /// Whether this replica is known not to have diverged: it has followed a leader since it was opened, or restored from a copy.
+    pub fn is_verified(&self) -> bool {
+        self.is_recovered()
+            && !self.has_diverged.load(Ordering::SeqCst)
+            && self.applied.borrow().is_some_and(|it| it.term >= self.opened_in_term)
     }
 
     /// Whether entries from the leader were refused, and none taken since.
@@ -229,14 +266,20 @@ impl Group {
 
     /// Index of the last applied entry.
     pub fn applied(&self) -> Option<u64> {
-        *self.applied.borrow()
+        self.applied.borrow().map(|entry| entry.index)
     }
 
-    /// Returns when the entry at `index` is applied. False when the group was closed before.
-    pub async fn wait_applied(&self, index: u64) -> bool {
+    /// Returns when a committed entry is applied; a diverged replica may have another one at its index. False when the group was closed before.
+    pub async fn wait_applied(&self, entry: EntryAt) -> bool {
         let mut applied = self.applied.clone();
-        applied.wait_for(|applied| applied.is_some_and(|applied| applied >= index)).await.is_ok()
+        applied.wait_for(|applied| applied.is_some_and(|applied| applied.covers(entry))).await.is_ok()
     }
+}
+
+/// Terms never fall within a log, and an index has one entry.
+fn fit_one_log(left: &LogId, right: &LogId) -> bool {
+    let by_leader = left.committed_leader_id().cmp(right.committed_leader_id());
+    by_leader.is_eq() || by_leader == left.index().cmp(&right.index())
 }
 
 fn open_machine(id: GroupId, incarnation: u64, common: &Common, log: &LogStore) -> Result<(Machine, DurableImage), NodeError> {

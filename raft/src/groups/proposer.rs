@@ -197,6 +197,7 @@ fn answer_all(waiting: Vec<WaitingProposal>, result: Result<ClientWriteResult<Ty
 }
 
 fn answer_each(waiting: Vec<WaitingProposal>, answers: Vec<PartAnswer>, entry: EntryAt) {
+    assert!(entry.index > 0, "invariant: batches are acknowledged without a committed entry");
     // A caller that gave up is not there to hear.
     for (waiting, answer) in waiting.into_iter().zip(answers) {
         let answer = answer.map(|proposed| Applied { proposed, entry });

@@ -131,6 +131,22 @@ impl LogStore {
         self.shared.writer.barrier().await
     }
 
+    /// Forgets the log but not the vote, and goes on behind an image. `image` is the key and value that record it. As [`Self::wipe`] otherwise.
+    pub async fn reset(&self, image: (&'static str, Bytes), last: LogId) -> io::Result<()> {
+        let vote = self.vote_and_committed().0.map(|vote| (KEY_VOTE, Bytes::from(convert::vote_to_proto(&vote).encode_to_vec())));
+        let purged = (KEY_PURGED, Bytes::from(convert::log_id_to_proto(&last).encode_to_vec()));
+        let Shared { group, writer, .. } = &*self.shared;
+        writer.submit(Request::Drop { group: *group, kept: vote.into_iter().chain([purged, image]).collect() });
+        writer.submit(Request::Purge { group: *group, upto: last.index() });
+        writer.barrier().await
+    }
+
+    /// The vote, and the last entry known to be committed, as of one moment.
+    pub fn vote_and_committed(&self) -> (Option<Vote>, Option<LogId>) {
+        let state = self.shared.state.lock();
+        (state.vote, state.committed)
+    }
+
     /// What the disk holds of these entries, or of the first of them: for judges that compare logs.
     pub fn listing(&self, range: Range<u64>) -> io::Result<Vec<LogLine>> {
         let bytes_max = usize::try_from(self.shared.read_bytes_max).unwrap_or(usize::MAX);
@@ -332,13 +348,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (completion, done) = oneshot::channel();
-        self.shared.state.lock().vote = Some(*vote);
-        if SeededBug::VoteNotSynced.is_on() {
-            self.submit_meta(KEY_VOTE, convert::vote_to_proto(vote).encode_to_vec(), Completion::None);
-            return Ok(());
-        }
+        let (group, before) = (self.shared.group, self.shared.state.lock().vote.replace(*vote));
+        assert!(before.is_none_or(|before| before.leader_id <= vote.leader_id), "invariant: group {group} votes {vote} after {before:?}");
         self.submit_meta(KEY_VOTE, convert::vote_to_proto(vote).encode_to_vec(), Completion::Waiter(completion));
-        done.await.map_err(|_| io::Error::other("the log writer has stopped"))
+        if !SeededBug::VoteNotSynced.is_on() {
+            done.await.map_err(|_| io::Error::other("the log writer has stopped"))?;
+        }
+        let saved = self.shared.writer.db().get_meta(group, KEY_VOTE).map_err(io::Error::other)?.map(decode_vote).transpose()?;
+        assert!(saved == Some(*vote), "invariant: group {group} answers with the vote {vote}, and has saved {saved:?}");
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -396,6 +414,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let end = state.last.map_or(0, |last| last.index() + 1);
         state.drop_tail_after(last.map(|last| last.index()));
         if start < end {
+            let committed = state.committed.max(state.purged).map(|id| id.index());
+            assert!(committed < Some(start), "invariant: group {} truncates from {start}, committed is {committed:?}", shared.group);
             state.last = last;
             shared.writer.submit(Request::Truncate { group: shared.group, from: start });
         }

@@ -1,4 +1,4 @@
-//! Samples that are older than the retention go, or become aggregates, by the time that the cluster agrees on.
+//! Samples that are older than the retention go, by the time that the cluster agrees on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::cluster::context::NodeContext;
 use crate::maintenance::series_removal;
 use crate::meta::agreed_time::AgreedTime;
 use crate::runtime;
-use crate::types::{META_GROUP, group_of};
+use crate::types::META_GROUP;
 
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that has just started looks this often for the cluster's time.
@@ -21,7 +21,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 pub async fn run(context: Arc<NodeContext>) {
     let mut meta = context.meta.clone();
     let mut known = None;
-    let mut rolling = None;
+    let mut removing = None;
     while !context.closing.is_cancelled() {
         if AgreedTime::of(&meta.borrow_and_update()) != known
             && let Some(time) = present_time(&context).await
@@ -30,10 +30,9 @@ pub async fn run(context: Arc<NodeContext>) {
             context.time.hear(time);
             expire(&context, time).await;
             // It may take minutes, and the cluster's time goes on.
-            if rolling.as_ref().is_none_or(JoinHandle::is_finished) {
+            if removing.as_ref().is_none_or(JoinHandle::is_finished) {
                 let context = Arc::clone(&context);
-                rolling = Some(runtime::spawn(async move {
-                    roll_up(Arc::clone(&context), time).await;
+                removing = Some(runtime::spawn(async move {
                     series_removal::run(&context).await;
                 }));
             }
@@ -48,7 +47,7 @@ pub async fn run(context: Arc<NodeContext>) {
 
 /// The time that the present leader has written down, if it has. A node that was away applies what it missed, times long past, one after the
 /// other: only behind a read barrier stands the last.
-async fn present_time(context: &Arc<NodeContext>) -> Option<AgreedTime> {
+pub(super) async fn present_time(context: &Arc<NodeContext>) -> Option<AgreedTime> {
     let term = context.groups.get(META_GROUP)?.view().term;
     AgreedTime::of(&context.state()).filter(|time| time.term == term)?;
     context.barriers.pass(META_GROUP, Instant::now() + BARRIER_TIMEOUT).await.ok()?;
@@ -63,28 +62,5 @@ async fn expire(context: &NodeContext, time: AgreedTime) {
         Ok(0) => {}
         Ok(runs) => tracing::info!(runs, "dropped expired samples"),
         Err(error) => tracing::error!(%error, "drop expired samples"),
-    }
-}
-
-async fn roll_up(context: Arc<NodeContext>, time: AgreedTime) {
-    let (engine, now_ms) = (Arc::clone(&context.common.engine), time.expiry_ms());
-    let due = runtime::blocking({
-        let engine = Arc::clone(&engine);
-        move || engine.shards_to_roll_up(now_ms)
-    });
-    // Fails only when the node closes.
-    for shard in due.await.unwrap_or_default() {
-        // A replica that lags would roll up what it has, without what is still to come.
-        if context.barriers.pass(group_of(shard), Instant::now() + BARRIER_TIMEOUT).await.is_err() {
-            continue;
-        }
-        let (engine, closing) = (Arc::clone(&engine), context.closing.clone());
-        let rolled = runtime::blocking(move || engine.roll_up(shard, now_ms, &|| !closing.is_cancelled())).await;
-        match rolled.map_err(std::io::Error::other).and_then(|rolled| rolled.map_err(std::io::Error::other)) {
-            Ok(0) => {}
-            Ok(days) => tracing::info!(shard, days, "rolled up old samples"),
-            Err(_) if context.closing.is_cancelled() => return,
-            Err(error) => tracing::error!(shard, %error, "roll up old samples"),
-        }
     }
 }

@@ -136,6 +136,8 @@ async fn seal(context: &NodeContext, group: &Group, history: &mut History) -> Re
         }
     };
     let Some(upto) = sealed.map(|id| id.index()) else { return Ok(()) };
+    let durable = group.durable.index();
+    assert!(Some(upto) <= durable, "invariant: group {} has a snapshot up to {upto} and is durable up to {durable:?}", group.id);
     tracing::info!(node = context.local(), group = group.id, upto, took_ms = begun.elapsed().as_millis() as u64, "sealed");
     *history = History { sealed_at: Instant::now(), replayed: 0, sealed_bytes: appended, images: std::mem::take(&mut history.images) };
     history.images.push_back((upto, appended));
@@ -165,6 +167,11 @@ async fn purge(context: &NodeContext, group: &Group, history: &mut History) {
     let for_readers = if context.common.space.get() == Space::Ample { READERS_BYTES_MAX } else { 0 };
     let forced = take_purgeable(&mut history.images, appended, retain.max(for_readers), snapshots);
     let Some(upto) = forced.or(purgeable) else { return };
+    // A group that was opened with another image may have less than the one before.
+    let Some(upto) = group.durable.index().map(|durable| upto.min(durable)) else { return };
+    if let Some(shard) = shard_of(group.id).and_then(|shard| context.common.engine.shard(shard)) {
+        shard.purge_journal(upto);
+    }
     if let Err(error) = group.raft.trigger().purge_log(upto).await {
         tracing::debug!(group = group.id, %error, "purge log");
     }

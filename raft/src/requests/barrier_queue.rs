@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::types::GroupId;
+use crate::types::{EntryAt, GroupId};
 
 /// Who waits for what.
 #[derive(Default)]
@@ -29,7 +29,7 @@ struct WaitingReader {
 pub struct Waiter {
     pub group: GroupId,
     pub deadline: Instant,
-    index: oneshot::Sender<u64>,
+    index: oneshot::Sender<EntryAt>,
 }
 
 /// Callers that are served together.
@@ -40,9 +40,9 @@ pub struct BarrierRound {
 /// What a caller has to do besides waiting.
 pub enum Ticket {
     /// Somebody else confirms.
-    Wait(oneshot::Receiver<u64>),
+    Wait(oneshot::Receiver<EntryAt>),
     /// Serve [`BarrierQueues::next_round`] in a task of its own, then wait.
-    Lead(oneshot::Receiver<u64>),
+    Lead(oneshot::Receiver<EntryAt>),
 }
 
 impl WaitingReader {
@@ -103,7 +103,7 @@ impl BarrierRound {
     }
 
     /// The group's leader is confirmed: everything acknowledged before the round began is at or below `index`.
-    pub fn confirm(&mut self, group: GroupId, index: u64) {
+    pub fn confirm(&mut self, group: GroupId, index: EntryAt) {
         for caller in self.callers.extract_if(.., |caller| caller.group == group) {
             let _ = caller.index.send(index);
         }
@@ -134,8 +134,8 @@ mod tests {
         let mut round = barriers.next_round().expect("two callers");
         assert_eq!(round.groups(), BTreeSet::from([3, 4]));
         let Ticket::Wait(mut late) = barriers.enter(3, deadline) else { panic!("the round is served") };
-        round.confirm(3, 17);
-        assert_eq!(first.try_recv(), Ok(17));
+        round.confirm(3, EntryAt { term: 1, index: 17 });
+        assert_eq!(first.try_recv(), Ok(EntryAt { term: 1, index: 17 }));
         assert!(late.try_recv().is_err(), "it asked after the round had begun");
         let left = round.into_groups();
         assert_eq!(left.keys().copied().collect::<Vec<_>>(), [4]);
@@ -143,12 +143,12 @@ mod tests {
             assert!(barriers.enter_group(group, callers), "nobody serves the group yet");
         }
         let mut of_group = barriers.next_of_group(4).expect("one caller");
-        of_group.confirm(4, 9);
+        of_group.confirm(4, EntryAt { term: 1, index: 9 });
         assert!(of_group.is_empty());
-        assert_eq!(second.try_recv(), Ok(9));
+        assert_eq!(second.try_recv(), Ok(EntryAt { term: 1, index: 9 }));
         assert!(barriers.next_of_group(4).is_none());
-        barriers.next_round().expect("the late one").confirm(3, 18);
-        assert_eq!(late.try_recv(), Ok(18));
+        barriers.next_round().expect("the late one").confirm(3, EntryAt { term: 1, index: 18 });
+        assert_eq!(late.try_recv(), Ok(EntryAt { term: 1, index: 18 }));
         assert!(barriers.next_round().is_none());
         assert!(matches!(barriers.enter(3, deadline), Ticket::Lead(_)), "the work has ended, so the next one leads again");
     }

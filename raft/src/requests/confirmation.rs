@@ -26,7 +26,7 @@ use crate::groups::group::{Common, Group};
 use crate::requests::barrier_queue::BarrierRound;
 use crate::transport::network::peer_client;
 use crate::transport::peers::{Lane, Peers};
-use crate::types::{GroupId, LeaderId, NodeId};
+use crate::types::{EntryAt, GroupId, LeaderId, NodeId};
 
 /// A healthy peer answers far sooner, even on a busy machine. Who is left then is served group by group.
 const ROUND_PATIENCE: Duration = Duration::from_millis(50);
@@ -102,8 +102,8 @@ pub async fn find_leader(peers: &Arc<Peers>, members: BTreeSet<NodeId>, group: G
 
 fn confirm_all(views: &Views, round: &mut BarrierRound) {
     for group in round.groups() {
-        if let Some(Confirmed { index, .. }) = views.get(&group).and_then(confirmed) {
-            round.confirm(group, index);
+        if let Some(Confirmed { term, index, .. }) = views.get(&group).and_then(confirmed) {
+            round.confirm(group, EntryAt { term, index });
         }
     }
 }
@@ -157,6 +157,7 @@ pub async fn view_of(group: &Group, local: NodeId) -> Option<VoteView> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirmed {
     pub leader: NodeId,
+    pub term: u64,
     /// Committed up to here: the read index.
     pub index: u64,
 }
@@ -167,7 +168,7 @@ pub fn confirmed(views: &BTreeMap<NodeId, VoteView>) -> Option<Confirmed> {
     let stands_by = |node: &NodeId| views.get(node).is_some_and(|view| view.vote <= vote);
     let has_majority = |voters: &BTreeSet<NodeId>| 2 * voters.iter().filter(|node| stands_by(node)).count() > voters.len();
     let is_confirmed = claim.voters.iter().all(has_majority);
-    is_confirmed.then_some(Confirmed { leader: vote.node_id, index: claim.index })
+    is_confirmed.then_some(Confirmed { leader: vote.node_id, term: vote.term, index: claim.index })
 }
 
 pub fn view_to_proto(group: GroupId, view: &VoteView) -> wire::GroupView {
@@ -224,7 +225,7 @@ mod tests {
         assert_eq!(confirmed(&BTreeMap::from([(1, claim.clone()), (9, follower(4, 1))])), None, "no voter");
         assert_eq!(confirmed(&BTreeMap::from([(2, follower(4, 1)), (3, follower(4, 1))])), None, "no leader");
         let two = BTreeMap::from([(1, claim), (2, leader(5, 2, 95, &[&[1, 2, 3]])), (3, follower(5, 2))]);
-        assert_eq!(super::confirmed(&two), Some(Confirmed { leader: 2, index: 95 }), "the newer of two who claim to lead");
+        assert_eq!(super::confirmed(&two).map(|it| (it.leader, it.index)), Some((2, 95)), "the newer of two who claim to lead");
         assert_eq!(confirmed(&BTreeMap::from([(7, leader(1, 7, 3, &[&[7]]))])), Some(3), "alone it is the majority");
     }
 

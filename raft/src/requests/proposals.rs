@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::SeededBug;
 use storage::batch::BatchReader;
+use storage::batch::{BatchBuilder, Command, ConflictPolicy};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -22,17 +23,18 @@ use crate::meta::MetaCommand;
 use crate::requests::forward::Forwarder;
 use crate::requests::leaders::Leaders;
 use crate::space::Space;
-use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, shard_of};
+use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of};
 
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
 
 /// The format of logs that this build reads and says it reads: 1 is that of the first builds; from 2 on entries say who sent
-/// their batches; from 3 on series may be removed, and samples spaced; from 4 on stale markers keep none of them away.
-pub const FORMAT: u32 = FORMAT_WITH_IGNORED_STALE_MARKERS;
+/// their batches; from 3 on series may be removed, and samples spaced; from 4 on stale markers keep none of them away; from 5 on
+/// batches name HA replicas and carry commands.
+pub const FORMAT: u32 = FORMAT_WITH_COMMANDS;
 const FORMAT_WITH_BATCH_IDS: u32 = 2;
 pub const FORMAT_WITH_REMOVALS: u32 = 3;
-pub const FORMAT_WITH_IGNORED_STALE_MARKERS: u32 = 4;
+pub const FORMAT_WITH_COMMANDS: u32 = 5;
 
 /// See the module's first line.
 pub struct Proposals {
@@ -152,6 +154,16 @@ impl Proposals {
             Err(_) => self.leaders.forget(group, target),
         }
         answer
+    }
+
+    /// Proposes a command to a shard, and answers its entry.
+    pub async fn command(&self, shard: ShardId, command: &Command, deadline: Instant) -> Result<EntryAt, WriteError> {
+        if self.common.meta.borrow().format() < FORMAT_WITH_COMMANDS {
+            return Err(WriteError::Refused { reason: "not all nodes are upgraded yet".into() });
+        }
+        let mut batch = BatchBuilder::new(ConflictPolicy::Reject);
+        batch.set_command(command);
+        Ok(self.propose(group_of(shard), batch.encode().into(), deadline).await?.entry)
     }
 
     fn too_late(&self, group: GroupId) -> WriteError {

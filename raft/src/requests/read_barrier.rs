@@ -21,7 +21,7 @@ use crate::requests::leaders::Leaders;
 use crate::runtime;
 use crate::transport::network::peer_client;
 use crate::transport::peers::Lane;
-use crate::types::{GroupId, shard_of};
+use crate::types::{EntryAt, GroupId, shard_of};
 
 /// A leader that does not confirm a read within this time is asked again.
 const READ_INDEX_ATTEMPT: Duration = Duration::from_millis(700);
@@ -69,14 +69,13 @@ impl ReadBarriers {
             Ok(Ok(index)) => index,
             _ => return Err(ReadError::NoQuorum { shard }),
         };
-        if SeededBug::FollowerReadsEarly.is_on() && !local.leads() {
-            return Ok(());
+        let awaited = if SeededBug::FollowerReadsEarly.is_on() && !local.leads() { EntryAt::default() } else { index };
+        if !tokio::time::timeout_at(deadline, local.wait_applied(awaited)).await.map_err(|_| ReadError::Lagging { shard })? {
+            return Err(ReadError::ShuttingDown);
         }
-        match tokio::time::timeout_at(deadline, local.wait_applied(index)).await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(ReadError::ShuttingDown),
-            Err(_) => Err(ReadError::Lagging { shard }),
-        }
+        let applied = local.applied();
+        assert!(applied >= Some(index.index), "invariant: group {group} is read at {applied:?}, before the read index {index:?}");
+        Ok(())
     }
 
     async fn run_rounds(self: Arc<Self>) {
@@ -109,7 +108,7 @@ impl ReadBarriers {
     }
 
     /// One attempt to have the leader confirm that it leads.
-    async fn ask_leader(&self, group: GroupId) -> Option<u64> {
+    async fn ask_leader(&self, group: GroupId) -> Option<EntryAt> {
         let leader = self.open_groups.get(group)?.view().leader?;
         if leader == self.common.node {
             return self.read_index(group).await;
@@ -123,14 +122,14 @@ impl ReadBarriers {
             }
         };
         let answer = tokio::time::timeout(READ_INDEX_ATTEMPT, ask).await.ok()??.into_inner();
-        answer.confirmed.then_some(answer.index)
+        answer.confirmed.then_some(EntryAt { term: answer.term, index: answer.index })
     }
 
     /// As the leader: confirms leadership with a majority and says up to where a reader must have applied.
-    pub async fn read_index(&self, group: GroupId) -> Option<u64> {
+    pub async fn read_index(&self, group: GroupId) -> Option<EntryAt> {
         let local = self.open_groups.get(group)?;
         let linearizer = local.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
-        Some(linearizer.read_log_id().index())
+        Some(EntryAt { term: linearizer.read_log_id().committed_leader_id().term, index: linearizer.read_log_id().index() })
     }
 
     /// What this node says about groups when a peer reads.

@@ -60,7 +60,8 @@ enum Verdict {
 }
 
 impl AppliedBatches {
-    /// Applies one entry of a shard, a join of batches: `apply` is given those that were not applied before, as a join.
+    /// Applies one entry of a shard, a join of batches: `apply` is given the join with those emptied that were applied before, so that the
+    /// shard knows of each batch in the log what became of it.
     pub fn apply_batches<E>(
         &mut self,
         index: u64,
@@ -77,16 +78,13 @@ impl AppliedBatches {
         }
         // The proposer makes joins, and with as many parts as there are names; of anything else nothing is applied.
         let parts: Vec<&[u8]> = batch::parts(&payload.body).map(Iterator::collect).unwrap_or_default();
-        let fresh = parts.iter().zip(&verdicts).filter(|(_, verdict)| matches!(verdict, Verdict::Apply));
-        let fresh: Vec<Bytes> = fresh.map(|(part, _)| Bytes::copy_from_slice(part)).collect();
-        let mut outcomes = match fresh.is_empty() {
-            true => Vec::new().into_iter(),
-            false => apply(&batch::join(&fresh))?.into_iter(),
-        };
+        let fresh = parts.iter().zip(&verdicts).map(|(part, verdict)| if matches!(verdict, Verdict::Apply) { *part } else { &[] });
+        let mut outcomes = apply(&batch::join(&fresh.map(Bytes::copy_from_slice).collect::<Vec<_>>()))?.into_iter();
         let mut answers: Vec<PartAnswer> = Vec::with_capacity(names.len());
         for (name, verdict) in names.into_iter().zip(verdicts) {
+            let outcome = outcomes.next().unwrap_or_default();
             let answer = match verdict {
-                Verdict::Apply => self.remember(name, index, Proposed::Written(outcomes.next().unwrap_or_default())),
+                Verdict::Apply => self.remember(name, index, Proposed::Written(outcome)),
                 Verdict::Known(answer) => answer,
                 Verdict::SameAs(place) => answers[place].clone(),
             };
@@ -170,7 +168,8 @@ impl AppliedBatches {
         }
         row.used = index;
         let was_silent = row.answers.is_empty();
-        row.answers.insert(name.sequence, answer.clone());
+        let earlier = row.answers.insert(name.sequence, answer.clone());
+        assert!(earlier.is_none(), "invariant: {name:?} is applied a second time, by entry {index}");
         if row.answers.len() > ANSWERS_MAX
             && let Some((oldest, _)) = row.answers.pop_first()
         {
@@ -276,7 +275,7 @@ mod tests {
             let applied = &mut self.applied;
             let apply = |body: &[u8]| {
                 let parts = batch::parts(body).expect("a join").map(|part| {
-                    applied.push(String::from_utf8(part.to_vec()).expect("text"));
+                    applied.extend(String::from_utf8(part.to_vec()).ok().filter(|name| !name.is_empty()));
                     PartOutcome { accepted: applied.len() as u64, ..PartOutcome::default() }
                 });
                 Ok::<_, Infallible>(parts.collect())

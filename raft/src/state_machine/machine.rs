@@ -12,7 +12,7 @@ use storage::{Engine, Shard, ShardId};
 use tokio::sync::watch;
 
 use crate::meta::{EncodingError, MetaAnswer, MetaCommand, MetaState};
-use crate::types::Marker;
+use crate::types::{LogId, Marker};
 
 /// The replicated thing itself.
 pub enum Machine {
@@ -98,7 +98,15 @@ impl DurableImage {
 
     /// To be called after the marker was made durable.
     pub fn advance(&self, marker: Marker) {
-        *self.marker.lock() = marker;
+        let mut current = self.marker.lock();
+        let (from, to) = (current.meta.last_log_id, marker.meta.last_log_id);
+        assert!(from <= to, "invariant: the durable image goes back from {from:?} to {to:?}");
+        *current = marker;
+    }
+
+    /// The last entry in the image.
+    pub fn last(&self) -> Option<LogId> {
+        self.marker.lock().meta.last_log_id
     }
 
     /// Index of the last entry in the image.

@@ -24,7 +24,7 @@ use crate::state_machine::machine::{DurableImage, ImageLock, ImageState, Machine
 use crate::state_machine::snapshot::{
     Image, Snapshot, SnapshotBuilder, SnapshotData, Source, blocking, read_meta_image, write_marker, write_meta_image,
 };
-use crate::types::{Answer, Entry, EntryPayload, GroupId, LogId, Marker, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{Answer, Entry, EntryAt, EntryPayload, GroupId, LogId, Marker, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Entries handed to the disk thread at once.
 const RUN_ENTRIES_MAX: usize = 256;
@@ -40,7 +40,7 @@ pub struct StateMachine {
     applied: Option<LogId>,
     membership: StoredMembership,
     durable: Arc<DurableImage>,
-    applied_index: watch::Sender<Option<u64>>,
+    applied_index: watch::Sender<Option<EntryAt>>,
     writer: LogWriter,
     image_lock: ImageLock,
     applied_batches: AppliedBatches,
@@ -59,21 +59,26 @@ impl StateMachine {
         group: GroupId,
         machine: Machine,
         durable: Arc<DurableImage>,
-        applied_index: watch::Sender<Option<u64>>,
+        applied_index: watch::Sender<Option<EntryAt>>,
         writer: LogWriter,
         image_lock: ImageLock,
     ) -> io::Result<Self> {
         let Marker { meta, applied_batches, .. } = durable.marker();
         let applied_batches = AppliedBatches::decode(applied_batches)?;
         let (applied, membership) = (meta.last_log_id, meta.last_membership);
-        applied_index.send_replace(applied.map(|id| id.index()));
+        applied_index.send_replace(applied.as_ref().map(EntryAt::from));
         Ok(Self { group, machine, applied, membership, durable, applied_index, writer, image_lock, applied_batches })
     }
 
     async fn apply_together(&mut self, run: JointEntries) -> io::Result<()> {
         let Some((last, _)) = run.entries.last() else { return Ok(()) };
         let last = last.log_id;
+        let mut previous = self.applied;
         for (entry, _) in &run.entries {
+            let follows = previous.is_none_or(|previous| previous < entry.log_id && previous.index() + 1 == entry.log_id.index());
+            // openraft's test suite for stores leaves gaps.
+            assert!(follows || cfg!(test), "invariant: group {} applies {} after {previous:?}", self.group, entry.log_id);
+            previous = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = &entry.payload {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
@@ -106,7 +111,7 @@ impl StateMachine {
             }
         }
         self.applied = Some(last);
-        self.applied_index.send_replace(Some(last.index()));
+        self.applied_index.send_replace(Some(EntryAt::from(&last)));
         Ok(())
     }
 
@@ -118,6 +123,8 @@ impl StateMachine {
     /// Freezes what was applied so far; a closed group has nothing to seal, and building fails.
     async fn freeze(&mut self) -> SnapshotBuilder {
         let lock = Arc::clone(&self.image_lock).lock_owned().await;
+        let (durable, applied) = (self.durable.index(), self.applied.map(|id| id.index()));
+        assert!(durable <= applied, "invariant: group {} is durable up to {durable:?} and applied up to {applied:?}", self.group);
         let source = match &mut self.machine {
             _ if *lock == ImageState::Closed => None,
             Machine::Meta(meta) => Some(Source::Meta { image: meta.state.encode().into() }),
@@ -164,7 +171,7 @@ impl StateMachine {
         self.applied_batches = applied_batches;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.applied_index.send_replace(self.applied.map(|id| id.index()));
+        self.applied_index.send_replace(self.applied.as_ref().map(EntryAt::from));
         Ok(())
     }
 }
@@ -173,6 +180,7 @@ impl StateMachine {
 fn apply_to_shard(shard: &Shard, applied_batches: &mut AppliedBatches, run: JointEntries) -> Result<(), storage::StorageError> {
     for (entry, responder) in run.entries {
         let index = entry.log_id.index();
+        shard.note_term(index, EntryAt::from(&entry.log_id).term);
         let answer = match &entry.payload {
             EntryPayload::Normal(payload) => {
                 let parts = applied_batches.apply_batches(index, payload, |body| shard.apply(index, body).map(|applied| applied.parts))?;

@@ -7,8 +7,8 @@
 //!    is never ahead of the log;
 //! 3. [`Stage::Release`]: memory is freed, and the snapshot exists: the log up to D may be purged.
 //!
-//! A crash between any two leaves an older marker; replay applies entries that the image already has, which changes
-//! nothing. For the same reason a transfer may contain a newer image than its marker says.
+//! A crash between any two leaves an older marker; replay skips the entries that the image already has. For the same reason
+//! a transfer may contain a newer image than its marker says.
 
 use std::io;
 use std::sync::Arc;
@@ -119,6 +119,8 @@ impl SnapshotBuilder {
         } else {
             write_marker(&self.writer, self.group, &self.marker).await?;
         }
+        let (snapshot, marked) = (self.marker.meta.last_log_id, read_marker(&self.writer, self.group)?.meta.last_log_id);
+        assert!(snapshot <= marked, "invariant: group {} has a snapshot up to {snapshot:?} and a marker at {marked:?}", self.group);
         if let Some(frozen) = frozen {
             self.enter(Stage::Release);
             shard.release(frozen);
@@ -138,7 +140,12 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, storag
 
 /// Makes a marker durable, after everything that was handed to the log before.
 pub async fn write_marker(writer: &LogWriter, group: GroupId, marker: &Marker) -> io::Result<()> {
-    writer.put_meta(group, KEY_MARKER, Bytes::from(convert::marker_to_proto(marker).encode_to_vec())).await
+    writer.put_meta(group, KEY_MARKER, encode_marker(marker)).await
+}
+
+/// The value of [`KEY_MARKER`].
+pub fn encode_marker(marker: &Marker) -> Bytes {
+    convert::marker_to_proto(marker).encode_to_vec().into()
 }
 
 /// Reads the marker; a replica without one starts from nothing.
@@ -151,11 +158,16 @@ pub fn read_marker(writer: &LogWriter, group: GroupId) -> io::Result<Marker> {
 
 /// Makes the meta group's image and marker durable in one value, so that they cannot differ.
 pub async fn write_meta_image(writer: &LogWriter, group: GroupId, marker: &Marker, image: &Bytes) -> io::Result<()> {
+    writer.put_meta(group, KEY_META_IMAGE, encode_meta_image(group, marker, image)).await
+}
+
+/// The value of [`KEY_META_IMAGE`].
+pub fn encode_meta_image(group: GroupId, marker: &Marker, image: &Bytes) -> Bytes {
     let head = proto::raft::SnapshotFrame {
         head: Some(proto::raft::SnapshotHead { group, vote: None, marker: Some(convert::marker_to_proto(marker)), ..Default::default() }),
         data: image.clone(),
     };
-    writer.put_meta(group, KEY_META_IMAGE, Bytes::from(head.encode_to_vec())).await
+    head.encode_to_vec().into()
 }
 
 /// The meta group's marker and image, if it was ever sealed.

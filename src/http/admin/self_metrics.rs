@@ -96,6 +96,13 @@ const GROUP_FIGURES: [GroupFigure; 7] = [
 fn write_raft(page: &mut Page, status: &wire::NodeStatus) {
     page.gauge("tern_ready", "1 when the node may serve.", f64::from(u8::from(status.ready)));
     page.gauge("tern_cluster_members", "Members of the cluster.", status.members.len() as f64);
+    page.counter("tern_consistency_checks_total", "Comparisons of replicas that this node has led.", status.consistency_checks);
+    page.counter("tern_consistency_mismatches_total", "Times that replicas were found to differ.", status.consistency_mismatches);
+    page.gauge(
+        "tern_consistency_mismatched_groups",
+        "Groups whose replicas differed within the last hour.",
+        status.mismatches.len() as f64,
+    );
     for (name, help, figure) in GROUP_FIGURES {
         page.family(name, "gauge", help);
         for group in &status.groups {

@@ -3,7 +3,7 @@
 //! Off unless `web.enable_admin_api` says otherwise, as upstream; and then for those whom `web.admin` allows. Deleting is done on all
 //! nodes through the log; the other two are about the node that is asked.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::extract::{Extension, State};
@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use formats::time_text::{EARLIEST_MS, LATEST_MS, rfc3339};
 use serde_json::json;
-use storage::{Deletion, Engine, LogDb, StorageError};
+use storage::Deletion;
 
 use crate::clock;
 use crate::http::App;
@@ -77,8 +77,8 @@ pub async fn snapshot(State(app): State<Arc<App>>, Extension(peer): Extension<Pe
     }
     let name = snapshot_name(clock::now_ms(), rand::random());
     let folder = app.settings.data_dir.join(SNAPSHOTS);
-    let (log_db, engine, wanted) = (Arc::clone(&app.log_db), Arc::clone(&app.engine), name.clone());
-    blocking(move || write_snapshot(&folder, &wanted, &log_db, &engine)).await?;
+    // To its end, also when the client leaves.
+    tokio::spawn(write_snapshot(Arc::clone(&app), folder, name.clone())).await.map_err(|error| internal(&error))??;
     Ok(small(&json!({"name": name})))
 }
 
@@ -90,10 +90,10 @@ fn snapshot_name(now_ms: i64, random: u64) -> String {
 }
 
 /// Under another name until it is whole.
-fn write_snapshot(folder: &Path, name: &str, log_db: &LogDb, engine: &Engine) -> Result<(), Failure> {
+async fn write_snapshot(app: Arc<App>, folder: PathBuf, name: String) -> Result<(), Failure> {
     let unfinished = folder.join(format!("{name}.unfinished"));
     std::fs::create_dir_all(&unfinished).map_err(|error| internal(&error))?;
-    let copied = copy_data(&unfinished, log_db, engine).map_err(|error| internal(&error));
+    let copied = app.node.copy_data(&unfinished).await.map_err(|error| internal(&error));
     let renamed = copied.and_then(|()| std::fs::rename(&unfinished, folder.join(name)).map_err(|error| internal(&error)));
     if renamed.is_err()
         && let Err(error) = std::fs::remove_dir_all(&unfinished)
@@ -101,13 +101,6 @@ fn write_snapshot(folder: &Path, name: &str, log_db: &LogDb, engine: &Engine) ->
         tracing::warn!(%error, folder = %unfinished.display(), "remove unfinished snapshot");
     }
     renamed
-}
-
-/// The log first: a state newer than its log's marker is what replay expects, an older one is not.
-fn copy_data(folder: &Path, log_db: &LogDb, engine: &Engine) -> Result<(), StorageError> {
-    storage::data_version::claim(folder)?;
-    log_db.checkpoint(&folder.join("log"))?;
-    engine.checkpoint(&folder.join("state"))
 }
 
 fn permit(app: &App, peer: PeerAddress) -> Result<(), Failure> {

@@ -1,6 +1,6 @@
 //! The header `X-Tern-Log` of acknowledged writes: the log entries that hold what was written, `SHARD/TERM/INDEX SHARD/TERM/INDEX …`.
 //!
-//! With `/debug/log` a tester can read them back from every node.
+//! With `/debug/log` a tester can read them back from every node. `X-Tern-Warning` names samples that queries will not count.
 
 use axum::http::HeaderValue;
 use axum::response::Response;
@@ -9,10 +9,13 @@ use crate::ingest::write_report::WriteReport;
 
 const HEADER: &str = "x-tern-log";
 
-/// Adds the header to an answer. A write of nothing has no entries.
+/// Adds the headers to an answer. A write of nothing has no entries.
 pub fn name(response: &mut Response, report: &WriteReport) {
     if let Some(value) = text(report).and_then(|text| HeaderValue::try_from(text).ok()) {
         response.headers_mut().insert(HEADER, value);
+    }
+    if let Some(value) = report.warning().and_then(|text| HeaderValue::try_from(text).ok()) {
+        response.headers_mut().insert("x-tern-warning", value);
     }
 }
 

@@ -17,7 +17,7 @@ use formats::remote_write::{v1, v2};
 use crate::http::App;
 use crate::http::failure::plain::PlainFailure;
 use crate::http::write::log_entries;
-use crate::http::write::request::{OF_PROMETHEUS, write};
+use crate::http::write::request::{WHAT_CAN_BE, write};
 use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteReport;
 
@@ -88,7 +88,7 @@ pub async fn handle(State(app): State<Arc<App>>, headers: HeaderMap, body: Body)
 
 async fn write_as(app: &App, version: Version, headers: &HeaderMap, body: Body) -> Result<WriteReport, Response> {
     let encoding = encoding_of(headers).map_err(|text| (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response())?;
-    let written = write(app, encoding, body, OF_PROMETHEUS, move |body, columns| {
+    let written = write(app, encoding, body, WHAT_CAN_BE, move |body, columns| {
         version.decode(&body, columns)?;
         Ok(body)
     });

@@ -16,14 +16,11 @@ use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::WriteRules;
 
 /// A request is written whole or refused whole; the newest write of a sample counts.
-pub const WHOLE: WriteRules = WriteRules { tolerance: Tolerance::Nothing, conflicts: ConflictPolicy::LastWriteWins, has_pairs: false };
+pub const WHOLE: WriteRules = WriteRules { tolerance: Tolerance::Nothing, conflicts: ConflictPolicy::LastWriteWins, has_pairs: true };
 
 /// What can be stored is, also beside a sample with a wrong time; another value at a known time is not.
 pub const WHAT_CAN_BE: WriteRules =
-    WriteRules { tolerance: Tolerance::LabelsAndBounds, conflicts: ConflictPolicy::Reject, has_pairs: false };
-
-/// As [`WHAT_CAN_BE`], from a Prometheus server that may be one of two.
-pub const OF_PROMETHEUS: WriteRules = WriteRules { has_pairs: true, ..WHAT_CAN_BE };
+    WriteRules { tolerance: Tolerance::LabelsAndBounds, conflicts: ConflictPolicy::Reject, has_pairs: true };
 
 /// A compressed body up to this size is uncompressed where it arrived if it stays small: a hop to another thread would cost more, and
 /// there it would wait behind large ones.

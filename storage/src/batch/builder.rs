@@ -2,9 +2,9 @@
 
 use super::records::{self, Deletion, ExemplarTarget, SeriesRemoval};
 use super::{
-    CHECKSUM_BYTES, Columns, ConflictPolicy, NEW_SERIES_MAX, SAMPLES_MAX, SECTION_DEFINITIONS, SECTION_DELETIONS, SECTION_EXEMPLARS,
-    SECTION_KNOWN_HISTOGRAMS, SECTION_KNOWN_SAMPLES, SECTION_METADATA, SECTION_NEW_HISTOGRAMS, SECTION_NEW_SAMPLES, SECTION_REMOVAL,
-    SECTION_SPACING, TARGET_STEP, TIMESTAMP_STEP, VERSION, numbers, runs,
+    CHECKSUM_BYTES, Columns, Command, ConflictPolicy, NEW_SERIES_MAX, SAMPLES_MAX, SECTION_COMMAND, SECTION_DEFINITIONS, SECTION_DELETIONS,
+    SECTION_EXEMPLARS, SECTION_HA_REPLICAS, SECTION_KNOWN_HISTOGRAMS, SECTION_KNOWN_SAMPLES, SECTION_METADATA, SECTION_NEW_HISTOGRAMS,
+    SECTION_NEW_SAMPLES, SECTION_REMOVAL, TARGET_STEP, TIMESTAMP_STEP, VERSION, numbers, runs,
 };
 use crate::encoding::varint;
 use crate::exemplar::{Exemplar, Metadata};
@@ -31,6 +31,11 @@ pub struct BatchBuilder {
     deletions: Records,
     /// A step of a removal, encoded; empty without one.
     removal: Vec<u8>,
+    /// The same of a command.
+    command: Vec<u8>,
+    ha_interval_ms: u32,
+    /// Where the HA replica changes: (samples of new series so far, samples of known ones, replica).
+    ha_runs: Vec<(usize, usize, u32)>,
     numbers: numbers::Encoder,
     scratch: Vec<u8>,
     section: Vec<u8>,
@@ -65,6 +70,9 @@ impl BatchBuilder {
             metadata: Records::default(),
             deletions: Records::default(),
             removal: Vec::new(),
+            command: Vec::new(),
+            ha_interval_ms: 0,
+            ha_runs: Vec::new(),
             numbers: numbers::Encoder::default(),
             scratch: Vec::new(),
             section: Vec::new(),
@@ -83,6 +91,8 @@ impl BatchBuilder {
         self.metadata.clear();
         self.deletions.clear();
         self.removal.clear();
+        self.command.clear();
+        self.ha_runs = self.ha_runs.last().map(|&(.., replica)| (0, 0, replica)).into_iter().collect();
     }
 
     /// Starts the next batch in the same memory, under another policy.
@@ -166,9 +176,23 @@ impl BatchBuilder {
         records::put_removal(&mut self.removal, removal);
     }
 
+    /// Sets the batch's command.
+    pub fn set_command(&mut self, command: &Command) {
+        self.command.clear();
+        records::put_command(&mut self.command, command);
+    }
+
+    /// The samples that follow, also after [`Self::clear`], are from this server of an HA pair; see [`super::HaReplicas`].
+    pub fn set_ha_replica(&mut self, replica: u32, interval_ms: u32) {
+        self.ha_interval_ms = interval_ms;
+        if self.ha_runs.last().map_or(0, |&(.., last)| last) != replica {
+            self.ha_runs.push((self.new.len(), self.known.len(), replica));
+        }
+    }
+
     /// Bytes of what is not samples or definitions.
     pub fn record_bytes(&self) -> usize {
-        self.exemplars.bytes.len() + self.metadata.bytes.len() + self.deletions.bytes.len() + self.removal.len()
+        self.exemplars.bytes.len() + self.metadata.bytes.len() + self.deletions.bytes.len() + self.removal.len() + self.command.len()
     }
 
     /// Samples added.
@@ -224,11 +248,15 @@ impl BatchBuilder {
         if !self.removal.is_empty() {
             put_section(&mut out, SECTION_REMOVAL, &self.removal);
         }
-        if let ConflictPolicy::Apart { least_ms, ignores_stale_markers } = self.policy {
+        if !self.ha_runs.is_empty() {
+            let new = self.ha_runs.iter().map(|&(new, _, replica)| (new, replica));
+            let known = self.ha_runs.iter().map(|&(_, known, replica)| (self.new.len() + known, replica));
             self.section.clear();
-            varint::put(&mut self.section, u64::from(least_ms));
-            self.section.extend(ignores_stale_markers.then_some(1));
-            put_section(&mut out, SECTION_SPACING, &self.section);
+            records::put_ha_replicas(&mut self.section, self.ha_interval_ms, new.chain([(self.new.len(), 0)]).chain(known));
+            put_section(&mut out, SECTION_HA_REPLICAS, &self.section);
+        }
+        if !self.command.is_empty() {
+            put_section(&mut out, SECTION_COMMAND, &self.command);
         }
         let checksum = crc32c::crc32c(&out[CHECKSUM_BYTES..]);
         out[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());

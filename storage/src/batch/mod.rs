@@ -14,7 +14,8 @@
 //!   4 histograms of 2   { varint(length) encoded histogram }, one for each marker among the values, in their order
 //!   5 histograms of 3   likewise
 //!   6 exemplars, 7 metadata, 8 deletions, 9 removal of series: see `records`
-//!   10 spacing          varint(ms)  1, if stale markers keep nothing away  with the policy `Apart`
+//!   10 HA spacing       varint(ms) …  only read: in logs of format 3 and 4 all samples of such a batch are of an HA pair
+//!   11 HA replicas, 12 command: see `records`
 //! columns   varint(count)  varint(length) targets as runs  varint(length) timestamps as runs  values
 //! ```
 //!
@@ -37,7 +38,7 @@ mod tests;
 pub use builder::{BatchBuilder, NewSeries};
 pub use join::{Parts, join, parts};
 pub use reader::BatchReader;
-pub use records::{Deletion, ExemplarTarget, SeriesRemoval};
+pub use records::{Command, Deletion, ExemplarTarget, HaReplicas, SeriesRemoval};
 
 use std::sync::Arc;
 
@@ -61,6 +62,8 @@ const SECTION_METADATA: u64 = 7;
 const SECTION_DELETIONS: u64 = 8;
 const SECTION_REMOVAL: u64 = 9;
 const SECTION_SPACING: u64 = 10;
+const SECTION_HA_REPLICAS: u64 = 11;
+const SECTION_COMMAND: u64 = 12;
 
 /// Targets usually count up within a scrape; timestamps usually repeat.
 const TARGET_STEP: i64 = 1;
@@ -76,15 +79,6 @@ pub enum ConflictPolicy {
     /// Only a sample that is newer than all of its series is taken; any other counts as a conflict. For stale markers, which would else cut
     /// a series that goes on.
     OnlyNewest,
-    /// Only a sample that is so far from all others of its series is taken; any other counts as a duplicate. For pairs of Prometheus servers that
-    /// scrape the same, each at its own moments.
-    Apart {
-        /// A little more than half of the time between two scrapes.
-        least_ms: u32,
-        /// Stale markers keep no sample away: one server has lost the target, and the other still has it. Nodes of earlier versions do not
-        /// know this.
-        ignores_stale_markers: bool,
-    },
 }
 
 impl ConflictPolicy {
@@ -93,7 +87,6 @@ impl ConflictPolicy {
             Self::LastWriteWins => 0,
             Self::Reject => 1,
             Self::OnlyNewest => 2,
-            Self::Apart { .. } => 3,
         }
     }
 
@@ -102,8 +95,8 @@ impl ConflictPolicy {
             0 => Some(Self::LastWriteWins),
             1 => Some(Self::Reject),
             2 => Some(Self::OnlyNewest),
-            // The distance comes in a section of its own.
-            3 => Some(Self::Apart { least_ms: 0, ignores_stale_markers: false }),
+            // With the section of HA spacing.
+            3 => Some(Self::Reject),
             _ => None,
         }
     }

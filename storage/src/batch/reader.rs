@@ -2,9 +2,9 @@
 
 use super::records::{self, Deletion, ExemplarTarget, SeriesRemoval};
 use super::{
-    CHECKSUM_BYTES, Columns, ConflictPolicy, NEW_SERIES_MAX, SAMPLES_MAX, SECTION_DEFINITIONS, SECTION_DELETIONS, SECTION_EXEMPLARS,
-    SECTION_KNOWN_HISTOGRAMS, SECTION_KNOWN_SAMPLES, SECTION_METADATA, SECTION_NEW_HISTOGRAMS, SECTION_NEW_SAMPLES, SECTION_REMOVAL,
-    SECTION_SPACING, TARGET_STEP, TIMESTAMP_STEP, VERSION, numbers, runs,
+    CHECKSUM_BYTES, Columns, Command, ConflictPolicy, HaReplicas, NEW_SERIES_MAX, SAMPLES_MAX, SECTION_COMMAND, SECTION_DEFINITIONS,
+    SECTION_DELETIONS, SECTION_EXEMPLARS, SECTION_HA_REPLICAS, SECTION_KNOWN_HISTOGRAMS, SECTION_KNOWN_SAMPLES, SECTION_METADATA,
+    SECTION_NEW_HISTOGRAMS, SECTION_NEW_SAMPLES, SECTION_REMOVAL, SECTION_SPACING, TARGET_STEP, TIMESTAMP_STEP, VERSION, numbers, runs,
 };
 use std::sync::Arc;
 
@@ -27,6 +27,9 @@ pub struct BatchReader<'a> {
     metadata: Vec<Metadata>,
     deletions: Vec<Deletion>,
     removal: Option<SeriesRemoval>,
+    ha_replicas: Option<HaReplicas>,
+    spacing: Option<(i64, bool)>,
+    command: Option<Command>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -61,6 +64,9 @@ impl<'a> BatchReader<'a> {
             metadata: Vec::new(),
             deletions: Vec::new(),
             removal: None,
+            ha_replicas: None,
+            spacing: None,
+            command: None,
         };
         let mut last_tag = 0;
         while !cursor.is_empty() {
@@ -94,11 +100,10 @@ impl<'a> BatchReader<'a> {
             SECTION_METADATA => self.metadata = records::read_metadata(body)?,
             SECTION_DELETIONS => self.deletions = records::read_deletions(body)?,
             SECTION_SPACING => {
-                let least_ms = u32::try_from(cursor.varint()?).ok().filter(|least_ms| *least_ms > 0);
-                let least_ms = least_ms.ok_or_else(|| cursor.corrupt("a spacing of nothing, or of weeks"))?;
-                let ignores_stale_markers = !cursor.is_empty() && cursor.byte()? == 1;
-                self.policy = ConflictPolicy::Apart { least_ms, ignores_stale_markers };
+                self.spacing = Some((records::read_u32(&mut cursor)?.max(1).into(), !cursor.is_empty() && cursor.byte()? == 1));
             }
+            SECTION_HA_REPLICAS => self.ha_replicas = Some(records::read_ha_replicas(&mut cursor)?),
+            SECTION_COMMAND => self.command = Some(records::read_command(&mut cursor)?),
             SECTION_REMOVAL => self.removal = Some(records::read_removal(body)?),
             other => return Err(Error::Unsupported { what: "batch section", found: other }),
         }
@@ -128,6 +133,21 @@ impl<'a> BatchReader<'a> {
     /// A step of a removal, to be done after everything else.
     pub fn removal(&self) -> Option<&SeriesRemoval> {
         self.removal.as_ref()
+    }
+
+    /// `None` when no sample is of an HA pair.
+    pub fn ha_replicas(&self) -> Option<&HaReplicas> {
+        self.ha_replicas.as_ref()
+    }
+
+    /// Of HA pairs in log formats 3 and 4: the least distance of samples in milliseconds, and whether stale markers are exempt.
+    pub(crate) fn spacing(&self) -> Option<(i64, bool)> {
+        self.spacing
+    }
+
+    /// What the leader asks of all replicas.
+    pub fn command(&self) -> Option<&Command> {
+        self.command.as_ref()
     }
 
     /// Deletions, to be done after samples and exemplars.

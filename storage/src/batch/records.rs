@@ -6,12 +6,16 @@
 //!   7 metadata    varint(count)  { text metric  varint(type)  text help  text unit }
 //!   8 deletions   varint(count)  { varint(count) { operator (1) text name text value }  varint(start) varint(end) }
 //!   9 removal     step (1)  varint(token)  numbers of series as a Roaring bitmap
+//!  11 HA replicas varint(interval)  { varint(first sample) varint(replica) }
+//!  12 command     0 varint(now) { varint(day) }  or  1 varint(first series) varint(count)
 //! ```
 //! A text is `varint(length) bytes`; times go through zigzag.
 
+use std::ops::Range;
+
 use super::Columns;
 use crate::encoding::varint::{self, Cursor};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::exemplar::{Exemplar, LABEL_CHARS_MAX, Metadata, MetricType};
 use crate::index::{MatchOp, SeriesMatcher};
 use crate::labels::SeriesId;
@@ -62,6 +66,85 @@ pub enum SeriesRemoval {
         token: u64,
         series: Vec<SeriesId>,
     },
+}
+
+/// Which server of an HA pair each sample is from. Of all servers' samples of one series and scrape the first is stored, and the others
+/// count as duplicates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HaReplicas {
+    /// The scrape interval that is assumed until a series has shown its own; not 0.
+    pub interval_ms: u32,
+    /// (position of a sample, replica from there on). A replica is a hash of the replica label's value; 0 stands for samples without one.
+    pub runs: Vec<(usize, u32)>,
+}
+
+impl HaReplicas {
+    /// The replica of each of so many samples.
+    pub fn by_sample(&self, samples: usize) -> Vec<u32> {
+        let (mut replicas, mut current) = (Vec::with_capacity(samples), 0);
+        for &(first, replica) in self.runs.iter().chain(&[(samples, 0)]) {
+            replicas.resize(first.clamp(replicas.len(), samples), current);
+            current = replica;
+        }
+        replicas
+    }
+}
+
+/// What the leader asks of all replicas. It takes effect at the end of its log entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Command {
+    /// The raw samples of these days (since 1970) become aggregates. `now_ms` is the cluster's time, in Unix milliseconds.
+    RollUp { now_ms: i64, days: Vec<i64> },
+    /// A digest of these series will be asked for; see [`crate::Shard::digest`].
+    Digest { series: Range<SeriesId> },
+}
+
+pub(super) fn put_ha_replicas(out: &mut Vec<u8>, interval_ms: u32, runs: impl Iterator<Item = (usize, u32)>) {
+    varint::put(out, interval_ms.into());
+    runs.flat_map(|(first, replica)| [first as u64, replica.into()]).for_each(|number| varint::put(out, number));
+}
+
+pub(super) fn read_ha_replicas(cursor: &mut Cursor<'_>) -> Result<HaReplicas> {
+    let mut replicas = HaReplicas { interval_ms: read_u32(cursor)?.max(1), runs: Vec::new() };
+    while !cursor.is_empty() {
+        replicas.runs.push((cursor.count(usize::MAX)?, read_u32(cursor)?));
+    }
+    Ok(replicas)
+}
+
+pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) {
+    match command {
+        Command::RollUp { now_ms, days } => {
+            out.push(0);
+            std::iter::once(now_ms).chain(days).for_each(|number| varint::put_signed(out, *number));
+        }
+        Command::Digest { series } => {
+            out.push(1);
+            varint::put(out, series.start.into());
+            varint::put(out, series.len() as u64);
+        }
+    }
+}
+
+pub(super) fn read_command(cursor: &mut Cursor<'_>) -> Result<Command> {
+    match cursor.byte()? {
+        0 => {
+            let now_ms = cursor.signed()?;
+            Ok(Command::RollUp {
+                now_ms,
+                days: std::iter::from_fn(|| (!cursor.is_empty()).then(|| cursor.signed())).collect::<Result<_>>()?,
+            })
+        }
+        1 => {
+            let first = read_u32(cursor)?;
+            Ok(Command::Digest { series: first..first.saturating_add(read_u32(cursor)?) })
+        }
+        other => Err(Error::Unsupported { what: "shard command", found: other.into() }),
+    }
+}
+
+pub(super) fn read_u32(cursor: &mut Cursor<'_>) -> Result<u32> {
+    Ok(cursor.count(u32::MAX as usize)? as u32)
 }
 
 /// Appends a step of a removal.

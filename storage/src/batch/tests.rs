@@ -164,8 +164,8 @@ proptest! {
 
 #[test]
 fn what_a_newer_node_wrote_is_named() {
-    let unknown_section = framed(&[VERSION, 0, 11, 0]);
-    assert!(matches!(BatchReader::parse(&unknown_section), Err(Error::Unsupported { what: "batch section", found: 11 })));
+    let unknown_section = framed(&[VERSION, 0, 99, 0]);
+    assert!(matches!(BatchReader::parse(&unknown_section), Err(Error::Unsupported { what: "batch section", found: 99 })));
     let unknown_version = framed(&[VERSION + 1, 0]);
     assert!(matches!(BatchReader::parse(&unknown_version), Err(Error::Unsupported { what: "batch version", found: 2 })));
     assert!(BatchReader::parse(&framed(&[VERSION, 0, 3, 0, 2, 0])).is_err(), "sections out of order");

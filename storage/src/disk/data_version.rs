@@ -9,8 +9,9 @@ use crate::disk::durable_file::write_durably;
 use crate::fault::{Result, StorageError};
 
 /// The version that this build writes, and the greatest that it reads. It grows when an older build could not read what a newer one writes.
-/// 2: series may be removed. 3: stale markers may keep no sample of a pair away. 4: one record defines many series.
-pub const DATA_VERSION: u32 = 4;
+/// 2: series may be removed. 3: stale markers may keep no sample of a pair away. 4: one record defines many series. 5: the log orders
+/// rollups and digests and names HA replicas, and the image holds the applied state.
+pub const DATA_VERSION: u32 = 5;
 
 const FILE: &str = "version";
 
@@ -47,11 +48,11 @@ mod tests {
         claim(folder.path()).unwrap();
         claim(folder.path()).unwrap();
         let file = folder.path().join(FILE);
-        assert_eq!(std::fs::read_to_string(&file).unwrap(), "4\n");
-        std::fs::write(&file, "5\n").unwrap();
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "5\n");
+        std::fs::write(&file, "6\n").unwrap();
         let refused = claim(folder.path()).unwrap_err();
         assert!(!refused.is_damage() && refused.to_string().contains("newer"), "{refused}");
-        assert_eq!(std::fs::read_to_string(&file).unwrap(), "5\n");
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "6\n");
         std::fs::write(&file, "").unwrap();
         assert!(matches!(claim(folder.path()), Err(StorageError::Refused(_))));
     }

@@ -60,7 +60,7 @@ impl HeadSamples {
 }
 
 /// What became of the samples of one batch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     /// Samples that are there now and were not before, or that replaced another value.
     pub accepted: u64,
@@ -74,6 +74,8 @@ pub(crate) struct Tally {
     pub first_conflict: Option<(SeriesId, i64)>,
     /// The first series that does not exist.
     pub first_unknown: Option<SeriesId>,
+    /// Positions of the samples that were not accepted.
+    pub skipped: Vec<usize>,
 }
 
 impl Tally {
@@ -225,6 +227,7 @@ impl Head {
             let stripe = (columns.targets[*next] < series_count).then(|| stripes[number as usize].write());
             let Some(mut stripe) = stripe.filter(|stripe| !stripe.is_removed()) else {
                 tally.add_unknown(columns.targets[*next]);
+                tally.skipped.push(*next);
                 if histogram::is_marker(columns.values[*next].to_bits()) {
                     histograms.next();
                 }
@@ -382,6 +385,9 @@ fn append_run(
         if fate == Fate::Unknown {
             return false;
         }
+        if fate != Fate::Accepted {
+            tally.skipped.push(*next);
+        }
         *next += 1;
         let encoded = if histogram::is_marker(bits) { histograms.next() } else { None };
         match fate {
@@ -407,6 +413,12 @@ impl FrozenHead {
     /// A seal without samples: new series alone also have to become durable.
     pub fn empty(seal: u64) -> Self {
         Self { seal, stripes: Vec::new(), samples: 0 }
+    }
+
+    /// Without the generations that seals up to this one have written.
+    pub fn after(&self, sealed: u64) -> Self {
+        let later = |stripe: &Vec<Arc<FrozenStripe>>| stripe.iter().filter(|frozen| frozen.seal() > sealed).cloned().collect();
+        Self { stripes: self.stripes.iter().map(later).collect(), ..*self }
     }
 
     /// Samples held.

@@ -142,9 +142,6 @@ impl Stripe {
             if entry.time_max == REMOVED {
                 return Fate::Removed;
             }
-            if policy == ConflictPolicy::OnlyNewest {
-                return Fate::Conflict;
-            }
             return self.append_late(place, timestamp_ms, bits, policy, context);
         }
         if !today.contains(&timestamp_ms) {
@@ -187,8 +184,6 @@ impl Stripe {
         let in_head = self.open.side.get(&(place, timestamp_ms)).copied();
         let older = match in_head.or_else(|| self.find_frozen(place, timestamp_ms, context.hidden)) {
             Some(older) => Some(older),
-            // The newest generation wins anyway.
-            None if policy == ConflictPolicy::LastWriteWins => None,
             None => match (context.sealed)(place, timestamp_ms) {
                 Some(sealed) => sealed,
                 None => return Fate::Unknown,
@@ -199,7 +194,7 @@ impl Stripe {
             self.open.samples += u64::from(self.open.side.insert((place, timestamp_ms), bits).is_none());
         }
         if fate != Fate::Conflict {
-            // Also a duplicate: a crash may have left the table that has it without the record of activity.
+            // Also a duplicate: a deletion later in the log may have taken the activity from the image.
             context.marks.push((day_of(timestamp_ms), place));
         }
         fate
@@ -443,6 +438,6 @@ fn judge(older: u64, newer: u64, policy: ConflictPolicy) -> Fate {
     match policy {
         _ if older == newer => Fate::Duplicate,
         ConflictPolicy::LastWriteWins => Fate::Accepted,
-        ConflictPolicy::Reject | ConflictPolicy::OnlyNewest | ConflictPolicy::Apart { .. } => Fate::Conflict,
+        ConflictPolicy::Reject | ConflictPolicy::OnlyNewest => Fate::Conflict,
     }
 }

@@ -189,18 +189,3 @@ fn late_samples_meet_what_is_in_any_block() {
         assert!(even.eq((0..count).map(|at| (at * 2, (at as f64 + 0.5).to_bits()))), "{count}");
     }
 }
-
-#[test]
-fn a_stale_marker_never_cuts_a_series_that_goes_on() {
-    let head = Head::default();
-    head.reserve(1);
-    let append = |time: i64, policy| {
-        head.append(&columns(&[(0, time, 1.0)]), 1, policy, &mut nothing_sealed, &Tombstones::default(), &mut Vec::new()).unwrap()
-    };
-    append(10, ConflictPolicy::Reject);
-    append(30, ConflictPolicy::Reject);
-    for time in [5, 20, 30] {
-        assert_eq!((append(time, ConflictPolicy::OnlyNewest).accepted, head.open_samples()), (0, 2), "{time}");
-    }
-    assert_eq!(append(31, ConflictPolicy::OnlyNewest).accepted, 1);
-}

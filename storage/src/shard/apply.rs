@@ -6,13 +6,15 @@
 
 use std::sync::Arc;
 
-use crate::batch::{self, BatchReader, Columns, ConflictPolicy, ExemplarTarget};
+use crate::batch::{self, BatchReader, Columns, Command, ConflictPolicy, ExemplarTarget};
 use crate::error::Error;
 use crate::exemplars::{ExemplarBatch, ExemplarsAndMetadata};
 use crate::fault::{Result, StorageError};
 use crate::head::{SealedValues, Tally};
 use crate::labels::{HashKey, SeriesId};
-use crate::shard::removals::Removals;
+use crate::shard::applied::journal::Skipped;
+use crate::shard::applied::{AppliedState, RollUpOrder};
+use crate::shard::filters::Filter;
 use crate::shard::state::ShardState;
 
 /// What became of one batch of an entry.
@@ -26,6 +28,8 @@ pub struct PartOutcome {
     pub conflicts: u64,
     /// Samples whose series number does not exist: the sender resends them with their labels.
     pub unknown_series: u64,
+    /// Samples, counted above as well, of an hour that their series has an aggregate of. The aggregate stays as it is.
+    pub downsampled: u64,
     /// Series created.
     pub new_series: u64,
     /// Exemplars that are stored now; those that were stored already count too.
@@ -51,6 +55,10 @@ pub(crate) struct ApplyScratch {
     marks: Vec<(i64, SeriesId)>,
     /// The first time of which the entry changes samples.
     first_ms: Option<i64>,
+    /// Of the last batch.
+    skipped: Option<Skipped>,
+    /// Of the entry.
+    commands: Vec<Command>,
     /// Whether late samples were looked up on disk.
     pub looked_up: bool,
 }
@@ -65,18 +73,33 @@ impl ShardState {
         };
         // For the whole entry, so that its durable form never holds half of one.
         let mut exemplars = self.exemplars.lock();
-        let mut removals = self.series.removals();
-        if index <= removals.upto {
+        let mut applied = self.series.applied();
+        if index <= applied.index {
             return Ok(EntryOutcome { parts: parts.map(|part| self.already_applied(part, scratch)).collect::<Result<_>>()? });
         }
-        let parts = parts.map(|part| self.apply_part(index, part, &key, &mut exemplars, &mut removals, scratch));
-        let parts = parts.collect::<Result<_>>()?;
+        scratch.commands.clear();
+        let mut outcomes = Vec::with_capacity(parts.len());
+        for (position, part) in parts.enumerate() {
+            scratch.skipped = Some(Skipped::all());
+            outcomes.push(self.apply_part(index, part, &key, &mut exemplars, &mut applied, scratch)?);
+            if let Some(skipped) = scratch.skipped.take() {
+                applied.journal.note_skipped(index, position, skipped);
+            }
+        }
         if let Some(first_ms) = scratch.first_ms.take() {
             self.changes.note(first_ms);
         }
         exemplars.reached(index);
-        removals.upto = removals.upto.max(index);
-        Ok(EntryOutcome { parts })
+        applied.index = index;
+        for command in scratch.commands.drain(..) {
+            match command {
+                Command::RollUp { now_ms, days } => {
+                    applied.pending_days.extend(days.into_iter().map(|day| (day, RollUpOrder { index, now_ms })))
+                }
+                Command::Digest { series } => self.keep_view(series, &applied),
+            }
+        }
+        Ok(EntryOutcome { parts: outcomes })
     }
 
     /// What a part of an entry comes to that the image on disk has as a whole: applied again, it would be judged beside samples that came later. Samples of a
@@ -101,7 +124,7 @@ impl ShardState {
         part: &[u8],
         key: &HashKey,
         exemplars: &mut ExemplarsAndMetadata,
-        removals: &mut Removals,
+        applied: &mut AppliedState,
         scratch: &mut ApplyScratch,
     ) -> Result<PartOutcome> {
         let reader = match BatchReader::parse(part) {
@@ -112,28 +135,47 @@ impl ShardState {
             return malformed(error);
         }
         let deleted = reader.deletions().iter().map(|deletion| deletion.start_ms);
-        let first_ms = scratch.columns.timestamps.iter().copied().min().into_iter().chain(deleted).chain(scratch.first_ms).min();
-        scratch.first_ms = first_ms;
+        let first_ms = scratch.columns.timestamps.iter().copied().min();
+        scratch.first_ms = first_ms.into_iter().chain(deleted).chain(scratch.first_ms).min();
         let new_series = self.series.define(reader.definitions(), key, &mut scratch.numbers, |count| self.head.reserve(count));
         for target in &mut scratch.columns.targets[..reader.new_samples()] {
             *target = scratch.numbers[*target as usize];
         }
         let of_exemplars = reader.exemplars().iter().map(|(target, _)| series_of(*target, &scratch.numbers));
-        removals.keep(scratch.columns.targets.iter().chain(&scratch.numbers).copied().chain(of_exemplars));
-        scratch.marks.clear();
-        let mut too_close = 0;
-        if let ConflictPolicy::Apart { least_ms, ignores_stale_markers } = reader.policy() {
-            let spacing = (i64::from(least_ms), ignores_stale_markers);
-            too_close = self.space_out(&mut scratch.columns, spacing, &mut scratch.marks)?;
-            scratch.looked_up |= too_close > 0;
+        applied.removals.keep(scratch.columns.targets.iter().chain(&scratch.numbers).copied().chain(of_exemplars));
+        let mut outcome = outcome(&self.append(&reader, applied, scratch)?, new_series);
+        if let Some(first_ms) = first_ms {
+            outcome.downsampled = self.count_downsampled(&scratch.columns, first_ms)?;
+            if outcome.accepted > 0 {
+                applied.journal.note_stored(index, first_ms);
+            }
         }
+        self.apply_exemplars(index, &reader, self.series.count(), &scratch.numbers, exemplars, &mut outcome);
+        if let Some(removal) = reader.removal() {
+            let gone = self.remove_series(removal, key, &mut applied.removals);
+            exemplars.forget_series(&gone);
+        }
+        scratch.commands.extend(reader.command().cloned());
+        Ok(outcome)
+    }
+
+    /// Stores the decoded samples, and notes which of them were skipped.
+    fn append(self: &Arc<Self>, reader: &BatchReader<'_>, applied: &mut AppliedState, scratch: &mut ApplyScratch) -> Result<Tally> {
+        let kept = match (reader.ha_replicas(), reader.policy()) {
+            (Some(replicas), _) => Some(Filter::new(self, &scratch.columns).deduplicate(replicas, Arc::make_mut(&mut applied.ha_tracker))?),
+            (None, ConflictPolicy::OnlyNewest) => Some(Filter::new(self, &scratch.columns).only_newest()?),
+            (None, _) => reader.spacing().map(|spacing| Filter::new(self, &scratch.columns).space_out(spacing)).transpose()?,
+        };
+        let filtered = kept.as_ref().map_or(0, |kept| scratch.columns.retain(kept));
+        scratch.looked_up |= filtered > 0;
+        scratch.marks.clear();
         let count = self.series.count();
         let tables = self.tables.list();
         let mut look_up = |late: &[(SeriesId, i64)], sealed: &mut SealedValues| {
             scratch.looked_up |= !late.is_empty();
-            self.look_up(late, sealed)
+            self.look_up(late, reader.policy(), sealed)
         };
-        let tally = self.head.append(&scratch.columns, count, reader.policy(), &mut look_up, &tables.tombstones, &mut scratch.marks)?;
+        let mut tally = self.head.append(&scratch.columns, count, reader.policy(), &mut look_up, &tables.tombstones, &mut scratch.marks)?;
         drop(tables);
         if !scratch.marks.is_empty() {
             let mut index = self.series.index_mut();
@@ -144,14 +186,15 @@ impl ShardState {
             drop(index);
             self.unsaved.lock().days.extend(scratch.marks.chunk_by(|left, right| left.0 == right.0).map(|run| run[0].0));
         }
-        let mut outcome = outcome(&tally, new_series);
-        outcome.duplicates += too_close;
-        self.apply_exemplars(index, &reader, count, &scratch.numbers, exemplars, &mut outcome);
-        if let Some(removal) = reader.removal() {
-            let gone = self.remove_series(removal, key, removals);
-            exemplars.forget_series(&gone);
+        *if reader.policy() == ConflictPolicy::OnlyNewest { &mut tally.conflicts } else { &mut tally.duplicates } += filtered;
+        scratch.skipped = None;
+        if filtered > 0 || !tally.skipped.is_empty() {
+            let mut is_stored = kept.unwrap_or_else(|| vec![true; reader.len()]);
+            let mut appended: Vec<&mut bool> = is_stored.iter_mut().filter(|is_kept| **is_kept).collect();
+            tally.skipped.iter().for_each(|&position| *appended[position] = false);
+            scratch.skipped = Skipped::of(&is_stored);
         }
-        Ok(outcome)
+        Ok(tally)
     }
 
     /// Applies what a batch has beside samples; deletions come last.
@@ -209,6 +252,7 @@ fn outcome(tally: &Tally, new_series: u64) -> PartOutcome {
         duplicates: tally.duplicates,
         conflicts: tally.conflicts,
         unknown_series: tally.unknown_series,
+        downsampled: 0,
         new_series,
         exemplars: 0,
         exemplars_out_of_order: 0,

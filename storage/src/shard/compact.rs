@@ -65,13 +65,12 @@ impl ShardState {
         };
         let key = TableKey { level, ..newest.key };
         let mut encoder = Encoder::new();
-        let writer = self.merge_tables(tables, &list.tombstones, key, &mut encoder)?;
+        let tombstones = list.durable_tombstones();
+        let writer = self.merge_tables(tables, &tombstones, key, &mut encoder)?;
         let samples = writer.samples();
         let merged = match samples {
             0 => None,
-            _ => Some(
-                writer.finish(&self.db.rocks, &mut encoder, &self.db.files, &self.db.table_memory)?.without_hidden(list.tombstones.last),
-            ),
+            _ => Some(writer.finish(&self.db.rocks, &mut encoder, &self.db.files, &self.db.table_memory)?.without_hidden(tombstones.last)),
         };
         let replaced: Vec<TableKey> = tables.iter().map(|table| table.key).collect();
         self.tables.replace(bucket, &replaced, merged);

@@ -5,24 +5,51 @@
 
 use std::sync::Arc;
 
+use crate::batch::{Columns, ConflictPolicy};
 use crate::fault::Result;
 use crate::head::SealedValues;
 use crate::histogram;
+use crate::index::day_of;
 use crate::labels::SeriesId;
+use crate::rollup::Resolution;
 use crate::shard::reader::Reader;
+use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
 use crate::state_db::keys::bucket_of;
 
 impl ShardState {
+    /// How many float samples come to an hour that their series has an aggregate of. An aggregate cannot tell whether it has a sample
+    /// already, so it stays as it is. `first_ms` is the time of the oldest sample.
+    pub fn count_downsampled(&self, columns: &Columns, first_ms: i64) -> Result<u64> {
+        let list = self.tables.list();
+        if list.rolled.days_between(first_ms, i64::MAX).next().is_none() {
+            return Ok(0);
+        }
+        let is_candidate = |at: &usize| {
+            list.rolled.0.contains_key(&day_of(columns.timestamps[*at])) && !histogram::is_marker(columns.values[*at].to_bits())
+        };
+        let mut samples: Vec<_> = (0..columns.len()).filter(is_candidate).map(|at| (columns.targets[at], columns.timestamps[at])).collect();
+        samples.sort_unstable();
+        let last_ms = samples.iter().map(|(_, time_ms)| *time_ms).max().unwrap_or(first_ms);
+        let (mut rolled, mut count) = (RolledSamples::new(Resolution::Hour), 0);
+        for of_series in samples.chunk_by(|left, right| left.0 == right.0) {
+            let series = of_series[0].0;
+            rolled.read(self, &list.rolled, series, (first_ms, last_ms), &list.tombstones.of_series(series))?;
+            count += of_series.iter().filter(|(_, time_ms)| rolled.covers(*time_ms)).count() as u64;
+        }
+        Ok(count)
+    }
+
     /// Adds what is sealed at these (series, time) and not hidden; of several tables the newest one's value.
-    pub fn look_up(self: &Arc<Self>, late: &[(SeriesId, i64)], sealed: &mut SealedValues) -> Result<()> {
+    pub fn look_up(self: &Arc<Self>, late: &[(SeriesId, i64)], policy: ConflictPolicy, sealed: &mut SealedValues) -> Result<()> {
         let mut late: Vec<_> = {
             let index = self.series.index();
             let metric = |series: SeriesId| index.metrics().get(series as usize).copied().unwrap_or(0);
             late.iter().map(|&(series, time)| (bucket_of(time), metric(series), series, time)).collect()
         };
         late.sort_unstable();
-        let mut reader = Reader::new(Arc::clone(self), false);
+        // Where the last write wins, a value that cannot be read is simply replaced.
+        let mut reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins);
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         for bucket in late.chunk_by(|left, right| left.0 == right.0) {
             // The same range for all, so that the reader moves forward through each table.
@@ -31,9 +58,7 @@ impl ShardState {
             for samples in bucket.chunk_by(|left, right| left.2 == right.2) {
                 let series = samples[0].2;
                 reader.read(series, start_ms, end_ms, &mut timestamps, &mut values)?;
-                for (at, histogram) in reader.histograms().drain(..) {
-                    values[at as usize] = f64::from_bits(histogram::marker_of(&histogram.encoded()));
-                }
+                reader.mark_histograms(&mut values);
                 let value = |time: i64| timestamps.binary_search(&time).ok().map(|at| values[at].to_bits());
                 sealed.extend(samples.iter().map(|&(_, _, _, time)| ((series, time), value(time))));
             }

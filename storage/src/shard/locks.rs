@@ -19,8 +19,8 @@ pub(super) enum Rank {
     Sealing,
     /// Exemplars and metadata. `apply` holds them for a whole entry, and takes any of the following meanwhile.
     Exemplars,
-    /// Which series may be removed next. `apply` holds it for a whole entry too.
-    Removals,
+    /// The applied state. `apply` holds it for a whole entry too.
+    Applied,
     Index,
     /// Series by their hashes.
     Ids,
@@ -32,6 +32,8 @@ pub(super) enum Rank {
     Retired,
     /// What the next seal has to write besides samples.
     Unsaved,
+    /// What the next digest is made of.
+    DigestView,
 }
 
 /// A lock with its place in the order.

@@ -5,7 +5,7 @@
 //! the Raft layer seals: `freeze`, `persist`, its own marker, `release`.
 
 mod locks;
-mod removals;
+pub mod applied;
 mod series;
 mod tables;
 pub mod changes;
@@ -15,7 +15,8 @@ mod window;
 mod rolled_samples;
 pub mod reader;
 pub mod late;
-mod spacing;
+mod filters;
+pub mod digest;
 pub mod delete;
 mod series_removal;
 pub mod apply;
@@ -27,25 +28,24 @@ pub mod snapshot;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::exemplar::{Exemplar, Metadata};
-use crate::fault::Result;
+use crate::fault::{Result, StorageError};
 use crate::head::{BLOCK_BYTES, HeadExtent};
-use crate::histogram;
 use crate::index::{DAY_MS, LabelTable, SeriesLabels, SeriesMatcher, day_of};
 use crate::labels::{self, SeriesHash, SeriesId, ShardId};
 use crate::series_set::SeriesSet;
+use crate::shard::applied::journal::Skipped;
 use crate::shard::apply::{ApplyScratch, EntryOutcome};
 use crate::shard::changes::ChangeMark;
+use crate::shard::digest::Digest;
 use crate::shard::reader::Reader;
 use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotReader;
 use crate::shard::state::ShardState;
 use crate::state_db::StateDb;
-use crate::state_db::keys::{Owner, TimeBucket};
+use crate::state_db::keys::{Owner, TimeBucket, day_of_bucket};
 use crate::state_db::sorted_table::TableInfo;
-use crate::tombstones::Tombstones;
 
 /// See the module's story. Shared by all threads; `apply` and `freeze` take turns.
 pub struct Shard {
@@ -105,7 +105,59 @@ impl Shard {
     pub fn apply(&self, index: u64, payload: &[u8]) -> Result<EntryOutcome> {
         let mut scratch = self.scratch.lock();
         let state = self.state();
+        for (day, order) in state.pending_days_changed_by(index, payload) {
+            if state.series.image().applied.index < order.index {
+                Frozen::freeze(&state).map_or(Ok(()), Frozen::seal)?;
+            }
+            state.noting(state.roll_up(day, order, &|| true))?;
+        }
         state.noting(state.apply(index, payload, &mut scratch))
+    }
+
+    /// To be called before each log entry, of any kind, with its term. An image that has an entry of an earlier term at this index was made
+    /// from another log, and the shard is reported as damaged.
+    pub fn note_term(&self, index: u64, term: u64) {
+        let state = self.state();
+        let mut applied = state.series.applied();
+        if index > applied.index {
+            applied.term = term;
+        } else if applied.term != 0 && term > applied.term {
+            let detail =
+                format!("it ends with entry {} of term {}, and the log has term {term} at entry {index}", applied.index, applied.term);
+            state.db.damages.report(self.id, &StorageError::corrupt("image", detail));
+        }
+    }
+
+    /// The samples of an applied entry that were not stored, by the position of their batch. `None` up to [`Self::journal_purged`].
+    pub fn skipped(&self, index: u64) -> Option<Vec<(usize, Skipped)>> {
+        self.state().series.applied().journal.skipped(index)
+    }
+
+    /// No sample that was stored after this entry is older, in Unix milliseconds; `None` when none was stored.
+    pub fn oldest_stored_after(&self, index: u64) -> Option<i64> {
+        self.state().series.applied().journal.oldest_after(index)
+    }
+
+    /// The last entry of which [`Self::skipped`] knows nothing any more.
+    pub fn journal_purged(&self) -> u64 {
+        self.state().series.applied().journal.purged()
+    }
+
+    /// The log was purged up to this entry.
+    pub fn purge_journal(&self, upto: u64) {
+        self.state().series.applied().journal.purge(upto);
+    }
+
+    /// The digest that the entry `index` has announced, once. `now_ms` decides which samples are too old to be compared. `None` when the
+    /// replica cannot tell any more what it held at that entry. Reads all samples of the announced series.
+    pub fn digest(&self, index: u64, now_ms: i64) -> Result<Option<Digest>> {
+        let state = self.state();
+        state.noting(state.digest(index, now_ms))
+    }
+
+    /// How many series there ever were; all numbers are smaller.
+    pub fn series_numbered(&self) -> SeriesId {
+        self.state().series.count()
     }
 
     /// The present moment, for [`Self::changed_since`].
@@ -125,8 +177,9 @@ impl Shard {
     }
 
     /// Whether entries since the last question had late samples, which were looked up on disk. The next one probably has some too.
+    /// True as well while it may have to wait for a day to be rolled up.
     pub fn take_looked_up(&self) -> bool {
-        std::mem::take(&mut self.scratch.lock().looked_up)
+        std::mem::take(&mut self.scratch.lock().looked_up) || !self.state().series.applied().pending_days.is_empty()
     }
 
     /// The numbers of series by hash, `UNKNOWN_SERIES` where there is none; `out` is replaced. Any
@@ -271,8 +324,8 @@ impl Shard {
     }
 
     /// Ends the open generation: the answer holds everything applied so far that has not been released, so
-    /// also what an earlier `Frozen` held that was given up. Cheap. `None` when everything is durable. One
-    /// seal at a time is best; two at once write what the first holds twice. When the later one of two has failed, the earlier one must not be persisted.
+    /// also what an earlier `Frozen` held that was given up. Cheap. `None` when everything is durable. When
+    /// the later one of two seals has failed, the earlier one must not be persisted.
     pub fn freeze(&self) -> Option<Frozen> {
         let _no_apply_runs = self.scratch.lock();
         Frozen::freeze(&self.state())
@@ -306,39 +359,42 @@ impl Shard {
         state.noting(state.compact(bucket))
     }
 
-    /// Rolls up the days that are older than the retention, the oldest first, and takes their raw samples away; so too what deletions
-    /// hide in days that are rolled up already. Answers how many days were written.
-    pub(crate) fn roll_up(&self, now_ms: i64, goes_on: &dyn Fn() -> bool) -> Result<usize> {
+    /// Days before this one (since 1970) that have raw samples on disk and are not pending: what
+    /// [`Command::RollUp`](crate::batch::Command) should name next.
+    pub fn raw_days_before(&self, day: i64) -> Vec<i64> {
         let state = self.state();
-        if state.has_hidden_in_rolled_days() {
-            let (number, tombstones) = self.next_number(&state);
-            state.noting(state.clean_rolled_days(number, &tombstones, goes_on))?;
-        }
-        let mut days = 0;
-        for day in state.days_to_roll_up(now_ms) {
-            // Deletions that are applied from here on have a greater bound, and hide what is rolled up.
-            let (number, tombstones) = self.next_number(&state);
-            let rolled = state.roll_up(day, now_ms, (number, &tombstones), goes_on);
-            state.changes.note(day.saturating_mul(DAY_MS));
-            state.noting(rolled)?;
-            days += 1;
+        let pending = state.series.applied().pending_days.clone();
+        let mut days: Vec<i64> =
+            state.tables.list().buckets().map(|(bucket, _)| day_of_bucket(bucket)).take_while(|it| *it < day).collect();
+        days.dedup();
+        days.retain(|day| !pending.contains_key(day));
+        days
+    }
+
+    /// Rolls up the pending days, the oldest first, and answers them. Takes what deletions hide out of days that are rolled up already.
+    pub(crate) fn roll_up(&self, goes_on: &dyn Fn() -> bool) -> Result<Vec<i64>> {
+        let (state, pending, frozen) = {
+            let _no_apply_runs = self.scratch.lock();
+            let state = self.state();
+            let pending = state.series.applied().pending_days.clone();
+            let is_durable = pending.values().all(|order| order.index <= state.series.image().applied.index);
+            let frozen = if is_durable { None } else { Frozen::freeze(&state) };
+            (state, pending, frozen)
+        };
+        frozen.map_or(Ok(()), Frozen::seal)?;
+        state.noting(state.clean_rolled_days(goes_on))?;
+        for (day, order) in &pending {
+            state.noting(state.roll_up(*day, *order, goes_on))?;
         }
         state.remove_retired()?;
         state.forget_tombstones();
-        Ok(days)
+        Ok(pending.into_keys().collect())
     }
 
-    /// Whether [`Self::roll_up`] has something to do.
-    pub(crate) fn is_to_roll_up(&self, now_ms: i64) -> bool {
+    /// Whether [`crate::Engine::roll_up`] has something to do.
+    pub fn is_to_roll_up(&self) -> bool {
         let state = self.state();
-        !state.days_to_roll_up(now_ms).is_empty() || state.has_hidden_in_rolled_days()
-    }
-
-    fn next_number(&self, state: &ShardState) -> (u32, Tombstones) {
-        let _no_apply_runs = self.scratch.lock();
-        let number = state.seals.next();
-        state.seals.give(number);
-        (number, state.tables.list().tombstones.clone())
+        state.has_hidden_in_rolled_days() || !state.series.applied().pending_days.is_empty()
     }
 
     /// Series of which nothing is left, `limit` at most: candidates for [`SeriesRemoval`](crate::batch::SeriesRemoval). With `among`, only such as are in there.
@@ -375,25 +431,10 @@ impl Shard {
     /// A hash over all (series, time, value) from `start_ms` on, whatever their order and wherever they are: equal on replicas that applied
     /// the same entries, if none of them has dropped anything from there on for its age. Reads everything.
     pub fn content_hash(&self, start_ms: i64) -> Result<u64> {
-        let state = self.state();
-        let mut reader = Reader::new(state.clone(), false);
-        let (mut timestamps, mut values, mut canonical) = (Vec::new(), Vec::new(), Vec::new());
-        let mut total = 0u64;
-        // All of them: a series without samples counts as itself.
-        let all = state.series.index().matching(&[]);
-        for series in all.to_vec() {
-            reader.read(series, start_ms, i64::MAX, &mut timestamps, &mut values)?;
-            for (at, histogram) in reader.histograms().drain(..) {
-                values[at as usize] = f64::from_bits(histogram::marker_of(&histogram.encoded()));
-            }
-            canonical.clear();
-            state.series.index().canonical(series, &mut canonical);
-            total = total.wrapping_add(hash_series(series, &canonical, &timestamps, &values));
-        }
-        Ok(total)
+        self.state().content_hash(start_ms)
     }
 
-    /// Begins to export the durable image: at least everything persisted before this call.
+    /// Begins to export the durable image: as of the last seal. Waits for one that is under way.
     pub fn export(&self) -> Result<SnapshotReader> {
         let state = self.state();
         state.noting(SnapshotReader::new(Arc::clone(&state)))
@@ -426,15 +467,4 @@ impl Shard {
         let _no_apply_runs = self.scratch.lock();
         std::mem::replace(&mut *self.state.write(), Arc::new(state))
     }
-}
-
-fn hash_series(series: SeriesId, canonical: &[u8], timestamps: &[i64], values: &[f64]) -> u64 {
-    let seed = xxh3_64_with_seed(canonical, u64::from(series));
-    let samples = timestamps.iter().zip(values).map(|(time, value)| {
-        let mut bytes = [0; 16];
-        bytes[..8].copy_from_slice(&time.to_le_bytes());
-        bytes[8..].copy_from_slice(&value.to_bits().to_le_bytes());
-        xxh3_64_with_seed(&bytes, seed)
-    });
-    samples.fold(seed, u64::wrapping_add)
 }

@@ -54,6 +54,32 @@ impl Reader {
         Self { state, skips_damage, tables, range: None, sources: Vec::new(), head, found, sealed_histograms, histograms, rolled: None }
     }
 
+    /// For [`Self::read_beside`].
+    pub(super) fn of_tables(state: Arc<ShardState>, tables: Arc<TableList>) -> Self {
+        Self { tables, ..Self::new(state, false) }
+    }
+
+    /// As [`Self::read`] from `start_ms` on, with samples that were copied from the head when the reader's tables were current.
+    pub(super) fn read_beside(
+        &mut self,
+        series: SeriesId,
+        head: HeadSamples,
+        start_ms: i64,
+        timestamps: &mut Vec<i64>,
+        values: &mut Vec<f64>,
+    ) -> Result<()> {
+        self.head = head;
+        self.state.limit_table_memory();
+        self.merge_all(series, start_ms, i64::MAX, timestamps, values)
+    }
+
+    /// Replaces the values of the histograms that were read last by their markers, which compare as the histograms do.
+    pub(super) fn mark_histograms(&mut self, values: &mut [f64]) {
+        for (at, histogram) in self.histograms.drain(..) {
+            values[at as usize] = f64::from_bits(histogram::marker_of(&histogram.encoded()));
+        }
+    }
+
     /// From now on `read` also finds what old samples were rolled up to, in this resolution where it is kept: histograms are
     /// among the samples, with the neighbours of the range; [`Self::buckets`] has the rest.
     pub fn with_rollups(mut self, resolution: Resolution) -> Self {
@@ -76,6 +102,14 @@ impl Reader {
     ///
     /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read.
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
+        self.head.clear();
+        let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
+        // After the head was read: a deletion that took something from there has been counted before.
+        if released > self.tables.sealed || self.state.tables.deletions() > self.tables.tombstones.last {
+            // What left the head meanwhile is in a newer list of tables, or hidden by one.
+            self.tables = self.state.tables.list();
+            self.range = None;
+        }
         let read = self.merge_all(series, start_ms, end_ms, timestamps, values);
         // Timestamps that were decoded stay for the next series.
         self.state.limit_table_memory();
@@ -85,16 +119,8 @@ impl Reader {
     fn merge_all(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         timestamps.clear();
         values.clear();
-        self.head.clear();
         self.found.clear();
         self.histograms.clear();
-        let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
-        // After the head was read: a deletion that took something from there has been counted before.
-        if released > self.tables.sealed || self.state.tables.deletions() > self.tables.tombstones.last {
-            // What left the head meanwhile is in a newer list of tables, or hidden by one.
-            self.tables = self.state.tables.list();
-            self.range = None;
-        }
         if self.range != Some((start_ms, end_ms)) {
             self.range = Some((start_ms, end_ms));
             let rocks = &self.state.db.rocks;

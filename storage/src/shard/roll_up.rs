@@ -1,31 +1,37 @@
 //! Rolling up: a day that is older than the retention of raw samples becomes a few aggregates for every five minutes and every hour.
 //!
-//! A day is rolled up when all of it has been too old for a while and nothing of it is in memory any more; it remembers the last seal that went
-//! into it. What comes later nevertheless (after the retention was raised, say) stands in tables of its own until the day is rolled up again.
+//! The log says when ([`Command::RollUp`](crate::batch::Command)): what comes before that entry goes into the aggregates, and what comes after
+//! it meets them. The work takes long, so each replica does it in the background. An entry that would change such a *pending* day waits until
+//! the day is rolled up; so the result is the same on all replicas, whenever each gets to it. Samples that come later (after the retention was
+//! raised, say) stand in tables of their own until the day is rolled up again.
 //!
 //! The order on disk: a record that the day has begun, the rollups, the record that names the day, and only then do the raw tables go. A
 //! crash in between leaves records that the next attempt removes, or tables that the record says to be replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use crate::batch::{self, BatchReader, Columns, ConflictPolicy};
 use crate::fault::{Result, StorageError};
 use crate::histogram;
-use crate::index::{DAY_MS, MetricId};
+use crate::index::{DAY_MS, MetricId, day_of};
 use crate::labels::SeriesId;
 use crate::rocks::Caching;
 use crate::rollup::{self, Resolution};
+use crate::seeded_bug::SeededBug;
+use crate::shard::applied::RollUpOrder;
+use crate::shard::filters::HA_REACH_MS;
 use crate::shard::state::ShardState;
 use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
-use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey, day_of_bucket};
+use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};
 use crate::state_db::rollups::{
     self, RolledDay, RolledDays, RollupKind, RollupMonth, RollupPlace, RollupWriter, base_of, month_of, place_of,
 };
 use crate::state_db::sorted_table::SortedTable;
 use crate::tombstones::{Tombstone, Tombstones};
 
-/// A day is rolled up when all of it has been older than the retention for so long: what was let in just before is applied by then.
-const SETTLED_MS: i64 = 3_600_000;
 const NONE: [bool; 2] = [false; 2];
 
 fn closing() -> StorageError {
@@ -33,21 +39,45 @@ fn closing() -> StorageError {
 }
 
 impl ShardState {
-    /// Days of which all samples are older than the retention, with raw samples on disk; the oldest first.
-    pub fn days_to_roll_up(&self, now_ms: i64) -> BTreeSet<i64> {
-        let first_kept = now_ms.saturating_sub(self.db.options.retention_ms).saturating_sub(SETTLED_MS).div_euclid(DAY_MS);
-        let days: BTreeSet<i64> = self.tables.list().all().map(|table| day_of_bucket(table.key.bucket)).collect();
-        let mut days: BTreeSet<i64> = days.into_iter().take_while(|day| *day < first_kept).collect();
-        if let Some((oldest_ms, _)) = (!days.is_empty()).then(|| self.head.extent().range_ms).flatten() {
-            // What waits in memory belongs into its day too.
-            days.retain(|day| *day < oldest_ms.div_euclid(DAY_MS));
+    /// Pending days that must be rolled up before this entry is applied.
+    pub fn pending_days_changed_by(&self, index: u64, payload: &[u8]) -> Vec<(i64, RollUpOrder)> {
+        let applied = self.series.applied();
+        if applied.pending_days.is_empty() || index <= applied.index || SeededBug::RollUpNotAwaited.is_on() {
+            return Vec::new();
         }
-        days
+        let batches = batch::parts(payload).into_iter().flatten().filter_map(|part| BatchReader::parse(part).ok());
+        let ranges: Vec<_> = batches.flat_map(|batch| days_that_matter(&batch)).collect();
+        let changed = applied.pending_days.iter().filter(|(day, _)| ranges.iter().any(|range| range.contains(day)));
+        changed.map(|(day, order)| (*day, *order)).collect()
     }
 
-    /// Rolls up what is sealed of a day. `number` was given to no seal, and `tombstones` are all that came before it.
-    pub fn roll_up(&self, day: i64, now_ms: i64, (number, tombstones): (u32, &Tombstones), goes_on: &dyn Fn() -> bool) -> Result<()> {
+    /// Rolls up a pending day, unless another thread has. The image must hold the entry that ordered it.
+    pub fn roll_up(&self, day: i64, order: RollUpOrder, goes_on: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
+        if self.series.applied().pending_days.get(&day) != Some(&order) {
+            return Ok(());
+        }
+        let list = {
+            let _no_seal_runs = self.sealing.lock();
+            let durable = self.series.image().applied.index;
+            assert!(durable >= order.index, "day {day} is rolled up as of entry {}, and the image ends at {durable}", order.index);
+            self.tables.list()
+        };
+        self.head.release(list.sealed);
+        if list.in_day(day).next().is_some() {
+            let tombstones = list.durable_tombstones();
+            self.clean(list.sealed as u32, &tombstones, goes_on)?;
+            let written = self.write_rollups(day, order.now_ms, (list.sealed as u32, &tombstones), goes_on);
+            self.changes.note(day.saturating_mul(DAY_MS));
+            written?;
+            tracing::info!(shard = self.owner.shard, day, "rolled up old samples");
+        }
+        self.series.applied().pending_days.remove(&day);
+        Ok(())
+    }
+
+    /// Replaces the tables of a day by rollups. `tombstones` are all that came before the seal `number`.
+    fn write_rollups(&self, day: i64, now_ms: i64, (number, tombstones): (u32, &Tombstones), goes_on: &dyn Fn() -> bool) -> Result<()> {
         let list = self.tables.list();
         let tables: Vec<Arc<SortedTable>> = list.in_day(day).cloned().collect();
         let mut kept = Resolution::ALL.map(|resolution| !self.is_past(day, now_ms, resolution));
@@ -55,6 +85,7 @@ impl ShardState {
         let begun = days.0.get(&day).copied();
         let before = begun.filter(|before| before.kept != NONE);
         if let Some(before) = before {
+            self.rollup_rewrites.fetch_add(1, Ordering::SeqCst);
             // A resolution that began later has nothing of the series that are there already.
             kept = std::array::from_fn(|at| kept[at] && before.kept[at]);
         }
@@ -78,9 +109,7 @@ impl ShardState {
             writer.finish()?;
             let sealed = tables.iter().map(|table| table.key.seal).max().unwrap_or(0);
             let sealed = before.map_or(sealed, |before| before.sealed.max(sealed));
-            // What an earlier deletion hides in the records that were there stays hidden.
-            let cleaned = before.map_or(number, |before| before.cleaned);
-            days.0.insert(day, RolledDay { kept, sealed, cleaned });
+            days.0.insert(day, RolledDay { kept, sealed, cleaned: number });
             self.write_rolled_days(&days)?;
         }
         let replaced: Vec<TableKey> = tables.iter().map(|table| table.key).collect();
@@ -125,15 +154,24 @@ impl ShardState {
         Ok(())
     }
 
-    /// Whether a deletion hides something in days that are rolled up.
+    /// Whether a durable deletion hides something in days that are rolled up.
     pub fn has_hidden_in_rolled_days(&self) -> bool {
         let list = self.tables.list();
-        list.tombstones.iter().any(|it| list.rolled.has_hidden(it.start_ms, it.end_ms, it.bound))
+        list.durable_tombstones().iter().any(|it| list.rolled.has_hidden(it.start_ms, it.end_ms, it.bound))
     }
 
-    /// Writes records anew without the buckets that deletions touch; see [`Self::roll_up`].
-    pub fn clean_rolled_days(&self, number: u32, tombstones: &Tombstones, goes_on: &dyn Fn() -> bool) -> Result<()> {
+    /// Writes records anew without the buckets that durable deletions touch.
+    pub fn clean_rolled_days(&self, goes_on: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
+        let list = self.tables.list();
+        self.clean(list.sealed as u32, &list.durable_tombstones(), goes_on)
+    }
+
+    fn clean(&self, number: u32, tombstones: &Tombstones, goes_on: &dyn Fn() -> bool) -> Result<()> {
+        if !self.has_hidden_in_rolled_days() {
+            return Ok(());
+        }
+        self.rollup_rewrites.fetch_add(1, Ordering::SeqCst);
         let mut days = RolledDays::clone(&self.tables.list().rolled);
         let mut cleaned = BTreeSet::new();
         for tombstone in tombstones.iter() {
@@ -212,7 +250,7 @@ impl ShardState {
 
     fn write_rolled_days(&self, days: &RolledDays) -> Result<()> {
         let mut writer = CatalogWriter::new(&self.db.rocks, self.owner);
-        writer.put_record(CatalogRecord::RolledDays, &days.encode())?;
+        writer.put_record(CatalogRecord::RolledDays, &days.encode());
         writer.finish()
     }
 
@@ -220,4 +258,20 @@ impl ShardState {
     fn is_past(&self, day: i64, now_ms: i64, resolution: Resolution) -> bool {
         day < now_ms.saturating_sub(self.db.options.rollups.of(resolution)).div_euclid(DAY_MS)
     }
+}
+
+/// The days in which it matters to a batch whether they are raw or rolled up.
+fn days_that_matter(batch: &BatchReader<'_>) -> Vec<RangeInclusive<i64>> {
+    // A day that is deleted as a whole is empty either way.
+    let cuts = batch.deletions().iter().flat_map(|deletion| [deletion.start_ms, deletion.end_ms.saturating_add(1)]);
+    let mut days: Vec<_> = cuts.filter(|cut_ms| cut_ms.rem_euclid(DAY_MS) != 0).map(|cut_ms| day_of(cut_ms)..=day_of(cut_ms)).collect();
+    let mut columns = Columns::default();
+    if batch.decode_into(&mut columns).is_ok()
+        && let Some((first_ms, last_ms)) = columns.timestamps.iter().min().zip(columns.timestamps.iter().max())
+    {
+        let before_ms = batch.ha_replicas().map_or(0, |_| HA_REACH_MS);
+        let after_ms = if batch.policy() == ConflictPolicy::OnlyNewest { i64::MAX } else { before_ms };
+        days.push(day_of(first_ms.saturating_sub(before_ms))..=day_of(last_ms.saturating_add(after_ms)));
+    }
+    days
 }

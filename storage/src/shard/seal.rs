@@ -8,15 +8,14 @@
 //! 3. The caller records durably up to which log entry this image reaches.
 //! 4. `release`: the frozen generation is dropped.
 //!
-//! A crash between any two steps leaves tables, or records, that are newer than the marker. The last record says up to which
-//! entry the image is complete, and these are not applied again. Without it replaying the log over the rest is harmless:
-//! definitions get the numbers they had, and samples find themselves there.
+//! One atomic write at the end of step 2 commits the seal and says up to which entry the image goes; these entries are not applied again.
+//! Tables of a seal that was not committed are ignored after a crash. Its definitions stay, and get the numbers they had.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::chunk::{Encoder, Hint};
-use crate::fault::Result;
+use crate::fault::{Result, StorageError};
 use crate::head::{FrozenHead, HeadSamples};
 use crate::index::MetricId;
 use crate::shard::reader::{merge, split};
@@ -55,7 +54,7 @@ impl Frozen {
         let seal = state.seals.next();
         let head = state.head.freeze(u64::from(seal));
         let image = state.series.image();
-        if head.is_none() && image.count >= series.count && !series.has_other_removals(&image) && !state.has_unsaved() {
+        if head.is_none() && image.applied.index >= series.applied.index && !state.has_unsaved() {
             return None;
         }
         state.seals.give(seal);
@@ -76,8 +75,20 @@ impl Frozen {
     fn write(&self) -> Result<Sealed> {
         let state = &self.state;
         let mut sealing = state.sealing.lock();
+        if sealing.is_in_doubt {
+            return Err(StorageError::Refused("an earlier seal failed while it was committed".into()));
+        }
+        let last_seal = state.tables.list().sealed;
+        if last_seal >= self.head.seal {
+            // A later seal was faster, and held all of this one.
+            return Ok(Sealed::default());
+        }
+        for table in sealing.uncommitted.iter().filter(|table| state.db.rocks.has_family(&table.family())) {
+            state.db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
+        }
         let mut encoder = Encoder::new();
-        let writers = self.encode(&mut sealing, &mut encoder)?;
+        let writers = self.encode(&self.head.after(last_seal), &mut sealing, &mut encoder)?;
+        sealing.uncommitted = writers.keys().map(|bucket| self.table_key(*bucket)).collect();
         let mut sealed = Sealed::default();
         let mut tables: Vec<Arc<SortedTable>> = Vec::new();
         for writer in writers.into_values() {
@@ -87,11 +98,21 @@ impl Frozen {
             let table = writer.finish(&state.db.rocks, &mut encoder, &state.db.files, &state.db.table_memory)?;
             tables.push(Arc::new(table));
         }
-        let days: BTreeSet<i64> = tables.iter().map(|table| day_of_bucket(table.key.bucket)).collect();
-        self.write_catalog(&days)?;
+        let mut days = std::mem::take(&mut *state.unsaved.lock()).days;
+        days.extend(tables.iter().map(|table| day_of_bucket(table.key.bucket)));
+        let writer = self.prepare_commit(&days).inspect_err(|_| state.unsaved.lock().days.extend(&days))?;
+        // After an error here the seal may be on disk or not. No other follows it: Raft ends the process at the next one.
+        sealing.is_in_doubt = true;
+        self.commit(writer)?;
+        (sealing.is_in_doubt, sealing.uncommitted) = (false, Vec::new());
         state.tables.publish(tables, self.head.seal);
         state.limit_table_memory();
         Ok(sealed)
+    }
+
+    /// Persists and releases without a marker: entries that the image has are skipped when the log is replayed.
+    pub(crate) fn seal(self) -> Result<()> {
+        self.persist().map(|_| self.release())
     }
 
     pub(crate) fn release(self) {
@@ -100,16 +121,16 @@ impl Frozen {
     }
 
     /// Encodes all samples, by bucket.
-    fn encode(&self, sealing: &mut Sealing, encoder: &mut Encoder) -> Result<BTreeMap<TimeBucket, TableWriter>> {
+    fn encode(&self, head: &FrozenHead, sealing: &mut Sealing, encoder: &mut Encoder) -> Result<BTreeMap<TimeBucket, TableWriter>> {
         let metrics: Vec<MetricId> = self.state.series.index().metrics().to_vec();
         // A generation that an earlier seal gave up is written under this one's number, which tombstones do not reach.
-        let tombstones = self.state.tables.list().tombstones.clone();
+        let tombstones = self.state.tables.list().tombstones.before(head.seal);
         sealing.hints.resize(self.series.count as usize, Hint::default());
         let mut writers: BTreeMap<TimeBucket, TableWriter> = BTreeMap::new();
         let mut samples = HeadSamples::default();
-        for series in self.head.series(self.series.count) {
+        for series in head.series(self.series.count) {
             samples.clear();
-            self.head.read(series, &tombstones.of_series(series), &mut samples);
+            head.read(series, &tombstones.of_series(series), &mut samples);
             merge(&mut samples.timestamps, &mut samples.values);
             if !samples.histograms.is_empty() {
                 let histograms = split(&mut samples)?;
@@ -141,7 +162,7 @@ impl Frozen {
         TableKey { owner: self.state.owner, bucket, seal: self.head.seal as u32, level: 0 }
     }
 
-    fn write_catalog(&self, days: &BTreeSet<i64>) -> Result<()> {
+    fn prepare_commit(&self, days: &BTreeSet<i64>) -> Result<CatalogWriter<'_>> {
         let state = &self.state;
         let mut times_max = catalog::read_times_max(&state.db.rocks, state.owner)?;
         let known_before = times_max.len();
@@ -155,8 +176,6 @@ impl Frozen {
             }
         }
         let mut writer = CatalogWriter::new(&state.db.rocks, state.owner);
-        let unsaved = std::mem::take(&mut *state.unsaved.lock());
-        let days: BTreeSet<i64> = days.union(&unsaved.days).copied().collect();
         let image = state.series.image();
         let index = state.series.index();
         let mut canonical = Vec::new();
@@ -168,7 +187,7 @@ impl Frozen {
             writer.put_definition(&key, series, index.metric(series), &canonical)?;
         }
         writer.end_definitions();
-        for day in days {
+        for &day in days {
             if let Some(active) = index.active(day) {
                 let mut active = active.clone();
                 active.truncate(self.series.count);
@@ -176,22 +195,23 @@ impl Frozen {
             }
         }
         drop(index);
-        writer.put_times_max(&times_max, |block| changed.contains(&block))?;
-        if unsaved.tombstones {
-            // After the activity: a deletion that is in the one and not in the other comes again with the log.
-            writer.put_record(CatalogRecord::Tombstones, &state.tables.list().tombstones.encode())?;
-        }
-        writer.put_record(CatalogRecord::Seal, &SealNumbers::record(self.head.seal as u32))?;
+        writer.put_times_max(&times_max, |block| changed.contains(&block));
+        writer.put_record(CatalogRecord::Tombstones, &state.tables.list().tombstones.before(self.head.seal).encode());
+        writer.put_record(CatalogRecord::Seal, &SealNumbers::record(self.head.seal as u32));
+        Ok(writer)
+    }
+
+    fn commit(&self, mut writer: CatalogWriter<'_>) -> Result<()> {
+        let (state, image) = (&self.state, self.state.series.image());
         let exemplars = state.exemplars.lock().encode_changed();
         if let Some((bytes, _)) = &exemplars {
-            writer.put_record(CatalogRecord::ExemplarsAndMetadata, bytes)?;
+            writer.put_record(CatalogRecord::ExemplarsAndMetadata, bytes);
         }
-        if self.series.removals.upto >= image.removals.upto {
-            let mut gone = self.series.removed.clone();
-            gone.subtract(&image.removed);
-            // Last: it says that everything up to there is on disk.
-            writer.put_removals(&self.series.removals.encode(), &self.series.removed, &gone)?;
-        }
+        let (index, durable) = (self.series.applied.index, image.applied.index);
+        assert!(index >= durable, "the image would go back from entry {durable} to {index}");
+        let mut gone = self.series.removed.clone();
+        gone.subtract(&image.removed);
+        writer.commit(&self.series.applied.encode(), &self.series.removed, &gone)?;
         writer.finish()?;
         if let Some((_, changes)) = exemplars {
             state.exemplars.lock().is_durable(changes);

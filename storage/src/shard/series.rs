@@ -8,8 +8,8 @@ use crate::index::{Index, MetricId};
 use crate::labels::{self, HashKey, SeriesHash, SeriesId};
 use crate::series_map::SeriesMap;
 use crate::series_set::SeriesSet;
+use crate::shard::applied::AppliedState;
 use crate::shard::locks::{Held, Rank, Ranked};
-use crate::shard::removals::Removals;
 
 /// Series that are copied at a time while the index is built anew: writers of new series wait so long.
 const COPIED_AT_ONCE: u32 = 4096;
@@ -18,7 +18,7 @@ const GONE_SHARE: usize = 8;
 
 /// The series of one shard. Numbers are given here, in the order of the log.
 pub(super) struct ShardSeries {
-    removals: Ranked<Mutex<Removals>>,
+    applied: Ranked<Mutex<AppliedState>>,
     index: Ranked<RwLock<Index>>,
     ids: Ranked<RwLock<SeriesMap>>,
     image: Ranked<Mutex<Arc<SeriesImage>>>,
@@ -35,22 +35,15 @@ pub(super) struct SeriesImage {
     pub count: u32,
     /// Those of them that were removed.
     pub removed: SeriesSet,
-    pub removals: Removals,
-}
-
-impl SeriesImage {
-    /// Whether this image says more of removals than another one did.
-    pub fn has_other_removals(&self, other: &Self) -> bool {
-        self.removed != other.removed || self.removals.has_news(&other.removals)
-    }
+    pub applied: AppliedState,
 }
 
 impl ShardSeries {
     /// Series as they are on disk.
-    pub fn loaded(index: Index, ids: SeriesMap, removals: Removals) -> Self {
-        let image = SeriesImage { count: index.len(), removed: index.removed().clone(), removals: removals.clone() };
+    pub fn loaded(index: Index, ids: SeriesMap, applied: AppliedState) -> Self {
+        let image = SeriesImage { count: index.len(), removed: index.removed().clone(), applied: applied.clone() };
         Self {
-            removals: Ranked::mutex(Rank::Removals, removals),
+            applied: Ranked::mutex(Rank::Applied, applied),
             index: Ranked::rw_lock(Rank::Index, index),
             ids: Ranked::rw_lock(Rank::Ids, ids),
             image: Ranked::mutex(Rank::SeriesImage, Arc::new(image)),
@@ -67,8 +60,8 @@ impl ShardSeries {
     }
 
     /// `apply` holds it for a whole entry.
-    pub fn removals(&self) -> Held<MutexGuard<'_, Removals>> {
-        self.removals.lock()
+    pub fn applied(&self) -> Held<MutexGuard<'_, AppliedState>> {
+        self.applied.lock()
     }
 
     /// How many series there ever were: the next one's number.
@@ -133,9 +126,9 @@ impl ShardSeries {
 
     /// The series as they are now. No apply runs.
     pub fn present(&self) -> SeriesImage {
-        let removals = self.removals().clone();
+        let applied = self.applied().clone();
         let index = self.index();
-        SeriesImage { count: index.len(), removed: index.removed().clone(), removals }
+        SeriesImage { count: index.len(), removed: index.removed().clone(), applied }
     }
 
     /// Begins an export: answers what is on disk, and keeps in memory what removals take away there from now on.
@@ -152,7 +145,7 @@ impl ShardSeries {
     /// This is on disk. Of two seals that end in the wrong order the later one counts.
     pub fn set_image(&self, image: SeriesImage) {
         let mut known = self.image.lock();
-        if image.count >= known.count && image.removals.upto >= known.removals.upto {
+        if image.count >= known.count && image.applied.index >= known.applied.index {
             *known = Arc::new(image);
         }
     }

@@ -10,12 +10,12 @@
 //! A removed series keeps its number for ever, and its place on disk: a definition without labels. When the same labels come again they are a new series.
 //!
 //! Entries that define a removed series may come again after a crash, when the image is newer than the marker. Defined again, it would get another number than
-//! on the other replicas. So the image says up to which entry of the log it is complete ([`Removals::upto`]), and entries up to there are not applied.
+//! on the other replicas. So the image says up to which entry of the log it is complete (`AppliedState::index`), and entries up to there are not applied.
 
 use crate::batch::SeriesRemoval;
 use crate::labels::HashKey;
 use crate::series_set::SeriesSet;
-use crate::shard::removals::Removals;
+use crate::shard::applied::Removals;
 use crate::shard::state::ShardState;
 
 impl ShardState {

@@ -6,21 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use crate::exemplars::ExemplarsAndMetadata;
 use crate::fault::{Result, StorageError};
-use crate::head::Head;
+use crate::head::{Head, HeadSamples};
 use crate::index::{DAY_MS, Index, IndexLoader, day_of};
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
 use crate::series_map::{SeriesMap, SeriesMapLoader};
 use crate::series_set::SeriesSet;
+use crate::shard::applied::AppliedState;
 use crate::shard::changes::Changes;
 use crate::shard::locks::{Rank, Ranked};
-use crate::shard::removals::Removals;
 use crate::shard::seal_numbers::SealNumbers;
 use crate::shard::series::ShardSeries;
 use crate::shard::tables::ShardTables;
@@ -50,6 +50,9 @@ pub(crate) struct ShardState {
     pub(super) unsaved: Ranked<Mutex<Unsaved>>,
     /// What readers may have computed and must forget.
     pub(super) changes: Changes,
+    pub(super) digest_view: Ranked<Mutex<Option<DigestView>>>,
+    /// Grows before finished rollups are changed in place. Exports and digests that began earlier are void then.
+    pub(super) rollup_rewrites: AtomicU64,
     /// Another content has taken its place. What its last readers find damaged says nothing about that one.
     is_replaced: AtomicBool,
 }
@@ -68,6 +71,27 @@ pub(crate) struct Unsaved {
 pub(crate) struct Sealing {
     /// A hint for the encoder per series.
     pub hints: Vec<crate::chunk::Hint>,
+    /// Tables of a seal that a crash or an error cut short. Nobody reads them, and the next seal removes them.
+    pub uncommitted: Vec<TableKey>,
+    /// Whether committing a seal has failed.
+    pub is_in_doubt: bool,
+}
+
+/// Some series as of one log entry; see `digest`.
+pub(super) struct DigestView {
+    pub index: u64,
+    pub series: Vec<SeriesView>,
+    pub tables: Arc<TableList>,
+    pub pending_days: BTreeSet<i64>,
+    pub rollup_rewrites: u64,
+}
+
+/// One of them.
+pub(super) struct SeriesView {
+    pub id: SeriesId,
+    /// A hash of its number and labels.
+    pub seed: u64,
+    pub head: HeadSamples,
 }
 
 impl ShardState {
@@ -75,9 +99,9 @@ impl ShardState {
     pub fn load(db: Arc<StateDb>, owner: Owner) -> Result<Self> {
         let times_max = catalog::read_times_max(&db.rocks, owner)?;
         let (index, ids) = load_series(&db, owner, times_max.len())?;
-        let removals = match catalog::read_record(&db.rocks, owner, CatalogRecord::Removals)? {
-            Some(bytes) => Removals::decode(&bytes)?,
-            None => Removals::default(),
+        let applied = match catalog::read_record(&db.rocks, owner, CatalogRecord::Applied)? {
+            Some(bytes) => AppliedState::decode(&bytes)?,
+            None => AppliedState::default(),
         };
         let count = index.len();
         let mut head = Head::default();
@@ -100,20 +124,26 @@ impl ShardState {
         exemplars.forget_series(index.removed());
         // Tables and tombstones may be newer than the record, or gone.
         let met = tables.all().map(|table| u64::from(table.key.seal)).max().unwrap_or(0);
-        let met = met.max(tables.tombstones.bound_max()).max(u64::from(number_max));
+        // Beyond the bounds, because all tombstones on disk are part of the image.
+        let met = met.max(tables.tombstones.bound_max() + u64::from(!tables.tombstones.is_empty())).max(u64::from(number_max));
         let seals = SealNumbers::restore(catalog::read_record(&db.rocks, owner, CatalogRecord::Seal)?.as_deref(), met)?;
         tables.sealed = u64::from(seals.given());
+        let uncommitted: Vec<TableKey> =
+            tables.all().map(|table| table.key).filter(|key| key.seal > seals.durable() && key.level == 0).collect();
+        uncommitted.iter().for_each(|key| drop(tables.remove(key.bucket, &[*key])));
         Ok(Self {
             db,
             owner,
-            series: ShardSeries::loaded(index, ids, removals),
+            series: ShardSeries::loaded(index, ids, applied),
             head,
             tables: ShardTables::loaded(tables),
             exemplars: Ranked::mutex(Rank::Exemplars, exemplars),
             seals,
-            sealing: Ranked::mutex(Rank::Sealing, Sealing::default()),
+            sealing: Ranked::mutex(Rank::Sealing, Sealing { uncommitted, ..Sealing::default() }),
             unsaved: Ranked::mutex(Rank::Unsaved, Unsaved::default()),
             changes: Changes::default(),
+            digest_view: Ranked::mutex(Rank::DigestView, None),
+            rollup_rewrites: AtomicU64::new(0),
             is_replaced: AtomicBool::new(false),
         })
     }
@@ -167,6 +197,16 @@ impl ShardState {
             self.changes.note(i64::MIN);
         }
         removed
+    }
+
+    /// Returns when no seal is being written.
+    pub fn wait_for_seal(&self) {
+        drop(self.sealing.lock());
+    }
+
+    /// Lets go of the tables of a digest that nobody has asked for.
+    pub fn forget_digest_view(&self) {
+        *self.digest_view.lock() = None;
     }
 
     /// Removes the files of replaced tables that nobody reads any more.

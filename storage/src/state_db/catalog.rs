@@ -22,7 +22,7 @@ const KIND_TOMBSTONES: u8 = 4;
 const KIND_EXEMPLARS: u8 = 5;
 const KIND_SEAL: u8 = 6;
 const KIND_ROLLED_DAYS: u8 = 7;
-const KIND_REMOVALS: u8 = 8;
+const KIND_APPLIED: u8 = 8;
 const KIND_SEGMENT: u8 = 9;
 const KIND_REMOVED: u8 = 10;
 
@@ -55,8 +55,8 @@ pub(crate) enum CatalogRecord {
     Seal,
     /// Which days are rolled up.
     RolledDays,
-    /// How far in the log series are complete, and which may be removed next.
-    Removals,
+    /// How far in the log the image goes, and the state of `apply` there.
+    Applied,
 }
 
 impl CatalogRecord {
@@ -66,7 +66,7 @@ impl CatalogRecord {
             Self::ExemplarsAndMetadata => KIND_EXEMPLARS,
             Self::Seal => KIND_SEAL,
             Self::RolledDays => KIND_ROLLED_DAYS,
-            Self::Removals => KIND_REMOVALS,
+            Self::Applied => KIND_APPLIED,
         }
     }
 }
@@ -108,11 +108,10 @@ impl<'a> CatalogWriter<'a> {
         }
     }
 
-    /// Says which series were removed, together with the record that says how far in the log this reaches. Then takes the labels of those in `gone`
-    /// away where they are many; what is left of them means nothing.
-    pub fn put_removals(&mut self, record: &[u8], removed: &SeriesSet, gone: &SeriesSet) -> Result<()> {
-        self.write_if(0)?;
-        self.batch.put(FAMILY_SERIES, &self.owner.record(KIND_REMOVALS, &[]), record);
+    /// Commits a seal: writes the applied state and which series were removed, atomically with all records since the definitions. Then takes
+    /// the labels of those in `gone` away where they are many; what is left of them means nothing.
+    pub fn commit(&mut self, record: &[u8], removed: &SeriesSet, gone: &SeriesSet) -> Result<()> {
+        self.batch.put(FAMILY_SERIES, &self.owner.record(KIND_APPLIED, &[]), record);
         if !removed.is_empty() {
             self.batch.put(FAMILY_SERIES, &self.owner.record(KIND_REMOVED, &[]), &removed.to_bytes());
         }
@@ -138,7 +137,7 @@ impl<'a> CatalogWriter<'a> {
     }
 
     /// Writes the newest times of all series, by number, in those blocks that have changed; see [`times_max_block`].
-    pub fn put_times_max(&mut self, times: &[i64], is_changed: impl Fn(usize) -> bool) -> Result<()> {
+    pub fn put_times_max(&mut self, times: &[i64], is_changed: impl Fn(usize) -> bool) {
         for (block, times) in times.chunks(TIMES_MAX_SERIES).enumerate().filter(|(block, _)| is_changed(*block)) {
             self.value.clear();
             let mut previous = 0;
@@ -149,7 +148,6 @@ impl<'a> CatalogWriter<'a> {
             let key = self.owner.record(KIND_TIMES_MAX, &(block as u32).to_be_bytes());
             self.batch.put(FAMILY_SERIES, &key, &self.value);
         }
-        self.write_if(BATCH_BYTES)
     }
 
     /// Writes the series active in a day.
@@ -159,10 +157,9 @@ impl<'a> CatalogWriter<'a> {
     }
 
     /// Writes a record of which there is one.
-    pub fn put_record(&mut self, record: CatalogRecord, bytes: &[u8]) -> Result<()> {
+    pub fn put_record(&mut self, record: CatalogRecord, bytes: &[u8]) {
         let key = self.owner.record(record.kind(), &[]);
         self.batch.put(FAMILY_SERIES, &key, bytes);
-        self.write_if(BATCH_BYTES)
     }
 
     /// Removes the activity of all days before this one.
@@ -445,14 +442,14 @@ mod tests {
         (0..9_000).for_each(|series| writer.put_definition(&KEY, series, 1, &canonical(series)).unwrap());
         writer.end_definitions();
         let few = SeriesSet::of(&[17, 8_999]);
-        writer.put_removals(b"record", &few, &few).unwrap();
+        writer.commit(b"record", &few, &few).unwrap();
         let without =
             || definitions(&rocks, 0).into_iter().filter(|(.., labels)| labels.is_empty()).map(|(series, ..)| series).collect::<Vec<_>>();
         assert_eq!((read_removed(&rocks, OWNER).unwrap(), without()), (few.clone(), vec![]));
         let gone: Vec<SeriesId> = (100..700).collect();
         let mut removed = few;
         removed.unite_with(&SeriesSet::of(&gone));
-        writer.put_removals(b"record", &removed, &SeriesSet::of(&gone)).unwrap();
+        writer.commit(b"record", &removed, &SeriesSet::of(&gone)).unwrap();
         writer.finish().unwrap();
         assert_eq!(read_removed(&rocks, OWNER).unwrap(), removed);
         assert_eq!(without(), [&[17], &gone[..]].concat(), "8999 is in another segment, of which little is gone");

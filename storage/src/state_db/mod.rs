@@ -23,6 +23,7 @@ use crate::state_db::sorted_table::TableMemory;
 use crate::state_db::table_writer::SortedFiles;
 
 const FACT_HASH_KEY: &[u8] = b"hash key";
+const FACT_EXPIRED: &[u8] = b"expired";
 const FACT_GENERATION: &[u8] = b"generation";
 
 /// Sizes and times of the engine.
@@ -45,6 +46,18 @@ pub struct EngineOptions {
     pub exemplars_max: usize,
     /// Files of the database kept open. Default 512.
     pub open_files_max: i32,
+}
+
+impl EngineOptions {
+    /// The ages at which raw samples, 5m and 1h aggregates are dropped, in milliseconds.
+    pub(crate) fn retentions_ms(&self) -> [i64; 3] {
+        [self.history_ms(), self.rollups.five_minutes_ms, self.rollups.hour_ms]
+    }
+
+    /// How old samples and rollups become at most, in milliseconds.
+    pub fn history_ms(&self) -> i64 {
+        self.retention_ms.max(self.rollups.longest_ms())
+    }
 }
 
 impl Default for EngineOptions {
@@ -72,6 +85,8 @@ pub(crate) struct StateDb {
     pub directory: Option<PathBuf>,
     /// Buckets before this one are expired; nothing is sealed into them.
     first_bucket: AtomicI64,
+    latest_expiry_ms: AtomicI64,
+    expired_ms: Mutex<[i64; 3]>,
     hash_key: Mutex<Option<HashKey>>,
     generation: Mutex<u32>,
 }
@@ -97,6 +112,8 @@ impl StateDb {
         rocks.create_family(FAMILY_META)?;
         rocks.create_family(FAMILY_ROLLUPS)?;
         let hash_key = read_fact(&rocks, FACT_HASH_KEY)?.map(HashKey);
+        let times = |bytes: [u8; 24]| std::array::from_fn(|at| i64::from_le_bytes(bytes.as_chunks().0[at]));
+        let expired_ms = read_fact(&rocks, FACT_EXPIRED)?.map_or([i64::MIN; 3], times);
         let generation = read_fact(&rocks, FACT_GENERATION)?.map_or(0, u32::from_le_bytes);
         Ok(Self {
             rocks,
@@ -106,6 +123,8 @@ impl StateDb {
             damages: Damages::default(),
             directory: None,
             first_bucket: AtomicI64::new(i64::MIN),
+            latest_expiry_ms: AtomicI64::new(i64::MIN),
+            expired_ms: Mutex::new(expired_ms),
             hash_key: Mutex::new(hash_key),
             generation: Mutex::new(generation),
         })
@@ -150,8 +169,30 @@ impl StateDb {
         bucket < self.first_bucket.load(Ordering::Relaxed)
     }
 
+    /// The latest time as of which this process has dropped samples for their age, in Unix milliseconds.
+    pub fn latest_expiry_ms(&self) -> i64 {
+        self.latest_expiry_ms.load(Ordering::SeqCst)
+    }
+
+    /// Before which times this disk has ever dropped raw samples, 5m and 1h aggregates, also under an earlier retention. Unix milliseconds.
+    pub fn expired_ms(&self) -> [i64; 3] {
+        *self.expired_ms.lock()
+    }
+
+    /// Makes durable what is about to expire as of this time. It writes once in two hours.
+    pub fn note_expiry(&self, now_ms: i64) -> Result<()> {
+        let start = |age_ms: i64| keys::bucket_start(keys::bucket_of(now_ms.saturating_sub(age_ms)));
+        let (mut known, retentions_ms) = (self.expired_ms.lock(), self.options.retentions_ms());
+        let expired_ms = std::array::from_fn(|at| known[at].max(start(retentions_ms[at])).min(start(0)));
+        if std::mem::replace(&mut *known, expired_ms) == expired_ms {
+            return Ok(());
+        }
+        catalog::write_fact(&self.rocks, FACT_EXPIRED, Some(expired_ms.map(i64::to_le_bytes).as_flattened()))
+    }
+
     /// Sets the first bucket that is kept. It may be earlier than before: then a clock was ahead, and what comes now is kept again.
-    pub fn expire_before(&self, bucket: TimeBucket) {
+    pub fn expire_before(&self, bucket: TimeBucket, now_ms: i64) {
+        self.latest_expiry_ms.fetch_max(now_ms, Ordering::SeqCst);
         self.first_bucket.store(bucket, Ordering::Relaxed);
     }
 }

@@ -418,9 +418,14 @@ impl TableList {
         self.buckets.iter().map(|(bucket, tables)| (*bucket, tables.len()))
     }
 
-    /// Whether a table of the bucket may hold samples that are hidden.
+    /// The tombstones that are part of the image. Only these may take samples out of files.
+    pub fn durable_tombstones(&self) -> Tombstones {
+        self.tombstones.before(self.sealed)
+    }
+
+    /// Whether a table of the bucket may hold samples that a durable tombstone hides.
     pub fn is_unclean(&self, bucket: TimeBucket) -> bool {
-        self.in_bucket(bucket).iter().any(|table| self.tombstones.iter().any(|tombstone| table.may_hide(tombstone)))
+        self.in_bucket(bucket).iter().any(|table| self.tombstones.iter().any(|it| it.bound < self.sealed && table.may_hide(it)))
     }
 
     /// Removes the tables of one bucket that `replaced` names.

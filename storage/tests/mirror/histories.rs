@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tern_storage::batch::{BatchBuilder, ConflictPolicy, SeriesRemoval};
+use tern_storage::batch::{BatchBuilder, Command, ConflictPolicy, SeriesRemoval};
 use tern_storage::chunk::STALE_MARKER_BITS;
-use tern_storage::{Exemplar, MatchOp, PartOutcome, SeriesId, SeriesMatcher, SnapshotReader, UNKNOWN_SERIES};
+use tern_storage::{Exemplar, Frozen, MatchOp, SeriesId, SeriesMatcher, SnapshotReader, UNKNOWN_SERIES};
 
-use crate::replicas::{Replica, canonical, deletion, payload, removal};
+use crate::replicas::{Replica, canonical, command, deletion, payload, removal};
 use crate::steps::BASE_MS;
 use crate::world::DAY_MS;
 
 const NAMES: [&str; 6] = ["a", "b", "cc", "dd", "eee", "fff"];
-/// Of each plan; some 500 take a second.
-const HISTORIES: u64 = 300;
+/// Of each plan.
+const HISTORIES: u64 = 600;
 
 struct Dice(u64);
 
@@ -32,6 +32,8 @@ struct Plan {
     rejects: bool,
     dies_in_seal: bool,
     exemplars: bool,
+    /// Days are rolled up: at once by the replica that only applies, and at any time by the other.
+    rolls_up: bool,
 }
 
 /// A snapshot on its way, and the marker behind which its log begins.
@@ -50,6 +52,8 @@ struct History {
     cache: BTreeMap<&'static str, SeriesId>,
     announced: (u64, Vec<SeriesId>),
     export: Option<Export>,
+    /// A seal that has begun, and its marker.
+    frozen: Option<(Frozen, usize)>,
     trace: Vec<String>,
 }
 
@@ -64,15 +68,17 @@ impl History {
             dice.roll(2);
         }
         let (node, other) = (Replica::new(), Replica::new());
-        Self { plan, dice, node, other, cache: BTreeMap::new(), announced: (0, Vec::new()), export: None, trace: Vec::new() }
+        Self { plan, dice, node, other, cache: BTreeMap::new(), announced: (0, Vec::new()), export: None, frozen: None, trace: Vec::new() }
     }
 
     fn run(&mut self) -> Result<(), String> {
         let mut forced: Vec<u64> = Vec::new();
-        for _ in 0..5 + self.dice.roll(40) {
-            let entry = match forced.pop().unwrap_or_else(|| self.dice.roll(24)) {
+        for _ in 0..5 + self.dice.roll(if self.plan.rolls_up { 120 } else { 40 }) {
+            let entry = match forced.pop().unwrap_or_else(|| self.dice.roll(34)) {
                 0..=8 => self.write(),
                 9..=11 => self.delete(),
+                24..=26 if self.plan.rolls_up => self.order_roll_up(),
+                24..=28 => self.write(),
                 12 | 13 => self.announce(),
                 14 | 15 => self.remove(),
                 // What is empty then can be removed.
@@ -91,17 +97,34 @@ impl History {
         self.compare()
     }
 
+    /// Close to others, on both sides of the borders of days, hours and five minutes.
+    fn time(&mut self) -> i64 {
+        let offset = if self.plan.rolls_up { [0, 300_000, 3_600_000][self.dice.roll(3) as usize] - 1 } else { 0 };
+        BASE_MS - self.dice.roll(3) as i64 * DAY_MS + offset + self.dice.roll(4) as i64
+    }
+
+    fn order_roll_up(&mut self) -> Bytes {
+        let day = self.time().div_euclid(DAY_MS);
+        self.trace.push(format!("order to roll up the day from {}", day * DAY_MS - BASE_MS));
+        command(&Command::RollUp { now_ms: BASE_MS, days: vec![day] })
+    }
+
     fn write(&mut self) -> Bytes {
         let policy = match self.dice.roll(4) {
             0 | 1 if self.plan.rejects => ConflictPolicy::Reject,
-            2 if self.plan.rejects => ConflictPolicy::Apart { least_ms: 2, ignores_stale_markers: self.dice.roll(2) == 0 },
+            2 if self.plan.rejects => ConflictPolicy::OnlyNewest,
             _ => ConflictPolicy::LastWriteWins,
         };
         let mut builder = BatchBuilder::new(policy);
         let mut text = format!("write {policy:?}");
         for _ in 0..=self.dice.roll(3) {
             let name = NAMES[self.dice.roll(6) as usize];
-            let time = BASE_MS - self.dice.roll(3) as i64 * DAY_MS + self.dice.roll(3) as i64;
+            let time = self.time();
+            if policy == ConflictPolicy::Reject {
+                let replica = self.dice.roll(3) as u32;
+                builder.set_ha_replica(replica, 4);
+                text += &format!(" replica {replica}:");
+            }
             let value = if self.dice.roll(8) == 0 { f64::from_bits(STALE_MARKER_BITS) } else { self.dice.roll(3) as f64 };
             text += &format!(" {name}@{}={value}", time - BASE_MS);
             let known = self.cache.get(name).copied();
@@ -124,10 +147,13 @@ impl History {
     fn delete(&mut self) -> Bytes {
         let matcher = if self.dice.roll(2) == 0 { all() } else { SeriesMatcher::equal("job", NAMES[self.dice.roll(6) as usize]) };
         let day = BASE_MS.div_euclid(DAY_MS) * DAY_MS - self.dice.roll(3) as i64 * DAY_MS;
-        let (start, end) = match self.dice.roll(4) {
-            0 | 1 => (i64::MIN, i64::MAX),
+        let (start, end) = match self.dice.roll(6) {
+            0 => (i64::MIN, i64::MAX),
             2 => (day, day + DAY_MS - 1),
-            _ => (BASE_MS, BASE_MS + 1),
+            _ => {
+                let start = self.time();
+                (start, start + [0, 1, 300_000, DAY_MS][self.dice.roll(4) as usize])
+            }
         };
         self.trace.push(format!("delete {} {}..{}", matcher.value(), start.saturating_sub(BASE_MS), end.saturating_sub(BASE_MS)));
         deletion(matcher, start, end)
@@ -162,7 +188,7 @@ impl History {
             }
             17 => {
                 self.trace.push("persist without a marker, die".into());
-                self.export = None;
+                (self.export, self.frozen) = (None, None);
                 if let Some(frozen) = self.node.shard().freeze() {
                     frozen.persist().unwrap();
                 }
@@ -172,7 +198,7 @@ impl History {
             18 if self.plan.dies_in_seal => {
                 let kept = self.dice.roll(4) as usize;
                 self.trace.push(format!("die in a seal, {kept} batches of records survive"));
-                self.export = None;
+                (self.export, self.frozen) = (None, None);
                 self.node.die_in_seal(|batches| batches.min(kept));
                 self.compare()
             }
@@ -181,7 +207,34 @@ impl History {
                 self.node.shard().shrink_index();
                 Ok(())
             }
+            29..=31 => {
+                self.work_in_background(step);
+                Ok(())
+            }
             _ => self.go_on_exporting(),
+        }
+    }
+
+    fn work_in_background(&mut self, step: u64) {
+        let shard = self.node.shard();
+        if step == 29 {
+            let series_left = std::cell::Cell::new(self.dice.roll(8) as i64);
+            let rolled = self.node.engine().roll_up(0, &|| series_left.replace(series_left.get() - 1) > 0);
+            self.trace.push(format!("roll up: {rolled:?}"));
+        } else if step == 30 {
+            self.trace.push("compact".into());
+            for table in shard.tables() {
+                shard.compact(table.start_ms.div_euclid(tern_storage::keys::BUCKET_MS)).unwrap();
+            }
+        } else if let Some((frozen, marker)) = self.frozen.take() {
+            self.trace.push("the seal ends, and the log is purged".into());
+            frozen.persist().unwrap();
+            shard.release(frozen);
+            shard.purge_journal(marker as u64);
+            self.node.marker = self.node.marker.max(marker);
+        } else {
+            self.trace.push("a seal begins".into());
+            self.frozen = shard.freeze().map(|frozen| (frozen, self.node.log.len()));
         }
     }
 
@@ -192,11 +245,16 @@ impl History {
             return Ok(());
         };
         for _ in 0..1 + self.dice.roll(4) {
-            if let Some(frame) = export.reader.next_frame().unwrap() {
+            let frame = match export.reader.next_frame() {
+                Err(tern_storage::StorageError::Refused(_)) if self.plan.rolls_up => return Ok(()),
+                frame => frame.unwrap(),
+            };
+            if let Some(frame) = frame {
                 export.frames.push(frame);
                 continue;
             }
             self.trace.push("the snapshot is installed".into());
+            self.frozen = None;
             self.node.install(&export.frames, export.marker);
             return self.compare();
         }
@@ -211,10 +269,8 @@ impl History {
     fn apply(&mut self, entry: &Bytes) -> Result<(), String> {
         let before = self.samples();
         let (here, there) = (self.node.apply(entry), self.other.apply(entry));
-        let sum = |it: &PartOutcome| {
-            (it.accepted + it.duplicates, it.conflicts, it.unknown_series, it.new_series, it.exemplars, it.exemplars_out_of_order)
-        };
-        if sum(&here) != sum(&there) {
+        self.other.engine().roll_up(0, &|| true).unwrap();
+        if here != there {
             return Err(format!("answers {here:?} instead of {there:?}"));
         }
         if self.trace.last().is_some_and(|step| step.starts_with("remove")) && self.samples() != before {
@@ -225,7 +281,21 @@ impl History {
         Ok(())
     }
 
-    fn compare(&self) -> Result<(), String> {
+    fn compare_digests(&mut self) -> Result<(), String> {
+        self.apply(&command(&Command::Digest { series: 0..1000 }))?;
+        let [here, there] = [&self.node, &self.other].map(|it| it.shard().digest(it.log.len() as u64, BASE_MS).unwrap().unwrap());
+        here.difference(&there).map_or(Ok(()), Err)
+    }
+
+    fn compare(&mut self) -> Result<(), String> {
+        self.compare_digests()?;
+        self.node.engine().roll_up(0, &|| true).unwrap();
+        self.compare_digests()?;
+        let (here, there) = (self.node.shard(), self.other.shard());
+        let mut entries = here.journal_purged() + 1..=self.node.log.len() as u64;
+        if let Some(index) = entries.find(|index| here.skipped(*index) != there.skipped(*index)) {
+            return Err(format!("of entry {index} {:?} was skipped instead of {:?}", here.skipped(index), there.skipped(index)));
+        }
         let (node, other) = (&self.node, &self.other);
         for name in NAMES {
             if node.id(name) != other.id(name) {
@@ -255,8 +325,8 @@ fn a_replica_that_dies_is_like_one_that_only_applies() {
     for (rejects, dies_in_seal, exemplars) in
         [(true, false, false), (false, true, false), (true, true, false), (false, false, true), (false, true, true)]
     {
-        let plan = Plan { rejects, dies_in_seal, exemplars };
         for seed in 1..HISTORIES {
+            let plan = Plan { rejects, dies_in_seal, exemplars, rolls_up: seed % 2 == 0 };
             let mut history = History::new(seed, plan);
             if let Err(problem) = history.run() {
                 panic!("seed {seed}, {plan:?}: {problem}\n    {}", history.trace.join("\n    "));

@@ -5,6 +5,7 @@
 
 mod replicas;
 mod histories;
+mod ha_pairs;
 mod steps;
 mod world;
 
@@ -158,8 +159,8 @@ fn another_incarnation_starts_empty() {
     while export.next_frame().unwrap().is_some() {
         frames += 1;
     }
-    // Series, chunks, three records and the end.
-    assert_eq!(frames, 6);
+    // Series, chunks, four records and the end.
+    assert_eq!(frames, 7);
     drop((reader, export, shard));
     world.engine().expire(BASE_MS).unwrap();
     assert_eq!(world.engine().stats().unwrap().raw_bytes, 0);
@@ -200,11 +201,8 @@ fn a_flipped_bit_on_disk_is_never_served() {
 fn what_is_whole_can_be_read_beside_damage() {
     let mut world = World::new();
     // Values that do not pack, so that the table has several blocks.
-    for round in 0..400 {
-        let samples: Vec<_> =
-            (0..8u8).map(|series| (series, BASE_MS + round * 15_000, (round * 7 + i64::from(series) * 3) as u8 % 6)).collect();
-        world.apply(&samples, ConflictPolicy::LastWriteWins);
-    }
+    let round = |round: i64| (0..8u8).map(move |series| (series, BASE_MS + round * 15_000, (round * 7 + i64::from(series) * 3) as u8 % 6));
+    world.apply(&(0..400).flat_map(round).collect::<Vec<_>>(), ConflictPolicy::LastWriteWins);
     seal(&mut world);
     world.engine = None;
     let tables = std::fs::read_dir(world.directory.join("rocks")).unwrap().map(|entry| entry.unwrap().path());

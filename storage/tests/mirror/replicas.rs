@@ -26,7 +26,8 @@ pub struct Replica {
 }
 
 fn open(disk: &MemoryDisk) -> Arc<Engine> {
-    let options = EngineOptions { retention_ms: 36_500 * DAY_MS, exemplars_max: 5, ..EngineOptions::default() };
+    let rollups = tern_storage::RollupRetention { five_minutes_ms: 40_000 * DAY_MS, hour_ms: 40_000 * DAY_MS };
+    let options = EngineOptions { retention_ms: 36_500 * DAY_MS, rollups, exemplars_max: 5, ..EngineOptions::default() };
     let engine = Engine::open_in_memory(disk, options).unwrap();
     engine.set_hash_key(KEY).unwrap();
     engine.open_shard(0, 1).unwrap();
@@ -42,6 +43,10 @@ impl Replica {
 
     pub fn shard(&self) -> Arc<Shard> {
         self.engine.as_ref().unwrap().shard(0).unwrap()
+    }
+
+    pub fn engine(&self) -> &Engine {
+        self.engine.as_ref().unwrap()
     }
 
     pub fn apply(&mut self, payload: &Bytes) -> PartOutcome {
@@ -115,6 +120,12 @@ pub fn payload(mut builder: BatchBuilder) -> Bytes {
 fn sample(name: &str, time: i64, value: f64) -> Bytes {
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
     builder.push_new(&canonical(name), time, value);
+    payload(builder)
+}
+
+pub fn command(command: &batch::Command) -> Bytes {
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    builder.set_command(command);
     payload(builder)
 }
 
@@ -217,4 +228,45 @@ fn what_was_never_stored_is_not_acknowledged_after_a_replay() {
     node.restart(|_| 0);
     let again = node.shard().apply(node.log.len() as u64, &late).unwrap().parts.remove(0);
     assert_eq!((again.unknown_series, again.duplicates), (1, 0));
+}
+
+#[test]
+fn a_stale_marker_never_cuts_a_series_that_goes_on() {
+    let mut node = Replica::new();
+    node.apply(&sample("x", 10, 1.0));
+    node.apply(&sample("x", 30, 1.0));
+    assert_eq!([5, 20, 30, 31].map(|time| node.apply(&written(ConflictPolicy::OnlyNewest, "x", time, 2.0)).accepted), [0, 0, 0, 1]);
+}
+
+#[test]
+fn a_digest_is_of_its_entry_and_shows_any_other_sample() {
+    let digest = |name: &str, time: i64, value: f64, goes_on: bool| {
+        let mut node = Replica::new();
+        node.apply(&sample(name, time, value));
+        node.apply(&command(&batch::Command::Digest { series: 0..9 }));
+        if goes_on {
+            node.apply(&deletion(SeriesMatcher::equal("job", name), i64::MIN, i64::MAX));
+            node.apply(&sample(name, time + 5, value));
+            node.seal();
+        }
+        node.shard().digest(2, BASE_MS).unwrap().unwrap()
+    };
+    let first = digest("x", BASE_MS, 1.0, false);
+    assert_eq!(first, digest("x", BASE_MS, 1.0, true));
+    for (name, time, value) in [("y", BASE_MS, 1.0), ("x", BASE_MS + 1, 1.0), ("x", BASE_MS, 2.0)] {
+        assert!(first.difference(&digest(name, time, value, false)).is_some(), "{name} {time} {value}");
+    }
+}
+
+#[test]
+fn an_image_of_another_log_is_damaged() {
+    let mut node = Replica::new();
+    node.shard().note_term(1, 3);
+    node.apply(&sample("x", BASE_MS, 1.0));
+    node.seal();
+    node.restart(|_| 0);
+    for (term, is_damaged) in [(3, false), (4, true)] {
+        node.shard().note_term(1, term);
+        assert_eq!(node.engine().is_damaged(0), is_damaged);
+    }
 }

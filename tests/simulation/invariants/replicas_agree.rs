@@ -1,4 +1,4 @@
-//! Replicas that have applied the same entries hold the same.
+//! Replicas that have applied the same entries hold the same, seen from outside and by the nodes' own consistency checks.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +26,11 @@ impl Invariant for ReplicasAgree {
         }
         let mut seen: BTreeMap<(GroupId, u64), (u64, u64)> = BTreeMap::new();
         for sight in sights {
+            if sight.group == META_GROUP
+                && let Some(mismatch) = sight.host.status().mismatches.first()
+            {
+                return Err(format!("node {} reports {mismatch:?}", sight.node));
+            }
             let Some(applied) = sight.host.applied(sight.group) else { continue };
             // An image that is just being installed is visible a moment before it counts as applied.
             if marked(sight) > applied || sight.host.durable(sight.group).unwrap_or(0) != marked(sight) {

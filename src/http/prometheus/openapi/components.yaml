@@ -1027,6 +1027,10 @@ components:
               version: {type: [string, 'null']}
               startedMs: {type: [integer, 'null'], description: 'By the node''s own clock, in milliseconds since 1970.'}
               damagedGroups: {type: array, items: {type: integer}}
+              mismatches:
+                type: array
+                description: Groups whose replicas were found to differ within the last hour.
+                items: {type: object, properties: {group: {type: integer}, description: {type: string}}}
               groups: {type: array, items: {$ref: '#/components/schemas/Group'}}
     Group:
       description: A Raft group of which the node has a replica. Group 0 has no shard.

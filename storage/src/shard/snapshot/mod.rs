@@ -1,9 +1,7 @@
 //! A shard's durable image as a stream of frames, for a replica that lags too far behind or is new.
 //!
-//! The image is what is on disk, read page by page while the shard goes on working. It holds at least
-//! everything that was durable when the export began, and may hold parts of later seals; the receiver
-//! replays the log from there, and replay over newer data changes nothing. Nothing is pinned meanwhile:
-//! a compaction in between moves samples to a table that the export still has before it.
+//! The image is that of the last seal before the export began, read page by page while the shard goes on working. Its tables are kept
+//! meanwhile, and nothing of later seals is sent: the receiver must apply the log to the same samples as all other replicas did.
 //!
 //! ```text
 //! frame   kind (1)  body  crc32c of all before (4, little endian)
@@ -14,11 +12,9 @@
 //!   3 end      varint(series)  varint(entries)  xxh3 of the checksums of all frames before (8)
 //! ```
 //!
-//! The records are what seals write beside definitions and chunks. Tombstones are those of the moment at which the export began:
-//! deletions that came later come with the log, and tables written later hold nothing that those hide. Activity, exemplars and
-//! metadata are those of the end. A removed series comes without labels if it was removed on disk when the export began; removals that came later come with
-//! the log. The days that are rolled up are those of the moment at which all chunks were sent: what is rolled up
-//! before was sent as rollups, maybe as chunks too, which the receiver leaves out; what is rolled up later was sent as chunks.
+//! The records are what seals write beside definitions and chunks. Activity, exemplars and metadata are those of the end, which
+//! replay allows for. A removed series comes without labels. Rollups cannot be kept as tables are: when they are rewritten meanwhile, the export
+//! fails and is repeated.
 
 mod reader;
 mod writer;
@@ -43,7 +39,7 @@ const RECORD_ACTIVE: u8 = 1;
 const RECORD_TOMBSTONES: u8 = 2;
 const RECORD_EXEMPLARS: u8 = 3;
 const RECORD_ROLLED_DAYS: u8 = 4;
-const RECORD_REMOVALS: u8 = 5;
+const RECORD_APPLIED: u8 = 5;
 
 const CHECKSUM_BYTES: usize = 4;
 const FORMAT: &str = "snapshot frame";

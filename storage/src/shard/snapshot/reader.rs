@@ -1,21 +1,23 @@
 //! The sending end.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
 use super::{
-    KIND_CHUNKS, KIND_END, KIND_RECORD, KIND_ROLLUPS, KIND_SERIES, RECORD_ACTIVE, RECORD_EXEMPLARS, RECORD_REMOVALS, RECORD_ROLLED_DAYS,
+    KIND_CHUNKS, KIND_END, KIND_RECORD, KIND_ROLLUPS, KIND_SERIES, RECORD_ACTIVE, RECORD_APPLIED, RECORD_EXEMPLARS, RECORD_ROLLED_DAYS,
     RECORD_TOMBSTONES, Totals, close_frame,
 };
 use crate::encoding::varint;
-use crate::fault::Result;
+use crate::fault::{Result, StorageError};
 use crate::rocks::Caching;
 use crate::shard::series::{Export, SeriesImage};
 use crate::shard::state::ShardState;
 use crate::state_db::catalog;
-use crate::state_db::keys::{FAMILY_RAW_PREFIX, FAMILY_ROLLUPS, TableEntry, day_of_family, family_of_day};
-use crate::state_db::rollups::{RolledDay, RolledDays, place_of};
+use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};
+use crate::state_db::rollups::{RolledDay, place_of};
+use crate::state_db::sorted_table::TableList;
 
 /// A frame is closed when it has this many bytes; one entry more may be in it.
 const FRAME_BYTES: usize = 960 << 10;
@@ -27,10 +29,9 @@ pub struct SnapshotReader {
     state: Arc<ShardState>,
     series: Arc<SeriesImage>,
     _export: Export,
-    days: Vec<i64>,
-    tombstones: Vec<u8>,
-    /// As of the moment at which all chunks were sent.
-    rolled_days: Arc<RolledDays>,
+    tables: Arc<TableList>,
+    keys: Vec<TableKey>,
+    rollup_rewrites: u64,
     stage: Stage,
     totals: Totals,
 }
@@ -39,7 +40,7 @@ pub struct SnapshotReader {
 enum Stage {
     /// Definitions from this series on.
     Series(u32),
-    /// Entries of a day (by position in the list of days) from this key on.
+    /// Entries of a table (by position in `keys`) from this key on; empty for its first.
     Chunks(usize, Vec<u8>),
     /// Rollups from this key on.
     Rollups(Vec<u8>),
@@ -60,21 +61,13 @@ struct SnapshotRecord {
 
 impl SnapshotReader {
     pub(crate) fn new(state: Arc<ShardState>) -> Result<Self> {
-        let (series, export) = state.series.begin_export();
-        let tombstones = state.tables.list().tombstones.encode();
-        let families = state.db.rocks.families(FAMILY_RAW_PREFIX)?;
-        let mut days: Vec<i64> = families.iter().filter_map(|family| day_of_family(family)).collect();
-        days.sort_unstable();
-        Ok(Self {
-            state,
-            series,
-            _export: export,
-            days,
-            tombstones,
-            rolled_days: Arc::default(),
-            stage: Stage::Series(0),
-            totals: Totals::default(),
-        })
+        let rollup_rewrites = state.rollup_rewrites.load(Ordering::SeqCst);
+        let ((series, export), tables) = {
+            let _no_seal_runs = state.sealing.lock();
+            (state.series.begin_export(), state.tables.list())
+        };
+        let keys = tables.all().map(|table| table.key).collect();
+        Ok(Self { state, series, _export: export, tables, keys, rollup_rewrites, stage: Stage::Series(0), totals: Totals::default() })
     }
 
     /// The next frame, of about 1 MiB at most; `None` after the last.
@@ -88,7 +81,7 @@ impl SnapshotReader {
             let stage = std::mem::replace(&mut self.stage, Stage::Done);
             let frame = match stage {
                 Stage::Series(first) => self.series_frame(first)?,
-                Stage::Chunks(day, from) => self.chunks_frame(day, from)?,
+                Stage::Chunks(table, from) => self.chunks_frame(table, from)?,
                 Stage::Rollups(from) => self.rollups_frame(&from)?,
                 Stage::Records(records) => self.record_frame(records),
                 Stage::End => {
@@ -109,7 +102,7 @@ impl SnapshotReader {
     /// Definitions from `first` on; `None` when there are no more.
     fn series_frame(&mut self, first: u32) -> Result<Option<Vec<u8>>> {
         if first >= self.series.count {
-            self.stage = Stage::Chunks(0, self.state.owner.prefix().to_vec());
+            self.stage = Stage::Chunks(0, Vec::new());
             return Ok(None);
         }
         let mut frame = vec![KIND_SERIES];
@@ -144,44 +137,32 @@ impl SnapshotReader {
         Ok(Some(frame))
     }
 
-    /// Entries from the key `from` on; `None` when the day has no more.
-    fn chunks_frame(&mut self, day: usize, from: Vec<u8>) -> Result<Option<Vec<u8>>> {
-        let Some(&number) = self.days.get(day) else {
-            self.rolled_days = Arc::clone(&self.state.tables.list().rolled);
-            self.stage = Stage::Rollups(self.state.owner.prefix().to_vec());
-            return Ok(None);
-        };
-        let owner = self.state.owner;
-        let following = Stage::Chunks(day + 1, owner.prefix().to_vec());
-        let (rocks, family) = (&self.state.db.rocks, family_of_day(number));
-        if !rocks.has_family(&family) {
-            // It expired meanwhile.
-            self.stage = following;
-            return Ok(None);
-        }
+    /// Entries of the tables from the key `from` in the table `first` on; `None` when there are no more.
+    fn chunks_frame(&mut self, first: usize, from: Vec<u8>) -> Result<Option<Vec<u8>>> {
+        let rocks = &self.state.db.rocks;
         let mut frame = vec![KIND_CHUNKS];
-        let mut scan = rocks.scan(&family, &from, Some(&owner.end()), Caching::Bypass)?;
-        while let Some((key, value)) = scan.item()? {
-            if frame.len() >= FRAME_BYTES {
-                self.stage = Stage::Chunks(day, key.to_vec());
-                return Ok(Some(frame));
-            }
-            // Series that became durable after the export began come with the log.
-            let is_later = matches!(TableEntry::parse(key)?, TableEntry::Chunk(_, place) if place.series >= self.series.count);
-            if !is_later {
+        // A table without its family has expired meanwhile.
+        for (at, table) in self.keys.iter().enumerate().skip(first).filter(|(_, table)| rocks.has_family(&table.family())) {
+            let start = if at == first && !from.is_empty() { from.clone() } else { table.prefix().to_vec() };
+            let mut scan = rocks.scan(&table.family(), &start, Some(&table.end()), Caching::Bypass)?;
+            while let Some((key, value)) = scan.item()? {
+                if frame.len() >= FRAME_BYTES {
+                    self.stage = Stage::Chunks(at, key.to_vec());
+                    return Ok(Some(frame));
+                }
                 put_entry(&mut frame, key, value);
                 self.totals.entries += 1;
+                scan.advance();
             }
-            scan.advance();
         }
-        self.stage = following;
+        self.stage = Stage::Rollups(self.state.owner.prefix().to_vec());
         Ok((frame.len() > 1).then_some(frame))
     }
 
     /// Rollups from the key `from` on; `None` when there are no more.
     fn rollups_frame(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>> {
         let mut frame = vec![KIND_ROLLUPS];
-        if !self.rolled_days.0.is_empty() {
+        if !self.tables.rolled.0.is_empty() {
             let mut scan = self.state.db.rocks.scan(FAMILY_ROLLUPS, from, Some(&self.state.owner.end()), Caching::Bypass)?;
             while let Some((key, value)) = scan.item()? {
                 if frame.len() >= FRAME_BYTES {
@@ -190,12 +171,15 @@ impl SnapshotReader {
                 }
                 let place = place_of(key)?;
                 // What is there of a day that is being rolled up is not whole, and the receiver rolls it up itself.
-                if place.series < self.series.count && self.rolled_days.0.get(&place.day).is_some_and(RolledDay::is_done) {
+                if place.series < self.series.count && self.tables.rolled.0.get(&place.day).is_some_and(RolledDay::is_done) {
                     put_entry(&mut frame, key, value);
                     self.totals.entries += 1;
                 }
                 scan.advance();
             }
+        }
+        if self.rollup_rewrites != self.state.rollup_rewrites.load(Ordering::SeqCst) {
+            return Err(StorageError::Refused("rollups were rewritten while the snapshot was read; it is sent again".into()));
         }
         self.stage = Stage::Records(self.records());
         Ok((frame.len() > 1).then_some(frame))
@@ -203,14 +187,12 @@ impl SnapshotReader {
 
     /// All records; there are always some.
     fn records(&mut self) -> Vec<SnapshotRecord> {
-        let tombstones = SnapshotRecord { kind: RECORD_TOMBSTONES, key: Vec::new(), rest: std::mem::take(&mut self.tombstones) };
+        let tombstones = SnapshotRecord { kind: RECORD_TOMBSTONES, key: Vec::new(), rest: self.tables.durable_tombstones().encode() };
         let exemplars = SnapshotRecord { kind: RECORD_EXEMPLARS, key: Vec::new(), rest: self.state.exemplars.lock().encode() };
-        let mut records = vec![tombstones, exemplars];
-        if self.series.has_other_removals(&SeriesImage::default()) {
-            records.push(SnapshotRecord { kind: RECORD_REMOVALS, key: Vec::new(), rest: self.series.removals.encode() });
-        }
-        if !self.rolled_days.0.is_empty() {
-            records.push(SnapshotRecord { kind: RECORD_ROLLED_DAYS, key: Vec::new(), rest: self.rolled_days.encode() });
+        let applied = SnapshotRecord { kind: RECORD_APPLIED, key: Vec::new(), rest: self.series.applied.encode() };
+        let mut records = vec![tombstones, exemplars, applied];
+        if !self.tables.rolled.0.is_empty() {
+            records.push(SnapshotRecord { kind: RECORD_ROLLED_DAYS, key: Vec::new(), rest: self.tables.rolled.encode() });
         }
         let index = self.state.series.index();
         records.extend(index.active_days().map(|(day, series)| {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::{
-    KIND_CHUNKS, KIND_END, KIND_RECORD, KIND_ROLLUPS, KIND_SERIES, RECORD_ACTIVE, RECORD_EXEMPLARS, RECORD_REMOVALS, RECORD_ROLLED_DAYS,
+    KIND_CHUNKS, KIND_END, KIND_RECORD, KIND_ROLLUPS, KIND_SERIES, RECORD_ACTIVE, RECORD_APPLIED, RECORD_EXEMPLARS, RECORD_ROLLED_DAYS,
     RECORD_TOMBSTONES, Totals, open_frame,
 };
 use crate::chunk::{ChunkView, TimesPlace, TimesView};
@@ -21,7 +21,7 @@ use crate::histogram;
 use crate::labels::LabelSetReader;
 use crate::rocks::{Batch, Durability};
 use crate::series_set::SeriesSet;
-use crate::shard::removals::Removals;
+use crate::shard::applied::AppliedState;
 use crate::shard::seal_numbers::SealNumbers;
 use crate::shard::state::{ShardState, remove_content};
 use crate::state_db::StateDb;
@@ -118,8 +118,8 @@ impl SnapshotWriter {
         for ((kind, key), value) in &self.records {
             put_record(&mut writer, *kind, key, value)?;
         }
-        writer.put_times_max(&self.times_max, |_| true)?;
-        writer.put_record(CatalogRecord::Seal, &SealNumbers::record(self.seal_max))?;
+        writer.put_times_max(&self.times_max, |_| true);
+        writer.put_record(CatalogRecord::Seal, &SealNumbers::record(self.seal_max));
         writer.finish()?;
         ShardState::load(self.db.clone(), self.owner)
     }
@@ -308,9 +308,9 @@ fn put_record(writer: &mut CatalogWriter<'_>, kind: u8, key: &[u8], value: &[u8]
             RolledDays::decode(value)?;
             writer.put_record(CatalogRecord::RolledDays, value)
         }
-        RECORD_REMOVALS => {
-            Removals::decode(value)?;
-            writer.put_record(CatalogRecord::Removals, value)
+        RECORD_APPLIED => {
+            AppliedState::decode(value)?;
+            writer.put_record(CatalogRecord::Applied, value)
         }
         RECORD_EXEMPLARS => writer.put_record(CatalogRecord::ExemplarsAndMetadata, value),
         RECORD_ACTIVE => {
@@ -319,10 +319,10 @@ fn put_record(writer: &mut CatalogWriter<'_>, kind: u8, key: &[u8], value: &[u8]
             let series = SeriesSet::from_bytes(value);
             let series = series.ok_or_else(|| StorageError::corrupt("snapshot", format!("active series of day {day}")))?;
             writer.put_active(day, &series);
-            Ok(())
         }
-        other => Err(StorageError::corrupt("snapshot", format!("record of kind {other}"))),
+        other => return Err(StorageError::corrupt("snapshot", format!("record of kind {other}"))),
     }
+    Ok(())
 }
 
 impl Drop for SnapshotWriter {

@@ -1,0 +1,184 @@
+//! Digests by which replicas prove to each other that they hold the same samples, as etcd's members do with hashes of their revisions.
+//!
+//! A log entry names a range of series. When it is applied, the replica copies what the head has of them and keeps the list of tables. That
+//! view is hashed later, beside further applies. A digest is a sum of hashes, so it depends neither on order nor on what is sealed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::chunk::Aggregates;
+use crate::fault::Result;
+use crate::head::HeadSamples;
+use crate::histogram;
+use crate::index::{DAY_MS, day_of};
+use crate::labels::SeriesId;
+use crate::rollup::{Resolution, RollupBucket};
+use crate::shard::applied::AppliedState;
+use crate::shard::reader::Reader;
+use crate::shard::rolled_samples::RolledSamples;
+use crate::shard::state::{DigestView, SeriesView, ShardState};
+
+/// What [`Digest::parts`] are of.
+const PARTS: [&str; 3] = ["raw samples", "5m aggregates", "1h aggregates"];
+
+/// What one replica holds of some series at one log index.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Digest {
+    /// Raw samples, aggregates over five minutes, aggregates over an hour.
+    pub parts: [DigestPart; 3],
+    /// Days (since 1970) that the replica was rolling up. They cannot be compared.
+    pub pending_days: BTreeSet<i64>,
+}
+
+/// The days of one resolution.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DigestPart {
+    /// Unix milliseconds. What is older may have expired, which each replica does in its own time.
+    pub start_ms: i64,
+    /// Unix milliseconds. What is older was dropped on this node at some time, perhaps under a shorter retention.
+    pub expired_ms: i64,
+    /// By day since 1970; days without samples are left out.
+    pub days: BTreeMap<i64, DayDigest>,
+}
+
+/// One day of one resolution.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DayDigest {
+    /// Series that have something in the day.
+    pub series: u64,
+    /// Samples, or aggregates.
+    pub count: u64,
+    /// Over series numbers, labels, times and values.
+    pub hash: u64,
+}
+
+impl Digest {
+    /// The first day in which this replica differs from another, in words. Days that the other has let expire do not count: it proves nothing
+    /// about them.
+    pub fn difference(&self, other: &Self) -> Option<String> {
+        self.parts.iter().zip(&other.parts).zip(PARTS).find_map(|((here, there), what)| {
+            let start_ms = here.start_ms.max(there.start_ms);
+            let first_day = if here.start_ms == there.start_ms { day_of(start_ms) } else { day_of(start_ms.saturating_add(DAY_MS - 1)) };
+            let is_comparable = |day: &&i64| **day >= first_day && !self.pending_days.contains(day) && !other.pending_days.contains(day);
+            let days = here.days.keys().chain(there.days.keys()).filter(is_comparable);
+            let days = days.filter(|day| day.saturating_mul(DAY_MS).max(start_ms) >= there.expired_ms);
+            let day = days.filter(|day| here.days.get(day) != there.days.get(day)).min()?;
+            let [here, there] = [here, there].map(|part| {
+                let DayDigest { series, count, hash } = part.days.get(day).copied().unwrap_or_default();
+                format!("{count} in {series} series (hash {hash:016x})")
+            });
+            Some(format!("{what} of the day from Unix time {}: {here} against {there}", day.saturating_mul(DAY_MS / 1000)))
+        })
+    }
+}
+
+impl DigestPart {
+    /// Adds the (time, bits) of one series, in the order of time.
+    fn add(&mut self, seed: u64, samples: impl Iterator<Item = (i64, u64)>) {
+        let mut samples = samples.filter(|(time_ms, _)| *time_ms >= self.start_ms).peekable();
+        while let Some(&(first_ms, _)) = samples.peek() {
+            let last_ms = first_ms.saturating_add(DAY_MS - 1 - first_ms.rem_euclid(DAY_MS));
+            let day = self.days.entry(day_of(first_ms)).or_default();
+            day.series += 1;
+            while let Some((time_ms, bits)) = samples.next_if(|(time_ms, _)| *time_ms <= last_ms) {
+                day.count += 1;
+                day.hash = day.hash.wrapping_add(hash_sample(seed, time_ms, bits));
+            }
+        }
+    }
+}
+
+impl ShardState {
+    /// Keeps a view of some series as of the entry that was just applied, in the place of an earlier one.
+    pub fn keep_view(&self, series: Range<SeriesId>, applied: &AppliedState) {
+        let rollup_rewrites = self.rollup_rewrites.load(Ordering::SeqCst);
+        let before = self.tables.list();
+        let view_of = |id: SeriesId| {
+            let mut head = HeadSamples::default();
+            self.head.read(id, i64::MIN, i64::MAX, &mut head);
+            before.tombstones.of_series(id).cut_parts(&std::mem::take(&mut head.parts), &mut head.timestamps, &mut head.values);
+            SeriesView { id, seed: self.hash_labels(id), head }
+        };
+        let living = (series.start..series.end.min(self.series.count())).filter(|id| !self.series.index().removed().contains(*id));
+        let series = living.map(view_of).collect();
+        // After the head: what has left it meanwhile is in this list.
+        let (tables, pending_days) = (self.tables.list(), applied.pending_days.keys().copied().collect());
+        *self.digest_view.lock() = Some(DigestView { index: applied.index, series, tables, pending_days, rollup_rewrites });
+    }
+
+    /// See [`crate::Shard::digest`].
+    pub fn digest(self: &Arc<Self>, index: u64, now_ms: i64) -> Result<Option<Digest>> {
+        let Some(mut view) = self.digest_view.lock().take_if(|view| view.index == index) else { return Ok(None) };
+        let retentions_ms = self.db.options.retentions_ms();
+        let start_ms = |retention_ms: i64| now_ms.saturating_sub(retention_ms - (retention_ms / 4).min(DAY_MS));
+        let mut parts = retentions_ms.map(|retention_ms| DigestPart { start_ms: start_ms(retention_ms), ..DigestPart::default() });
+        view.series.sort_by_cached_key(|series| (self.series.metric(series.id), series.id));
+        let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+        // New readers for each metric: they read ahead, and the next metric's chunks lie elsewhere.
+        for of_metric in view.series.chunk_by_mut(|left, right| self.series.metric(left.id) == self.series.metric(right.id)) {
+            let mut reader = Reader::of_tables(Arc::clone(self), Arc::clone(&view.tables));
+            let mut rollups = Resolution::ALL.map(|resolution| (resolution, RolledSamples::new(resolution)));
+            for SeriesView { id, seed, head } in of_metric {
+                reader.read_beside(*id, std::mem::take(head), parts[0].start_ms, &mut timestamps, &mut values)?;
+                reader.mark_histograms(&mut values);
+                parts[0].add(*seed, timestamps.iter().copied().zip(values.iter().map(|value| value.to_bits())));
+                for ((resolution, rolled), part) in rollups.iter_mut().zip(&mut parts[1..]) {
+                    let days = &view.tables.rolled;
+                    rolled.read(self, days, *id, (part.start_ms, i64::MAX), &view.tables.tombstones.of_series(*id))?;
+                    let is_kept =
+                        |(time_ms, _): &(i64, u64)| days.0.get(&day_of(*time_ms)).is_some_and(|day| day.kept[*resolution as usize]);
+                    part.add(*seed, rolled.buckets().iter().map(|bucket| (bucket.first_ms, hash_bucket(bucket))).filter(is_kept));
+                    let histograms = rolled.histograms.iter().map(|(time_ms, it)| (*time_ms, histogram::marker_of(&it.encoded())));
+                    part.add(*seed, histograms.filter(is_kept));
+                }
+            }
+        }
+        for ((part, retention_ms), ever_ms) in parts.iter_mut().zip(retentions_ms).zip(self.db.expired_ms()) {
+            part.expired_ms = ever_ms;
+            let expired_ms = self.db.latest_expiry_ms().saturating_sub(retention_ms);
+            if expired_ms > part.start_ms {
+                part.start_ms = (day_of(expired_ms) + 1).saturating_mul(DAY_MS);
+            }
+        }
+        let is_unchanged = view.rollup_rewrites == self.rollup_rewrites.load(Ordering::SeqCst);
+        Ok(is_unchanged.then_some(Digest { parts, pending_days: view.pending_days }))
+    }
+
+    /// See [`crate::Shard::content_hash`].
+    pub fn content_hash(self: &Arc<Self>, start_ms: i64) -> Result<u64> {
+        let mut reader = Reader::new(Arc::clone(self), false);
+        let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+        let mut total = 0u64;
+        // All of them: a series without samples counts as itself.
+        let all = self.series.index().matching(&[]);
+        for series in all.to_vec() {
+            reader.read(series, start_ms, i64::MAX, &mut timestamps, &mut values)?;
+            reader.mark_histograms(&mut values);
+            let seed = self.hash_labels(series);
+            let samples = timestamps.iter().zip(&values).map(|(time_ms, value)| hash_sample(seed, *time_ms, value.to_bits()));
+            total = samples.fold(total.wrapping_add(seed), u64::wrapping_add);
+        }
+        Ok(total)
+    }
+
+    fn hash_labels(&self, series: SeriesId) -> u64 {
+        let mut canonical = Vec::new();
+        self.series.index().canonical(series, &mut canonical);
+        xxh3_64_with_seed(&canonical, u64::from(series))
+    }
+}
+
+fn hash_sample(seed: u64, time_ms: i64, bits: u64) -> u64 {
+    xxh3_64_with_seed([time_ms.to_le_bytes(), bits.to_le_bytes()].as_flattened(), seed)
+}
+
+fn hash_bucket(bucket: &RollupBucket) -> u64 {
+    let Aggregates { count, sum, min, max, first, last, increase, resets } = bucket.aggregates;
+    // Processors differ in the sign of a computed NaN, and in which zero is the smaller one.
+    let bits = [sum, min, max, first, last, increase].map(|value| if value.is_nan() { u64::MAX } else { (value + 0.0).to_bits() });
+    bits.into_iter().chain([count, resets]).fold(0, |hash, bits| hash_sample(hash, bucket.last_ms, bits))
+}

@@ -1,0 +1,165 @@
+//! Samples whose fate depends on their neighbours: those of HA pairs, and stale markers.
+//!
+//! Both are judged by the samples that a query would see, which are the same on all replicas, and series by series, wherever a sample
+//! stands in its batch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use crate::batch::{Columns, HaReplicas};
+use crate::chunk::STALE_MARKER_BITS;
+use crate::fault::Result;
+use crate::histogram::{self, Histogram};
+use crate::labels::SeriesId;
+use crate::shard::applied::ha_tracker::{HaTracker, INTERVAL_MS_MAX};
+use crate::shard::reader::Reader;
+use crate::shard::state::ShardState;
+
+/// How far from a sample of an HA pair its neighbours are looked for, in milliseconds.
+pub(super) const HA_REACH_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
+
+/// Judges the samples of one batch.
+pub(super) struct Filter<'a> {
+    state: &'a ShardState,
+    columns: &'a Columns,
+    reader: Reader,
+    /// Samples of the current series, stored or kept of this batch: time, and whether it is a stale marker.
+    neighbours: BTreeMap<i64, bool>,
+    timestamps: Vec<i64>,
+    values: Vec<f64>,
+}
+
+impl<'a> Filter<'a> {
+    pub fn new(state: &'a Arc<ShardState>, columns: &'a Columns) -> Self {
+        let (neighbours, timestamps, values) = Default::default();
+        Self { state, columns, reader: Reader::new(Arc::clone(state), false), neighbours, timestamps, values }
+    }
+
+    /// For each sample, whether it is newer than all stored ones of its series.
+    pub fn only_newest(mut self) -> Result<Vec<bool>> {
+        let mut kept = vec![true; self.columns.len()];
+        for at in self.by_series(|_| true) {
+            self.neighbours.clear();
+            self.add_stored(self.columns.targets[at], self.columns.timestamps[at]..=i64::MAX)?;
+            kept[at] = self.neighbours.is_empty();
+        }
+        Ok(kept)
+    }
+
+    /// For each sample, whether it is the first of its scrape. Samples without a replica always are.
+    pub fn deduplicate(mut self, replicas: &HaReplicas, tracker: &mut HaTracker) -> Result<Vec<bool>> {
+        let Columns { targets, timestamps, .. } = self.columns;
+        let (replica_of, is_marker) = (replicas.by_sample(targets.len()), stale_markers(self.columns));
+        let mut kept = vec![true; targets.len()];
+        for samples in self.by_series(|at| replica_of[at] != 0).chunk_by(|left, right| targets[*left] == targets[*right]) {
+            let (series, last_ms) = (targets[samples[0]], timestamps[samples[samples.len() - 1]]);
+            let mut loaded_ms = 0;
+            self.neighbours.clear();
+            for &at in samples {
+                let (time_ms, replica) = (timestamps[at], replica_of[at]);
+                let senders = tracker.senders(series, time_ms);
+                if senders.is_new() {
+                    self.add_stored(series, time_ms..=time_ms.saturating_add(INTERVAL_MS_MAX.into()))?;
+                    // Later samples are there: this is an import of the second server, long after the first one's.
+                    if self.neighbours.range(time_ms..).next().is_some() {
+                        senders.assume_peer();
+                    }
+                }
+                if !is_marker[at] {
+                    senders.observe(replica, time_ms);
+                }
+                let interval_ms = match senders.interval_ms(replica, replicas.interval_ms) {
+                    // Its server knows best when a series has ended, also one that had a single sample.
+                    interval_ms if is_marker[at] && senders.is_elected(replica) => interval_ms.min(replicas.interval_ms.into()),
+                    interval_ms => interval_ms,
+                };
+                if interval_ms > loaded_ms {
+                    // For many samples at once, so that a backfill reads each series once.
+                    loaded_ms = if samples.len() > 2 { (2 * interval_ms).min(INTERVAL_MS_MAX.into()) } else { interval_ms };
+                    self.add_stored(series, time_ms.saturating_sub(takeover_ms(loaded_ms))..=last_ms.saturating_add(2 * loaded_ms))?;
+                }
+                // Within a gap both neighbours are there, and the sample only has to fit between them.
+                let fills_gap = self.neighbours.range(time_ms..=time_ms.saturating_add(2 * interval_ms)).next().is_some();
+                let before_ms =
+                    if senders.is_elected(replica) || fills_gap { same_scrape_ms(interval_ms) } else { takeover_ms(interval_ms) };
+                let mut near =
+                    self.neighbours.range(time_ms.saturating_sub(before_ms)..=time_ms.saturating_add(same_scrape_ms(interval_ms)));
+                // A stale marker keeps no sample away: one server has lost the target, and the other still has it.
+                kept[at] = near.all(|(near_ms, is_stale)| *is_stale && !is_marker[at] && *near_ms != time_ms);
+                if kept[at] {
+                    let previous = self.neighbours.range(..=time_ms).next_back().filter(|(_, is_stale)| !**is_stale);
+                    let is_apart =
+                        previous.is_none_or(|(previous_ms, _)| time_ms.saturating_sub(*previous_ms) > same_scrape_ms(interval_ms));
+                    assert!(is_apart, "invariant: series {series} keeps two samples of one scrape: {previous:?} and {time_ms}");
+                    self.neighbours.insert(time_ms, is_marker[at]);
+                    if !is_marker[at] {
+                        senders.elect(replica);
+                    }
+                }
+            }
+        }
+        Ok(kept)
+    }
+
+    /// The rule for HA pairs in log formats 3 and 4, whose entries must be applied as they were then: a fixed distance.
+    pub fn space_out(mut self, (least_ms, ignores_markers): (i64, bool)) -> Result<Vec<bool>> {
+        let Columns { targets, timestamps, values, .. } = self.columns;
+        let (mut kept, mut kept_of_run) = (Vec::new(), BTreeSet::new());
+        for (at, (&series, &time_ms)) in targets.iter().zip(timestamps).enumerate() {
+            if at > 0 && targets[at - 1] != series {
+                kept_of_run.clear();
+            }
+            let is_ignored = ignores_markers && values[at].to_bits() == STALE_MARKER_BITS;
+            let near_ms = time_ms.saturating_sub(least_ms - 1)..=time_ms.saturating_add(least_ms - 1);
+            self.neighbours.clear();
+            self.add_stored(series, near_ms.clone())?;
+            let is_free = self.neighbours.iter().all(|(at_ms, is_stale)| ignores_markers && *is_stale && !is_ignored && *at_ms != time_ms);
+            kept.push(is_free && kept_of_run.range(near_ms).next().is_none());
+            kept_of_run.extend((kept[at] && !is_ignored).then_some(time_ms));
+        }
+        Ok(kept)
+    }
+
+    /// Positions of the wanted samples by series and time. Those of unknown series are left to the head, which reports them.
+    fn by_series(&self, is_wanted: impl Fn(usize) -> bool) -> Vec<usize> {
+        let Columns { targets, timestamps, .. } = self.columns;
+        let index = self.state.series.index();
+        let exists = |series: SeriesId| series < index.len() && !index.removed().contains(series);
+        let mut order: Vec<usize> = (0..targets.len()).filter(|&at| is_wanted(at) && exists(targets[at])).collect();
+        order.sort_by_key(|&at| (targets[at], timestamps[at]));
+        order
+    }
+
+    fn add_stored(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>) -> Result<()> {
+        if self.state.head.time_max(series) < *range_ms.start() {
+            return Ok(());
+        }
+        self.reader.read(series, *range_ms.start(), *range_ms.end(), &mut self.timestamps, &mut self.values)?;
+        let stale = self.reader.histograms().drain(..).filter(|(_, histogram)| histogram.is_stale());
+        stale.for_each(|(at, _)| self.values[at as usize] = f64::from_bits(STALE_MARKER_BITS));
+        let is_stale = self.values.iter().map(|value| value.to_bits() == STALE_MARKER_BITS);
+        self.neighbours.extend(self.timestamps.iter().copied().zip(is_stale));
+        Ok(())
+    }
+}
+
+/// Samples up to this far apart belong to the same scrape: those of one server never are, and of two servers always some.
+fn same_scrape_ms(interval_ms: i64) -> i64 {
+    (interval_ms * 3 / 5 - 1).max(0)
+}
+
+/// Another server takes over when the last stored sample is older than this: a whole interval, less some jitter.
+fn takeover_ms(interval_ms: i64) -> i64 {
+    interval_ms - interval_ms / 100 - 1
+}
+
+/// For each sample, whether it is a stale marker, of a float or of a histogram.
+fn stale_markers(columns: &Columns) -> Vec<bool> {
+    let mut histograms = columns.histograms.iter();
+    let is_stale = |value: &f64| match histogram::is_marker(value.to_bits()) {
+        true => histograms.next().and_then(|encoded| Histogram::decode(encoded).ok()).is_some_and(|histogram| histogram.is_stale()),
+        false => value.to_bits() == STALE_MARKER_BITS,
+    };
+    columns.values.iter().map(is_stale).collect()
+}

@@ -1,0 +1,115 @@
+//! HA pairs: one sample of each scrape is stored, whatever the series' interval and however the samples are packed.
+
+use tern_storage::batch::{BatchBuilder, ConflictPolicy};
+
+use crate::replicas::{Replica, canonical, payload};
+use crate::steps::BASE_MS;
+
+const CONFIGURED_MS: u32 = 15_000;
+
+/// Writes (replica, milliseconds) of two series in batches of so many, with a restart after each. Answers what is stored.
+fn stored(samples: &[(u32, i64)], batch: usize) -> Vec<i64> {
+    let mut node = Replica::new();
+    for samples in samples.chunks(batch) {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        for &(replica, time) in samples {
+            builder.set_ha_replica(replica, CONFIGURED_MS);
+            builder.push_new(&canonical("paired"), BASE_MS + time, 1.0);
+            builder.set_ha_replica(0, CONFIGURED_MS);
+            builder.push_new(&canonical("alone"), BASE_MS + time, 1.0);
+        }
+        node.apply(&payload(builder));
+        node.seal();
+        node.restart(|_| 0);
+    }
+    let times: std::collections::BTreeSet<i64> = samples.iter().map(|sample| sample.1).collect();
+    assert_eq!(node.samples("alone").len(), times.len(), "samples without a replica are all stored");
+    node.samples("paired").into_iter().map(|(time, _)| time - BASE_MS).collect()
+}
+
+fn scrapes(replica: u32, interval: i64, offset: i64, numbers: std::ops::Range<i64>) -> Vec<(u32, i64)> {
+    numbers.map(|number| (replica, number * interval + offset)).collect()
+}
+
+#[test]
+fn each_scrape_is_stored_once_at_any_interval_offset_and_packing() {
+    for interval in [5_000, 15_000, 60_000, 300_000] {
+        for percent in [0, 5, 50, 85, 97] {
+            let servers =
+                [(1, 0), (2, percent), (3, 30)].map(|(replica, percent)| scrapes(replica, interval, interval * percent / 100, 0..10));
+            for imported in [servers[..2].concat(), servers.concat()] {
+                let mut live = imported.clone();
+                live.sort_by_key(|sample| sample.1);
+                for (samples, batch) in [(&live, 1), (&live, 3), (&live, 99), (&imported, 1), (&imported, 10), (&imported.repeat(2), 7)] {
+                    assert_eq!(stored(samples, batch).len(), 10, "in batches of {batch}: {samples:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn the_second_server_fills_an_outage_of_the_first() {
+    let mut samples = [scrapes(1, 60_000, 0, 0..3), scrapes(1, 60_000, 0, 6..12), scrapes(2, 60_000, 10_000, 0..8)].concat();
+    samples.sort_by_key(|sample| sample.1);
+    let seconds: Vec<i64> = stored(&samples, 1).iter().map(|time| time / 1000).collect();
+    assert_eq!(seconds, [0, 60, 120, 190, 250, 310, 370, 430, 540, 600, 660]);
+}
+
+#[test]
+fn a_changed_interval_is_followed() {
+    for (before, after) in [(60_000, 15_000), (15_000, 60_000)] {
+        let server =
+            |replica, offset| [scrapes(replica, before, offset, 0..5), scrapes(replica, after, 5 * before + offset, 0..10)].concat();
+        let mut samples = [server(1, 0), server(2, 7_000)].concat();
+        samples.sort_by_key(|sample| sample.1);
+        assert_eq!(stored(&samples, 1).len(), 15, "{before} then {after}");
+    }
+}
+
+#[test]
+fn a_pair_may_send_the_newest_first() {
+    let mut samples = [scrapes(1, 15_000, 0, 0..10), scrapes(2, 15_000, 7_000, 0..10)].concat();
+    samples.sort_by_key(|sample| -sample.1);
+    assert_eq!(stored(&samples, 1).len(), 10);
+}
+
+fn write(node: &mut Replica, name: &str, (replica, time): (u32, i64), value: f64) {
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    builder.set_ha_replica(replica, CONFIGURED_MS);
+    builder.push_new(&canonical(name), BASE_MS + time, value);
+    node.apply(&payload(builder));
+}
+
+#[test]
+fn a_series_that_ended_long_before_the_second_import_is_stored_once() {
+    let mut node = Replica::new();
+    for (name, samples) in
+        [("ended", scrapes(1, 60_000, 0, 0..9)), ("other", scrapes(1, 3_600_000, 0, 0..9)), ("ended", scrapes(2, 60_000, 30_000, 0..9))]
+    {
+        samples.into_iter().for_each(|sample| write(&mut node, name, sample, 1.0));
+    }
+    assert_eq!(node.samples("ended").len(), 9);
+}
+
+#[test]
+fn a_series_of_a_single_scrape_ends() {
+    let (mut node, stale) = (Replica::new(), tern_storage::chunk::STALE_MARKER_BITS);
+    for (sample, bits) in [((1, 0), 1), ((2, 7_000), 1), ((1, 15_000), stale), ((2, 22_000), stale)] {
+        write(&mut node, "x", sample, f64::from_bits(bits));
+    }
+    assert_eq!(node.samples("x"), [(BASE_MS, 1), (BASE_MS + 15_000, stale)]);
+}
+
+#[test]
+fn entries_of_log_format_4_keep_their_fixed_distance() {
+    let mut node = Replica::new();
+    for time in [0, 70, 150, 220, 300] {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        builder.push_new(&canonical("x"), time, 1.0);
+        // Section 10: 90 ms, stale markers exempt.
+        let body = [&builder.encode()[4..], &[10, 2, 90, 1]].concat();
+        node.apply(&tern_storage::batch::join(&[[&crc32c::crc32c(&body).to_le_bytes(), &body[..]].concat().into()]));
+    }
+    assert_eq!(node.samples("x").iter().map(|sample| sample.0).collect::<Vec<_>>(), [0, 150, 300]);
+}
