@@ -56,6 +56,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Samples that come through {{ $labels.instance }} are not stored: {{ $labels.outcome }}."
+      - alert: TernReplicasDiffer
+        expr: tern_consistency_mismatched_groups > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} found that replicas held different data."
       - alert: TernQueriesFail
         expr: rate(tern_query_failed_total[5m]) / rate(tern_query_total[5m]) > 0.05
         for: 10m

@@ -112,3 +112,10 @@ tests:
       - {series: 'tern_build_info{instance="b",version="2"}', values: '1x70'}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing",alertname="TernVersionsDiffer"})', eval_time: 70m, exp_samples: [{labels: '{}', value: 1}]}
+
+  - name: replicas differ
+    interval: 1m
+    input_series:
+      - {series: 'tern_consistency_mismatched_groups{instance="a"}', values: '0 0 1'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing",alertname="TernReplicasDiffer"})', eval_time: 2m, exp_samples: [{labels: '{}', value: 1}]}
