@@ -34,6 +34,8 @@ use crate::meta_store::StoreError;
 use crate::self_metrics::Page;
 use crate::workers::Workers;
 
+/// How often a node that has just started looks whether it knows the cluster's time.
+const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Between two attempts to publish the configuration while the cluster forms.
 const PUBLISH_PAUSE: Duration = Duration::from_secs(1);
 const READY_INTERVAL: Duration = Duration::from_millis(20);
@@ -109,7 +111,8 @@ impl Scraper {
             self.follow_configuration().await;
             // The meta state changes all the time.
             let inputs = self.inputs();
-            if known != Some(inputs) {
+            // A node that starts with a wrong clock would date its first scrapes by it.
+            if known != Some(inputs) && self.node.knows_time() {
                 self.assign().await;
                 known = Some(inputs);
             }
@@ -126,6 +129,7 @@ impl Scraper {
                     }
                 }
                 () = tokio::time::sleep_until(leaving_until), if is_leaving => break,
+                () = tokio::time::sleep(TIME_POLL_INTERVAL), if known.is_none() => {}
                 () = self.knowledge.changed.notified() => {}
                 changed = meta.changed() => if changed.is_err() { break },
             }
