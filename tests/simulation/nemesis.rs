@@ -322,6 +322,11 @@ impl Nemesis {
         }
     }
 
+    /// Whether a deletion may be under way: it would take what clients write when they are back.
+    pub fn may_be_deleting(&self) -> bool {
+        self.holiday.as_ref().is_some_and(|holiday| holiday.days >= 2 * DELETION_DAY - 1 && holiday.days_left <= DELETION_DAY)
+    }
+
     fn end_holiday(&mut self, cluster: &Cluster) {
         if self.holiday.take().is_some() {
             tell!(cluster.around.trace, "everybody is back");

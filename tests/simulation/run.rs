@@ -76,7 +76,7 @@ impl Run {
         let mut clients = self.start_clients(&until);
         self.cluster.around.network.set_weather(self.plan.weather.clone());
         let end = Instant::now() + self.plan.unrest;
-        while Instant::now() < end {
+        while Instant::now() < end || self.nemesis.may_be_deleting() {
             self.step().await?;
             self.nemesis.look(&mut self.cluster);
         }
