@@ -39,6 +39,7 @@ use crate::types::{GroupId, Marker, NodeId, shard_of};
 
 /// A donor that has to seal first may take so long.
 const SEAL_PATIENCE: Duration = Duration::from_secs(120);
+const SEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -246,9 +247,14 @@ pub async fn image_of(context: &NodeContext, group: &Group, at_least: u64) -> Re
     if let Some(snapshot) = present.filter(reaches) {
         return Ok(snapshot);
     }
-    group.raft.trigger().snapshot().await.map_err(|e| e.to_string())?;
-    let wait = group.raft.wait(Some(SEAL_PATIENCE));
-    wait.metrics(|metrics| metrics.snapshot.map(|id| id.index()) >= Some(at_least), "sealed").await.map_err(|e| e.to_string())?;
+    let begun = tokio::time::Instant::now();
+    // Again and again: the entry may not be applied yet, and Raft ignores the request while it makes another image.
+    while group.durable.index() < Some(at_least) && begun.elapsed() < SEAL_PATIENCE {
+        if group.applied() >= Some(at_least) {
+            group.raft.trigger().snapshot().await.map_err(|e| e.to_string())?;
+        }
+        tokio::time::sleep(SEAL_POLL_INTERVAL).await;
+    }
     let sealed = group.raft.get_snapshot().await.map_err(|e| e.to_string())?;
     sealed.filter(reaches).ok_or_else(|| "this replica has not applied so much yet".to_owned())
 }
