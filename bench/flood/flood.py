@@ -1,0 +1,266 @@
+#!/usr/bin/python3
+"""Floods every operation of one node, with each role, in six ways, while another client expects to be served: `make flood`.
+
+It starts its own node on loopback, with small limits, 20 000 series, 20 000 alerts and 1 000 silences. Exit code 1: memory passed what the
+limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
+"""
+import argparse
+import asyncio
+import base64
+import collections
+import http.client
+import itertools
+import json
+import multiprocessing
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import generate as make
+import yaml
+
+LATENCY_MAX = 0.2
+LIMITS = {
+    "query-concurrency": "4",
+    "query-memory-bytes": "32MiB",
+    "query-bytes-in-flight-max": "64MiB",
+    "ingest-bytes-in-flight-max": "128MiB",
+    "ingest-body-bytes": "8MiB",
+    "ingest-decompressed-bytes": "16MiB",
+    "storage-head-bytes": "16MiB",
+    "web-connections": "256",
+}
+# Above the node's memory at rest: seven queries (four, one reserved, two attempts) with their patterns, the two budgets, three parsers,
+# three heads that are being sealed, and what the alert manager may hold.
+GROWTH_MAX_MIB = 7 * (32 + 32) + 64 + 128 + 3 * 64 + 3 * 2 * 16 + 256
+ROLES = ["none", "read", "write", "admin"]
+ATTACKER, WORKERS, OPEN_MAX = "127.0.0.3", 24, 600
+SECRET = b"of-another-tenant"
+
+
+def authorization(role):
+    return {"authorization": "" if role == "none" else f"Bearer {role}-0123456789abcdef0123456789abcdef"}
+
+
+class Node:
+    def __init__(self, binary, folder):
+        with socket.create_server(("127.0.0.1", 0)) as http_port, socket.create_server(("127.0.0.1", 0)) as grpc_port:
+            self.port, grpc = http_port.getsockname()[1], grpc_port.getsockname()[1]
+        hashed = lambda tool, secret: subprocess.run([binary, tool], input=secret, capture_output=True, text=True, check=True).stdout.strip()
+        token = lambda name, roles: {"name": name, "sha256": hashed("hash-token", authorization(name)["authorization"][7:]), "roles": roles}
+        tokens = [token(role, [role]) for role in ROLES[1:]] + [token("other", ["read", "write"])]
+        users = [{"name": "user", "password": hashed("hash-password", "right"), "roles": ["read"]}]
+        (folder / "accounts").write_text(json.dumps({"tokens": tokens, "users": users}))
+        flags = {"data-dir": folder / "data", "http": f"127.0.0.1:{self.port}", "grpc": f"127.0.0.1:{grpc}", "auth-file": folder / "accounts"}
+        self.log = folder / "log"
+        arguments = [f"--{name}={value}" for name, value in {**flags, **LIMITS, "features": "search-api"}.items()]
+        self.process = subprocess.Popen([binary, "server", *arguments], stderr=self.log.open("w"))
+
+    def ask(self, method, path, body=None, role="other", address="127.0.0.2", **headers):
+        """The status (0: no answer) and the body."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30, source_address=(address, 0))
+        try:
+            connection.request(method, path, body, {"content-type": "application/json", **authorization(role), **headers})
+            answer = connection.getresponse()
+            return answer.status, answer.read()
+        except (OSError, http.client.HTTPException) as error:
+            return 0, repr(error).encode()
+        finally:
+            connection.close()
+
+    def seed(self):
+        for _ in range(200):
+            if self.ask("GET", "/api/v2/status")[0] == 200:
+                break
+            time.sleep(0.1)
+        series = "".join(f'seeded{{instance="machine-{k}.example:9100",job="seeded"}} {k}\n' for k in range(20_000))
+        calls = [("POST", "/api/v1/import/prometheus", series + f'{SECRET.decode().replace("-", "_")}{{tenant="{SECRET.decode()}"}} 1\n')]
+        calls += [("POST", "/api/v2/alerts", make.alerts(k * 1000, 1000, "the machine is down", endsAt=make.FAR)) for k in range(20)]
+        calls += [("POST", "/api/v2/silences", make.silence(k)) for k in range(1000)]
+        calls += [("PUT", f"/api/v1/saved/dashboard/d{k}", json.dumps(["x" * 100] * 5000)) for k in range(20)]
+        calls += [("POST", "/config/v1/rules/seeded", "name: g\nrules:\n- alert: a\n  expr: seeded < 2000 or {tenant!=''}\n")]
+        for method, path, body in calls:
+            status, text = self.ask(method, path, body, "admin", "127.0.0.4")
+            assert 200 <= status < 300, (path, status, text[:300])
+
+    def memory_mib(self):
+        lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
+        return next((int(line.split()[1]) >> 10 for line in lines if line.startswith("VmRSS")), 0)
+
+
+def watch(node, address, stop, results):
+    """In a process of its own: asks for little, on a new connection each time, until `stop` is set."""
+    probes = {
+        "healthy": ("GET", "/-/healthy"),
+        "write": ("POST", "/ingest/metrics", '[{"name": "watch", "value": 1}]'),
+        "query": ("GET", "/api/v1/query?query=watch"),
+    }
+    slowest, failures, peak = dict.fromkeys(probes, 0.0), [], 0
+    while not stop.wait(0.03):
+        for name, call in probes.items():
+            began = time.monotonic()
+            status, text = node.ask(*call, address=address)
+            slowest[name] = max(slowest[name], time.monotonic() - began)
+            failures += [f"{name}: {status} {text[:150]}"] if not 200 <= status < 300 else []
+        peak = max(peak, node.memory_mib())
+    results.put((slowest, failures[:3], peak))
+
+
+class Attack:
+    """One way of flooding, with one role. Each way is a method that sends one request to one operation."""
+
+    def __init__(self, node, role, bodies):
+        self.node, self.role, self.headers, self.bodies = node, role, authorization(role), bodies
+        self.open, self.statuses, self.failures = collections.deque(), collections.Counter(), []
+
+    async def send(self, data, wait=0.0):
+        """Sends bytes and keeps the connection. With `wait`, answers what arrives within so many seconds."""
+        loop, connection, heard = asyncio.get_running_loop(), socket.socket(), b""
+        connection.setblocking(False)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536 if wait else 4096)
+        connection.bind((ATTACKER, 0))
+        self.open.append(connection)
+        if len(self.open) > OPEN_MAX:
+            self.open.popleft().close()
+        try:
+            async with asyncio.timeout(1):
+                await loop.sock_connect(connection, ("127.0.0.1", self.node.port))
+                await loop.sock_sendall(connection, data)
+            async with asyncio.timeout(wait):
+                while wait and (piece := await loop.sock_recv(connection, 65_536)):
+                    heard += piece
+        except OSError:
+            pass
+        self.statuses[heard[9:12].decode() or "-"] += 1
+        return heard
+
+    async def expensive(self, operation, number):
+        await self.send(make.request(operation, make.expensive(number), self.headers))
+        # Half of the clients leave at once, and the work must not pile up behind them.
+        if number % 2:
+            self.open.pop().close()
+
+    async def unread(self, operation, number):
+        if number % 2 and operation.method == "GET":
+            headers = {**self.headers, "accept": "application/x-ndjson"}
+            await self.send(make.http2_without_window("GET", make.target(operation, make.large_answers()), headers, 30))
+        else:
+            await self.send(make.request(operation, make.large_answers(), self.headers) * 3)
+
+    async def growing(self, operation, number):
+        if operation.method == "GET" or number % 3 == 0:
+            given, repeat = (make.growing(number), 1) if number % 2 else (make.large_answers(), 900)
+            await self.send(make.request(operation, given, self.headers, repeat))
+            return
+        encoding, body = self.bodies["compressed"][number % len(self.bodies["compressed"])]
+        headers = {**self.headers, "content-type": self.body_of(operation)[1], "content-encoding": encoding, "content-length": str(len(body))}
+        await self.send(make.head(operation.method, make.target(operation, make.large_answers()), headers) + body)
+
+    async def holding(self, operation, number):
+        guess = base64.b64encode(f"{['user', f'nobody{number}'][number % 2]}:{number}".encode()).decode()
+        begun = make.head(operation.method, operation.path, {**self.headers, "transfer-encoding": "chunked"})
+        ways = [b"", begun[:-2], begun, begun + b"1\r\n \r\n" * 5000, make.head(operation.method, operation.path, {"authorization": f"Basic {guess}"})]
+        await self.send(ways[number % len(ways)])
+
+    async def filling(self, operation, number):
+        if operation.method not in ("POST", "PUT"):
+            await self.send(make.request(operation, make.large_answers(), {**self.headers, "connection": "close"}), 0.3)
+            return
+        _, content_type, encoding, bodies = self.body_of(operation)
+        body = next(bodies)
+        headers = {**self.headers, "content-type": content_type, "content-encoding": encoding, "content-length": str(len(body))}
+        target = make.target(operation, make.large_answers()).replace("dashboard/flood", f"dashboard/flood{number}")
+        await self.send(make.head(operation.method, target, {**headers, "connection": "close"}) + body, 0.3)
+
+    async def rights(self, operation, number):
+        """As a tenant behind a proxy that adds its filter, and with a filter of the client's own."""
+        selector = '{tenant=~"of.*"}'
+        given = {**make.values(selector, selector, ".*"), "extra_filters[]": selector, "label": "tenant"}
+        own = make.Operation(operation.method, operation.path.replace("instance", "tenant"), [*operation.parameters, "extra_filters[]"])
+        line, rest = make.request(own, given, {**self.headers, "connection": "close"}).split(b" HTTP/1.1", 1)
+        heard = await self.send(line + (b"&" if b"?" in line else b"?") + b"extra_filters[]=%7Btenant%3D%22a%22%7D HTTP/1.1" + rest, 1)
+        if SECRET in heard.replace(b"_", b"-") or (self.role == "none" and heard.startswith(b"HTTP/1.1 2")):
+            self.failures.append(f"{operation} answered {heard[9:12].decode()} with what its client may not see")
+
+    def body_of(self, operation):
+        return next(body for body in self.bodies["valid"] if body[0] in operation.path)
+
+    async def run(self, way, operations, seconds):
+        """Every operation once, then those that the role may use, until the time is over."""
+        allowed = [operation for operation in operations if self.role in operation.roles] or operations
+        numbered = ((operation, turn + at) for turn in itertools.count() for at, operation in enumerate(allowed if turn else operations))
+        end, count = time.monotonic() + seconds, itertools.count()
+
+        async def work():
+            while next(count) < len(operations) or time.monotonic() < end:
+                await getattr(self, way)(*next(numbered))
+                await asyncio.sleep(0.05)
+
+        await asyncio.gather(*(work() for _ in range(WORKERS)))
+        status, text = self.node.ask("POST", "/api/v2/alerts", json.dumps([{"labels": {"alertname": f"Real{way}{self.role}"}}]))
+        self.failures += [f"another client's alert: {status} {text[:150]}"] if status != 200 else []
+        for connection in self.open:
+            connection.close()
+
+
+def find_roles(node, operation):
+    """The roles that are let in, by a request that changes nothing: the node refuses it before or after it has checked the role."""
+    def is_let_in(role):
+        with socket.create_connection(("127.0.0.1", node.port), timeout=10) as connection:
+            connection.sendall(make.head(operation.method, operation.path, {**authorization(role), "content-length": "1"}))
+            connection.shutdown(socket.SHUT_WR)
+            return connection.recv(12)[9:] not in (b"401", b"403")
+
+    return [role for role in ROLES if is_let_in(role)]
+
+
+def flood(node, arguments):
+    node.seed()
+    operations = make.operations(yaml.safe_load(node.ask("GET", "/api/v1/openapi.yaml?openapi_version=3.2")[1]))
+    for operation in operations:
+        operation.roles = find_roles(node, operation)
+    bodies = {"valid": make.valid_bodies(), "compressed": make.compressed_bodies()}
+    memory_max, failures = node.memory_mib() + GROWTH_MAX_MIB, []
+    print(f"{len(operations)} operations; {node.memory_mib()} MiB at rest, {memory_max} MiB allowed. The slowest answers in ms:")
+    print(f"{'way':10} {'role':6} {'requests':>8} {'MiB':>5} {'healthy':>7} {'write':>6} {'query':>6}  statuses that were read")
+    for way, role in itertools.product(arguments.ways, arguments.roles):
+        stop, results = multiprocessing.Event(), multiprocessing.Queue()
+        multiprocessing.Process(target=watch, args=(node, ATTACKER if arguments.same_address else "127.0.0.2", stop, results), daemon=True).start()
+        attack = Attack(node, role, bodies)
+        asyncio.run(attack.run(way, operations, arguments.seconds))
+        stop.set()
+        if node.process.poll() is not None:
+            return [f"{way}, {role}: the node has ended: {node.log.read_text()[-2000:]}"]
+        slowest, refused, peak = results.get(timeout=120)
+        read = " ".join(f"{status}:{count}" for status, count in sorted(attack.statuses.items()) if status != "-")
+        print(f"{way:10} {role:6} {attack.statuses.total():8} {peak:5} ", *(f"{time * 1000:6.0f}" for time in slowest.values()), "", read, flush=True)
+        found = refused + sorted(set(attack.failures)) + [f"{name} took {time:.2f} s" for name, time in slowest.items() if time > LATENCY_MAX]
+        failures += [f"{way}, {role}: {failure}" for failure in found + [f"{peak} MiB"] * (peak > memory_max)]
+    return failures + [line for line in node.log.read_text().splitlines() if "panicked" in line][:5]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("tern", help="the binary")
+    parser.add_argument("--seconds", type=float, default=8, help="of each way with each role")
+    parser.add_argument("--ways", nargs="+", default=["rights", "expensive", "unread", "growing", "holding", "filling"])
+    parser.add_argument("--roles", nargs="+", default=ROLES)
+    parser.add_argument("--same-address", action="store_true", help="the other client has the attacker's address, as behind a proxy")
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory(prefix="tern-flood-") as folder:
+        node = Node(os.path.abspath(arguments.tern), Path(folder))
+        try:
+            failures = flood(node, arguments)
+        finally:
+            node.process.kill()
+            node.process.wait()
+    print("\n".join(failures) or "All within bounds.")
+    sys.exit(1 if failures else 0)
+
+
+if __name__ == "__main__":
+    main()
