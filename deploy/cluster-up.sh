@@ -25,7 +25,7 @@ start_nodes() {
   for number in 1 2 3; do
     start "node$number" "${nodes[number - 1]}" \
       "$tern" server --data-dir "$run_dir/node$number" --http "${nodes[number - 1]}" --node-id "$number" --peers "$peers" \
-      --prometheus-config "$project/deploy/prometheus.yml"
+      --web-trusted-proxies 127.0.0.1 --prometheus-config "$project/deploy/prometheus.yml"
   done
 }
 

@@ -157,8 +157,8 @@ ingest:
   # Size of a request's body, and of what it decompresses to.
   body_bytes: 32MiB
   decompressed_bytes: 128MiB
-  # Bytes of all write requests being worked on: bodies, what they decompress to, and what is parsed. Beyond it writes are
-  # answered 503 with Retry-After.
+  # Bytes of all write requests being worked on: bodies, what they decompress to, and what is parsed. One client gets three
+  # quarters of it. Beyond that writes are answered 503 with Retry-After.
   bytes_in_flight_max: 1GiB
   # How long a write waits in all before it is answered 503 with Retry-After (without a leader, only raft.quorum_wait).
   timeout: 10s
@@ -223,15 +223,16 @@ query:
   # How long a strong query waits for a majority to confirm that its data are the newest; then it is answered 503 (without a
   # leader, after raft.quorum_wait).
   barrier_timeout: 5s
-  # Queries evaluated at once; 0: twice the cores. Further ones wait within their timeout.
+  # Queries evaluated at once; 0: twice the cores. Further ones wait within their timeout, each client in turn. Here and in every other concurrency
+  # setting of requests a quarter more are reserved for clients that have none running. As many again try whether a waiting query is done in 0.1 s.
   concurrency: 0
   # Samples one query may hold in memory.
   samples_max: 50000000
   # Memory one query may hold on a node: series being read, groups, matrices, label sets. A range query that needs more is evaluated in parts, a few steps at a
   # time, if its steps do not depend on one another.
   memory_bytes: 256MiB
-  # Bytes that all reads hold together for their clients: requests as they come, and answers that have not been taken yet. When it is
-  # used up, the client that has taken nothing for the longest time (two seconds at least) is given up; without one, new requests get 503.
+  # Bytes held for clients: requests as they come (but for samples), and all answers that have not been taken yet. One client gets three quarters of it.
+  # Beyond that the client that has taken nothing for the longest time (two seconds at least) is given up; without one, new requests get 503.
   bytes_in_flight_max: 256MiB
   # Points of one series in a range query's answer.
   points_max: 11000
@@ -313,7 +314,14 @@ alertmanager:
 web:
   # Where people reach this cluster, for links in alerts and notifications: https://tern.example. Empty: the node's own address.
   external_url: ""
-  # Connections at once. A further one takes the place of the one that has been without a request for longest.
+  # Without accounts and TLS a node answers browsers only at an IP address, localhost, its host name, the names of external_url and of its members, and these,
+  # with commas between them; * is any. That stops DNS rebinding. Programs may use any name.
+  hosts: ""
+  # Load balancers whose header X-Forwarded-For is believed: addresses or networks (10.0.0.0/24) with commas between them. Concurrency and memory are shared
+  # among clients by address and account; without this setting all who come through a load balancer have its address.
+  trusted_proxies: ""
+  # Connections at once. A further one takes the place of an idle one, else of one whose client has stalled, else of the newest request. An address with
+  # more than a quarter of them loses its connections first.
   connections: 1024
   # A connection's first request, and the head of each later one from its first byte on, must be there within this time.
   header_timeout: 10s

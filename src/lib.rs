@@ -12,6 +12,7 @@ mod clock;
 mod version;
 mod exit;
 mod config;
+mod fairness;
 mod auth;
 mod trust;
 mod http_config;

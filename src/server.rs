@@ -13,7 +13,6 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use raft::{Bootstrap, Node, NodeConfig, RateLimitedLog};
 use storage::LogDb;
-use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -32,7 +31,6 @@ use crate::maintenance;
 use crate::notifications::Notifications;
 use crate::notifier::Notifier;
 use crate::peers::Peers;
-use crate::query::admission::Admission;
 use crate::query::peer_service::PeerService;
 use crate::query::runner::Runner;
 use crate::remote_write::Forwarder;
@@ -78,10 +76,11 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     // From now on it ends the process no more.
     let mut hangup = signal(SignalKind::hangup()).context("listen for signals")?;
     let trust = Trust::open(&settings)?;
-    let listener = TcpListener::bind(settings.http).await.with_context(|| format!("listen on {} (http)", settings.http))?;
+    let listener = http::listen(settings.http).with_context(|| format!("listen on {} (http)", settings.http))?;
     let router = Arc::new(ArcSwap::from_pointee(http::below(&settings.web.route_prefix, http::starting_router())));
     let stop = CancellationToken::new();
-    let web = Web { router: Arc::clone(&router), settings: settings.web.clone(), tls: trust.web.clone() };
+    let web =
+        Web { router: Arc::clone(&router), settings: settings.web.clone(), tls: trust.web.clone(), evictions: RateLimitedLog::default() };
     let (folder, space) = (settings.data_dir.clone(), settings.storage.space);
     let scrub = settings.storage.scrub;
     let serving = tokio::spawn(http::serve(listener, web, stop.clone()));
@@ -177,7 +176,6 @@ async fn start(
         node: Arc::clone(&node),
         queries: Arc::clone(&queries),
         writer: Arc::clone(&writer),
-        metrics: Arc::clone(&metrics),
         configured_labels: Arc::new(move || {
             let config = Arc::clone(&configuration.borrow().1);
             config.global.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect()
@@ -185,8 +183,7 @@ async fn start(
         tell: tell_everybody(alertmanager.clone(), Arc::clone(&notifier)),
     };
     let rules = RuleDriver::new(parts, &settings);
-    let query_admission = Admission::new(settings.query.concurrency, settings.query.timeout, Arc::clone(&metrics));
-    let bulk_read_admission = Admission::new(settings.bulk_read.concurrency, settings.bulk_read.timeout, Arc::clone(&metrics));
+    let lanes = http::Lanes::new(&settings);
     let read_budget = http::ReadBudget::new(settings.query.bytes_in_flight_max);
     Ok(Arc::new(App {
         notifications: Arc::new(Notifications::new(settings.web.notification_subscribers)),
@@ -201,8 +198,7 @@ async fn start(
         rules,
         notifier,
         scraper,
-        query_admission,
-        bulk_read_admission,
+        lanes,
         read_budget,
         metrics,
         alertmanager,
@@ -332,7 +328,7 @@ mod tests {
 
     /// To join through an address at which nobody listens.
     async fn joining() -> Settings {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("an address");
         let mut layers = Layers::defaults(Manual::read());
         layers.lay_flag("join", address.to_string()).expect("known");

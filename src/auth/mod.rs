@@ -12,6 +12,7 @@ mod accounts;
 mod credentials;
 mod aws_signature;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use accounts::Accounts;
@@ -25,6 +26,7 @@ pub use roles::{Role, Roles};
 use tls::{FileError, Watched};
 
 use crate::config::AuthSettings;
+use crate::fairness::Client;
 
 /// Somebody who has proved who they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,8 +74,8 @@ impl Authenticator {
         Ok(changed)
     }
 
-    /// Who sent this value of the header `Authorization`.
-    pub async fn identify(&self, authorization: Option<&[u8]>) -> Result<Identity, AuthFailure> {
+    /// Who sent this value of the header `Authorization` from `address`.
+    pub async fn identify(&self, address: IpAddr, authorization: Option<&[u8]>) -> Result<Identity, AuthFailure> {
         let accounts = self.accounts.current();
         match Credentials::read(authorization.ok_or(AuthFailure::Missing)?).ok_or(AuthFailure::Unreadable)? {
             Credentials::Token(token) => {
@@ -82,7 +84,8 @@ impl Authenticator {
             }
             Credentials::Basic { user, password } => {
                 let (known, hash) = accounts.password_hash(&user).ok_or(AuthFailure::Wrong)?;
-                let is_right = self.passwords.check(&user, hash, password).await.map_err(|_| AuthFailure::Busy)?;
+                let client = known.map(|_| Client::Remote { address, account: Some(user.as_str().into()) });
+                let is_right = self.passwords.check(client, &user, hash, password).await.map_err(|_| AuthFailure::Busy)?;
                 match known.filter(|_| is_right) {
                     Some(roles) => Ok(Identity { name: format!("user {user}"), roles }),
                     None => Err(AuthFailure::Wrong),
@@ -95,6 +98,8 @@ impl Authenticator {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
     fn basic(user: &str, password: &str) -> Vec<u8> {
         super::basic(user, password).into_bytes()
@@ -117,24 +122,24 @@ mod tests {
         let settings = AuthSettings { file: None, open_health: true, password_concurrency: 1, password_queue: 2 };
         let auth = Authenticator::open(path.clone(), &settings).expect("readable");
         for _ in 0..2 {
-            let grafana = auth.identify(Some(&basic("grafana", "geheim: 1"))).await.expect("right");
+            let grafana = auth.identify(HERE, Some(&basic("grafana", "geheim: 1"))).await.expect("right");
             assert_eq!((grafana.name.as_str(), grafana.roles.to_string().as_str()), ("user grafana", "read"));
         }
-        let agent = auth.identify(Some(b"bearer a-long-random-token")).await.expect("right");
+        let agent = auth.identify(HERE, Some(b"bearer a-long-random-token")).await.expect("right");
         assert_eq!((agent.name.as_str(), agent.roles.allow(Role::Write)), ("token agent", true));
         for wrong in
             [basic("grafana", "geheim: 2"), basic("nobody", "geheim: 1"), basic("agent", "a-long-random-token"), b"Bearer x".to_vec()]
         {
-            assert_eq!(auth.identify(Some(&wrong)).await, Err(AuthFailure::Wrong));
+            assert_eq!(auth.identify(HERE, Some(&wrong)).await, Err(AuthFailure::Wrong));
         }
-        assert_eq!(auth.identify(None).await, Err(AuthFailure::Missing));
+        assert_eq!(auth.identify(HERE, None).await, Err(AuthFailure::Missing));
         for unreadable in [&b"Digest x"[..], b"Basic ?", b"Basic", b"", b"\xff"] {
-            assert_eq!(auth.identify(Some(unreadable)).await, Err(AuthFailure::Unreadable));
+            assert_eq!(auth.identify(HERE, Some(unreadable)).await, Err(AuthFailure::Unreadable));
         }
 
         std::fs::write(&path, file("neu")).expect("write");
         assert_eq!(auth.refresh().map_err(|error| error.to_string()), Ok(true));
-        assert_eq!(auth.identify(Some(&basic("grafana", "geheim: 1"))).await, Err(AuthFailure::Wrong), "not remembered");
-        assert!(auth.identify(Some(&basic("grafana", "neu"))).await.is_ok());
+        assert_eq!(auth.identify(HERE, Some(&basic("grafana", "geheim: 1"))).await, Err(AuthFailure::Wrong), "not remembered");
+        assert!(auth.identify(HERE, Some(&basic("grafana", "neu"))).await.is_ok());
     }
 }

@@ -7,7 +7,8 @@ use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, Salt
 use argon2::{ARGON2ID_IDENT, Argon2, Params};
 use parking_lot::Mutex;
 use ring::hmac;
-use tokio::sync::Semaphore;
+
+use crate::fairness::{Client, FairSemaphore, QueueFull};
 
 /// The most that one check may take: 256 MiB and so many passes, or a mistake in the file could stop the node.
 const MEMORY_KIB_MAX: u32 = 256 << 10;
@@ -18,17 +19,11 @@ const PASSWORD_BYTES_MAX: usize = 1024;
 /// Remembered right answers; users have one each, so this is never reached unless the file changes all the time.
 const KNOWN_MAX: usize = 20_000;
 
-/// More passwords wait than may.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Busy;
-
 pub struct PasswordChecker {
     /// Of this process only: what is remembered cannot be computed, or made to collide, from outside (CVE-2022-46146).
     secret: hmac::Key,
     known: Mutex<HashSet<[u8; 32]>>,
-    places: Arc<Semaphore>,
-    /// Places of those who are being checked or wait.
-    queue: Semaphore,
+    places: Arc<FairSemaphore<Option<Client>>>,
 }
 
 impl PasswordChecker {
@@ -37,13 +32,12 @@ impl PasswordChecker {
         PasswordChecker {
             secret: hmac::Key::new(hmac::HMAC_SHA256, &secret),
             known: Mutex::default(),
-            places: Arc::new(Semaphore::new(concurrency)),
-            queue: Semaphore::new(concurrency + queue),
+            places: FairSemaphore::new(concurrency, queue),
         }
     }
 
-    /// Whether the password fits the hash.
-    pub async fn check(&self, user: &str, hash: &str, password: String) -> Result<bool, Busy> {
+    /// Whether the password fits the hash. `client` is `None` for all users that do not exist: they share one queue.
+    pub async fn check(&self, client: Option<Client>, user: &str, hash: &str, password: String) -> Result<bool, QueueFull> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Ok(false);
         }
@@ -51,8 +45,11 @@ impl PasswordChecker {
         if self.known.lock().contains(&tag) {
             return Ok(true);
         }
-        let _queued = self.queue.try_acquire().map_err(|_| Busy)?;
-        let place = Arc::clone(&self.places).acquire_owned().await.map_err(|_| Busy)?;
+        let place = self.places.acquire(client).await?;
+        // Another request with the same password may have been checked meanwhile.
+        if self.known.lock().contains(&tag) {
+            return Ok(true);
+        }
         let hash = hash.to_string();
         // The place goes along: who hangs up does not make room for another check.
         let checking = tokio::task::spawn_blocking(move || {
@@ -126,20 +123,20 @@ mod tests {
 
     #[tokio::test]
     async fn only_what_was_right_is_remembered_and_only_for_that_user_hash_and_password() {
-        let checker = PasswordChecker::new(1, 4);
+        let checker = PasswordChecker::new(1, 0);
         let hash = hash_password("right").expect("hashed");
-        assert_eq!(checker.check("a", &hash, "wrong".into()).await, Ok(false));
+        assert_eq!(checker.check(None, "a", &hash, "wrong".into()).await, Ok(false));
         assert_eq!(checker.known.lock().len(), 0);
-        assert_eq!(checker.check("a", &hash, "right".into()).await, Ok(true));
+        assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
         assert_eq!(checker.known.lock().len(), 1);
         // With what was remembered and no place to check, only the same question is answered.
-        checker.places.close();
-        assert_eq!(checker.check("a", &hash, "right".into()).await, Ok(true));
+        let _held = checker.places.acquire(None).await.expect("free");
+        assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
         for (user, password) in [("b", "right"), ("a", "wrong"), ("a", ""), ("", "aright")] {
-            assert_eq!(checker.check(user, &hash, password.into()).await, Err(Busy));
+            assert_eq!(checker.check(None, user, &hash, password.into()).await, Err(QueueFull));
         }
         checker.forget();
-        assert_eq!(checker.check("a", &hash, "right".into()).await, Err(Busy));
+        assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Err(QueueFull));
     }
 
     #[test]
@@ -150,23 +147,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn further_questions_than_may_wait_are_turned_away() {
-        let checker = Arc::new(PasswordChecker::new(1, 1));
+    async fn users_that_do_not_exist_keep_nobody_out() {
+        let checker = PasswordChecker::new(1, 0);
         let hash = hash_password("right").expect("hashed");
-        let held = Arc::clone(&checker.places).acquire_owned().await.expect("open");
-        let ask = || {
-            let (checker, hash) = (Arc::clone(&checker), hash.clone());
-            tokio::spawn(async move { checker.check("a", &hash, "right".into()).await })
-        };
-        let waiting = [ask(), ask()];
-        while checker.queue.available_permits() > 0 {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(checker.check("a", &hash, "right".into()).await, Err(Busy));
-        drop(held);
-        for waiting in waiting {
-            assert_eq!(waiting.await.expect("no panic"), Ok(true));
-        }
+        let _held = checker.places.acquire(None).await.expect("free");
+        assert_eq!(checker.check(None, "nobody", &hash, "x".into()).await, Err(QueueFull));
+        assert_eq!(checker.check(Some(Client::numbered(1)), "a", &hash, "right".into()).await, Ok(true));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use formats::otlp::settings::OtlpSettings;
+use ipnet::IpNet;
 use promql::regex::AnchoredRegex;
 
 use super::alertmanager::AlertmanagerSettings;
@@ -175,6 +176,10 @@ pub struct WebSettings {
     pub lifecycle: bool,
     /// Must match a page's whole origin for its scripts to read answers.
     pub cors_origin: AnchoredRegex,
+    /// Names under which browsers reach a node without accounts, beside those that it knows; in lower case. `*` is any.
+    pub hosts: Vec<String>,
+    /// Whose header `X-Forwarded-For` is believed.
+    pub trusted_proxies: Vec<IpNet>,
     /// Empty, or a path that everything answers below too.
     pub route_prefix: String,
     /// Without a slash at its end. None: the node's own address.
@@ -405,6 +410,8 @@ fn read_web(layers: &Layers) -> Result<WebSettings, ConfigError> {
         enable_admin_api: layers.read("web.enable_admin_api", value::flag)?,
         lifecycle: layers.read("web.lifecycle", value::flag)?,
         cors_origin: layers.read("web.cors_origin", |text| AnchoredRegex::new(text).map_err(|error| error.to_string()))?,
+        hosts: layers.read("web.hosts", |text| value::list(text, value::host_name))?,
+        trusted_proxies: layers.read("web.trusted_proxies", |text| value::list(text, value::network))?,
         external_url: layers.read("web.external_url", value::optional_url)?,
         route_prefix: layers.read("web.route_prefix", |text| {
             let is_path = text.starts_with('/') && !text.ends_with('/') && !text.contains(['{', '}', '?', '#', ' ']);

@@ -90,6 +90,23 @@ pub fn optional_url(text: &str) -> Result<Option<String>, String> {
     }
 }
 
+/// Items with commas between them; none for an empty text.
+pub fn list<T>(text: &str, item: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(item).collect()
+}
+
+/// A name without scheme and port, in lower case, or `*`.
+pub fn host_name(text: &str) -> Result<String, String> {
+    let is_name = text == "*" || text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_name { Ok(text.to_ascii_lowercase()) } else { Err(format!("{text:?} is no host name; write it without scheme and port, or *")) }
+}
+
+/// An address, or a network in CIDR notation.
+pub fn network(text: &str) -> Result<ipnet::IpNet, String> {
+    let network = text.parse().or_else(|_| text.parse::<std::net::IpAddr>().map(ipnet::IpNet::from));
+    network.map_err(|_| format!("{text:?} is no address; write 10.0.0.7 or 10.0.0.0/24"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,20 +3,21 @@
 //! With `auth.file` each request shows credentials, and each group of paths needs a role. With or without: a browser carries out what
 //! any page tells it, with the credentials it remembers and from the machine it runs on. So what changes something is refused when the
 //! browser says that another site's page sent it (`Sec-Fetch-Site`, `Origin`); programs send neither header, and so need no token.
+//! Which site is this node's own is decided by `hosts`.
 
-use std::sync::Arc;
+use std::net::IpAddr;
 
-use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
-use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 
 use super::App;
 use crate::auth::{AuthFailure, Authenticator, Identity, Role};
-use crate::http::failure::add_retry_after;
+use crate::fairness::Client;
 use crate::http::failure::native::NativeFailure;
 use crate::http::failure::plain::PlainFailure;
+use crate::http::failure::{add_retry_after, is_native};
+use crate::http::hosts;
 use crate::http::transport::client::PeerAddress;
 
 /// What a group of paths needs.
@@ -27,32 +28,46 @@ pub enum Need {
     Role(Role),
 }
 
-#[derive(Clone)]
-struct Guard {
-    app: Arc<App>,
-    need: Need,
-}
-
-/// Lets only those to the routes who may.
-pub fn guarded(routes: Router<Arc<App>>, app: &Arc<App>, need: Need) -> Router<Arc<App>> {
-    routes.layer(from_fn_with_state(Guard { app: Arc::clone(app), need }, pass))
-}
-
-async fn pass(State(Guard { app, need }): State<Guard>, mut request: Request, next: Next) -> Response {
+/// Says who sends the request, or answers with the refusal. An [`Identity`] is put into the request's extensions.
+pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Client, Box<Response>> {
+    let peer = request.extensions().get::<PeerAddress>().copied().unwrap_or(PeerAddress(([0, 0, 0, 0], 0).into()));
     let changes_something = matches!(need, Need::Role(Role::Write | Role::Admin)) && !request.method().is_safe();
-    if changes_something && !is_own_page(request.method(), request.uri(), request.headers(), &app) {
-        return refusal(request.uri(), Refused::OtherSite);
+    if changes_something && !is_own_page(request.method(), request.uri(), request.headers(), app) {
+        return Err(refusal(request.uri(), Refused::OtherSite).into());
     }
-    if let Some(accounts) = &app.accounts {
-        match permit(accounts, need, request.headers()).await {
-            Ok(identity) => drop(request.extensions_mut().insert(identity)),
-            Err(refused) => {
-                tell(&request, &refused, &app);
-                return refusal(request.uri(), refused);
-            }
+    let address = peer.client(request.headers(), &app.settings.web.trusted_proxies);
+    let Some(accounts) = &app.accounts else {
+        // What only this machine may read is kept from unknown names altogether: a script can hide that a browser runs it.
+        let is_local_only = need == Need::Role(Role::Admin) && request.method().is_safe() && peer.0.ip().to_canonical().is_loopback();
+        if (is_local_only || is_page_of_host(request))
+            && let Some(host) = hosts::unknown(app, request.uri(), request.headers())
+        {
+            return Err(refusal(request.uri(), Refused::UnknownHost(host)).into());
+        }
+        return Ok(Client::Remote { address, account: None });
+    };
+    match permit(accounts, need, address, request.headers()).await {
+        Ok(identity) => {
+            let account = Some(identity.name.as_str().into());
+            request.extensions_mut().insert(identity);
+            Ok(Client::Remote { address, account })
+        }
+        Err(refused) => {
+            tell(request, &refused, app);
+            Err(refusal(request.uri(), refused).into())
         }
     }
-    next.run(request).await
+}
+
+/// Whether a browser sends the request for a page of the very host that it asks. Browsers send `Origin` with all but GET and HEAD.
+/// Grafana passes its user's `Sec-Fetch-Site` on to a data source, under a `User-Agent` of its own.
+fn is_page_of_host(request: &Request) -> bool {
+    let headers = request.headers();
+    let is_agent = |name: &str| headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(name.as_bytes()));
+    let is_browser = headers.contains_key(header::ORIGIN)
+        || (headers.contains_key("sec-fetch-site") && !is_agent("Grafana/"))
+        || (request.method().is_safe() && is_agent("Mozilla/"));
+    is_browser && is_same_site(request.uri(), headers, headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()))
 }
 
 /// Why somebody is turned away.
@@ -65,11 +80,12 @@ enum Refused {
         role: Role,
     },
     OtherSite,
+    UnknownHost(String),
 }
 
-async fn permit(accounts: &Authenticator, need: Need, headers: &HeaderMap) -> Result<Identity, Refused> {
+async fn permit(accounts: &Authenticator, need: Need, address: IpAddr, headers: &HeaderMap) -> Result<Identity, Refused> {
     let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    let identity = accounts.identify(authorization).await.map_err(Refused::Unknown)?;
+    let identity = accounts.identify(address, authorization).await.map_err(Refused::Unknown)?;
     match need {
         Need::Role(role) if !identity.roles.allow(role) => Err(Refused::Role { identity, role }),
         _ => Ok(identity),
@@ -96,9 +112,12 @@ fn refusal(uri: &Uri, refused: Refused) -> Response {
             let text = "a page of another site sent this request".to_string();
             (StatusCode::FORBIDDEN, text, "send it from a program, or name the page's origin in web.cors_origin")
         }
+        Refused::UnknownHost(host) => {
+            let text = format!("{host:?} is not known as a name of this node");
+            (StatusCode::FORBIDDEN, text, "add it to web.hosts (--web-hosts), or use the node's IP address")
+        }
     };
-    let is_native = ["/ingest/", "/query/", "/alerts/"].iter().any(|start| uri.path().starts_with(start));
-    let mut response = if is_native {
+    let mut response = if is_native(uri.path()) {
         NativeFailure::new(status, text, hint).into_response()
     } else {
         PlainFailure::new(status, format!("{text}; {hint}")).into_response()
@@ -132,14 +151,12 @@ fn is_same_site(uri: &Uri, headers: &HeaderMap, origin: Option<&str>) -> bool {
         Some(_) => return false,
         None => {}
     }
-    // Older browsers. HTTP/2 has the host in the address.
+    // Older browsers, and all over plain HTTP.
     if !headers.contains_key(header::ORIGIN) {
         return true;
     }
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    let host = host.or(uri.authority().map(|authority| authority.as_str()));
     let from = origin.and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
-    from.is_some() && from == host
+    from.is_some() && from == hosts::asked(uri, headers)
 }
 
 #[cfg(test)]

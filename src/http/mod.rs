@@ -1,17 +1,18 @@
 //! HTTP: the native API, the Prometheus API, and the node's own pages. The only place that knows axum.
 //!
-//! A request walks: `transport::listener` → `observe` (id, metrics, panics) → `access` → for reads `admission` → one handler file → `ingest` or
+//! A request walks: `transport::listener` → `observe` (id, metrics, panics) → `gate` (`access`, `admission`) → one handler file → `ingest` or
 //! `query` → `transport::answer`. Handlers translate; they decide nothing about data.
 //!
 //! Modules stand bottom-up: each imports only those above it (and [`App`]).
 
 pub mod failure;
-pub mod params;
 pub mod transport;
+pub mod params;
 mod admission;
 mod request;
 mod enforced_matchers;
 mod cors;
+mod hosts;
 mod access;
 mod observe;
 mod prometheus;
@@ -22,17 +23,19 @@ mod admin;
 mod alertmanager;
 mod page;
 mod write;
+mod gate;
 mod routes;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use admin::health::reload_files;
+pub use admission::Lanes;
 use raft::{Node, RateLimitedLog};
 pub use routes::{below, router, starting_router};
 use storage::{Engine, LogDb};
 use tokio_util::sync::CancellationToken;
-pub use transport::listener::{Web, serve};
+pub use transport::listener::{Web, listen, serve};
 pub use transport::read_budget::ReadBudget;
 
 use crate::alertmanager::AlertManager;
@@ -41,7 +44,6 @@ use crate::config::{Layers, Settings};
 use crate::ingest::writer::Writer;
 use crate::notifications::Notifications;
 use crate::notifier::Notifier;
-use crate::query::admission::Admission;
 use crate::query::runner::Runner;
 use crate::remote_write::Forwarder;
 use crate::rules::RuleDriver;
@@ -58,11 +60,9 @@ pub struct App {
     pub log_db: Arc<LogDb>,
     pub writer: Arc<Writer>,
     pub queries: Arc<Runner>,
-    /// Bounds how many queries run at once.
-    pub query_admission: Admission,
-    /// The same for remote reads, federation and exports.
-    pub bulk_read_admission: Admission,
-    /// Bounds what reads hold for their clients.
+    /// Bounds how many requests run at once.
+    pub lanes: Lanes,
+    /// Bounds what requests and answers hold.
     pub read_budget: Arc<ReadBudget>,
     pub rules: Arc<RuleDriver>,
     /// Those elsewhere that are told of alerts.

@@ -4,18 +4,16 @@
 use std::num::IntErrorKind;
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::extract::{FromRequest, Request};
+use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{Method, header};
-use bytes::Bytes;
 use formats::time_text::{parse_duration, parse_time};
-use http_body_util::{BodyExt, Limited};
 
 use crate::http::failure::Failure;
+use crate::http::transport::body::Received;
 
 /// A form holds a query's text and selectors; Go's own limit is 10 MB.
-pub const FORM_BYTES_MAX: usize = 10 << 20;
+const FORM_BYTES_MAX: usize = 10 << 20;
 
 /// More fields than this are no request that somebody wrote.
 const FIELDS_MAX: usize = 10_000;
@@ -38,6 +36,9 @@ impl Params {
     pub fn of_request(parts: &Parts, body: &[u8]) -> Result<Params, Failure> {
         let query = parts.uri.query().unwrap_or("").as_bytes();
         let form = if has_form(parts) { body } else { b"" };
+        if form.len() > FORM_BYTES_MAX {
+            return Err(Failure::bad_data(format!("error parsing form values: the form is larger than {FORM_BYTES_MAX} bytes")));
+        }
         let fields = [form, query].into_iter().map(|encoded| encoded.iter().filter(|&&byte| byte == b'&').count()).sum::<usize>();
         if fields > FIELDS_MAX {
             return Err(Failure::bad_data(format!("more than {FIELDS_MAX} parameters")));
@@ -155,17 +156,15 @@ fn duration_or_cause(text: &str) -> Result<i64, String> {
     })
 }
 
-impl<S: Send + Sync> FromRequest<S> for Params {
+impl<S: Send + Sync> FromRequestParts<S> for Params {
     type Rejection = Failure;
 
     /// Those that were read when the request was let in, if there are any.
-    async fn from_request(request: Request, _state: &S) -> Result<Params, Failure> {
-        let (mut parts, body) = request.into_parts();
-        if let Some(params) = parts.extensions.remove::<Params>() {
-            return Ok(params);
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Params, Failure> {
+        match parts.extensions.remove::<Params>() {
+            Some(params) => Ok(params),
+            None => Params::of_request(parts, parts.extensions.get::<Received>().map_or(&[][..], |body| &body.bytes()[..])),
         }
-        let body = if has_form(&parts) { read_form(body).await? } else { Bytes::new() };
-        Params::of_request(&parts, &body)
     }
 }
 
@@ -174,11 +173,6 @@ pub fn has_form(parts: &Parts) -> bool {
     let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
     let is_form = content_type.split(';').next().unwrap_or("").trim().eq_ignore_ascii_case("application/x-www-form-urlencoded");
     (parts.method == Method::POST || parts.method == Method::PUT) && is_form
-}
-
-async fn read_form(body: Body) -> Result<Bytes, Failure> {
-    let collected = Limited::new(body, FORM_BYTES_MAX).collect().await;
-    collected.map(|body| body.to_bytes()).map_err(|error| Failure::bad_data(format!("error parsing form values: {error}")))
 }
 
 /// The error is the escape that is none.
@@ -211,13 +205,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_form_and_the_url_merge_with_the_form_first() {
-        let request = Request::builder()
+        let request = axum::http::Request::builder()
             .method("POST")
             .uri("/api/v1/series?match[]=up&limit=5")
             .header("content-type", "application/x-www-form-urlencoded; charset=utf-8")
-            .body(Body::from("match%5B%5D=%7Bjob%3D%22a+b%22%7D&limit=7"))
+            .body(())
             .expect("request");
-        let params = Params::from_request(request, &()).await.expect("valid");
+        let params = Params::of_request(&request.into_parts().0, b"match%5B%5D=%7Bjob%3D%22a+b%22%7D&limit=7").expect("valid");
         assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["{job=\"a b\"}", "up"]);
         assert_eq!(params.limit("limit").expect("number"), Some(7));
     }

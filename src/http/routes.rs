@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::response::{IntoResponse, Response};
+use axum::middleware::from_fn;
 use axum::routing::{delete, get, post, put};
 
 use super::admin::{cluster, health, kv, self_metrics, tsdb};
@@ -21,42 +18,31 @@ use super::victoria::{export, status_queries};
 use super::write::{import, influx, native, otlp, remote_write, text};
 use crate::auth::Role;
 use crate::http::App;
-use crate::http::access::{Need, guarded};
-use crate::http::admission::{admit_bulk_read, admit_query};
-use crate::http::cors::{self, allow_origins};
+use crate::http::access::Need;
+use crate::http::admission::Lane;
 use crate::http::enforced_matchers::refuse_enforced;
-use crate::http::failure::{Failure, Kind};
-use crate::http::observe::observe;
-use crate::http::transport::compress::compress;
-use crate::http::transport::write_budget::within_budget;
+use crate::http::gate::{Gate, Routes};
 
 const READ: Need = Need::Role(Role::Read);
+const WRITE: Need = Need::Role(Role::Write);
+const ADMIN: Need = Need::Role(Role::Admin);
 
 /// Everything this node answers over HTTP.
 pub fn router(app: Arc<App>) -> Router {
-    let writes = writes().merge(alert_writes()).layer(from_fn_with_state(Arc::clone(&app), within_budget));
-    let writes = writes.merge(streamed_writes()).layer(from_fn_with_state(Arc::clone(&app), only_while_serving));
-    let bulk_reads = bulk_reads().layer(from_fn_with_state(Arc::clone(&app), admit_bulk_read));
-    let bulk_reads = bulk_reads.layer(from_fn_with_state(Arc::clone(&app), only_while_serving));
-    let reads = reads().merge(rules_of_all().merge(targets_of_all()).layer(from_fn(refuse_enforced)));
-    let reads = reads.layer(from_fn_with_state(Arc::clone(&app), admit_query));
-    let reads = reads.layer(from_fn_with_state(Arc::clone(&app), only_while_serving));
-    let status = status().merge(queries_of_all().merge(rule_configuration()).layer(from_fn(refuse_enforced)));
-    // Whole series are compressed piece by piece.
-    let open_to_pages = guarded(reads.merge(status).layer(from_fn(compress)).merge(bulk_reads), &app, READ);
-    let probes = if app.settings.auth.open_health { probes() } else { guarded(probes(), &app, Need::Account) };
-    open_to_pages
-        .layer(from_fn_with_state(Arc::clone(&app), allow_origins))
-        .merge(guarded(live().merge(own_metrics()).merge(page::routes()), &app, READ))
-        .merge(guarded(writes.merge(saved_changes()), &app, Need::Role(Role::Write)))
-        .merge(guarded(influx_status().layer(from_fn(page::answer_old_links)), &app, Need::Account))
-        .merge(probes)
-        .merge(guarded(admin_routes().merge(lifecycle()).merge(rule_changes()), &app, Need::Role(Role::Admin)))
-        .fallback(not_found)
-        .method_not_allowed_fallback(method_not_allowed)
-        .layer(from_fn_with_state(Arc::clone(&app), answer_options))
-        .layer(from_fn_with_state(Arc::clone(&app), observe))
-        .with_state(app)
+    let of_all_series = |routes: Routes| routes.layer(from_fn(refuse_enforced));
+    let lists = rules_of_all().merge(rule_configuration()).merge(targets_of_all()).merge(queries_of_all());
+    Gate::new(app)
+        .add_with_cors(READ, Lane::Query, queries())
+        .add_with_cors(READ, Lane::Metadata, metadata())
+        .add_with_cors(READ, Lane::BulkRead, bulk_reads())
+        .add_with_cors(READ, Lane::List, of_all_series(lists).merge(documents()))
+        .add_with_cors(READ, Lane::Status, status())
+        .add(READ, Lane::Status, of_all_series(own_metrics()).merge(live()).merge(page::routes()))
+        .add(Need::Account, Lane::Status, influx_status().layer(from_fn(page::answer_old_links)))
+        .add(WRITE, Lane::Write, writes().merge(streamed_writes()))
+        .add(WRITE, Lane::Change, alert_writes().merge(saved_changes()))
+        .add(ADMIN, Lane::Change, admin_routes().merge(lifecycle()).merge(rule_changes()))
+        .finish()
 }
 
 /// What is answered before the node has its place in the cluster.
@@ -77,7 +63,7 @@ pub fn below(prefix: &str, routes: Router) -> Router {
     Router::new().nest_service(prefix, routes.clone()).fallback_service(routes)
 }
 
-fn writes() -> Router<Arc<App>> {
+fn writes() -> Routes {
     Router::new()
         .route("/ingest/metrics", post(native::metrics))
         .route("/api/v1/import/prometheus", post(text::prometheus))
@@ -94,7 +80,7 @@ fn writes() -> Router<Arc<App>> {
 }
 
 /// Whole series, streamed.
-fn bulk_reads() -> Router<Arc<App>> {
+fn bulk_reads() -> Routes {
     Router::new()
         .route("/api/v1/read", post(remote_read::read))
         .route("/api/v1/export", get(export::json_lines).post(export::json_lines))
@@ -103,12 +89,12 @@ fn bulk_reads() -> Router<Arc<App>> {
 }
 
 /// Bodies of any length, which pass through in blocks: only these count against the bytes of writes under way.
-fn streamed_writes() -> Router<Arc<App>> {
+fn streamed_writes() -> Routes {
     Router::new().route("/api/v1/import", post(import::json)).route("/api/v1/import/csv", post(import::csv))
 }
 
 /// What clients of InfluxDB ask before they write.
-fn influx_status() -> Router<Arc<App>> {
+fn influx_status() -> Routes {
     Router::new()
         .route("/query", get(influx::query).post(influx::query))
         .route("/influx/query", get(influx::query).post(influx::query))
@@ -118,31 +104,33 @@ fn influx_status() -> Router<Arc<App>> {
         .route("/influx/health", get(influx::health))
 }
 
-fn reads() -> Router<Arc<App>> {
+fn queries() -> Routes {
     Router::new()
         .route("/query/instant", get(native_query::instant))
         .route("/query/range", get(native_query::range))
         .route("/api/v1/query", get(query::instant).post(query::instant))
         .route("/api/v1/query_range", get(query::range).post(query::range))
-        .route("/api/v1/saved/{kind}", get(saved::list))
-        .route("/api/v1/format_query", get(query::format).post(query::format))
-        .route("/api/v1/parse_query", get(query::parse).post(query::parse))
         .route("/api/v1/labels", get(labels::names).post(labels::names))
         .route("/api/v1/label/{name}/values", get(labels::values))
         .route("/api/v1/series", get(labels::series).post(labels::series))
         .route("/api/v1/series/count", get(labels::series_count))
+}
+
+fn metadata() -> Routes {
+    Router::new()
+        .route("/api/v1/format_query", get(query::format).post(query::format))
+        .route("/api/v1/parse_query", get(query::parse).post(query::parse))
         .route("/api/v1/search/metric_names", get(search::metric_names).post(search::metric_names))
         .route("/api/v1/search/label_names", get(search::label_names).post(search::label_names))
         .route("/api/v1/search/label_values", get(search::label_values).post(search::label_values))
         .route("/api/v1/query_exemplars", get(exemplars::exemplars).post(exemplars::exemplars))
         .route("/api/v1/metadata", get(exemplars::metadata))
         .route("/api/v1/status/metric_names_stats", get(status_queries::metric_names))
-        .route("/api/v1/status/self_metrics", get(self_metrics::families))
         .route("/api/v1/status/tsdb", get(status_tsdb::tsdb))
 }
 
 /// Rules and alerts as they are now. They tell of all series.
-fn rules_of_all() -> Router<Arc<App>> {
+fn rules_of_all() -> Routes {
     Router::new()
         .route("/api/v1/rules", get(rule_list::rules))
         .route("/api/v1/alerts", get(rule_list::alerts))
@@ -150,7 +138,7 @@ fn rules_of_all() -> Router<Arc<App>> {
 }
 
 /// Rules as they were written.
-fn rule_configuration() -> Router<Arc<App>> {
+fn rule_configuration() -> Routes {
     Router::new()
         .route("/alerts/rules", get(native_rules::list))
         .route("/alerts/rules/{id}", get(native_rules::one))
@@ -165,7 +153,7 @@ fn rule_configuration() -> Router<Arc<App>> {
         .route("/api/v1/rules/{namespace}/{group}", get(ruler::group))
 }
 
-fn rule_changes() -> Router<Arc<App>> {
+fn rule_changes() -> Routes {
     Router::new()
         .route("/alerts/rules", post(native_rules::create))
         .route("/alerts/rules/{id}", put(native_rules::replace).delete(native_rules::delete))
@@ -178,7 +166,7 @@ fn rule_changes() -> Router<Arc<App>> {
 }
 
 /// What is scraped. It tells of all series.
-fn targets_of_all() -> Router<Arc<App>> {
+fn targets_of_all() -> Routes {
     Router::new()
         .route("/api/v1/targets", get(targets::targets))
         .route("/api/v1/targets/metadata", get(targets::metadata))
@@ -188,63 +176,66 @@ fn targets_of_all() -> Router<Arc<App>> {
 }
 
 /// What all users ask for. Who may see certain series only does not get it.
-fn queries_of_all() -> Router<Arc<App>> {
+fn queries_of_all() -> Routes {
     Router::new()
         .route("/api/v1/status/active_queries", get(status_queries::active))
         .route("/api/v1/status/top_queries", get(status_queries::top))
+        .route("/api/v1/status/self_metrics", get(self_metrics::families))
         .route("/api/v1/alerts/history", get(history::history))
         .route("/api/v2/{*path}", get(api_v2::read))
         .route("/alertmanager/api/v2/{*path}", get(api_v2::read))
 }
 
 /// Alerts of other servers, and silences. Every method, for the alert manager's API says itself what it does not allow.
-fn alert_writes() -> Router<Arc<App>> {
+fn alert_writes() -> Routes {
     let write = || post(api_v2::write).put(api_v2::write).patch(api_v2::write).delete(api_v2::write);
     Router::new().route("/api/v2/{*path}", write()).route("/alertmanager/api/v2/{*path}", write())
 }
 
-fn status() -> Router<Arc<App>> {
+/// What people have saved, and the list of blocks.
+fn documents() -> Routes {
+    Router::new()
+        .route("/api/v1/saved/{kind}", get(saved::list))
+        .route("/api/v1/saved/{kind}/{name}", get(saved::read))
+        .route("/api/v1/status/tsdb/blocks", get(status_tsdb::blocks))
+}
+
+fn status() -> Routes {
     Router::new()
         .route("/version", get(node_status::version))
         .route("/api/v1/features", get(features::features))
         .route("/api/v1/notifications", get(notifications::list))
         .route("/api/v1/openapi.yaml", get(openapi::openapi))
-        .route("/api/v1/saved/{kind}/{name}", get(saved::read))
         .route("/api/v1/status/account", get(account::account))
         .route("/api/v1/status/buildinfo", get(node_status::build_info))
         .route("/api/v1/status/cluster", get(cluster_nodes::status))
         .route("/api/v1/status/config", get(node_status::config))
         .route("/api/v1/status/flags", get(node_status::flags))
         .route("/api/v1/status/runtimeinfo", get(node_status::runtime_info))
-        .route("/api/v1/status/tsdb/blocks", get(status_tsdb::blocks))
         .route("/api/v1/status/walreplay", get(node_status::wal_replay))
 }
 
 /// Streams that are never packed: their events are small and must arrive at once.
-fn live() -> Router<Arc<App>> {
+fn live() -> Routes {
     Router::new().route("/api/v1/notifications/live", get(notifications::live)).route("/ui/changes", get(changes::changes))
 }
 
-fn probes() -> Router<Arc<App>> {
-    Router::new().route("/-/healthy", get(health::healthy)).route("/-/ready", get(health::ready))
-}
-
 /// What people keep for their team.
-fn saved_changes() -> Router<Arc<App>> {
+fn saved_changes() -> Routes {
     Router::new().route("/api/v1/saved/{kind}/{name}", put(saved::write).delete(saved::delete))
 }
 
-fn lifecycle() -> Router<Arc<App>> {
+fn lifecycle() -> Routes {
     Router::new()
         .route("/-/reload", post(health::reload).put(health::reload).get(health::lifecycle_by_get))
         .route("/-/quit", post(health::quit).put(health::quit).get(health::lifecycle_by_get))
 }
 
-fn own_metrics() -> Router<Arc<App>> {
+fn own_metrics() -> Routes {
     Router::new().route("/metrics", get(self_metrics::page))
 }
 
-fn admin_routes() -> Router<Arc<App>> {
+fn admin_routes() -> Routes {
     Router::new()
         .route("/api/v1/admin/cluster/members", get(cluster::members))
         .route("/api/v1/admin/cluster/remove", post(cluster::remove))
@@ -258,28 +249,4 @@ fn admin_routes() -> Router<Arc<App>> {
         .route("/debug/flush", post(cluster::flush))
         .route("/debug/hash", get(cluster::content_hash))
         .route("/debug/log", get(cluster::log))
-}
-
-/// While stopping, data requests go elsewhere: a load balancer sees 503 and turns to another node.
-async fn only_while_serving(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
-    if app.is_stopping() {
-        return health::stopping();
-    }
-    next.run(request).await
-}
-
-/// Browsers ask before they send; the answer is the same for every path.
-async fn answer_options(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
-    if request.method() == Method::OPTIONS {
-        return cors::preflight(&app, request.headers());
-    }
-    next.run(request).await
-}
-
-async fn not_found(request: Request) -> Response {
-    Failure::new(Kind::NotFound, format!("no such path: {}", request.uri().path())).into_response()
-}
-
-async fn method_not_allowed() -> Response {
-    (StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n").into_response()
 }

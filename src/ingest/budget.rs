@@ -4,58 +4,71 @@
 //! fit is refused, and the sender comes again.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::fairness::{Client, Shares};
 
 #[derive(Debug)]
 pub struct ByteBudget {
-    bytes_max: usize,
-    used: AtomicUsize,
+    shares: Mutex<Shares>,
 }
 
 /// More bytes are under way than allowed; later there will be room again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("more than {0} bytes of writes are under way (ingest.bytes_in_flight_max); try again")]
+#[error("writes under way exceed this client's share of {0} bytes (ingest.bytes_in_flight_max); try again")]
 pub struct OverBudget(usize);
 
-/// Bytes that are held. Never more than the budget has, but for the one request that is alone: a large one must not be refused
-/// forever.
+/// Bytes that are held. Never more than the client's share of the budget, but for the one request that is alone: a large one must not be
+/// refused forever.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<ByteBudget>,
+    client: Client,
     bytes: usize,
 }
 
 impl ByteBudget {
     pub fn new(bytes_max: usize) -> Arc<ByteBudget> {
-        Arc::new(ByteBudget { bytes_max, used: AtomicUsize::new(0) })
+        Arc::new(ByteBudget { shares: Mutex::new(Shares::new(bytes_max)) })
     }
 
-    /// None yet; see [`Reservation::grow`].
+    /// An empty one for the node's own work; see [`Reservation::grow`].
     pub fn reservation(self: &Arc<Self>) -> Reservation {
-        Reservation { budget: Arc::clone(self), bytes: 0 }
+        self.reservation_for(Client::Node)
+    }
+
+    /// An empty one that counts against the client's share.
+    pub fn reservation_for(self: &Arc<Self>, client: Client) -> Reservation {
+        Reservation { budget: Arc::clone(self), client, bytes: 0 }
     }
 
     pub fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed)
+        self.shares.lock().used()
     }
 }
 
 impl Reservation {
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverBudget> {
-        let before = self.budget.used.fetch_add(bytes, Ordering::Relaxed);
-        let is_alone = before == self.bytes;
-        if !is_alone && before.saturating_add(bytes) > self.budget.bytes_max {
-            self.budget.used.fetch_sub(bytes, Ordering::Relaxed);
-            return Err(OverBudget(self.budget.bytes_max));
+        let mut shares = self.budget.shares.lock();
+        let is_alone = shares.used() == self.bytes;
+        if !is_alone && !shares.fits(&self.client, self.bytes, bytes) {
+            return Err(OverBudget(shares.capacity()));
         }
+        shares.add(&self.client, bytes);
         self.bytes += bytes;
         Ok(())
+    }
+
+    /// Grows to `bytes` in all, if it holds fewer.
+    pub fn grow_to(&mut self, bytes: usize) -> Result<(), OverBudget> {
+        if bytes > self.bytes { self.grow(bytes - self.bytes) } else { Ok(()) }
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.shares.lock().remove(&self.client, self.bytes);
     }
 }
 

@@ -4,7 +4,7 @@
 const INLINE_BYTES: usize = 64 * 1024;
 
 /// Where a request is parsed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
     /// On the thread that it arrived at.
     Here,

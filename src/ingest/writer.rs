@@ -16,10 +16,10 @@ use raft::{Node, Space, Written};
 use storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
 use storage::labels::ShardId;
 use storage::{HashKey, PartOutcome};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::clock;
 use crate::config::{BySelector, IngestSettings};
+use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::{ByteBudget, Reservation};
 use crate::ingest::refusals::{RefusalCause, Refusals, Tolerance};
 use crate::ingest::router::{Bounds, Routed, ShardLookup, Topology};
@@ -67,6 +67,10 @@ pub struct Retention {
     pub by_selector: Vec<BySelector<Duration>>,
 }
 
+fn too_many_writes() -> WriteFailure {
+    WriteFailure::Unavailable("too many writes under way (ingest.concurrency); try again".to_string())
+}
+
 /// One a node.
 pub struct Writer {
     node: Arc<Node>,
@@ -83,11 +87,10 @@ pub struct Writer {
     incarnations: Mutex<Vec<u64>>,
     columns: Mutex<Vec<SampleColumns>>,
     budget: Arc<ByteBudget>,
-    places: Semaphore,
-    /// For requests that wait for a place.
-    waiting: Semaphore,
+    /// A client's small requests queue apart from its large ones.
+    places: Arc<FairSemaphore<(Client, Stage)>>,
     /// Jobs that may parse at once.
-    parsers: Arc<Semaphore>,
+    parsers: Arc<FairSemaphore<Client>>,
     warnings: raft::RateLimitedLog,
 }
 
@@ -105,9 +108,9 @@ impl Writer {
             cache: SeriesCache::new(settings.series_cache_entries),
             budget: ByteBudget::new(settings.bytes_in_flight_max),
             sent_metadata: SentMetadata::new(),
-            places: Semaphore::new(settings.concurrency),
-            waiting: Semaphore::new(settings.concurrency * WAITING_FACTOR),
-            parsers: Arc::new(Semaphore::new(cores)),
+            places: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
+            // Only requests that have a place wait here.
+            parsers: FairSemaphore::new(cores, usize::MAX),
             secret: rand::random(),
             warnings: Default::default(),
             incarnations: Mutex::new(Vec::new()),
@@ -130,6 +133,7 @@ impl Writer {
     /// columns point into; `claimed_bytes` is how large that will be, if the body says.
     pub async fn write<P>(
         self: &Arc<Self>,
+        client: &Client,
         body: Bytes,
         claimed_bytes: Option<usize>,
         rules: WriteRules,
@@ -145,28 +149,25 @@ impl Writer {
             return Err(WriteFailure::Unavailable(DISK_FULL.to_string()));
         }
         let deadline = Instant::now() + self.settings.timeout;
-        let _place = self.place(deadline).await?;
-        let result = self.write_in_place(body, Stage::of(claimed_bytes), rules, parse, deadline).await;
+        let stage = Stage::of(claimed_bytes);
+        let _place = self.place(client, stage, deadline).await?;
+        let result = self.write_in_place(client, body, stage, rules, parse, deadline).await;
         if matches!(result, Err(WriteFailure::Unavailable(_))) {
             self.metrics.ingest.requests_unavailable.add(1);
         }
         result
     }
 
-    async fn place(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, WriteFailure> {
-        let too_many = || WriteFailure::Unavailable("too many writes under way (ingest.concurrency); try again".to_string());
-        if let Ok(place) = self.places.try_acquire() {
-            return Ok(place);
-        }
-        let _waiting = self.waiting.try_acquire().map_err(|_| too_many())?;
-        match tokio::time::timeout_at(deadline.into(), self.places.acquire()).await {
+    async fn place(&self, client: &Client, stage: Stage, deadline: Instant) -> Result<Permit<(Client, Stage)>, WriteFailure> {
+        match tokio::time::timeout_at(deadline.into(), self.places.acquire((client.clone(), stage))).await {
             Ok(Ok(place)) => Ok(place),
-            _ => Err(too_many()),
+            _ => Err(too_many_writes()),
         }
     }
 
     async fn write_in_place<P>(
         self: &Arc<Self>,
+        client: &Client,
         body: Bytes,
         stage: Stage,
         rules: WriteRules,
@@ -177,7 +178,7 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         let topology = self.topology()?;
-        let (mut routed, foreign, _reservation) = self.parse_and_route(body, stage, topology, rules, parse).await?;
+        let (mut routed, foreign, _reservation) = self.parse_and_route(client, body, stage, topology, rules, parse).await?;
         if routed.has_ha_replicas() {
             self.wait_for_ha_support().await?;
         }
@@ -220,6 +221,7 @@ impl Writer {
 
     async fn parse_and_route<P>(
         self: &Arc<Self>,
+        client: &Client,
         body: Bytes,
         stage: Stage,
         topology: Topology,
@@ -230,20 +232,21 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         if stage == Stage::Here {
-            return self.parse_and_route_now(body, topology, rules, parse);
+            return self.parse_and_route_now(client, body, topology, rules, parse);
         }
-        let parser = Arc::clone(&self.parsers).acquire_owned().await.map_err(|error| WriteFailure::Internal(error.to_string()))?;
-        let writer = Arc::clone(self);
+        let parser = self.parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
+        let (writer, client) = (Arc::clone(self), client.clone());
         let job = tokio::task::spawn_blocking(move || {
             // Until the work ends, not until its client has gone.
             let _parser = parser;
-            writer.parse_and_route_now(body, topology, rules, parse)
+            writer.parse_and_route_now(&client, body, topology, rules, parse)
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("parse a write: {error}")))?
     }
 
     fn parse_and_route_now<P>(
         &self,
+        client: &Client,
         body: Bytes,
         topology: Topology,
         rules: WriteRules,
@@ -267,7 +270,7 @@ impl Writer {
         let needed = |columns: &SampleColumns| body_bytes + columns.bytes() + columns.series_count() * ROUTING_BYTES;
         let needed_at_first = needed(&columns);
         // Counted when it is there: not more requests are parsed at once than there are cores, and each has its own bounds.
-        let mut reservation = self.budget.reservation();
+        let mut reservation = self.budget.reservation_for(client.clone());
         if let Err(error) = reservation.grow(needed_at_first) {
             self.keep(columns);
             return Err(error.into());

@@ -4,47 +4,45 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
+use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::query::failure::QueryFailure;
-use crate::self_metrics::SelfMetrics;
 
 /// Reads that may wait for a place, for each one that has a place.
 const WAITING_FACTOR: usize = 500;
 
-/// Bounds how many reads run at once, and how long each may.
+/// Bounds how many reads run at once, and how long each may. Places are shared among clients, see [`FairSemaphore`].
 pub struct Admission {
-    places: Arc<Semaphore>,
-    waiting: Semaphore,
+    places: Arc<FairSemaphore<Client>>,
     timeout: Duration,
-    metrics: Arc<SelfMetrics>,
+    /// What waits, for error messages: `queries (query.concurrency)`.
+    name: &'static str,
 }
 
 /// A read that was let in. Its place is free again when the last copy is dropped, so whoever works for the read keeps one.
 #[derive(Clone)]
 pub struct Admitted {
-    _place: Arc<OwnedSemaphorePermit>,
+    _place: Arc<Permit<Client>>,
     began: Instant,
     pub waited: Duration,
     timeout: Duration,
 }
 
 impl Admission {
-    pub fn new(concurrency: usize, timeout: Duration, metrics: Arc<SelfMetrics>) -> Admission {
-        let waiting = Semaphore::new(concurrency * WAITING_FACTOR);
-        Admission { places: Arc::new(Semaphore::new(concurrency)), waiting, timeout, metrics }
+    pub fn new(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
+        Admission { places: FairSemaphore::new(concurrency, concurrency * WAITING_FACTOR), timeout, name }
     }
 
-    /// Waits for a place, as long as the read may take in all.
-    pub async fn enter(&self) -> Result<Admitted, QueryFailure> {
+    /// Places for short attempts at reads that wait in an [`Admission`] of this `concurrency`. A client's newest read goes first.
+    pub fn for_attempts(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
+        Admission { places: FairSemaphore::newest_first(concurrency.div_ceil(4), concurrency * WAITING_FACTOR), timeout, name }
+    }
+
+    /// Waits for a place, as long as the read may take in all. Errs at once when the client's share of the queue is full.
+    pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();
-        let too_many = || QueryFailure::Unavailable("too many queries are waiting (query.concurrency); try again".to_string());
-        let _waiting = self.waiting.try_acquire().map_err(|_| too_many())?;
-        let place = tokio::time::timeout(self.timeout, self.places.clone().acquire_owned()).await;
-        self.metrics.query.waiting.observe_since(began);
-        match place {
+        match tokio::time::timeout(self.timeout, self.places.acquire(client.clone())).await {
             Ok(Ok(place)) => Ok(Admitted { _place: Arc::new(place), began, waited: began.elapsed(), timeout: self.timeout }),
-            Ok(Err(_)) => Err(too_many()),
+            Ok(Err(_)) => Err(QueryFailure::Unavailable(format!("too many {} are waiting; try again", self.name))),
             Err(_) => Err(QueryFailure::Timeout("query timed out in query queue".to_string())),
         }
     }
@@ -96,14 +94,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_place_is_free_when_all_who_work_for_the_read_are_done() {
-        let admission = Admission::new(1, Duration::from_millis(50), Arc::new(SelfMetrics::default()));
-        let first = admission.enter().await.expect("free");
+        let admission = Admission::new("queries", 1, Duration::from_millis(50));
+        let first = admission.enter(&Client::Node).await.expect("free");
         let worker = first.clone();
         drop(first);
-        let second = admission.enter().await.err();
+        let second = admission.enter(&Client::Node).await.err();
         assert_eq!(second, Some(QueryFailure::Timeout("query timed out in query queue".to_string())));
         drop(worker);
-        let third = admission.enter().await.expect("free again");
+        let third = admission.enter(&Client::Node).await.expect("free again");
         assert!(third.deadline_within(Some(Duration::ZERO)) < third.deadline());
         assert_eq!(third.deadline_within(Some(Duration::MAX)), third.deadline());
     }

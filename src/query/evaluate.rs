@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use promql::engine::{Engine, QueryError, QueryOptions};
+use promql::matcher::Matcher;
 use promql::source::{SelectRequest, SeriesCursor, Source, SourceError};
 use promql::subplan::Subplan;
 use proto::query as wire;
@@ -12,7 +13,6 @@ use storage::Shard;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use crate::query::conditions::Conditions;
 use crate::query::shards::convert::matchers_to_disk;
 use crate::query::shards::local::LocalCursor;
 use crate::self_metrics::SelfMetrics;
@@ -23,7 +23,7 @@ pub struct ShardSource {
     /// For the query there are no samples before this.
     pub oldest_ms: i64,
     /// Of the whole query, for each of its selectors.
-    pub conditions: Conditions,
+    pub conditions: Vec<Matcher>,
     pub metrics: Arc<SelfMetrics>,
 }
 
@@ -34,9 +34,8 @@ impl Source for ShardSource {
             return Ok(Vec::new());
         }
         let (replica, metrics) = (Arc::clone(&self.replica), Arc::clone(&self.metrics));
-        let selectors = self.conditions.applied_to(&request.matchers);
-        let selectors = selectors.iter().map(|selector| matchers_to_disk(selector)).collect::<Result<Vec<_>, _>>()?;
-        let cursor = LocalCursor::open(replica, &selectors, start_ms, request.end_ms, &request.hints, metrics)?;
+        let matchers = matchers_to_disk(request.matchers.iter().chain(&self.conditions))?;
+        let cursor = LocalCursor::open(replica, &matchers, start_ms, request.end_ms, &request.hints, metrics)?;
         Ok(vec![Box::new(cursor)])
     }
 }

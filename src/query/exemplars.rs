@@ -90,7 +90,7 @@ impl Runner {
 
 fn exemplars_of_shard(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
     if let Some(replica) = source.replicas.local(shard) {
-        let selectors = scope.selectors.iter().map(|selector| matchers_to_disk(selector)).collect::<Result<Vec<_>, _>>()?;
+        let selectors = scope.selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>()?;
         let found = replica.exemplars(&selectors, scope.start_ms, scope.end_ms).into_iter();
         return Ok(found.map(|(labels, exemplars)| (labels_from_disk(labels), exemplars)).collect());
     }

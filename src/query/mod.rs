@@ -8,7 +8,6 @@
 pub mod failure;
 mod inline_execution;
 pub mod search;
-pub mod conditions;
 pub mod replicas;
 pub mod progress;
 pub mod shards;

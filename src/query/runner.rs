@@ -17,7 +17,6 @@ use crate::clock;
 use crate::config::{Consistency, Features, QuerySettings};
 use crate::peers::Peers;
 use crate::query::admission::{Admitted, Cancel};
-use crate::query::conditions::Conditions;
 use crate::query::failure::QueryFailure;
 use crate::query::in_parts;
 use crate::query::inline_execution::InlineExecution;
@@ -38,7 +37,7 @@ pub struct Query {
     pub text: String,
     pub expression: Arc<Expr>,
     /// What every selector of it must meet too.
-    pub conditions: Conditions,
+    pub conditions: Vec<Matcher>,
     pub times: Times,
     pub consistency: Consistency,
     pub timeout: Option<Duration>,
@@ -165,6 +164,7 @@ impl Runner {
         replicas: Option<Replicas>,
     ) -> Result<Answer, QueryFailure> {
         self.metrics.query.queries.add(1);
+        self.metrics.query.waiting.observe(admitted.waited);
         let _in_flight = self.metrics.query.in_flight.enter();
         let text: Arc<str> = query.text.as_str().into();
         let range_seconds = query.times.range_seconds();
@@ -265,7 +265,7 @@ impl Runner {
             consistency,
             oldest_ms: self.oldest_ms(),
             deadline,
-            conditions: Conditions::default(),
+            conditions: Vec::new(),
             progress: Arc::default(),
         }
     }

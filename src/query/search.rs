@@ -2,6 +2,9 @@
 //!
 //! A score is 1 for the best match and falls towards 0. Several terms are alternatives; the best of their scores counts.
 
+/// Of a longer value only the beginning is searched: a score costs the square of the length.
+const SEARCHED_BYTES_MAX: usize = 4 << 10;
+
 /// How a term may differ from what it finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fuzziness {
@@ -56,6 +59,7 @@ impl Filter {
         if self.finds_everything() {
             return Some(1.0);
         }
+        let value = &value[..value.floor_char_boundary(SEARCHED_BYTES_MAX)];
         let lower;
         let value = if self.ignores_case {
             lower = value.to_lowercase();

@@ -47,7 +47,7 @@ impl WholeSeries {
         let start_ms = start_ms.max(source.oldest_ms);
         let mut cursors = Vec::new();
         if start_ms <= end_ms {
-            let matchers = selectors.iter().map(|selector| matchers_to_disk(selector)).collect::<Result<Vec<_>, _>>();
+            let matchers = selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>();
             // The language takes patterns that the disk refuses, such as very long ones.
             let matchers = matchers.map_err(|error| QueryFailure::BadQuery(error.to_string()))?;
             for shard in 0..source.replicas.shards() {

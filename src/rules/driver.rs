@@ -28,7 +28,7 @@ use crate::config::Settings;
 use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
 use crate::query::runner::Runner;
-use crate::self_metrics::{Page, SelfMetrics};
+use crate::self_metrics::Page;
 use crate::workers::Workers;
 
 /// The store changes with every state that is written; so often, at most, this node looks whether groups are affected.
@@ -53,7 +53,6 @@ pub struct RuleParts {
     pub node: Arc<Node>,
     pub queries: Arc<Runner>,
     pub writer: Arc<Writer>,
-    pub metrics: Arc<SelfMetrics>,
     pub configured_labels: ConfiguredLabels,
     pub tell: Tell,
 }
@@ -89,7 +88,7 @@ impl Revision {
 
 impl RuleDriver {
     pub fn new(parts: RuleParts, settings: &Settings) -> Arc<RuleDriver> {
-        let RuleParts { alertmanager, node, queries, writer, metrics: self_metrics, configured_labels, tell } = parts;
+        let RuleParts { alertmanager, node, queries, writer, configured_labels, tell } = parts;
         let rules = &settings.rules;
         let defaults = GroupDefaults {
             interval_ms: rules.evaluation_interval.as_millis() as i64,
@@ -105,7 +104,7 @@ impl RuleDriver {
             states: StateWriter::new(Arc::clone(&node)),
             node,
             places: Semaphore::new(rules.concurrency * GROUPS_A_QUERY),
-            admission: Admission::new(rules.concurrency, settings.query.timeout, self_metrics),
+            admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
             configured_labels,
             own_labels: external_labels.map(|label| (label.name.to_string(), label.value.to_string())).collect(),
             external_url: settings.external_url(),

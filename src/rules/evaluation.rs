@@ -19,9 +19,9 @@ use super::shared_barrier::SharedBarrier;
 use super::state_writer::StateWriter;
 use super::{ConfiguredLabels, Tell};
 use crate::config::Consistency;
+use crate::fairness::Client;
 use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
-use crate::query::conditions::Conditions;
 use crate::query::failure::QueryFailure;
 use crate::query::runner::{Query, Runner, Times};
 
@@ -274,7 +274,7 @@ impl Evaluator {
             let query = Query {
                 text: text.to_owned(),
                 expression: Arc::clone(expression),
-                conditions: Conditions::default(),
+                conditions: Vec::new(),
                 times: Times::At(time_ms),
                 consistency: Consistency::Strong,
                 timeout: Some(timeout),
@@ -297,7 +297,7 @@ impl Evaluator {
     }
 
     async fn ask(&self, query: Query, since: Instant) -> Result<Value, QueryFailure> {
-        let admitted = self.admission.enter().await?;
+        let admitted = self.admission.enter(&Client::Node).await?;
         let replicas = self.barrier.pass(&self.queries, since, admitted.deadline_within(query.timeout)).await?;
         Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
     }

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use super::joint_queue::JointQueue;
 use super::native_rule::NOTIFY_LABEL;
+use crate::fairness::Client;
 use crate::ingest::refusals::Tolerance;
 use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{WriteRules, Writer};
@@ -91,7 +92,7 @@ async fn write(writer: &Arc<Writer>, samples: Vec<Arc<Vec<Sample>>>) -> Written 
         samples.iter().flat_map(|samples| samples.iter()).try_for_each(|sample| stage(sample, columns))?;
         Ok(body)
     };
-    let report = writer.write(Bytes::new(), Some(bytes), RULES, stage).await?;
+    let report = writer.write(&Client::Node, Bytes::new(), Some(bytes), RULES, stage).await?;
     if broken.is_some() {
         return Ok(broken);
     }

@@ -33,6 +33,16 @@ async fn enforced_conditions_hold_for_every_call() -> TestResult {
             assert!(page.text().contains("only_a") && !page.text().contains("only_b"), "{path}: {}", page.text());
         }
     }
+    // The proxy's filter is in the address, where the client can put one too, as in the form.
+    let proxy = "/api/v1/query?extra_filters[]=%7Btenant%3D%22a%22%7D";
+    let own = "extra_filters[]=%7Btenant%3D%22b%22%7D";
+    let form = [("content-type", "application/x-www-form-urlencoded")];
+    for (path, body) in [(proxy.to_string(), format!("query=m&{own}")), (format!("{proxy}&{own}"), "query=m".to_string())] {
+        assert_eq!(client.post(&path, &form, body).await?.data()?["result"], json!([]), "{path}");
+    }
+    for path in ["/metrics", "/api/v1/status/self_metrics", "/api/v1/rules", "/api/v1/targets", "/api/v2/alerts"] {
+        expect_status(&client.get(path, &[("extra_label", "tenant=a")]).await?, 400);
+    }
     for wrong in [("extra_label", "tenant"), ("extra_filters[]", "{"), ("round_digits", "x")] {
         expect_status(&client.get("/api/v1/query", &[("query", "m"), wrong]).await?, 400);
     }
@@ -40,9 +50,9 @@ async fn enforced_conditions_hold_for_every_call() -> TestResult {
     Ok(())
 }
 
-/// Of several filters one must be met; a series that meets two of them counts once. Some shards are on other nodes than the one that is asked.
+/// A further filter can only narrow an answer. Some shards are on other nodes than the one that is asked.
 #[tokio::test]
-async fn one_of_several_filters_suffices() -> TestResult {
+async fn all_filters_must_be_met() -> TestResult {
     let cluster = Cluster::start(TERN, 4).await?;
     let client = cluster.client(2);
     let at = recent_second();
@@ -57,11 +67,11 @@ async fn one_of_several_filters_suffices() -> TestResult {
     // Tenants a and c are in zone x, b and d in y: those of a meet both filters.
     let filters = [("extra_filters[]", "{tenant=~\"a|b\"}"), ("extra_filters[]", "{zone=\"x\"}")];
     for (text, expected) in [
-        ("count(m)", "30"),
-        ("sum(m)", "2370"),
-        ("count(delta(m[5m]) > 0)", "30"),
-        ("count(topk(100, m))", "30"),
-        ("count(max_over_time(m[2m:1m]))", "30"),
+        ("count(m)", "10"),
+        ("sum(m)", "780"),
+        ("count(delta(m[5m]) > 0)", "10"),
+        ("count(topk(100, m))", "10"),
+        ("count(max_over_time(m[2m:1m]))", "10"),
         ("count(m{tenant=\"a\"})", "10"),
         ("count(m{tenant=\"d\"}) or vector(0)", "0"),
         ("sum(absent(m{tenant=\"d\"}))", "1"),
@@ -70,14 +80,14 @@ async fn one_of_several_filters_suffices() -> TestResult {
         assert_eq!(answer["result"][0]["value"][1], expected, "{text}: {answer}");
     }
     let tenants = client.get("/api/v1/label/tenant/values", &filters).await?.data()?;
-    assert_eq!(tenants, json!(["a", "b", "c"]));
+    assert_eq!(tenants, json!(["a"]));
     let series = client.get("/api/v1/series", &[("match[]", "m"), filters[0], filters[1]]).await?.data()?;
-    assert_eq!(series.as_array().map(Vec::len), Some(30));
-    assert_eq!(client.get("/api/v1/series/count", &filters).await?.data()?, json!([30]));
+    assert_eq!(series.as_array().map(Vec::len), Some(10));
+    assert_eq!(client.get("/api/v1/series/count", &filters).await?.data()?, json!([10]));
     for path in ["/api/v1/export", "/federate"] {
         let page = client.get(path, &[("match[]", "m"), filters[0], filters[1]]).await?;
         let lines = page.text().lines().filter(|line| line.contains("number")).count();
-        assert_eq!(lines, 30, "{path}");
+        assert_eq!(lines, 10, "{path}");
     }
     let with_label = [("query", "count(m)"), ("time", &time), ("extra_label", "number=0"), filters[0], filters[1]];
     assert_eq!(client.get("/api/v1/query", &with_label).await?.data()?["result"][0]["value"][1], "1");

@@ -4,4 +4,6 @@ mod accounts;
 mod nodes;
 mod web;
 mod access;
+mod fairness;
+mod hosts;
 mod limits;

@@ -37,6 +37,20 @@ const DOORS: [Door; 8] = [
     },
 ];
 
+/// Within `src/http`: nothing reaches a handler, or leaves one, without being counted.
+const HTTP_DOORS: [Door; 2] = [
+    Door {
+        signs: &["with_state("],
+        allowed: &["src/http/gate.rs"],
+        mend: "Add the route to the Gate in routes.rs, with a role and a lane.",
+    },
+    Door {
+        signs: &["Body::from_stream", "Body::new", "into_data_stream", "into_body", "http_body_util", "body::to_bytes", "response::sse"],
+        allowed: &["src/http/transport/"],
+        mend: "Read a body as Received or Upload, and answer with bytes, answer::respond or answer::events.",
+    },
+];
+
 /// Crates that each crate of the house must not name in its manifest, with the reason.
 const FORBIDDEN: [(&str, &[&str]); 9] = [
     ("proto", &["tls", "storage", "raft", "promql", "tern"]),
@@ -53,7 +67,7 @@ const FORBIDDEN: [(&str, &[&str]); 9] = [
 pub fn breaches(file: &SourceFile) -> Vec<String> {
     let lines = file.code_lines();
     let mut findings = Vec::new();
-    for door in &DOORS {
+    for door in DOORS.iter().chain(HTTP_DOORS.iter().filter(|_| file.path.starts_with("src/http/"))) {
         if door.allowed.iter().any(|allowed| file.path == *allowed || (allowed.ends_with('/') && file.path.starts_with(allowed))) {
             continue;
         }
@@ -110,6 +124,8 @@ mod tests {
         assert_eq!(check("src/ingest/json.rs", "use axum::body::Bytes;"), 1);
         assert_eq!(check("src/main.rs", "openraft::Raft::new()"), 1);
         assert_eq!(check("src/http/listener.rs", "use tokio_rustls::TlsAcceptor;"), 1);
+        assert_eq!(check("src/http/routes.rs", "routes.with_state(app)"), 1);
+        assert_eq!(check("src/http/page/saved.rs", "Body::from_stream(documents)"), 1);
     }
 
     #[test]

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::{Extension, Path, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -19,7 +18,7 @@ use crate::http::App;
 use crate::http::admin::cluster::allow;
 use crate::http::failure::{Failure, Kind};
 use crate::http::prometheus::envelope::small;
-use crate::http::transport::body;
+use crate::http::transport::body::Received;
 use crate::http::transport::client::PeerAddress;
 
 /// Documents whose keys begin so are the server's own: rules, silences, alert state.
@@ -46,13 +45,13 @@ pub async fn write(
     Extension(peer): Extension<PeerAddress>,
     Path(key): Path<String>,
     headers: HeaderMap,
-    body: Body,
+    body: Received,
 ) -> Result<Response, Failure> {
     allow(&app, peer)?;
     check_key(&key)?;
     let conditions = conditions(&key, &headers)?;
-    let value = body::read(body, VALUE_BYTES_MAX, app.settings.web.read_timeout)
-        .await
+    let value = body
+        .at_most(VALUE_BYTES_MAX)
         .map_err(|error| Failure::bad_data(format!("the value, of at most {VALUE_BYTES_MAX} bytes: {error}")))?;
     std::str::from_utf8(&value).map_err(|error| Failure::bad_data(format!("the value must be text: {error}")))?;
     change(&app, &key, conditions, KvChange::Put { key: key.clone(), value: value.into() }).await

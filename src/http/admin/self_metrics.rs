@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use promql::regex::AnchoredRegex;
 use proto::raft as wire;
@@ -14,18 +14,15 @@ use crate::http::admin::metric_families::family_json;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
-use crate::http::transport::answer::respond_bytes;
-use crate::http::transport::encoding::Encoding;
 use crate::self_metrics::Page;
 use crate::system::disk_space;
 use crate::system::process_stats::ProcessStats;
 use crate::version;
 
 /// `GET /metrics`
-pub async fn page(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
+pub async fn page(State(app): State<Arc<App>>) -> Response {
     let page = collect(&app).await;
-    let head = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")].into_response();
-    respond_bytes(Encoding::negotiate(&headers), head, page.into_text().into_bytes().into()).await
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page.into_text()).into_response()
 }
 
 /// `GET /api/v1/status/self_metrics`: the same as a list of metric families in protobuf's JSON form; those whose whole name
@@ -57,7 +54,11 @@ async fn collect(app: &App) -> Page {
     app.alertmanager.write_metrics(&mut page, app.rules.living_nodes());
     app.scraper.write_metrics(&mut page);
     page.gauge("tern_ingest_bytes_in_flight", "Bytes that write requests hold now.", app.writer.budget().used() as f64);
-    page.gauge("tern_query_bytes_in_flight", "Bytes that reads hold for their clients now.", app.read_budget.used() as f64);
+    page.gauge(
+        "tern_query_bytes_in_flight",
+        "Bytes of requests and of unsent answers that are held for clients now.",
+        app.read_budget.used() as f64,
+    );
     if let Ok(room) = disk_space::room(&app.settings.data_dir) {
         page.gauge("tern_disk_free_bytes", "Room on the disk that holds this node's data.", room.free as f64);
         page.gauge("tern_disk_bytes", "Size of that disk.", room.total as f64);

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -11,10 +10,7 @@ use serde_json::json;
 
 use crate::http::App;
 use crate::http::failure::add_retry_after;
-use crate::http::transport::body;
-
-/// Prometheus sends 256 alerts at once.
-const BODY_BYTES_MAX: usize = 16 << 20;
+use crate::http::transport::body::Received;
 
 /// `GET /api/v2/…`
 pub async fn read(State(app): State<Arc<App>>, Path(path): Path<String>, RawQuery(query): RawQuery) -> Response {
@@ -23,11 +19,8 @@ pub async fn read(State(app): State<Arc<App>>, Path(path): Path<String>, RawQuer
 }
 
 /// Every other method.
-pub async fn write(State(app): State<Arc<App>>, Path(path): Path<String>, method: Method, headers: HeaderMap, body: Body) -> Response {
-    let body = match body::read(body, BODY_BYTES_MAX, app.settings.web.read_timeout).await {
-        Ok(body) => body,
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, &format!("read the body, of at most {BODY_BYTES_MAX} bytes: {error}")),
-    };
+pub async fn write(State(app): State<Arc<App>>, Path(path): Path<String>, method: Method, headers: HeaderMap, body: Received) -> Response {
+    let body = body.bytes().clone();
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).map(str::to_string);
     let random = rand::random::<[u8; 16]>().to_vec().into();
     let call = ApiCall { method: method.to_string(), path: format!("/{path}"), query: String::new(), content_type, body, random };

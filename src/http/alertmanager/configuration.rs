@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -15,7 +14,7 @@ use crate::alertmanager::Document;
 use crate::http::App;
 use crate::http::admin::cluster::allow;
 use crate::http::failure::{Failure, Kind};
-use crate::http::transport::body;
+use crate::http::transport::body::Received;
 use crate::http::transport::client::PeerAddress;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -42,9 +41,9 @@ pub async fn read(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAd
 }
 
 /// `POST`: holds on all nodes at once, or changes nothing.
-pub async fn write(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, body: Body) -> Result<Response, Failure> {
+pub async fn write(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, body: Received) -> Result<Response, Failure> {
     check(&app, peer)?;
-    let body = body::read(body, BODY_BYTES_MAX, app.settings.web.read_timeout).await?;
+    let body = body.at_most(BODY_BYTES_MAX)?;
     let document = document(&body).map_err(|cause| Failure::bad_data(format!("error validating Alertmanager config: {cause}")))?;
     app.alertmanager.set_configuration(Some(&document)).await.map_err(unavailable)?;
     Ok(StatusCode::CREATED.into_response())

@@ -13,6 +13,8 @@ use crate::query::failure::QueryFailure;
 /// Seconds a sender should wait before it tries again when a shard has no quorum: about one election.
 pub const RETRY_AFTER_SECONDS: u32 = 2;
 
+const TEXT_BYTES_MAX: usize = 8 << 10;
+
 /// The error types of the Prometheus API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -78,7 +80,7 @@ pub struct Failure {
 
 impl Failure {
     pub fn new(kind: Kind, text: impl Into<String>) -> Failure {
-        Failure { kind, text: text.into() }
+        Failure { kind, text: shortened(text.into()) }
     }
 
     pub fn bad_data(text: impl Into<String>) -> Failure {
@@ -136,6 +138,19 @@ impl IntoResponse for Failure {
         }
         response
     }
+}
+
+/// Error messages quote the request, which may have megabytes.
+fn shortened(mut text: String) -> String {
+    if text.len() > TEXT_BYTES_MAX {
+        text = format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
+    }
+    text
+}
+
+/// Whether errors of this path have the form of the native API.
+pub fn is_native(path: &str) -> bool {
+    ["/ingest/", "/query/", "/alerts/"].iter().any(|start| path.starts_with(start))
 }
 
 /// Tells senders that the same request may succeed soon.

@@ -15,7 +15,7 @@ pub struct NativeFailure {
 
 impl NativeFailure {
     pub fn new(status: StatusCode, error: impl Into<String>, hint: impl Into<String>) -> NativeFailure {
-        NativeFailure { status, error: error.into(), hint: hint.into() }
+        NativeFailure { status, error: super::shortened(error.into()), hint: hint.into() }
     }
 
     pub fn bad_request(error: impl Into<String>, hint: impl Into<String>) -> NativeFailure {

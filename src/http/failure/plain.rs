@@ -14,7 +14,7 @@ pub struct PlainFailure {
 
 impl PlainFailure {
     pub fn new(status: StatusCode, text: impl Into<String>) -> PlainFailure {
-        PlainFailure { status, text: text.into() }
+        PlainFailure { status, text: super::shortened(text.into()) }
     }
 
     pub fn bad_request(text: impl std::fmt::Display) -> PlainFailure {

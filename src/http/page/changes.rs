@@ -1,26 +1,26 @@
 //! `/ui/changes`: tells pages that alerts, silences, rules or the nodes that answer have changed, as server-sent events, so that what one
 //! person does is seen by others at once, whichever node they look at.
 
-use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use raft::MetaState;
 use raft::meta::kv::Kv;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::http::App;
+use crate::http::transport::answer;
 
 /// Pages that listen to this node at once; a further one asks again later, and looks by itself until then.
 const LISTENERS_MAX: usize = 256;
-static LISTENERS: Semaphore = Semaphore::const_new(LISTENERS_MAX);
+static LISTENERS: LazyLock<Arc<FairSemaphore<Client>>> = LazyLock::new(|| FairSemaphore::new(LISTENERS_MAX, 0));
 
 /// Documents of which a page wants to hear. That an alert goes on firing changes other ones.
 const WATCHED: [&str; 4] = ["tern/alertmanager/state/silence/", "tern/alertmanager/history/", "tern/rules/", "tern/evaluators"];
@@ -30,8 +30,8 @@ const EVERY: Duration = Duration::from_millis(500);
 const SIGN_OF_LIFE: Duration = Duration::from_secs(20);
 
 /// `GET /ui/changes`: an event for each change, until the node stops. 204 when too many listen.
-pub async fn changes(State(app): State<Arc<App>>) -> Response {
-    let Ok(place) = LISTENERS.try_acquire() else { return StatusCode::NO_CONTENT.into_response() };
+pub async fn changes(State(app): State<Arc<App>>, Extension(client): Extension<Client>) -> Response {
+    let Ok(place) = LISTENERS.acquire(client).await else { return StatusCode::NO_CONTENT.into_response() };
     let meta = app.node.watch_meta();
     let seen = newest(&meta.borrow().kv);
     let listener = Listener { seen, meta, _place: place };
@@ -42,7 +42,7 @@ pub async fn changes(State(app): State<Arc<App>>) -> Response {
     // An empty comment sends the head at once, so that browsers know they are connected.
     let events = stream::iter([SILENCE]).chain(events).take_until(app.closing.clone().cancelled_owned());
     let head = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-    (head, Body::from_stream(events.map(|event| Ok::<_, Infallible>(Bytes::from_static(event))))).into_response()
+    answer::events(head, events.map(Bytes::from_static))
 }
 
 const CHANGE: &[u8] = b"data: changed\n\n";
@@ -52,7 +52,7 @@ struct Listener {
     meta: watch::Receiver<Arc<MetaState>>,
     /// The newest version of what is watched, and how many documents there are.
     seen: (u64, usize),
-    _place: SemaphorePermit<'static>,
+    _place: Permit<Client>,
 }
 
 impl Listener {
@@ -60,7 +60,11 @@ impl Listener {
         let since = Instant::now();
         while since.elapsed() < SIGN_OF_LIFE {
             tokio::time::sleep(EVERY).await;
-            let now = newest(&self.meta.borrow_and_update().kv);
+            if !self.meta.has_changed().unwrap_or(false) {
+                continue;
+            }
+            let kv = Arc::clone(&self.meta.borrow_and_update().kv);
+            let now = newest(&kv);
             if now != self.seen {
                 self.seen = now;
                 return CHANGE;

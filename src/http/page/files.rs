@@ -5,6 +5,7 @@
 //! puts in front works.
 
 use std::io::Read;
+use std::sync::LazyLock;
 
 use axum::Router;
 use axum::extract::{Path, Request};
@@ -22,6 +23,8 @@ static FILES: &[(&str, &[u8])] = include!("../../../ui/dist/files.rs");
 const PAGE: &str = include_str!("../../../ui/dist/index.html");
 /// The same for Explore: it names the graph's code and the editor's as well, so that browsers ask for them at once.
 const EXPLORE: &str = include_str!("../../../ui/dist/explore.html");
+/// The same unpacked, for the rare client that does not accept gzip.
+static UNPACKED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| FILES.iter().map(|(_, packed)| unpack(packed)).collect());
 /// Where the page's own `<base>` and nonce go.
 const HEAD: &str = "<!--head-->";
 
@@ -110,7 +113,7 @@ fn base(path: &str) -> String {
 }
 
 async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
-    let Some((_, packed)) = FILES.iter().find(|(file, _)| *file == name) else {
+    let Some(position) = FILES.iter().position(|(file, _)| *file == name) else {
         // A page that was loaded before the node was updated asks for files of its own version.
         return (StatusCode::NOT_FOUND, "no such file; load the page again\n").into_response();
     };
@@ -126,13 +129,16 @@ async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
     ];
     let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or("");
     if accepted.contains("gzip") {
-        return with_common((head, [(header::CONTENT_ENCODING, "gzip")], *packed).into_response());
+        return with_common((head, [(header::CONTENT_ENCODING, "gzip")], FILES[position].1).into_response());
     }
+    with_common((head, UNPACKED[position].as_slice()).into_response())
+}
+
+fn unpack(packed: &[u8]) -> Vec<u8> {
     let mut plain = Vec::new();
-    match GzDecoder::new(*packed).read_to_end(&mut plain) {
-        Ok(_) => with_common((head, plain).into_response()),
-        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-    }
+    // Cannot fail: the files are part of this program.
+    let _ = GzDecoder::new(packed).read_to_end(&mut plain);
+    plain
 }
 
 fn with_common(mut response: Response) -> Response {

@@ -3,41 +3,41 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use raft::meta::kv::{KvChange, VALUE_BYTES_MAX};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::http::App;
 use crate::http::admin::kv;
 use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
-use crate::http::prometheus::envelope::small;
-use crate::http::transport::body;
+use crate::http::prometheus::envelope::{Remarks, success, write_array};
+use crate::http::transport::body::Received;
 
 const KINDS: [&str; 2] = ["query", "dashboard"];
 /// Of letters, so that a name in any script may be written.
 const NAME_BYTES_MAX: usize = 100;
 /// All documents together: the store also holds the state of alerts.
 const ALL_BYTES_MAX: usize = 32 << 20;
+/// What a document takes beside its value: its key, and its place in the store.
+const DOCUMENT_BYTES: usize = 1 << 10;
 const FOLDER: &str = "tern/saved/";
 
 /// `GET /api/v1/saved/{kind}`: all of a kind, by name.
-pub async fn list(State(app): State<Arc<App>>, _read: Read, Path(kind): Path<String>) -> Result<Response, Failure> {
+pub async fn list(State(app): State<Arc<App>>, read: Read, Path(kind): Path<String>) -> Result<Response, Failure> {
     let folder = key(&kind, "")?;
     kv::catch_up(&app).await?;
-    let meta = app.node.meta();
-    let documents: Vec<Value> = meta
-        .kv
-        .list(&folder)
-        .filter_map(|(key, entry)| {
+    let kv = Arc::clone(&app.node.meta().kv);
+    success(read, Remarks::default(), 0, move |out| {
+        let documents = kv.list(&folder).filter_map(|(key, entry)| {
             let name = decoded(key.strip_prefix(&folder)?)?;
             Some(json!({"key": name, "version": entry.version, "value": std::str::from_utf8(&entry.value).ok()?}))
-        })
-        .collect();
-    Ok(small(&documents.into()))
+        });
+        write_array(out, documents)
+    })
+    .await
 }
 
 /// `GET /api/v1/saved/{kind}/{name}`
@@ -55,14 +55,21 @@ pub async fn write(
     State(app): State<Arc<App>>,
     Path((kind, name)): Path<(String, String)>,
     headers: HeaderMap,
-    body: Body,
+    body: Received,
 ) -> Result<Response, Failure> {
     let key = named(&kind, &name)?;
     let conditions = kv::conditions(&key, &headers)?;
-    let value = body::read(body, VALUE_BYTES_MAX, app.settings.web.read_timeout)
-        .await
+    let value = body
+        .at_most(VALUE_BYTES_MAX)
         .map_err(|error| Failure::bad_data(format!("the value, of at most {VALUE_BYTES_MAX} bytes: {error}")))?;
-    let others = app.node.meta().kv.list(FOLDER).filter(|(other, _)| **other != *key).map(|(_, entry)| entry.value.len()).sum::<usize>();
+    let others = app
+        .node
+        .meta()
+        .kv
+        .list(FOLDER)
+        .filter(|(other, _)| **other != *key)
+        .map(|(_, entry)| entry.value.len() + DOCUMENT_BYTES)
+        .sum::<usize>();
     if others + value.len() > ALL_BYTES_MAX {
         let most = ALL_BYTES_MAX >> 20;
         return Err(Failure::bad_data(format!("saved queries and dashboards take {most} MiB together at most; delete some")));

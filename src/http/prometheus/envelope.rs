@@ -9,7 +9,6 @@ use axum::response::{IntoResponse, Response};
 use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::transport::answer;
-use crate::query::failure::QueryFailure;
 
 /// Remarks of one kind beyond this many are only counted.
 const REMARKS_MAX: usize = 10;
@@ -28,7 +27,7 @@ pub struct Remarks {
 /// the way there would take longer.
 pub async fn success<W>(read: Read, remarks: Remarks, values: usize, write_data: W) -> Result<Response, Failure>
 where
-    W: FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
+    W: Fn(&mut dyn Write) -> io::Result<()> + Send + 'static,
 {
     let write = move |out: &mut dyn Write| {
         out.write_all(b"{\"status\":\"success\",\"data\":")?;
@@ -38,16 +37,41 @@ where
         out.write_all(b"}")
     };
     let Read { admitted, delivery } = read;
-    if values > VALUES_IN_PLACE {
-        let written = answer::respond(delivery, head(), move |out| {
-            let _held = admitted;
-            Ok(write(out)?)
-        });
-        return Ok(written.await?);
+    let mut body = SmallBody(Vec::new());
+    if values <= VALUES_IN_PLACE && write(&mut body).is_ok() {
+        return Ok(head().map(|_| body.0.into()));
     }
-    let mut body = Vec::new();
-    write(&mut body).map_err(QueryFailure::from)?;
-    Ok(answer::respond_bytes(delivery.encoding, head(), body.into()).await)
+    let written = answer::respond(delivery, head(), move |out| {
+        let _held = admitted;
+        Ok(write(out)?)
+    });
+    Ok(written.await?)
+}
+
+/// Refuses to grow beyond an answer that is sent whole: few values may still be long texts.
+struct SmallBody(Vec<u8>);
+
+impl Write for SmallBody {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > answer::WHOLE_BYTES_MAX {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes a JSON array, one element at a time, so that no more than one is in memory.
+pub fn write_array(out: &mut dyn Write, elements: impl IntoIterator<Item = serde_json::Value>) -> io::Result<()> {
+    out.write_all(b"[")?;
+    for (at, element) in elements.into_iter().enumerate() {
+        out.write_all(if at > 0 { b"," } else { b"" })?;
+        out.write_all(&serde_json::to_vec(&element)?)?;
+    }
+    out.write_all(b"]")
 }
 
 /// The same for small data that are at hand.
@@ -81,29 +105,14 @@ fn write_remarks(out: &mut dyn Write, field: &str, kind: &str, remarks: &[String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
-    use std::time::{Duration, Instant};
 
     use http_body_util::BodyExt;
-
-    use crate::http::transport::answer::Delivery;
-    use crate::http::transport::encoding::Encoding;
-    use crate::http::transport::read_budget::ReadBudget;
-    use crate::query::admission::Admission;
-    use crate::self_metrics::SelfMetrics;
-
-    async fn read() -> Read {
-        let admission = Admission::new(1, Duration::from_secs(60), Arc::new(SelfMetrics::default()));
-        let deadline = Instant::now() + Duration::from_secs(60);
-        let delivery = Delivery { budget: ReadBudget::new(1 << 20), encoding: Encoding::Identity, deadline };
-        Read { admitted: admission.enter().await.expect("free"), delivery }
-    }
 
     #[tokio::test]
     async fn remarks_beyond_ten_are_counted() {
         let remarks = Remarks { warnings: (0..12).map(|at| format!("w{at}")).collect(), infos: vec![] };
         for values in [0, VALUES_IN_PLACE + 1] {
-            let response = success(read().await, remarks.clone(), values, |out| out.write_all(b"[]")).await.expect("written");
+            let response = success(Read::of_test().await, remarks.clone(), values, |out| out.write_all(b"[]")).await.expect("written");
             assert_eq!(response.headers()[header::CONTENT_TYPE], "application/json");
             let body = response.into_body().collect().await.expect("whole").to_bytes();
             let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");

@@ -33,7 +33,7 @@ pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderM
     let expression = app.queries.parse(params.get("query").unwrap_or("")).map_err(|failure| Failure::bad_data(failure.to_string()))?;
     let mut selectors: Vec<_> = expression.selectors().iter().map(|selector| selector.matchers.clone()).collect();
     if !selectors.is_empty() {
-        enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(&app, &params)?)?;
+        enforced_matchers::enforce(&mut selectors, &app, &params)?;
     }
     if selectors.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
@@ -43,11 +43,7 @@ pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderM
     let remarks = Remarks { warnings: found.warnings, infos: Vec::new() };
     let series = found.answer;
     let values = series.iter().map(|(labels, exemplars)| labels.len() + exemplars.len() * 4).sum();
-    let write = move |out: &mut dyn std::io::Write| {
-        let list: Vec<Value> = series.iter().map(series_json).collect();
-        serde_json::to_writer(out, &list).map_err(std::io::Error::from)
-    };
-    envelope::success(read, remarks, values, write).await
+    envelope::success(read, remarks, values, move |out| envelope::write_array(out, series.iter().map(series_json))).await
 }
 
 fn series_json((labels, exemplars): &SeriesExemplars) -> Value {
@@ -86,7 +82,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
 /// Metadata has no labels. So where a request may see certain series only, it sees the metadata of their metrics.
 async fn visible_names(app: &App, read: &Read, params: &Params, consistency: Consistency) -> Result<Option<BTreeSet<Arc<str>>>, Failure> {
     let mut selectors = Vec::new();
-    enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(app, params)?)?;
+    enforced_matchers::enforce(&mut selectors, app, params)?;
     if selectors.is_empty() {
         return Ok(None);
     }

@@ -26,7 +26,7 @@ use crate::query::whole_series::SeriesStream;
 pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, PlainFailure> {
     let mut selectors = request::any_selectors(&app, &params)?;
     if !selectors.is_empty() {
-        enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(&app, &params)?)?;
+        enforced_matchers::enforce(&mut selectors, &app, &params)?;
     }
     let consistency = request::consistency(&app, &params, &headers)?;
     let accept: Vec<&str> = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();

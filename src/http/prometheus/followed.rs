@@ -5,21 +5,22 @@
 //! `{"freshness":"strong"}` (see [`super::freshness`]), and last the usual answer, which may be an error. Whoever closes the
 //! connection ends the query.
 
-use std::convert::Infallible;
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, BodyDataStream};
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use serde_json::json;
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::http::failure::Failure;
+use crate::http::admission::Read;
+use crate::http::failure::{Failure, Kind};
 use crate::http::prometheus::freshness;
+use crate::http::transport::answer::{deliver, events, pieces};
 use crate::query::progress::Progress;
 
 const LINES: &str = "application/x-ndjson";
@@ -27,53 +28,39 @@ const LINES: &str = "application/x-ndjson";
 const PATIENCE: Duration = Duration::from_millis(300);
 const EVERY: Duration = Duration::from_millis(250);
 
-type Answer = Pin<Box<dyn Future<Output = Response> + Send>>;
+type Task = AbortOnDropHandle<Response>;
 
 pub fn is_wanted(headers: &HeaderMap) -> bool {
     headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).is_some_and(|accepted| accepted.contains(LINES))
 }
 
-pub async fn follow(progress: Arc<Progress>, answer: impl Future<Output = Result<Response, Failure>> + Send + 'static) -> Response {
-    let mut answer: Answer = Box::pin(async move { answer.await.into_response() });
+/// `read` must not compress: the answer becomes a line of another one.
+pub async fn follow(
+    read: Read,
+    progress: Arc<Progress>,
+    answer: impl Future<Output = Result<Response, Failure>> + Send + 'static,
+) -> Response {
+    let mut answer = Box::pin(async move { answer.await.into_response() });
     if let Ok(response) = tokio::time::timeout(PATIENCE, &mut answer).await {
         return response;
     }
-    let lines = stream::unfold(Stage::Running(answer), move |stage| stage.next(Arc::clone(&progress)));
-    ([(header::CONTENT_TYPE, LINES)], Body::from_stream(lines.map(Ok::<_, Infallible>))).into_response()
+    // In a task of its own the query ends, and gives its place back, also when the client does not read the lines.
+    let task = AbortOnDropHandle::new(tokio::spawn(async move { deliver(read.delivery, answer.await, read.admitted).await }));
+    let lines = stream::unfold(Some(task), move |task| next_lines(task, Arc::clone(&progress)));
+    events([(header::CONTENT_TYPE, LINES)], lines.flatten())
 }
 
-enum Stage {
-    Running(Answer),
-    Writing(BodyDataStream),
-    Done,
-}
-
-impl Stage {
-    async fn next(self, progress: Arc<Progress>) -> Option<(Bytes, Stage)> {
-        match self {
-            Stage::Running(mut answer) => {
-                let answered = tokio::time::timeout(EVERY, &mut answer).await;
-                let Ok(response) = answered else {
-                    let (series, all) = progress.series();
-                    let line = format!("{}\n", json!({"progress": {"series": series, "seriesAll": all}}));
-                    return Some((line.into(), Stage::Running(answer)));
-                };
-                let freshness = response.headers().get(freshness::HEADER).and_then(|value: &HeaderValue| value.to_str().ok());
-                let line = format!("{}\n", json!({"freshness": freshness}));
-                Some((line.into(), Stage::Writing(response.into_body().into_data_stream())))
-            }
-            Stage::Writing(body) => piece(body).await,
-            Stage::Done => None,
-        }
-    }
-}
-
-/// A body that breaks off makes a last line that cannot be read, as it should be.
-async fn piece(mut body: BodyDataStream) -> Option<(Bytes, Stage)> {
-    match body.next().await {
-        Some(Ok(piece)) => Some((piece, Stage::Writing(body))),
-        _ => Some((Bytes::from_static(b"\n"), Stage::Done)),
-    }
+/// A line of progress, or all that remains. An answer that breaks off makes a last line that cannot be read, as it should be.
+async fn next_lines(task: Option<Task>, progress: Arc<Progress>) -> Option<(BoxStream<'static, Bytes>, Option<Task>)> {
+    let line = |value: serde_json::Value| stream::iter([Bytes::from(format!("{value}\n"))]);
+    let mut task = task?;
+    let Ok(answered) = tokio::time::timeout(EVERY, &mut task).await else {
+        let (series, all) = progress.series();
+        return Some((line(json!({"progress": {"series": series, "seriesAll": all}})).boxed(), Some(task)));
+    };
+    let response = answered.unwrap_or_else(|error| Failure::new(Kind::Internal, error.to_string()).into_response());
+    let freshness = line(json!({"freshness": response.headers().get(freshness::HEADER).and_then(|value| value.to_str().ok())}));
+    Some((freshness.chain(pieces(response)).chain(stream::iter([Bytes::from_static(b"\n")])).boxed(), None))
 }
 
 #[cfg(test)]
@@ -92,18 +79,29 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(ms)).await;
             Ok(([(freshness::HEADER, "strong")], "{\"status\":\"success\"}").into_response())
         };
-        let quick = follow(Arc::default(), answer(100)).await;
+        let quick = follow(Read::of_test().await, Arc::default(), answer(100)).await;
         assert!(quick.headers().contains_key(freshness::HEADER));
         assert_eq!(text(quick).await, "{\"status\":\"success\"}");
-        let slow = follow(Arc::default(), answer(700)).await;
+        let slow = follow(Read::of_test().await, Arc::default(), answer(700)).await;
         assert_eq!(slow.headers()[header::CONTENT_TYPE], LINES);
         let progress = "{\"progress\":{\"series\":0,\"seriesAll\":0}}\n";
         assert_eq!(text(slow).await, format!("{progress}{{\"freshness\":\"strong\"}}\n{{\"status\":\"success\"}}\n"));
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_query_ends_although_its_lines_are_not_read() {
+        let (done, ended) = tokio::sync::oneshot::channel();
+        let answer = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            done.send(()).map(|()| "answer".into_response()).map_err(|()| Failure::bad_data("nobody waits"))
+        };
+        let _unread = follow(Read::of_test().await, Arc::default(), answer).await;
+        assert!(matches!(tokio::time::timeout(Duration::from_secs(60), ended).await, Ok(Ok(()))));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_late_refusal_is_the_last_line() {
-        let refused = follow(Arc::default(), async {
+        let refused = follow(Read::of_test().await, Arc::default(), async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             Err(Failure::bad_data("no"))
         });

@@ -45,7 +45,7 @@ async fn texts(app: &App, read: Read, headers: &HeaderMap, params: &Params, ques
     let limit = params.limit("limit")?;
     let (start_ms, end_ms) = range(params)?;
     let mut selectors = request::plain_selectors(app, params).map_err(Failure::bad_data)?;
-    enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(app, params)?)?;
+    enforced_matchers::enforce(&mut selectors, app, params)?;
     let consistency = request::consistency(app, params, headers)?;
     let scope = Scope { selectors, start_ms, end_ms, consistency };
     let Found { answer: mut texts, warnings } = app.queries.labels(scope, &read.admitted, question, one_more(limit)).await?;
@@ -69,7 +69,7 @@ pub async fn series(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
     let limit = params.limit("limit")?;
     let (start_ms, end_ms) = range(&params)?;
     let mut selectors = request::selectors(&app, &params)?;
-    enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(&app, &params)?)?;
+    enforced_matchers::enforce(&mut selectors, &app, &params)?;
     let consistency = request::consistency(&app, &params, &headers)?;
     let scope = Scope { selectors, start_ms, end_ms, consistency };
     let most = match app.settings.query.series_max {
@@ -114,8 +114,7 @@ pub async fn series_count(State(app): State<Arc<App>>, read: Read, headers: Head
     if selectors.len() > 1 {
         return Err(Failure::parameter("match[]", "one selector can be counted at a time"));
     }
-    // Conditions are disjoint, so with them no series is counted twice.
-    enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(&app, &params)?)?;
+    enforced_matchers::enforce(&mut selectors, &app, &params)?;
     let consistency = request::consistency(&app, &params, &headers)?;
     let found = app.queries.series_count(Scope { selectors, start_ms, end_ms, consistency }, &read.admitted).await?;
     let remarks = Remarks { warnings: found.warnings, infos: Vec::new() };

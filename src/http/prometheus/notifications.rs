@@ -1,10 +1,8 @@
 //! `/api/v1/notifications` and `/api/v1/notifications/live`: what the node wants people to know, as a list and as a stream
 //! of server-sent events.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -19,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::http::App;
 use crate::http::prometheus::envelope::small;
+use crate::http::transport::answer;
 use crate::notifications::Notification;
 
 /// `GET /api/v1/notifications`
@@ -33,7 +32,7 @@ pub async fn live(State(app): State<Arc<App>>) -> Response {
     // An empty comment sends the head at once, so that browsers know they are connected.
     let body = stream::iter([Bytes::from_static(b":\n\n")]).chain(events.map(|notification| event(&notification)));
     let head = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
-    (head, Body::from_stream(body.map(Ok::<_, Infallible>))).into_response()
+    answer::events(head, body)
 }
 
 /// Before the node serves there is one thing to say.

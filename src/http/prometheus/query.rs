@@ -109,7 +109,7 @@ async fn answer(app: Arc<App>, mut call: Call, times: Times, limit: Option<usize
     // It becomes a line of another answer, so it must not be compressed on its own.
     call.read.delivery.encoding = Encoding::Identity;
     let followed = Arc::clone(&progress);
-    Ok(followed::follow(followed, async move { run(&app, call, times, limit, progress).await }).await)
+    Ok(followed::follow(call.read.clone(), followed, async move { run(&app, call, times, limit, progress).await }).await)
 }
 
 /// Parameters are looked at in upstream's order, so that of several mistakes the same one is named.

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use formats::compression;
 use formats::remote_read::chunked_answer::FrameWriter;
 use formats::remote_read::request::{AnswerKind, ReadQuery, decode};
@@ -23,9 +22,9 @@ use crate::http::failure::plain::PlainFailure;
 use crate::http::params::Params;
 use crate::http::request;
 use crate::http::transport::answer;
+use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
 use crate::query::admission::Cancel;
-use crate::query::conditions::Conditions;
 use crate::query::failure::QueryFailure;
 use crate::query::whole_series::WholeSeries;
 
@@ -35,13 +34,13 @@ const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// What a request asks for, with what it adds to each selection.
 struct Selections {
     queries: Vec<ReadQuery>,
-    conditions: Conditions,
+    conditions: Vec<Matcher>,
     settings: BulkReadSettings,
 }
 
 impl Selections {
     fn selectors(&self, query: &ReadQuery) -> Vec<Vec<Matcher>> {
-        self.conditions.applied_to(&query.inner_matchers(&self.settings.external_labels))
+        vec![[&query.inner_matchers(&self.settings.external_labels)[..], &self.conditions].concat()]
     }
 }
 
@@ -50,10 +49,10 @@ pub async fn read(
     State(app): State<Arc<App>>,
     read: Read,
     headers: HeaderMap,
-    axum::Extension(params): axum::Extension<Params>,
-    body: Bytes,
+    params: Params,
+    body: Received,
 ) -> Result<Response, PlainFailure> {
-    let body = compression::decompress("snappy", body, REQUEST_BYTES_MAX).map_err(Failure::from)?;
+    let body = compression::decompress("snappy", body.bytes().clone(), REQUEST_BYTES_MAX).map_err(Failure::from)?;
     let request = decode(&body).map_err(PlainFailure::bad_request)?;
     drop(body);
     let consistency = request::consistency(&app, &params, &headers)?;

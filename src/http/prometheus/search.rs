@@ -5,6 +5,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
@@ -20,6 +22,8 @@ use crate::http::failure::{Failure, Kind};
 use crate::http::params::{Params, parse_whole};
 use crate::http::request;
 use crate::http::transport::answer;
+use crate::query::admission::Cancel;
+use crate::query::failure::QueryFailure;
 use crate::query::label_queries::{LabelQuestion, Scope};
 use crate::query::search::{Filter, Fuzziness};
 
@@ -111,7 +115,7 @@ impl Search {
         field: &'static str,
     ) -> Result<Response, Failure> {
         let mut selectors = request::plain_selectors(app, params).map_err(Failure::bad_data)?;
-        enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(app, params)?)?;
+        enforced_matchers::enforce(&mut selectors, app, params)?;
         let consistency = request::consistency(app, params, headers)?;
         let scope = Scope { selectors, start_ms: self.start_ms, end_ms: self.end_ms, consistency };
         // The first values are the answer only when none is passed over and none comes before them.
@@ -120,17 +124,24 @@ impl Search {
         let found = app.queries.labels(scope, &read.admitted, question, needed).await?;
         let head = [(header::CONTENT_TYPE, "application/x-ndjson; charset=utf-8")].into_response();
         let Read { admitted, delivery } = read;
+        let cancel = Cancel::new();
+        let is_gone = cancel.flag();
         let written = answer::respond(delivery, head, move |out| {
-            let _held = admitted;
-            let results = self.choose(found.answer);
+            let goes_on = || !is_gone.load(Ordering::Relaxed) && Instant::now() < admitted.deadline();
+            let results = self.choose(found.answer, goes_on);
+            if !goes_on() {
+                return Err(QueryFailure::Timeout("query timed out in search".to_string()));
+            }
             Ok(self.write(out, &results, &found.warnings, field)?)
         });
-        Ok(written.await?)
+        let response = written.await?;
+        cancel.done();
+        Ok(response)
     }
 
-    /// What is found with its score, in order, one more than wanted at most. `items` are sorted.
-    fn choose(&self, items: Vec<Arc<str>>) -> Vec<(Arc<str>, f64)> {
-        let scored = |item: Arc<str>| self.filter.score(&item).map(|score| (item, score));
+    /// What is found with its score, in order, one more than wanted at most. `items` are sorted. Nothing is scored once `goes_on` is false.
+    fn choose(&self, items: Vec<Arc<str>>, goes_on: impl Fn() -> bool) -> Vec<(Arc<str>, f64)> {
+        let scored = |item: Arc<str>| goes_on().then(|| self.filter.score(&item))?.map(|score| (item, score));
         let wanted = self.limit.saturating_add(1);
         match self.order {
             Order::Rising => items.into_iter().filter_map(scored).take(wanted).collect(),
@@ -239,7 +250,7 @@ mod tests {
 
     fn lines(query: &str, texts: &[&str]) -> Vec<Value> {
         let search = search(query).expect(query);
-        let results = search.choose(texts.iter().map(|text| Arc::from(*text)).collect());
+        let results = search.choose(texts.iter().map(|text| Arc::from(*text)).collect(), || true);
         let mut out = Vec::new();
         search.write(&mut out, &results, &["careful".to_string()], "value").expect("in memory");
         let text = String::from_utf8(out).expect("UTF-8");

@@ -11,13 +11,12 @@ use axum::response::Response;
 use formats::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 use serde_json::{Value, json};
 use storage::TableInfo;
-use tokio::task::spawn_blocking;
 
 use crate::config::Consistency;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers;
-use crate::http::failure::{Failure, Kind};
+use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::http::request;
@@ -37,14 +36,12 @@ pub async fn tsdb(State(app): State<Arc<App>>, read: Read, params: Params) -> Re
     if selectors.len() > 1 {
         return Err(Failure::parameter("match[]", "one selector can be counted at a time"));
     }
-    // Conditions are disjoint, so with them no series is counted twice.
-    enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(&app, &params)?)?;
+    enforced_matchers::enforce(&mut selectors, &app, &params)?;
     let focus = params.get("focusLabel").map(str::to_string);
     let is_focused = focus.is_some();
     let scope = Scope { selectors, start_ms, end_ms, consistency: Consistency::Eventual };
     let top = app.queries.top_series(scope, &read.admitted, limit, focus).await?;
-    let node = Arc::clone(&app.node);
-    let head = on_a_blocking_thread(move || HeadTotals::collect(&node)).await?;
+    let head = HeadTotals::collect(&app.node);
     let (oldest_ms, newest_ms) = head.range_ms.unwrap_or((i64::MAX, i64::MIN));
     let mut answer = json!({
         "headStats": {
@@ -87,11 +84,9 @@ fn day(params: &Params) -> Result<(i64, i64), Failure> {
 }
 
 /// `GET /api/v1/status/tsdb/blocks`: the sealed tables of this node's replicas.
-pub async fn blocks(State(app): State<Arc<App>>) -> Result<Response, Failure> {
-    let engine = Arc::clone(&app.engine);
-    let tables = on_a_blocking_thread(move || engine.shards().iter().flat_map(|shard| shard.tables()).collect::<Vec<_>>()).await?;
-    let blocks: Vec<Value> = tables.iter().map(block_json).collect();
-    Ok(small(&json!({"blocks": blocks})))
+pub async fn blocks(State(app): State<Arc<App>>) -> Response {
+    let blocks: Vec<Value> = app.engine.shards().iter().flat_map(|shard| shard.tables()).map(|table| block_json(&table)).collect();
+    small(&json!({"blocks": blocks}))
 }
 
 fn block_json(table: &TableInfo) -> Value {
@@ -117,10 +112,6 @@ fn block_id(table: &TableInfo) -> String {
     let rest = u128::from(table.shard & 0xffff) << 64 | u128::from(table.generation & 0xff_ffff) << 40 | u128::from(table.seal) << 8;
     let number = time << 80 | rest | u128::from(table.level);
     (0..26).rev().map(|digit| char::from(DIGITS[(number >> (5 * digit)) as usize & 31])).collect()
-}
-
-async fn on_a_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-    spawn_blocking(work).await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))
 }
 
 #[cfg(test)]

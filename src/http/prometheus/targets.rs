@@ -105,7 +105,7 @@ fn active(app: &App, job: &str, target: &Target, fates: &Fates) -> Value {
 }
 
 /// `GET /api/v1/targets/metadata`
-pub async fn metadata(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
+pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let limit = params.get("limit").filter(|text| !text.is_empty()).map(str::parse::<i64>).transpose();
     let limit = limit.map_err(|_| Failure::bad_data("limit must be a number"))?.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(0);
     let metric = params.get("metric").unwrap_or("").to_owned();
@@ -126,22 +126,24 @@ pub async fn metadata(State(app): State<Arc<App>>, params: Params) -> Result<Res
     };
     let shows_metric = metric.is_empty();
     let found = app.scraper.metadata(wire::MetadataRequest { targets, metric, limit }).await;
-    let mut entries = Vec::new();
-    for of_target in found {
-        let target = of_target.target.and_then(|target| labels.get(&(target.job, target.hash)));
-        let Some(target) = target.map(|target| target.iter().collect::<BTreeMap<_, _>>()) else { continue };
-        for entry in of_target.metrics {
+    let values = found.iter().map(|of_target| of_target.metrics.len() * TARGET_VALUES).sum();
+    envelope::success(read, Remarks::default(), values, move |out| {
+        let known = found.iter().filter_map(|of_target| {
+            let id = of_target.target.as_ref()?;
+            Some((labels.get(&(id.job.clone(), id.hash))?, &of_target.metrics))
+        });
+        let entries = known.flat_map(|(target, metrics)| metrics.iter().map(move |entry| (target, entry)));
+        let shown = entries.take(if limit > 0 { limit as usize } else { usize::MAX }).map(|(target, entry)| {
+            let target: BTreeMap<_, _> = target.iter().collect();
             let mut shown = json!({"target": target, "type": entry.r#type, "help": entry.help, "unit": entry.unit});
             if shows_metric {
-                shown["metric"] = entry.metric.into();
+                shown["metric"] = entry.metric.as_str().into();
             }
-            entries.push(shown);
-        }
-    }
-    if limit > 0 {
-        entries.truncate(limit as usize);
-    }
-    Ok(small(&entries.into()))
+            shown
+        });
+        envelope::write_array(out, shown)
+    })
+    .await
 }
 
 /// `GET /api/v1/targets/relabel_steps`

@@ -37,7 +37,7 @@ pub async fn rules(State(app): State<Arc<App>>, read: Read, params: Params) -> R
             write!(out, "{}{}", if index > 0 { "," } else { "" }, group_json(view, rules, filter.excludes_alerts))?;
         }
         out.write_all(b"]")?;
-        if let Some(token) = next_token {
+        if let Some(token) = &next_token {
             write!(out, ",\"groupNextToken\":\"{token}\"")?;
         }
         out.write_all(b"}")

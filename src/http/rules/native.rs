@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -12,7 +11,7 @@ use super::shown;
 use crate::http::App;
 use crate::http::failure::Failure;
 use crate::http::failure::native::NativeFailure;
-use crate::http::transport::body;
+use crate::http::transport::body::Received;
 use crate::rules::native_rule::{NativeRule, shown_address};
 use crate::rules::{EditError, GroupView};
 
@@ -20,8 +19,8 @@ const BODY_BYTES_MAX: usize = 256 << 10;
 const HINT: &str = r#"send {"name": "High error rate", "expr": "sum(rate(http_errors_total[5m]))", "threshold": 5, "for": "5m", "notify": "ops@example.com"}"#;
 
 /// `POST /alerts/rules`
-pub async fn create(State(app): State<Arc<App>>, body: Body) -> Result<Response, NativeFailure> {
-    let rule = read(&app, body).await?;
+pub async fn create(State(app): State<Arc<App>>, body: Received) -> Result<Response, NativeFailure> {
+    let rule = read(&body)?;
     let id = app.rules.add_native(&rule).await.map_err(failure)?;
     Ok(axum::Json(json!({"ruleId": id})).into_response())
 }
@@ -40,8 +39,8 @@ pub async fn one(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<
 }
 
 /// `PUT /alerts/rules/{id}`
-pub async fn replace(State(app): State<Arc<App>>, Path(id): Path<String>, body: Body) -> Result<Response, NativeFailure> {
-    let rule = read(&app, body).await?;
+pub async fn replace(State(app): State<Arc<App>>, Path(id): Path<String>, body: Received) -> Result<Response, NativeFailure> {
+    let rule = read(&body)?;
     app.rules.replace_native(&id, rule).await.map_err(failure)?;
     Ok(axum::Json(json!({"ruleId": id})).into_response())
 }
@@ -52,8 +51,8 @@ pub async fn delete(State(app): State<Arc<App>>, Path(id): Path<String>) -> Resu
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn read(app: &App, body: Body) -> Result<NativeRule, NativeFailure> {
-    let body = body::read(body, BODY_BYTES_MAX, app.settings.web.read_timeout).await.map_err(Failure::from)?;
+fn read(body: &Received) -> Result<NativeRule, NativeFailure> {
+    let body = body.at_most(BODY_BYTES_MAX).map_err(Failure::from)?;
     serde_json::from_slice(&body).map_err(|error| NativeFailure::bad_request(format!("the body is no rule: {error}"), HINT))
 }
 

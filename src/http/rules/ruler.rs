@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use alerting::rules::GroupDefinition;
-use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -16,7 +15,7 @@ use super::shown;
 use crate::http::App;
 use crate::http::failure::Failure;
 use crate::http::failure::plain::PlainFailure;
-use crate::http::transport::body;
+use crate::http::transport::body::Received;
 use crate::rules::EditError;
 
 /// Grafana looks for these very words to find out whether rules can be edited.
@@ -61,8 +60,8 @@ fn yaml(shown: &impl Serialize) -> Result<Response, PlainFailure> {
 }
 
 /// `POST /config/v1/rules/{namespace}`: the body is one group.
-pub async fn put(State(app): State<Arc<App>>, Path(namespace): Path<String>, body: Body) -> Result<Response, PlainFailure> {
-    let body = body::read(body, VALUE_BYTES_MAX, app.settings.web.read_timeout).await.map_err(Failure::from)?;
+pub async fn put(State(app): State<Arc<App>>, Path(namespace): Path<String>, body: Received) -> Result<Response, PlainFailure> {
+    let body = body.at_most(VALUE_BYTES_MAX).map_err(Failure::from)?;
     let text = String::from_utf8(body.into()).map_err(|error| PlainFailure::bad_request(format!("the group is no text: {error}")))?;
     accepted(app.rules.put_group(&namespace, text).await)
 }

@@ -1,8 +1,10 @@
-//! Answers that are written by a blocking thread while their client takes them, so that no answer is held in memory twice.
+//! The one way out: every answer counts against the [`ReadBudget`] until it is sent. Large answers are written by a blocking thread while
+//! their client takes them, so that no answer is held in memory twice.
 //!
 //! A failure before the first piece becomes an ordinary error. Later the status has been sent, so the connection is cut: a client must
 //! never take a part for the whole.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -10,12 +12,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, StreamExt};
+use http_body_util::BodyExt;
 
+use crate::fairness::Client;
+use crate::http::failure::Failure;
 use crate::http::transport::encoding::{Compressor, Encoding, compress_whole};
 use crate::http::transport::read_budget::{AnswerReceiver, AnswerSender, ReadBudget};
 use crate::query::failure::QueryFailure;
@@ -23,7 +28,7 @@ use crate::query::failure::QueryFailure;
 /// Bytes a piece holds.
 const PIECE_BYTES: usize = 32 << 10;
 /// The largest answer that is sent whole, with its length in its head.
-const WHOLE_BYTES_MAX: usize = 128 << 10;
+pub const WHOLE_BYTES_MAX: usize = 128 << 10;
 /// How long an answer's head waits for its end, once there is a first piece.
 const END_WAIT: Duration = Duration::from_millis(50);
 
@@ -31,6 +36,7 @@ const END_WAIT: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct Delivery {
     pub budget: Arc<ReadBudget>,
+    pub client: Client,
     pub encoding: Encoding,
     /// The client must have taken all but the last pieces by then.
     pub deadline: Instant,
@@ -82,8 +88,8 @@ pub async fn respond<W>(delivery: Delivery, mut head: Response, write: W) -> Res
 where
     W: FnOnce(&mut AnswerWriter) -> Result<(), QueryFailure> + Send + 'static,
 {
-    let Delivery { budget, encoding, deadline } = delivery;
-    let (sender, mut receiver) = budget.answer();
+    let Delivery { budget, client, encoding, deadline } = delivery;
+    let (sender, mut receiver) = budget.answer(&client);
     let sender = Arc::new(sender);
     tokio::task::spawn_blocking(move || {
         let pieces = Pieces { buffer: Vec::new(), sender: Arc::clone(&sender), deadline };
@@ -91,10 +97,11 @@ where
     });
     let Some(first) = poll_fn(|context| receiver.poll_piece(context)).await.transpose()? else { return Ok(head) };
     encoding.name_in(head.headers_mut());
+    head.extensions_mut().insert(Counted);
     // Whether the answer ends here is known soon when it is small; a writer that flushes may let the next piece wait.
     let rest = tokio::time::timeout(END_WAIT, poll_fn(|context| receiver.poll_rest(WHOLE_BYTES_MAX, context))).await;
     *head.body_mut() = match rest {
-        Ok(Some(rest)) => Body::from([&first[..], &rest].concat()),
+        Ok(Some(rest)) => Body::from(budget.count(&client, [&first[..], &rest].concat().into())),
         _ => Body::from_stream(AnswerBody { first: Some(first), receiver }),
     };
     Ok(head)
@@ -109,12 +116,48 @@ where
     Ok(writer.compressor.finish()?.flush()?)
 }
 
-/// The same for an answer that is already there.
-pub async fn respond_bytes(encoding: Encoding, mut head: Response, body: Bytes) -> Response {
-    let (encoding, body) = compress_whole(encoding, body).await;
+/// Marks a response whose body is accounted for.
+#[derive(Clone)]
+struct Counted;
+
+/// Counts and compresses what a handler has returned, unless it came from [`respond`] or [`events`]. `place` is kept while a large
+/// answer waits for room, so that no more of them are in memory than there are places.
+pub async fn deliver(mut delivery: Delivery, response: Response, place: impl Send + 'static) -> Response {
+    if response.extensions().get::<Counted>().is_some() || response.body().is_end_stream() {
+        return response;
+    }
+    let (parts, body) = response.into_parts();
+    // Cannot fail: only this module makes bodies that are not in memory (`tests/tidy`).
+    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let mut head = Response::from_parts(parts, Body::empty());
+    if head.headers().contains_key(header::CONTENT_ENCODING) {
+        delivery.encoding = Encoding::Identity;
+    }
+    if body.len() > WHOLE_BYTES_MAX {
+        head.headers_mut().insert(header::CONTENT_LENGTH, body.len().into());
+        let written = respond(delivery, head, move |out| {
+            let _place = place;
+            Ok(out.write_all(&body)?)
+        });
+        return written.await.unwrap_or_else(|failure| Failure::from(failure).into_response());
+    }
+    let (encoding, body) = compress_whole(delivery.encoding, body).await;
     encoding.name_in(head.headers_mut());
-    *head.body_mut() = Body::from(body);
-    head
+    head.extensions_mut().insert(Counted);
+    head.map(|_| Body::from(delivery.budget.count(&delivery.client, body)))
+}
+
+/// An answer of short events that are made one at a time, when the connection asks for the next. The stream must hold no more than that,
+/// or only the [`pieces`] of a delivered answer.
+pub fn events(head: impl IntoResponse, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let mut response = head.into_response().map(|_| Body::from_stream(events.map(Ok::<_, Infallible>)));
+    response.extensions_mut().insert(Counted);
+    response
+}
+
+/// The body of a delivered answer, to be sent as a part of another one. It ends early where the answer is cut short.
+pub fn pieces(response: Response) -> impl Stream<Item = Bytes> + Send {
+    response.into_body().into_data_stream().scan((), |(), piece| std::future::ready(piece.ok()))
 }
 
 /// The pieces as the connection asks for them.
@@ -151,15 +194,13 @@ pub fn add_warnings(head: &mut Response, warnings: &[String]) {
 mod tests {
     use std::io::Read;
 
-    use axum::response::IntoResponse;
-    use http_body_util::BodyExt;
-
     use super::*;
 
     const ENCODINGS: [(Encoding, &str); 3] = [(Encoding::Gzip, "gzip"), (Encoding::Deflate, "deflate"), (Encoding::Zstd, "zstd")];
 
     fn to(encoding: Encoding) -> Delivery {
-        Delivery { budget: ReadBudget::new(64 << 20), encoding, deadline: Instant::now() + Duration::from_secs(60) }
+        let deadline = Instant::now() + Duration::from_secs(60);
+        Delivery { budget: ReadBudget::new(64 << 20), client: Client::Node, encoding, deadline }
     }
 
     fn fill(out: &mut AnswerWriter, bytes: usize) -> Result<(), QueryFailure> {
@@ -189,6 +230,27 @@ mod tests {
         for length in [0, 1, PIECE_BYTES, WHOLE_BYTES_MAX, 3_000_017] {
             let response = respond(to(Encoding::Identity), ().into_response(), move |out| fill(out, length)).await.expect("good");
             assert_eq!(body_of(response).await.expect("whole").len(), length);
+        }
+    }
+
+    #[tokio::test]
+    async fn what_a_handler_returns_whole_is_counted_until_it_is_sent() {
+        for (length, encoding, is_packed) in [
+            (5, Encoding::Gzip, false),
+            (20_000, Encoding::Gzip, true),
+            (20_000, Encoding::Identity, false),
+            (3_000_017, Encoding::Zstd, true),
+        ] {
+            let delivery = to(encoding);
+            let budget = Arc::clone(&delivery.budget);
+            let response = deliver(delivery, "x".repeat(length).into_response(), ()).await;
+            assert!(budget.used() > 0, "{length}");
+            assert_eq!(response.headers()[header::VARY], "Accept-Encoding");
+            assert_eq!(response.headers().contains_key(header::CONTENT_ENCODING), is_packed);
+            let body = body_of(response).await.expect("whole");
+            assert_eq!(unpacked(if is_packed { encoding } else { Encoding::Identity }, &body), "x".repeat(length).as_bytes());
+            drop(body);
+            assert_eq!(budget.used(), 0, "{length}");
         }
     }
 

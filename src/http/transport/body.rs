@@ -1,32 +1,40 @@
-//! Reads a request's body within its bounds.
+//! The two ways in for a request's body, both counted while it comes: [`Received`] whole before its handler runs, or as an [`Upload`]
+//! of samples.
 
+use std::convert::Infallible;
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, HttpBody};
+use axum::body::{Body, BodyDataStream, HttpBody};
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::request::Parts;
 use bytes::Bytes;
 use futures::StreamExt;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 
+use crate::fairness::Client;
+use crate::http::App;
 use crate::http::failure::{Failure, Kind};
 use crate::http::transport::paced_body::{TooSlow, too_slow};
 use crate::http::transport::read_budget::{HeldBytes, OverReadBudget};
-use crate::http::transport::write_budget::over_budget;
-use crate::ingest::budget::OverBudget;
+use crate::ingest::budget::{OverBudget, Reservation};
+
+/// Smaller pieces of a body are copied together: each would keep a whole buffer of the connection alive.
+const KEPT_PIECE_BYTES_MIN: usize = 4 << 10;
 
 /// Why a body could not be had.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
     #[error("the request body is larger than {0} bytes (ingest.body_bytes); send smaller batches")]
-    TooLarge(usize),
+    UploadTooLarge(usize),
     #[error("the request body is larger than {0} bytes")]
-    ReadTooLarge(usize),
+    TooLarge(usize),
     #[error("the request body did not arrive within {0:?} (web.read_timeout)")]
     Timeout(Duration),
     #[error(transparent)]
     TooSlow(TooSlow),
     #[error(transparent)]
-    OverBudget(OverBudget),
+    OverBudget(#[from] OverBudget),
     #[error(transparent)]
     OverReadBudget(#[from] OverReadBudget),
     #[error("read the request body: {0}")]
@@ -35,19 +43,15 @@ pub enum BodyError {
 
 impl BodyError {
     /// By what is found among the error's causes.
-    pub fn of(error: &(dyn Error + 'static)) -> BodyError {
-        match (over_budget(error), too_slow(error)) {
-            (Some(over), _) => BodyError::OverBudget(over),
-            (_, Some(slow)) => BodyError::TooSlow(slow),
-            _ => BodyError::Broken(error.to_string()),
-        }
+    fn of(error: &(dyn Error + 'static)) -> BodyError {
+        too_slow(error).map_or_else(|| BodyError::Broken(error.to_string()), BodyError::TooSlow)
     }
 }
 
 impl From<BodyError> for Failure {
     fn from(error: BodyError) -> Failure {
         let kind = match error {
-            BodyError::TooLarge(_) | BodyError::ReadTooLarge(_) => Kind::TooLarge,
+            BodyError::TooLarge(_) | BodyError::UploadTooLarge(_) => Kind::TooLarge,
             BodyError::Timeout(_) | BodyError::TooSlow(_) => Kind::SlowBody,
             BodyError::OverBudget(_) | BodyError::OverReadBudget(_) => Kind::Unavailable,
             BodyError::Broken(_) => Kind::BadData,
@@ -56,57 +60,138 @@ impl From<BodyError> for Failure {
     }
 }
 
-/// Reads a body that counts against the bytes of all reads while it comes.
-pub async fn read_counted(body: Body, bytes_max: usize, timeout: Duration, held: &mut HeldBytes) -> Result<Bytes, BodyError> {
-    if body.is_end_stream() {
-        return Ok(Bytes::new());
+/// The body of a request that is no write of samples. It counts against the read budget until the last clone is dropped.
+#[derive(Clone, Default)]
+pub struct Received {
+    bytes: Bytes,
+    _held: Option<Arc<HeldBytes>>,
+}
+
+impl Received {
+    /// Errs when the body is larger than `bytes_max` or the client's share of the budget, or does not arrive within `timeout`.
+    pub async fn read(body: Body, bytes_max: usize, timeout: Duration, mut held: HeldBytes) -> Result<Received, BodyError> {
+        let bytes = match body.is_end_stream() {
+            true => Bytes::new(),
+            false => collect(&mut body.into_data_stream(), bytes_max, timeout, |bytes| Ok(held.grow(bytes)?)).await?,
+        };
+        Ok(Received { bytes, _held: Some(Arc::new(held)) })
     }
-    let (mut pieces, mut bytes) = (Vec::new(), 0);
-    let mut body = body.into_data_stream();
+
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// For handlers that take less than their lane does.
+    pub fn at_most(&self, bytes_max: usize) -> Result<Bytes, BodyError> {
+        if self.bytes.len() > bytes_max { Err(BodyError::TooLarge(bytes_max)) } else { Ok(self.bytes.clone()) }
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Received {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Received, Infallible> {
+        Ok(parts.extensions.get::<Received>().cloned().unwrap_or_default())
+    }
+}
+
+/// The body of a write of samples, not yet read. What is read of it counts against `ingest.bytes_in_flight_max` until this is dropped.
+pub struct Upload {
+    pub client: Client,
+    pieces: BodyDataStream,
+    reservation: Reservation,
+    timeout: Duration,
+}
+
+impl Upload {
+    /// The whole body.
+    pub async fn read(&mut self, bytes_max: usize) -> Result<Bytes, BodyError> {
+        match collect(&mut self.pieces, bytes_max, self.timeout, |bytes| Ok(self.reservation.grow(bytes)?)).await {
+            Err(BodyError::TooLarge(bytes_max)) => Err(BodyError::UploadTooLarge(bytes_max)),
+            result => result,
+        }
+    }
+
+    /// The next piece of a body of any length; `None` behind the last. The caller says what it keeps of them, with [`Upload::hold`].
+    pub async fn next_piece(&mut self) -> Result<Option<Bytes>, BodyError> {
+        let piece = tokio::time::timeout(self.timeout, self.pieces.next()).await.map_err(|_| BodyError::Timeout(self.timeout))?;
+        piece.transpose().map_err(|error| BodyError::of(&error))
+    }
+
+    /// Counts `bytes` in all for the caller's buffers.
+    pub fn hold(&mut self, bytes: usize) -> Result<(), BodyError> {
+        Ok(self.reservation.grow_to(bytes)?)
+    }
+}
+
+impl FromRequest<Arc<App>> for Upload {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, app: &Arc<App>) -> Result<Upload, Failure> {
+        let client = request.extensions().get::<Client>().cloned();
+        let client = client.ok_or_else(|| Failure::new(Kind::Internal, "this route is not behind the gate"))?;
+        let reservation = app.writer.budget().reservation_for(client.clone());
+        Ok(Upload { client, pieces: request.into_body().into_data_stream(), reservation, timeout: app.settings.web.read_timeout })
+    }
+}
+
+/// Reads a body to its end. `reserve` is asked for each piece before it is kept.
+async fn collect(
+    body: &mut BodyDataStream,
+    bytes_max: usize,
+    timeout: Duration,
+    mut reserve: impl FnMut(usize) -> Result<(), BodyError>,
+) -> Result<Bytes, BodyError> {
+    let (mut pieces, mut small, mut bytes) = (Vec::<Bytes>::new(), Vec::new(), 0);
     let read = async {
         while let Some(piece) = body.next().await {
             let piece = piece.map_err(|error| BodyError::of(&error))?;
-            held.grow(piece.len())?;
             bytes += piece.len();
-            pieces.push(piece);
             if bytes > bytes_max {
-                return Err(BodyError::ReadTooLarge(bytes_max));
+                return Err(BodyError::TooLarge(bytes_max));
+            }
+            reserve(piece.len())?;
+            if piece.len() < KEPT_PIECE_BYTES_MIN {
+                small.extend_from_slice(&piece);
+            } else {
+                pieces.extend((!small.is_empty()).then(|| std::mem::take(&mut small).into()));
+                pieces.push(piece);
             }
         }
         Ok(())
     };
     tokio::time::timeout(timeout, read).await.map_err(|_| BodyError::Timeout(timeout))??;
-    Ok(match pieces.len() {
-        1 => pieces.remove(0),
-        _ => pieces.concat().into(),
-    })
-}
-
-pub async fn read(body: Body, bytes_max: usize, timeout: Duration) -> Result<Bytes, BodyError> {
-    match tokio::time::timeout(timeout, Limited::new(body, bytes_max).collect()).await {
-        Err(_) => Err(BodyError::Timeout(timeout)),
-        Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(BodyError::TooLarge(bytes_max)),
-        Ok(Err(error)) => Err(BodyError::of(&*error)),
-    }
+    pieces.extend((!small.is_empty()).then(|| small.into()));
+    Ok(if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::transport::read_budget::ReadBudget;
+
+    async fn read(body: Body, bytes_max: usize) -> Result<Received, Kind> {
+        let held = ReadBudget::new(1 << 20).held(&Client::Node);
+        Received::read(body, bytes_max, Duration::from_secs(300), held).await.map_err(|error| Failure::from(error).kind)
+    }
 
     #[tokio::test]
     async fn a_body_over_the_bound_is_413() {
         let long = || Body::from(vec![0u8; 100]);
-        assert_eq!(read(long(), 100, Duration::from_secs(1)).await.expect("fits").len(), 100);
-        let error = read(long(), 99, Duration::from_secs(1)).await.expect_err("too large");
-        assert_eq!(Failure::from(error).kind, Kind::TooLarge);
+        assert_eq!(read(long(), 100).await.expect("fits").bytes().len(), 100);
+        assert_eq!(read(long(), 99).await.err(), Some(Kind::TooLarge));
+    }
+
+    #[tokio::test]
+    async fn small_and_large_pieces_keep_their_order() {
+        let pieces: Vec<Vec<u8>> = [1, 2, 5000, 6000, 3, 7000, 4].into_iter().map(|length| vec![length as u8; length]).collect();
+        let body = Body::from_stream(futures::stream::iter(pieces.clone()).map(Ok::<_, Infallible>));
+        assert_eq!(read(body, 1 << 20).await.expect("fits").bytes()[..], pieces.concat());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_body_that_stalls_is_given_up() {
         let stalled = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
-        let error = read(stalled, 10, Duration::from_secs(300)).await.expect_err("stalled");
-        assert_eq!(Failure::from(error).kind, Kind::SlowBody);
+        assert_eq!(read(stalled, 10).await.err(), Some(Kind::SlowBody));
     }
 }

@@ -1,14 +1,31 @@
 //! Who is at the other end of a connection.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use axum::extract::FromRequestParts;
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use ipnet::IpNet;
 
 /// The other end of a connection, put into every request's extensions.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerAddress(pub SocketAddr);
+
+impl PeerAddress {
+    /// The address of the client: the last one in `X-Forwarded-For` that a trusted proxy has added, else that of the connection.
+    pub fn client(self, headers: &HeaderMap, trusted_proxies: &[IpNet]) -> IpAddr {
+        let lines = headers.get_all("x-forwarded-for").iter().rev();
+        let mut hops = lines.flat_map(|line| line.to_str().unwrap_or("").rsplit(',')).map(str::trim);
+        let mut address = self.0.ip().to_canonical();
+        while trusted_proxies.iter().any(|network| network.contains(&address)) {
+            let parse = |hop: &str| hop.parse().or_else(|_| hop.parse().map(|with_port: SocketAddr| with_port.ip())).ok();
+            let Some(before) = hops.next().and_then(parse) else { break };
+            address = before.to_canonical();
+        }
+        address
+    }
+}
 
 /// The same for handlers, where there is one.
 pub struct ClientAddress(pub Option<SocketAddr>);
@@ -18,5 +35,26 @@ impl<S: Send + Sync> FromRequestParts<S> for ClientAddress {
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ClientAddress, Infallible> {
         Ok(ClientAddress(parts.extensions.get::<PeerAddress>().map(|peer| peer.0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client(peer: &str, lines: &[&'static str]) -> String {
+        let mut headers = HeaderMap::new();
+        for line in lines {
+            headers.append("x-forwarded-for", line.parse().expect("a value"));
+        }
+        PeerAddress(peer.parse().expect("an address")).client(&headers, &["127.0.1.0/24".parse().expect("a network")]).to_string()
+    }
+
+    #[test]
+    fn only_what_trusted_proxies_have_added_is_believed() {
+        assert_eq!(client("127.0.0.9:1", &["127.0.0.2"]), "127.0.0.9");
+        assert_eq!(client("127.0.1.1:1", &[]), "127.0.1.1");
+        assert_eq!(client("[::ffff:127.0.1.1]:1", &["127.0.0.5", "127.0.0.4, 127.0.0.3:80, 127.0.1.2"]), "127.0.0.3");
+        assert_eq!(client("127.0.1.1:1", &["127.0.0.2, unknown"]), "127.0.1.1");
     }
 }

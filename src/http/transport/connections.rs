@@ -1,20 +1,26 @@
-//! Places for connections. When all are taken, those go that have been without a request for the longest time: who only holds connections
-//! keeps nobody out.
+//! Places for connections. When all are taken, a new connection closes others, so that a load balancer's health check always gets in.
+//!
+//! An address that holds more than a quarter of the places loses its connections first. Among equals those go whose loss costs least.
 
 use std::collections::HashMap;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
-use crate::http::transport::timeouts::Activity;
+use crate::http::transport::activity::{Activity, Phase};
 
-/// One of so many places is freed at once, for finding the oldest connection takes a look at all.
+/// One of so many places is freed at once, for choosing takes a look at all connections.
 const FREED_AT_ONCE: usize = 16;
-/// A connection that is told to go is gone by then, else another one is told.
-const TIME_TO_GO: Duration = Duration::from_millis(20);
+/// How long a new connection waits for others to close before it chooses again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// The time that a connection gets to send its request, and a request to be answered, before it may be closed.
+const GRACE: Duration = Duration::from_millis(50);
 
 /// The connections of a listener.
 pub struct Connections {
@@ -26,15 +32,35 @@ pub struct Connections {
 #[derive(Default)]
 struct Open {
     next_id: u64,
-    by_id: HashMap<u64, Arc<Activity>>,
+    by_id: HashMap<u64, Connection>,
+}
+
+struct Connection {
+    address: IpAddr,
+    activity: Arc<Activity>,
+    evicted: CancellationToken,
 }
 
 /// The place of one connection, until it is dropped.
 pub struct Place {
     pub activity: Arc<Activity>,
+    /// Cancelled when the connection has to close.
+    pub evicted: CancellationToken,
     id: u64,
     connections: Arc<Connections>,
     _permit: OwnedSemaphorePermit,
+}
+
+/// What closing a connection costs, the least first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cost {
+    Idle,
+    /// The client holds up its own request.
+    Stalled,
+    /// Its next request may be on the way.
+    JustAnswered,
+    /// A request is lost.
+    Busy,
 }
 
 impl Connections {
@@ -42,30 +68,55 @@ impl Connections {
         Arc::new(Connections { places: Arc::new(Semaphore::new(count)), count, open: Mutex::default() })
     }
 
-    /// A place for a connection that begins now. Waits while all others are busy with requests.
-    pub async fn enter(self: &Arc<Connections>) -> io::Result<Place> {
+    /// A place for a connection from `address` that begins now.
+    pub async fn enter(self: &Arc<Connections>, address: IpAddr) -> io::Result<Place> {
         let permit = loop {
             if self.places.available_permits() == 0 {
                 self.make_room();
             }
-            if let Ok(permit) = tokio::time::timeout(TIME_TO_GO, Arc::clone(&self.places).acquire_owned()).await {
+            if let Ok(permit) = tokio::time::timeout(RETRY_INTERVAL, Arc::clone(&self.places).acquire_owned()).await {
                 break permit.map_err(io::Error::other)?;
             }
         };
-        let activity = Activity::begin();
+        let (activity, evicted) = (Activity::begin(), CancellationToken::new());
         let mut open = self.open.lock();
         let id = open.next_id;
         open.next_id += 1;
-        open.by_id.insert(id, Arc::clone(&activity));
-        Ok(Place { activity, id, connections: Arc::clone(self), _permit: permit })
+        open.by_id.insert(id, Connection { address, activity: Arc::clone(&activity), evicted: evicted.clone() });
+        Ok(Place { activity, evicted, id, connections: Arc::clone(self), _permit: permit })
     }
 
     fn make_room(&self) {
-        let open = self.open.lock();
-        let mut quiet: Vec<_> = open.by_id.values().filter_map(|activity| Some((activity.quiet_since()?, activity))).collect();
-        quiet.sort_unstable_by_key(|(since, _)| *since);
-        let freed = self.count.div_ceil(FREED_AT_ONCE);
-        quiet.iter().take(freed).for_each(|(_, activity)| activity.close());
+        let (open, now, quarter) = (self.open.lock(), Instant::now(), self.count / 4);
+        if open.by_id.values().any(|connection| connection.evicted.is_cancelled()) {
+            return;
+        }
+        let mut by_address: HashMap<IpAddr, usize> = HashMap::new();
+        open.by_id.values().for_each(|connection| *by_address.entry(connection.address).or_default() += 1);
+        let most = by_address.into_iter().max_by_key(|(_, count)| *count).filter(|(_, count)| *count > quarter);
+        let candidates = open.by_id.values().filter(|connection| most.is_none_or(|(address, _)| address == connection.address));
+        let phases: Vec<_> = candidates.map(|connection| (connection.activity.phase(now), connection)).collect();
+        let mut ranked: Vec<_> = phases.iter().filter_map(|(phase, connection)| Some((rank(*phase)?, connection))).collect();
+        ranked.sort_unstable_by_key(|(rank, _)| *rank);
+        let Some(&((least, _), _)) = ranked.first() else { return };
+        // Many new connections will soon be idle or busy: that is worth waiting for.
+        if least > Cost::Idle && phases.iter().filter(|(phase, _)| matches!(phase, Phase::New(_))).count() > quarter {
+            return;
+        }
+        let cheapest = ranked.iter().take_while(|((cost, _), _)| *cost == least);
+        cheapest.take(self.count.div_ceil(FREED_AT_ONCE)).for_each(|(_, connection)| connection.evicted.cancel());
+    }
+}
+
+/// Connections are closed in this order; `None` while one is within its grace. Of those that wait the oldest goes first. Of requests
+/// the newest does, which is most likely still in a queue.
+fn rank(phase: Phase) -> Option<(Cost, Duration)> {
+    match phase {
+        Phase::New(time) | Phase::Idle { time, .. } if time >= GRACE => Some((Cost::Idle, Duration::MAX - time)),
+        Phase::Stalled { time, .. } if time >= GRACE => Some((Cost::Stalled, Duration::MAX - time)),
+        Phase::Idle { time, .. } => Some((Cost::JustAnswered, Duration::MAX - time)),
+        Phase::Stalled { busy, .. } | Phase::Busy(busy) if busy >= GRACE => Some((Cost::Busy, busy)),
+        _ => None,
     }
 }
 
@@ -79,22 +130,45 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn the_one_without_a_request_for_longest_goes() {
-        let connections = Connections::new(3);
-        let mut places = Vec::new();
-        for _ in 0..3 {
-            places.push(connections.enter().await.expect("a place"));
+    /// Fills all places, from `127.0.0.N` for each number, a second apart.
+    async fn full(addresses: &[u8]) -> (Arc<Connections>, Vec<Place>) {
+        let (connections, mut places) = (Connections::new(addresses.len()), Vec::new());
+        for &number in addresses {
+            places.push(connections.enter([127, 0, 0, number].into()).await.expect("a place"));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        let running = places[0].activity.request(false);
-        let mut next = Box::pin(connections.enter());
-        assert!(tokio::time::timeout(Duration::from_millis(1), &mut next).await.is_err(), "none has gone yet");
-        places[1].activity.closed().await;
-        places.remove(1);
-        let newest = next.await.expect("the place of the second");
-        drop(running);
-        assert_eq!(connections.open.lock().by_id.len(), 3);
-        assert!(newest.activity.quiet_since().is_some() && places[1].activity.quiet_since().is_some(), "others stay");
+        (connections, places)
+    }
+
+    /// Makes room, and closes the one connection that was chosen. Answers its number.
+    fn evict(connections: &Connections, places: &mut Vec<Place>) -> u64 {
+        connections.make_room();
+        let evicted: Vec<_> = places.extract_if(.., |place| place.evicted.is_cancelled()).collect();
+        assert_eq!(evicted.len(), 1);
+        evicted[0].id
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_connections_go_first_then_stalled_ones_then_the_newest_request() {
+        let (connections, mut places) = full(&[1; 6]).await;
+        let mut running = Vec::new();
+        for place in &places[..4] {
+            running.push(place.activity.request(false));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        places[0].activity.set_blocked(Some(Instant::now()));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let _awaiting = places[1].activity.await_body();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!([(); 6].map(|()| evict(&connections, &mut places)), [4, 5, 0, 1, 3, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_address_that_fills_the_places_loses_them() {
+        let (connections, mut places) = full(&[1, 2, 3, 4, 5, 9, 9, 9]).await;
+        let _running: Vec<_> = places[5..].iter().map(|place| place.activity.request(false)).collect();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(evict(&connections, &mut places) >= 5);
+        assert_eq!(evict(&connections, &mut places), 0, "now no address has more than a quarter");
     }
 }

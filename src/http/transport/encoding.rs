@@ -61,7 +61,7 @@ impl Encoding {
 
 /// Says, once, that the answer depends on a header of the request.
 pub fn vary(headers: &mut HeaderMap, on: &'static str) {
-    if !headers.get_all(header::VARY).iter().any(|value| value == on) {
+    if !headers.get_all(header::VARY).iter().any(|value| value.as_bytes().eq_ignore_ascii_case(on.as_bytes())) {
         headers.append(header::VARY, HeaderValue::from_static(on));
     }
 }

@@ -17,14 +17,16 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use tls::{TlsStream, WebTls};
+use raft::RateLimitedLog;
+use tls::WebTls;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 use crate::config::WebSettings;
 use crate::http::failure::plain::PlainFailure;
+use crate::http::transport::activity::Activity;
 pub use crate::http::transport::client::PeerAddress;
 use crate::http::transport::connections::{Connections, Place};
 use crate::http::transport::paced_body::{Pace, PacedBody};
@@ -34,6 +36,8 @@ use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// After a failed accept (too many open files), the pause before the next.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Connections that may wait to be accepted; Linux cuts it to `net.core.somaxconn`.
+const BACKLOG: u32 = 4096;
 /// A request's line (a query may stand in it) beside its headers.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -43,6 +47,16 @@ pub struct Web {
     pub router: Arc<ArcSwap<Router>>,
     pub settings: WebSettings,
     pub tls: Option<Arc<WebTls>>,
+    /// Bounds how often the log tells of them.
+    pub evictions: RateLimitedLog,
+}
+
+/// Listens with a long queue of connections that wait to be accepted: when it overflows, a health check waits for a second.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// Serves until `stop` is cancelled and the running requests have ended or used up their time.
@@ -72,32 +86,23 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
 async fn accept(listener: &TcpListener, connections: &Arc<Connections>) -> io::Result<(TcpStream, SocketAddr, Place)> {
     let (stream, peer) = listener.accept().await?;
     stream.set_nodelay(true)?;
-    Ok((stream, peer, connections.enter().await?))
+    Ok((stream, peer, connections.enter(peer.ip()).await?))
 }
 
 fn start(stream: TcpStream, peer: SocketAddr, place: Place, web: Arc<Web>, watcher: Watcher) {
     tokio::spawn(async move {
-        let ended = match &web.tls {
-            None => converse(stream, peer, &place, &web, watcher).await,
-            Some(tls) => match shake_hands(stream, &place, tls, web.settings.header_timeout).await {
-                Ok(stream) => converse(stream, peer, &place, &web, watcher).await,
-                Err(error) => Err(error.into()),
-            },
+        let serving = async {
+            let Some(tls) = &web.tls else { return converse(stream, peer, &place, &web, watcher).await };
+            let stream = tokio::time::timeout(web.settings.header_timeout, tls.accept(stream)).await??;
+            converse(stream, peer, &place, &web, watcher).await
         };
-        if let Err(error) = ended {
-            tracing::debug!(%peer, %error, "connection ended");
+        match place.evicted.run_until_cancelled(serving).await {
+            Some(Ok(())) => {}
+            Some(Err(error)) => tracing::debug!(%peer, %error, "connection ended"),
+            None if web.evictions.is_due() => tracing::warn!(%peer, "closed a connection to make room for a new one (web.connections)"),
+            None => {}
         }
-        drop(place);
     });
-}
-
-async fn shake_hands(stream: TcpStream, place: &Place, tls: &WebTls, timeout: Duration) -> io::Result<TlsStream> {
-    let timed_out = |why: &str| io::Error::new(io::ErrorKind::TimedOut, why);
-    tokio::select! {
-        stream = tls.accept(stream) => stream,
-        () = place.activity.closed() => Err(timed_out("other connections needed its place before the TLS handshake ended")),
-        () = tokio::time::sleep(timeout) => Err(timed_out("the TLS handshake took longer than web.header_timeout")),
-    }
 }
 
 /// All requests of one connection.
@@ -118,21 +123,21 @@ where
     let answering = Arc::clone(web);
     let service = hyper::service::service_fn(move |request| {
         let running = activity.request(request.version() == Version::HTTP_2);
-        let web = Arc::clone(&answering);
+        let (web, activity) = (Arc::clone(&answering), Arc::clone(&activity));
         async move {
-            let response = answer(&web, peer, request).await;
+            let response = answer(&web, peer, activity, request).await;
             Ok::<_, std::convert::Infallible>(response.map(|body| RunningBody::new(body, running)))
         }
     });
     watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned()).await
 }
 
-async fn answer(web: &Web, peer: SocketAddr, request: hyper::Request<Incoming>) -> Response {
+async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: hyper::Request<Incoming>) -> Response {
     if let Some(refusal) = oversized(&web.settings, &request) {
         return refusal.into_response();
     }
     let pace = Pace { grace: web.settings.body_timeout, bytes_per_second: web.settings.body_rate_min };
-    let mut request: Request = request.map(|body| Body::new(PacedBody::new(body, pace)));
+    let mut request: Request = request.map(|body| Body::new(PacedBody::new(body, pace, activity)));
     request.extensions_mut().insert(PeerAddress(peer));
     match Router::clone(&web.router.load()).oneshot(request).await {
         Ok(response) => response,

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -10,6 +11,8 @@ use axum::body::HttpBody;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
+
+use crate::http::transport::activity::{Activity, AwaitingBody};
 
 /// Time in which anything may come slowly, and what must come on average after it.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +39,8 @@ pub struct PacedBody<B> {
     bytes: u64,
     waited: Duration,
     waiting: Option<Wait>,
+    activity: Arc<Activity>,
+    awaiting: Option<AwaitingBody>,
 }
 
 struct Wait {
@@ -44,8 +49,8 @@ struct Wait {
 }
 
 impl<B> PacedBody<B> {
-    pub fn new(body: B, pace: Pace) -> PacedBody<B> {
-        PacedBody { body, pace, bytes: 0, waited: Duration::ZERO, waiting: None }
+    pub fn new(body: B, pace: Pace, activity: Arc<Activity>) -> PacedBody<B> {
+        PacedBody { body, pace, bytes: 0, waited: Duration::ZERO, waiting: None, activity, awaiting: None }
     }
 
     /// How long the sender may be waited for, by what has come.
@@ -56,6 +61,7 @@ impl<B> PacedBody<B> {
 
     fn came(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
+        self.awaiting = None;
         if let Some(wait) = self.waiting.take() {
             self.waited += wait.since.elapsed();
         }
@@ -85,6 +91,7 @@ where
             this.came(bytes);
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
+        this.awaiting.get_or_insert_with(|| this.activity.await_body());
         ready!(this.poll_time_up(context));
         let Pace { grace, bytes_per_second } = this.pace;
         Poll::Ready(Some(Err(TooSlow { grace, bytes_per_second }.into())))
@@ -127,7 +134,7 @@ mod tests {
             tokio::time::sleep(pause).await;
             Some((Ok::<_, std::convert::Infallible>(Bytes::from(vec![0; bytes])), sent + 1))
         });
-        PacedBody::new(Body::from_stream(pieces), PACE)
+        PacedBody::new(Body::from_stream(pieces), PACE, Activity::begin())
     }
 
     #[tokio::test(start_paused = true)]

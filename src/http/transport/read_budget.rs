@@ -1,4 +1,5 @@
-//! One bound for the bytes that all reads together hold for their clients: requests as they come, and answers that wait to be sent.
+//! One bound for the bytes that a node holds for its clients: requests as they come, and answers that wait to be sent. Each client has
+//! a share of it (see [`Shares`]). The bodies of writes have a budget of their own.
 //!
 //! The queues of unsent answers live here, because when the bound is reached one of them has to go: that of the client which has taken
 //! nothing for the longest time. So clients that ask and do not read cannot keep others from being answered.
@@ -11,8 +12,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
+use crate::fairness::{Client, Shares};
 use crate::query::failure::QueryFailure;
 
+/// What a request or an answer takes beside its own bytes: its task, and the state of its stream.
+pub const REQUEST_BYTES: usize = 8 << 10;
 /// What one answer may have waiting before its writer waits too. Usual answers fit: their writer is done before the client has read them.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// A client that takes nothing for this long is given up when others need the room. With pieces of 32 KiB a client gets on at 16 KiB a
@@ -23,21 +27,20 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One a node.
 pub struct ReadBudget {
-    bytes_max: usize,
     state: Mutex<State>,
     /// Something was sent, or given up.
     room: Condvar,
 }
 
-#[derive(Default)]
 struct State {
-    bytes: usize,
+    shares: Shares,
     answers: HashMap<u64, Unsent>,
     last_id: u64,
 }
 
 /// An answer on its way to its client.
 struct Unsent {
+    client: Client,
     pieces: VecDeque<Bytes>,
     /// Of `pieces`, and of those that the connection has taken and not sent.
     bytes: usize,
@@ -49,36 +52,46 @@ struct Unsent {
 
 /// More bytes than allowed are held for others; later there will be room again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("reads and their answers hold more than {0} bytes (query.bytes_in_flight_max); try again")]
+#[error("requests and unread answers exceed this client's share of {0} bytes (query.bytes_in_flight_max); try again")]
 pub struct OverReadBudget(usize);
 
 /// Bytes of a request that are held until this is dropped.
 pub struct HeldBytes {
     budget: Arc<ReadBudget>,
+    client: Client,
     bytes: usize,
 }
 
 impl ReadBudget {
     pub fn new(bytes_max: usize) -> Arc<ReadBudget> {
-        Arc::new(ReadBudget { bytes_max, state: Mutex::default(), room: Condvar::new() })
+        let state = State { shares: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0 };
+        Arc::new(ReadBudget { state: Mutex::new(state), room: Condvar::new() })
     }
 
     /// Bytes held now.
     pub fn used(&self) -> usize {
-        self.state.lock().bytes
+        self.state.lock().shares.used()
     }
 
     /// None yet; see [`HeldBytes::grow`].
-    pub fn held(self: &Arc<Self>) -> HeldBytes {
-        HeldBytes { budget: Arc::clone(self), bytes: 0 }
+    pub fn held(self: &Arc<Self>, client: &Client) -> HeldBytes {
+        HeldBytes { budget: Arc::clone(self), client: client.clone(), bytes: 0 }
+    }
+
+    /// Counts a small answer until the connection has sent it. It is never refused: the client's next request is.
+    pub fn count(self: &Arc<Self>, client: &Client, answer: Bytes) -> Bytes {
+        let mut held = self.held(client);
+        held.bytes = answer.len() + REQUEST_BYTES;
+        self.state.lock().shares.add(client, held.bytes);
+        Bytes::from_owner(SmallAnswer { answer, _held: held })
     }
 
     /// Begins an answer: one end is written to, the other one is read by the connection.
-    pub fn answer(self: &Arc<Self>) -> (AnswerSender, AnswerReceiver) {
+    pub fn answer(self: &Arc<Self>, client: &Client) -> (AnswerSender, AnswerReceiver) {
         let mut state = self.state.lock();
         state.last_id += 1;
         let id = state.last_id;
-        let unsent = Unsent { pieces: VecDeque::new(), bytes: 0, taken: Instant::now(), end: None, reader: None };
+        let unsent = Unsent { client: client.clone(), pieces: VecDeque::new(), bytes: 0, taken: Instant::now(), end: None, reader: None };
         state.answers.insert(id, unsent);
         (AnswerSender { budget: Arc::clone(self), id }, AnswerReceiver { budget: Arc::clone(self), id })
     }
@@ -90,9 +103,9 @@ impl ReadBudget {
         }
     }
 
-    fn sent(&self, id: u64, bytes: usize) {
+    fn sent(&self, id: u64, client: &Client, bytes: usize) {
         let mut state = self.state.lock();
-        state.bytes -= bytes;
+        state.shares.remove(client, bytes);
         if let Some(answer) = state.answers.get_mut(&id) {
             answer.bytes -= bytes;
             answer.taken = Instant::now();
@@ -114,7 +127,7 @@ impl State {
     /// What the connection has taken already is counted until it is sent.
     fn remove(&mut self, id: u64) {
         let Some(answer) = self.answers.remove(&id) else { return };
-        self.bytes -= answer.pieces.iter().map(Bytes::len).sum::<usize>();
+        self.shares.remove(&answer.client, answer.pieces.iter().map(Bytes::len).sum());
         if let Some(reader) = answer.reader {
             reader.wake();
         }
@@ -133,8 +146,9 @@ impl AnswerSender {
         let (length, budget) = (piece.len(), &self.budget);
         let mut state = budget.state.lock();
         loop {
-            let is_full = state.bytes + length > budget.bytes_max;
-            let Some(answer) = state.answers.get_mut(&self.id).filter(|answer| answer.end.is_none()) else { return Err(gone()) };
+            let State { shares, answers, .. } = &mut *state;
+            let Some(answer) = answers.get_mut(&self.id).filter(|answer| answer.end.is_none()) else { return Err(gone()) };
+            let is_full = !shares.fits(&answer.client, answer.bytes, length);
             // One piece may always be under way, else nothing would ever get on.
             if answer.bytes == 0 || (!is_full && answer.bytes + length <= UNSENT_BYTES_MAX) {
                 if answer.bytes == 0 {
@@ -144,7 +158,7 @@ impl AnswerSender {
                 answer.bytes += length;
                 answer.pieces.push_back(Bytes::from(piece));
                 answer.wake();
-                state.bytes += length;
+                shares.add(&answer.client, length);
                 return Ok(());
             }
             if Instant::now() >= deadline {
@@ -195,7 +209,7 @@ impl AnswerReceiver {
         let mut state = self.budget.state.lock();
         let Some(answer) = state.answers.get_mut(&self.id) else { return Poll::Ready(Some(Err(gone()))) };
         if let Some(piece) = answer.pieces.pop_front() {
-            let sent = SentPiece { piece, budget: Arc::clone(&self.budget), id: self.id };
+            let sent = SentPiece { piece, budget: Arc::clone(&self.budget), id: self.id, client: answer.client.clone() };
             return Poll::Ready(Some(Ok(Bytes::from_owner(sent))));
         }
         match answer.end.take() {
@@ -243,6 +257,7 @@ struct SentPiece {
     piece: Bytes,
     budget: Arc<ReadBudget>,
     id: u64,
+    client: Client,
 }
 
 impl AsRef<[u8]> for SentPiece {
@@ -253,7 +268,18 @@ impl AsRef<[u8]> for SentPiece {
 
 impl Drop for SentPiece {
     fn drop(&mut self) {
-        self.budget.sent(self.id, self.piece.len());
+        self.budget.sent(self.id, &self.client, self.piece.len());
+    }
+}
+
+struct SmallAnswer {
+    answer: Bytes,
+    _held: HeldBytes,
+}
+
+impl AsRef<[u8]> for SmallAnswer {
+    fn as_ref(&self) -> &[u8] {
+        &self.answer
     }
 }
 
@@ -261,13 +287,13 @@ impl HeldBytes {
     /// Errs when there is no room. A request that is alone gets it in any case: it must not be refused forever.
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverReadBudget> {
         let mut state = self.budget.state.lock();
-        while state.bytes + bytes > self.budget.bytes_max && state.bytes > self.bytes {
+        while !state.shares.fits(&self.client, self.bytes, bytes) && state.shares.used() > self.bytes {
             if !state.give_up_stalled(|_| true) {
-                return Err(OverReadBudget(self.budget.bytes_max));
+                return Err(OverReadBudget(state.shares.capacity()));
             }
             self.budget.room.notify_all();
         }
-        state.bytes += bytes;
+        state.shares.add(&self.client, bytes);
         self.bytes += bytes;
         Ok(())
     }
@@ -275,7 +301,7 @@ impl HeldBytes {
 
 impl Drop for HeldBytes {
     fn drop(&mut self) {
-        self.budget.state.lock().bytes -= self.bytes;
+        self.budget.state.lock().shares.remove(&self.client, self.bytes);
         self.budget.room.notify_all();
     }
 }
@@ -301,7 +327,7 @@ mod tests {
     #[tokio::test]
     async fn a_piece_counts_until_it_is_sent() {
         let budget = ReadBudget::new(100);
-        let (sender, mut receiver) = budget.answer();
+        let (sender, mut receiver) = budget.answer(&Client::Node);
         sender.send(vec![1; 60], soon()).expect("room");
         let piece = next(&mut receiver).await.expect("a piece").expect("good");
         assert_eq!((piece.len(), budget.used()), (60, 60));
@@ -314,7 +340,7 @@ mod tests {
     #[tokio::test]
     async fn a_writer_that_dies_is_no_end() {
         let budget = ReadBudget::new(100);
-        let (sender, mut receiver) = budget.answer();
+        let (sender, mut receiver) = budget.answer(&Client::Node);
         drop(sender);
         assert!(matches!(next(&mut receiver).await, Some(Err(QueryFailure::Internal(_)))));
     }
@@ -322,11 +348,11 @@ mod tests {
     #[test]
     fn who_does_not_read_makes_room_for_others() {
         let budget = ReadBudget::new(100);
-        let (stalled, _receiver) = budget.answer();
+        let (stalled, _receiver) = budget.answer(&Client::Node);
         stalled.send(vec![1; 90], soon()).expect("room");
-        let mut request = budget.held();
+        let mut request = budget.held(&Client::Node);
         assert_eq!(request.grow(50), Err(OverReadBudget(100)), "it may be reading");
-        let (other, _other_receiver) = budget.answer();
+        let (other, _other_receiver) = budget.answer(&Client::Node);
         other.send(vec![1; 5], soon()).expect("the first piece");
         // Waits until the first client counts as stalled.
         other.send(vec![1; 50], soon()).expect("room");
@@ -337,18 +363,30 @@ mod tests {
     #[test]
     fn at_the_deadline_a_writer_gives_up() {
         let budget = ReadBudget::new(100);
-        let (sender, _receiver) = budget.answer();
+        let (sender, _receiver) = budget.answer(&Client::Node);
         sender.send(vec![1; 90], soon()).expect("room");
         let late = sender.send(vec![1; 90], Instant::now() + Duration::from_millis(10));
         assert!(matches!(late, Err(QueryFailure::Timeout(_))));
     }
 
     #[test]
+    fn small_answers_that_are_not_read_stop_only_their_client() {
+        let budget = ReadBudget::new(1 << 20);
+        let (deaf, mut unread) = (Client::numbered(1), Vec::new());
+        while budget.held(&deaf).grow(REQUEST_BYTES).is_ok() {
+            unread.push(budget.count(&deaf, vec![1; 1000].into()));
+        }
+        budget.held(&Client::numbered(2)).grow(REQUEST_BYTES).expect("room for others");
+        drop(unread);
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
     fn everything_is_given_back() {
         let budget = ReadBudget::new(100);
-        let (sender, receiver) = budget.answer();
+        let (sender, receiver) = budget.answer(&Client::Node);
         sender.send(vec![1; 90], soon()).expect("room");
-        let mut request = budget.held();
+        let mut request = budget.held(&Client::Node);
         request.grow(10).expect("room");
         drop((receiver, request));
         assert_eq!(budget.used(), 0);

@@ -8,15 +8,16 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::HttpBody;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
+
+use crate::http::transport::activity::{Activity, Phase, Running};
 
 /// While a request runs, its connection is looked at no more often.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -32,136 +33,15 @@ pub struct Timeouts {
     pub write: Duration,
 }
 
-/// What a connection is doing; shared by its socket and its requests.
-pub struct Activity {
-    state: Mutex<State>,
-}
-
-struct State {
-    running: usize,
-    had_requests: bool,
-    has_streams: bool,
-    quiet_since: Instant,
-    head_since: Option<Instant>,
-    /// Since when its place is needed: it ends as soon as no request runs and its answer is sent.
-    closing_since: Option<Instant>,
-    /// Whoever waits to read: hyper does not look by itself whether the connection has to end.
-    reader: Option<Waker>,
-}
-
-impl Activity {
-    /// Of a connection that begins now.
-    pub fn begin() -> Arc<Activity> {
-        let state = State {
-            running: 0,
-            had_requests: false,
-            has_streams: false,
-            quiet_since: Instant::now(),
-            head_since: None,
-            closing_since: None,
-            reader: None,
-        };
-        Arc::new(Activity { state: Mutex::new(state) })
-    }
-
-    /// A request is there; it runs until what is returned has gone. `has_streams`: HTTP/2, where other frames than heads come as well.
-    pub fn request(self: &Arc<Activity>, has_streams: bool) -> Running {
-        let mut state = self.state.lock();
-        state.running += 1;
-        state.had_requests = true;
-        state.has_streams = has_streams;
-        Running(Arc::clone(self))
-    }
-
-    /// Since when no request has run; none while one does, and when the connection was told to go.
-    pub fn quiet_since(&self) -> Option<Instant> {
-        let state = self.state.lock();
-        (state.running == 0 && state.closing_since.is_none()).then_some(state.quiet_since)
-    }
-
-    /// Tells the connection to go as soon as no request runs.
-    pub fn close(&self) {
-        let mut state = self.state.lock();
-        state.closing_since.get_or_insert_with(Instant::now);
-        if let Some(reader) = state.reader.take() {
-            reader.wake();
-        }
-    }
-
-    /// Waits until the connection is told to go.
-    pub async fn closed(&self) {
-        std::future::poll_fn(|context| {
-            let mut state = self.state.lock();
-            state.wait(context);
-            if state.closing_since.is_some() { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
-    }
-
-    /// The other end has taken some of an answer that it did not take before. The request has ended for hyper when the last of its answer waits
-    /// to be sent.
-    fn sent(&self) {
-        let mut state = self.state.lock();
-        state.quiet_since = Instant::now();
-        state.wake_if_closing();
-    }
-
-    fn heard(&self) {
-        let mut state = self.state.lock();
-        if state.running == 0 && state.head_since.is_none() {
-            state.head_since = Some(Instant::now());
-        }
-    }
-
+impl Timeouts {
     /// Until when something must come, as far as is known now. A request that runs may end at once, and so may an answer that is being sent.
-    /// Who has to go is late already.
-    fn deadline(&self, timeouts: &Timeouts, sends: bool, context: &Context<'_>) -> Instant {
-        let mut state = self.state.lock();
-        state.wait(context);
-        if let Some(since) = state.closing_since
-            && state.running == 0
-        {
-            return if sends { since + timeouts.write } else { state.quiet_since };
+    fn deadline(&self, activity: &Activity) -> Instant {
+        let now = Instant::now();
+        match activity.phase(now) {
+            Phase::New(time) | Phase::Idle { head: Some(time), .. } => now + self.head - time,
+            Phase::Idle { time, head: None } => now + self.idle - time,
+            Phase::Stalled { .. } | Phase::Busy(_) => now + self.idle.max(LOOK_INTERVAL_MIN),
         }
-        if state.running > 0 || sends {
-            return Instant::now() + timeouts.idle.max(LOOK_INTERVAL_MIN);
-        }
-        match (state.had_requests, state.head_since) {
-            (false, _) => state.quiet_since + timeouts.head,
-            (true, Some(since)) if !state.has_streams => since + timeouts.head,
-            (true, _) => state.quiet_since + timeouts.idle,
-        }
-    }
-}
-
-impl State {
-    fn wait(&mut self, context: &Context<'_>) {
-        match &mut self.reader {
-            Some(reader) => reader.clone_from(context.waker()),
-            none => *none = Some(context.waker().clone()),
-        }
-    }
-
-    /// Else nobody is woken: a task that wakes itself wakes another thread as well, with every request.
-    fn wake_if_closing(&mut self) {
-        if self.closing_since.is_some()
-            && let Some(reader) = self.reader.take()
-        {
-            reader.wake();
-        }
-    }
-}
-
-/// A request under way.
-pub struct Running(Arc<Activity>);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let mut state = self.0.state.lock();
-        state.running -= 1;
-        state.quiet_since = Instant::now();
-        state.head_since = None;
-        state.wake_if_closing();
     }
 }
 
@@ -214,11 +94,15 @@ impl<S> TimedStream<S> {
     fn written<T>(&mut self, context: &mut Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if result.is_ready() {
             if self.stuck_since.take().is_some() {
-                self.activity.sent();
+                self.activity.set_blocked(None);
             }
             return result;
         }
-        let since = *self.stuck_since.get_or_insert_with(Instant::now);
+        let since = *self.stuck_since.get_or_insert_with(|| {
+            let now = Instant::now();
+            self.activity.set_blocked(Some(now));
+            now
+        });
         ready!(self.write_alarm.poll(context, since + self.timeouts.write));
         Poll::Ready(Err(timed_out("nobody takes the answer")))
     }
@@ -261,7 +145,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
             }
             return Poll::Ready(result);
         }
-        let deadline = this.activity.deadline(&this.timeouts, this.stuck_since.is_some(), context);
+        let deadline = this.timeouts.deadline(&this.activity);
         ready!(this.read_alarm.poll(context, deadline));
         Poll::Ready(Err(timed_out("no whole request came in time")))
     }
@@ -376,49 +260,5 @@ mod tests {
         let begun = Instant::now();
         let error = near.write_all(&[0; 100]).await.expect_err("nobody reads");
         assert_eq!((error.kind(), begun.elapsed().as_secs()), (io::ErrorKind::TimedOut, PATIENCE.write.as_secs()));
-    }
-
-    /// Sends 40 bytes to somebody who takes `piece` of them now and then, and needs the connection's place meanwhile. How many arrived, and after
-    /// which time the connection went.
-    async fn sent_while_closing(pause: Duration, piece: usize) -> (usize, Duration) {
-        let (mut far, mut near, activity) = connection();
-        drop(activity.request(false));
-        let (mut answer, mut arrived, begun) = (&[7; 40][..], 0, Instant::now());
-        // Both ways in one task, as hyper does it.
-        let ended = std::future::poll_fn(|context| {
-            let mut room = [0; 4];
-            if let Poll::Ready(result) = Pin::new(&mut near).poll_read(context, &mut ReadBuf::new(&mut room)) {
-                return Poll::Ready(result);
-            }
-            while !answer.is_empty()
-                && let Poll::Ready(written) = Pin::new(&mut near).poll_write(context, answer)
-            {
-                answer = &answer[written.unwrap()..];
-            }
-            Poll::Pending
-        });
-        let takes = async {
-            tokio::time::sleep(pause).await;
-            activity.close();
-            loop {
-                tokio::time::sleep(pause).await;
-                arrived += far.read(&mut vec![0; piece]).await.unwrap();
-            }
-        };
-        tokio::select! {
-            ended = ended => assert_eq!(ended.expect_err("it had to go").kind(), io::ErrorKind::TimedOut),
-            () = takes => {}
-        }
-        (arrived, begun.elapsed())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_answer_is_sent_before_its_connection_goes() {
-        let pause = PATIENCE.write / 8;
-        let (arrived, took) = sent_while_closing(pause, 16).await;
-        assert!(arrived >= 40 - 16 && took < 4 * pause, "{arrived} bytes, {took:?}");
-        // Whoever takes a byte now and then does not keep the place for ever.
-        let (arrived, took) = sent_while_closing(pause, 1).await;
-        assert!(arrived < 10 && took < PATIENCE.write + 2 * pause, "{arrived} bytes, {took:?}");
     }
 }

@@ -56,7 +56,7 @@ async fn export(
     if end_ms < start_ms {
         return Err(Failure::parameter("end", "end timestamp must not be before start time"));
     }
-    enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(app, params)?)?;
+    enforced_matchers::enforce(&mut selectors, app, params)?;
     let consistency = request::consistency(app, params, headers)?;
     let series = app.queries.whole_series(consistency, read.admitted).await?;
     let mut head = [(header::CONTENT_TYPE, content_type)].into_response();

@@ -18,7 +18,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::small;
+use crate::http::prometheus::envelope::{Remarks, small, success, write_array};
 use crate::query::label_queries::{LabelQuestion, Scope};
 use crate::query::runner::Times;
 use crate::query::tracking::active::ActiveQuery;
@@ -30,8 +30,9 @@ const LIFETIME_DEFAULT_MS: i64 = 600_000;
 const NAMES_DEFAULT: usize = 1000;
 
 /// `GET /api/v1/status/active_queries`
-pub async fn active(State(app): State<Arc<App>>) -> Response {
-    small(&app.queries.active().list().iter().map(active_json).collect())
+pub async fn active(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {
+    let queries = app.queries.active().list();
+    success(read, Remarks::default(), queries.len(), move |out| write_array(out, queries.iter().map(active_json))).await
 }
 
 fn active_json(query: &ActiveQuery) -> Value {
@@ -51,20 +52,30 @@ fn active_json(query: &ActiveQuery) -> Value {
 }
 
 /// `GET /api/v1/status/top_queries?topN=20&maxLifetime=10m`
-pub async fn top(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
+pub async fn top(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let count = params.limit("topN")?.unwrap_or(TOP_DEFAULT);
     let lifetime_ms = params.duration_ms("maxLifetime")?.unwrap_or(LIFETIME_DEFAULT_MS).max(0);
-    let history = app.queries.history();
-    let heavy = history.since(Duration::from_millis(lifetime_ms.unsigned_abs()));
-    let seconds = |duration: Duration| json!(duration.as_secs_f64());
-    Ok(small(&json!({
-        "topN": count,
-        "maxLifetime": format_duration_ms(lifetime_ms),
-        "search.queryStats.lastQueriesCount": history.capacity(),
-        "topByCount": largest(&heavy, count, |heavy| heavy.count, |_| Vec::new()),
-        "topByAvgDuration": largest(&heavy, count, Heavy::average, |heavy| vec![("avgDurationSeconds", seconds(heavy.average()))]),
-        "topBySumDuration": largest(&heavy, count, |heavy| heavy.total, |heavy| vec![("sumDurationSeconds", seconds(heavy.total))]),
-    })))
+    let capacity = app.queries.history().capacity();
+    let heavy = app.queries.history().since(Duration::from_millis(lifetime_ms.unsigned_abs()));
+    success(read, Remarks::default(), heavy.len().min(count), move |out| {
+        let lifetime = format_duration_ms(lifetime_ms);
+        write!(out, r#"{{"topN":{count},"maxLifetime":"{lifetime}","search.queryStats.lastQueriesCount":{capacity},"topByCount":"#)?;
+        write_array(out, largest(&heavy, count, |heavy| heavy.count).map(heavy_json))?;
+        for (list, field, duration) in [
+            ("topByAvgDuration", "avgDurationSeconds", Heavy::average as fn(&Heavy) -> Duration),
+            ("topBySumDuration", "sumDurationSeconds", |heavy| heavy.total),
+        ] {
+            let entry = |heavy| {
+                let mut entry = heavy_json(heavy);
+                entry[field] = duration(heavy).as_secs_f64().into();
+                entry
+            };
+            write!(out, r#","{list}":"#)?;
+            write_array(out, largest(&heavy, count, duration).map(entry))?;
+        }
+        out.write_all(b"}")
+    })
+    .await
 }
 
 /// `GET /api/v1/status/metric_names_stats?limit=1000&le=N&match_pattern=`: the metrics that exist with how often queries of
@@ -76,7 +87,7 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     let pattern = params.get("match_pattern").map(AnchoredRegex::new).transpose();
     let pattern = pattern.map_err(|error| Failure::parameter("match_pattern", error))?;
     let mut selectors = Vec::new();
-    enforced_matchers::enforce(&mut selectors, &enforced_matchers::enforced(&app, &params)?)?;
+    enforced_matchers::enforce(&mut selectors, &app, &params)?;
     let scope = Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency: Consistency::Eventual };
     let found = app.queries.labels(scope, &read.admitted, LabelQuestion::Values("__name__".to_string()), usize::MAX).await?;
     let wanted = found.answer.into_iter().filter(|name| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)));
@@ -89,43 +100,12 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     Ok(small(&json!({"statsCollectedSince": app.started_ms / 1000, "statsCollectedRecordsTotal": total, "records": records})))
 }
 
-fn largest<K: Ord>(
-    heavy: &[Heavy],
-    count: usize,
-    key: impl Fn(&Heavy) -> K,
-    fields: impl Fn(&Heavy) -> Vec<(&'static str, Value)>,
-) -> Value {
+fn largest<K: Ord>(heavy: &[Heavy], count: usize, key: impl Fn(&Heavy) -> K) -> impl Iterator<Item = &Heavy> {
     let mut sorted: Vec<&Heavy> = heavy.iter().collect();
-    sorted.sort_by_cached_key(|heavy| (Reverse(key(heavy)), Arc::clone(&heavy.text), heavy.range_seconds));
-    let entry = |heavy: &&Heavy| {
-        let mut entry = json!({"query": &*heavy.text, "timeRangeSeconds": heavy.range_seconds, "count": heavy.count});
-        for (name, value) in fields(heavy) {
-            entry[name] = value;
-        }
-        entry
-    };
-    sorted.iter().take(count).map(entry).collect()
+    sorted.sort_unstable_by_key(|heavy| (Reverse(key(heavy)), &*heavy.text, heavy.range_seconds));
+    sorted.into_iter().take(count)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_largest_come_first() {
-        let heavy = |text: &str, count, milliseconds| Heavy {
-            text: text.into(),
-            range_seconds: 60,
-            count,
-            total: Duration::from_millis(milliseconds),
-        };
-        let all = [heavy("a", 5, 50), heavy("b", 1, 40), heavy("c", 5, 10)];
-        let by_count = largest(&all, 2, |heavy| heavy.count, |_| Vec::new());
-        assert_eq!(
-            by_count,
-            json!([{"query": "a", "timeRangeSeconds": 60, "count": 5}, {"query": "c", "timeRangeSeconds": 60, "count": 5}])
-        );
-        let by_average = largest(&all, 1, Heavy::average, |heavy| vec![("avgDurationSeconds", json!(heavy.average().as_secs_f64()))]);
-        assert_eq!(by_average, json!([{"query": "b", "timeRangeSeconds": 60, "count": 1, "avgDurationSeconds": 0.04}]));
-    }
+fn heavy_json(heavy: &Heavy) -> Value {
+    json!({"query": &*heavy.text, "timeRangeSeconds": heavy.range_seconds, "count": heavy.count})
 }

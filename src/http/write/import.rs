@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use axum::body::{Body, BodyDataStream};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -18,25 +17,28 @@ use formats::decode_error::DecodeError;
 use formats::json_lines;
 use formats::line_blocks::{Block, LineBlocks, Quotes};
 use formats::stream_decompression::StreamDecompressor;
-use futures::StreamExt;
 
 use crate::clock;
+use crate::fairness::Client;
 use crate::http::App;
 use crate::http::failure::Failure;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
-use crate::http::transport::body::BodyError;
+use crate::http::transport::body::{BodyError, Upload};
 use crate::http::write::extra_labels::{Labels, extra_labels};
 use crate::http::write::request::{WHOLE, content_encoding};
 
 const JSON_HINT: &str = "send lines of {\"metric\":{\"__name__\":\"up\"},\"values\":[1],\"timestamps\":[1700000000000]}";
 const CSV_HINT: &str = "send rows, and say what their columns hold: ?format=1:label:host,2:metric:load,3:time:unix_s";
 
+/// The largest window of zstd, and what one step of a decompressor makes.
+const DECOMPRESSOR_BYTES: usize = 10 << 20;
+
 /// How a block of lines becomes columns; the number is that of its first line.
 type DecodeBlock = Arc<dyn Fn(&[u8], usize, &mut SampleColumns) -> Result<(), DecodeError> + Send + Sync>;
 
 /// `POST /api/v1/import`
-pub async fn json(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Body) -> Result<StatusCode, Response> {
+pub async fn json(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, Response> {
     let labels = extra_labels(&Params::from_query(uri.query().unwrap_or(""))).map_err(refused_early)?;
     let decode = Arc::new(json_lines::decode::decode);
     let format = Format { decode, labels, quotes: Quotes::MeanNothing, hint: JSON_HINT };
@@ -44,7 +46,7 @@ pub async fn json(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, bod
 }
 
 /// `POST /api/v1/import/csv?format=`
-pub async fn csv(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Body) -> Result<StatusCode, Response> {
+pub async fn csv(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, Response> {
     let params = Params::from_query(uri.query().unwrap_or(""));
     let labels = extra_labels(&params).map_err(refused_early)?;
     let described = params.get("format").unwrap_or("");
@@ -73,38 +75,35 @@ struct Format {
 }
 
 /// Passes a body through, block by block. It ends when the client leaves: this future is dropped then.
-async fn stream(app: &App, headers: &HeaderMap, body: Body, format: Format) -> Result<StatusCode, NativeFailure> {
+async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Format) -> Result<StatusCode, NativeFailure> {
     let failed = |error: DecodeError| NativeFailure::of_write(error.into(), format.hint);
-    let mut decompressor = Encoding::from_header(content_encoding(headers)).and_then(StreamDecompressor::new).map_err(failed)?;
+    let interrupted = |error: BodyError| NativeFailure::of_write(error.into(), "what came before is written; send all again");
+    let encoding = Encoding::from_header(content_encoding(headers)).map_err(failed)?;
+    let working_bytes = if encoding == Encoding::Identity { 0 } else { DECOMPRESSOR_BYTES };
+    upload.hold(working_bytes).map_err(interrupted)?;
+    let mut decompressor = StreamDecompressor::new(encoding).map_err(failed)?;
     let mut lines = LineBlocks::new(format.quotes);
-    let mut pieces = body.into_data_stream();
-    while let Some(piece) = next_piece(app, &mut pieces).await? {
+    while let Some(piece) = upload.next_piece().await.map_err(interrupted)? {
         let mut rest = &piece[..];
         while !rest.is_empty() {
+            // A buffer that grows is there twice for a moment, and so is a block that is cut off.
+            upload.hold(working_bytes + 2 * (lines.pending().len() + piece.len())).map_err(interrupted)?;
             let taken = decompressor.step(rest, lines.pending()).map_err(failed)?;
             rest = &rest[taken..];
             while let Some(block) = lines.next_block().map_err(failed)? {
-                write_block(app, block, &format).await?;
+                write_block(app, &upload.client, block, &format).await?;
             }
+            tokio::task::yield_now().await;
         }
     }
     decompressor.finish(lines.pending()).map_err(failed)?;
     if let Some(block) = lines.last_block() {
-        write_block(app, block, &format).await?;
+        write_block(app, &upload.client, block, &format).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn next_piece(app: &App, pieces: &mut BodyDataStream) -> Result<Option<Bytes>, NativeFailure> {
-    let timeout = app.settings.web.read_timeout;
-    let piece = match tokio::time::timeout(timeout, pieces.next()).await {
-        Ok(piece) => piece.transpose().map_err(|error| BodyError::of(&error)),
-        Err(_) => Err(BodyError::Timeout(timeout)),
-    };
-    piece.map_err(|error| NativeFailure::of_write(error.into(), "what came before is written; send all again"))
-}
-
-async fn write_block(app: &App, block: Block, format: &Format) -> Result<(), NativeFailure> {
+async fn write_block(app: &App, client: &Client, block: Block, format: &Format) -> Result<(), NativeFailure> {
     let Block { first_line, bytes } = block;
     let (decode, labels) = (Arc::clone(&format.decode), format.labels.clone());
     let claimed_bytes = Some(bytes.len());
@@ -113,7 +112,7 @@ async fn write_block(app: &App, block: Block, format: &Format) -> Result<(), Nat
         columns.set_labels(&body, &labels)?;
         Ok(body)
     };
-    match app.writer.write(Bytes::from(bytes), claimed_bytes, WHOLE, parse).await {
+    match app.writer.write(client, Bytes::from(bytes), claimed_bytes, WHOLE, parse).await {
         Ok(_) => Ok(()),
         Err(failure) => {
             let mut failure = Failure::from(failure);

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -16,6 +15,7 @@ use crate::clock;
 use crate::http::App;
 use crate::http::failure::{Failure, add_retry_after};
 use crate::http::params::Params;
+use crate::http::transport::body::Upload;
 use crate::http::write::request::{WHOLE, content_encoding, write};
 use crate::ingest::write_report::WriteReport;
 use crate::version;
@@ -55,23 +55,23 @@ fn code(status: StatusCode) -> &'static str {
 }
 
 /// `POST /write?db=&precision=`
-pub async fn write_v1(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap, body: Body) -> Response {
+pub async fn write_v1(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap, body: Upload) -> Response {
     handle(&app, Api::One, &uri, &headers, body).await
 }
 
 /// `POST /api/v2/write?org=&bucket=&precision=`; organisation and bucket become no label.
-pub async fn write_v2(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap, body: Body) -> Response {
+pub async fn write_v2(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap, body: Upload) -> Response {
     handle(&app, Api::Two, &uri, &headers, body).await
 }
 
-async fn handle(app: &App, api: Api, uri: &Uri, headers: &HeaderMap, body: Body) -> Response {
+async fn handle(app: &App, api: Api, uri: &Uri, headers: &HeaderMap, body: Upload) -> Response {
     match try_write(app, uri, headers, body).await {
         Ok(_) => StatusCode::NO_CONTENT.into_response(),
         Err(failure) => api.failure(failure.kind.status(), &failure.text),
     }
 }
 
-async fn try_write(app: &App, uri: &Uri, headers: &HeaderMap, body: Body) -> Result<WriteReport, Failure> {
+async fn try_write(app: &App, uri: &Uri, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Failure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
     let precision = params.get("precision").unwrap_or("");
     let precision = influx::Precision::parse(precision)

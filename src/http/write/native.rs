@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -11,13 +10,14 @@ use formats::native_json;
 use crate::clock;
 use crate::http::App;
 use crate::http::failure::native::NativeFailure;
+use crate::http::transport::body::Upload;
 use crate::http::write::log_entries;
 use crate::http::write::request::{WHOLE, content_encoding, write};
 
 const HINT: &str =
     r#"send a JSON array or lines of {"name": "http_requests", "labels": {"service": "auth"}, "timestamp": 1700000000, "value": 1}"#;
 
-pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap, body: Body) -> Result<Response, NativeFailure> {
+pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap, body: Upload) -> Result<Response, NativeFailure> {
     let now_ms = clock::now_ms();
     let written = write(&app, content_encoding(&headers), body, WHOLE, move |body, columns| {
         native_json::decode(&body, now_ms, columns)?;

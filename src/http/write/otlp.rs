@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -17,6 +16,7 @@ use serde_json::json;
 
 use crate::http::App;
 use crate::http::failure::{Failure, add_retry_after};
+use crate::http::transport::body::Upload;
 use crate::http::write::request::{WHAT_CAN_BE, content_encoding, write};
 use crate::ingest::write_report::WriteReport;
 
@@ -102,7 +102,7 @@ impl Form {
     }
 }
 
-pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap, body: Body) -> Response {
+pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap, body: Upload) -> Response {
     let form = match Form::negotiate(&headers) {
         Ok(form) => form,
         Err(text) => return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response(),
@@ -113,7 +113,7 @@ pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap, body: Body
     }
 }
 
-async fn try_write(app: &App, form: Form, headers: &HeaderMap, body: Body) -> Result<WriteReport, Failure> {
+async fn try_write(app: &App, form: Form, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Failure> {
     let translation = app.settings.otlp.clone();
     let lookback = app.settings.query.lookback;
     let written = write(app, content_encoding(headers), body, WHAT_CAN_BE, move |body, columns| {

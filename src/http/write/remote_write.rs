@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -15,7 +14,9 @@ use formats::decode_error::DecodeError;
 use formats::remote_write::{v1, v2};
 
 use crate::http::App;
+use crate::http::failure::Failure;
 use crate::http::failure::plain::PlainFailure;
+use crate::http::transport::body::Upload;
 use crate::http::write::log_entries;
 use crate::http::write::request::{WHAT_CAN_BE, write};
 use crate::ingest::refusals::RefusalCause;
@@ -64,7 +65,7 @@ struct Written {
     exemplars: u64,
 }
 
-pub async fn handle(State(app): State<Arc<App>>, headers: HeaderMap, body: Body) -> Response {
+pub async fn handle(State(app): State<Arc<App>>, headers: HeaderMap, body: Upload) -> Response {
     let Some(version) = Version::negotiate(&headers) else {
         let text = "content type must be application/x-protobuf with proto=prometheus.WriteRequest or proto=io.prometheus.write.v2.Request";
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response();
@@ -86,7 +87,7 @@ pub async fn handle(State(app): State<Arc<App>>, headers: HeaderMap, body: Body)
     response
 }
 
-async fn write_as(app: &App, version: Version, headers: &HeaderMap, body: Body) -> Result<WriteReport, Response> {
+async fn write_as(app: &App, version: Version, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Response> {
     let encoding = encoding_of(headers).map_err(|text| (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response())?;
     let written = write(app, encoding, body, WHAT_CAN_BE, move |body, columns| {
         version.decode(&body, columns)?;
@@ -121,7 +122,7 @@ fn answer(version: Version, report: &WriteReport) -> (Response, Written) {
     if reasons.is_empty() {
         return (StatusCode::NO_CONTENT.into_response(), written);
     }
-    ((StatusCode::BAD_REQUEST, reasons.join("; ")).into_response(), written)
+    ((StatusCode::BAD_REQUEST, Failure::bad_data(reasons.join("; ")).text).into_response(), written)
 }
 
 #[cfg(test)]

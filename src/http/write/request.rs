@@ -1,6 +1,5 @@
 //! The way of every write whose body is read as a whole: take the body, uncompress it, decode it, write it.
 
-use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use formats::columns::SampleColumns;
@@ -10,7 +9,7 @@ use storage::batch::ConflictPolicy;
 
 use crate::http::App;
 use crate::http::failure::Failure;
-use crate::http::transport::body;
+use crate::http::transport::body::Upload;
 use crate::ingest::refusals::Tolerance;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::WriteRules;
@@ -28,18 +27,18 @@ const SMALL_BYTES: usize = 4 << 10;
 const SMALL_DECOMPRESSED_BYTES: usize = 64 << 10;
 
 /// Writes one request. `decode` fills the columns and answers with the bytes that they point into.
-pub async fn write<D>(app: &App, encoding: &str, body: Body, rules: WriteRules, decode: D) -> Result<WriteReport, Failure>
+pub async fn write<D>(app: &App, encoding: &str, mut upload: Upload, rules: WriteRules, decode: D) -> Result<WriteReport, Failure>
 where
     D: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
 {
     let settings = &app.settings.ingest;
-    let body = body::read(body, settings.body_bytes, app.settings.web.read_timeout).await?;
+    let body = upload.read(settings.body_bytes).await?;
     let (encoding, body) = decompress_small(encoding, body);
     let claimed_bytes = compression::claimed_bytes(&encoding, &body);
     let decompressed_max = settings.decompressed_bytes;
     let parse =
         move |body: Bytes, columns: &mut SampleColumns| decode(compression::decompress(&encoding, body, decompressed_max)?, columns);
-    Ok(app.writer.write(body, claimed_bytes, rules, parse).await?)
+    Ok(app.writer.write(&upload.client, body, claimed_bytes, rules, parse).await?)
 }
 
 /// The body with its encoding, which is none when it was uncompressed here.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use formats::url_labels::grouping_labels;
@@ -13,6 +12,7 @@ use crate::clock;
 use crate::http::App;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
+use crate::http::transport::body::Upload;
 use crate::http::write::extra_labels::{Labels, extra_labels, refused_address};
 use crate::http::write::request::{WHOLE, content_encoding, write};
 use crate::ingest::text_import;
@@ -22,14 +22,14 @@ const HINT: &str = "send lines of the Prometheus text format: http_requests{serv
 const PUSH_PREFIX: &str = "/api/v1/import/prometheus/";
 
 /// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics by its content type.
-pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Body) -> Result<StatusCode, NativeFailure> {
+pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, NativeFailure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
     let labels = extra_labels(&params)?;
     write_text(&app, &headers, body, &params, labels).await
 }
 
 /// `POST`, `PUT /api/v1/import/prometheus/metrics/job/JOB/…`: as a push gateway takes it. The path's labels win.
-pub async fn pushed(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Body) -> Result<StatusCode, NativeFailure> {
+pub async fn pushed(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, NativeFailure> {
     // The path as it was sent: an encoded slash belongs to a value.
     let path = uri.path().strip_prefix(PUSH_PREFIX).unwrap_or("").trim_end_matches('/');
     let decoded = path.split('/').map(|part| percent_encoding::percent_decode_str(part).decode_utf8().map(|part| part.into_owned()));
@@ -41,7 +41,7 @@ pub async fn pushed(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, b
     write_text(&app, &headers, body, &params, labels).await
 }
 
-async fn write_text(app: &App, headers: &HeaderMap, body: Body, params: &Params, labels: Labels) -> Result<StatusCode, NativeFailure> {
+async fn write_text(app: &App, headers: &HeaderMap, body: Upload, params: &Params, labels: Labels) -> Result<StatusCode, NativeFailure> {
     let now_ms = match params.get("timestamp") {
         Some(text) => text.parse().map_err(|_| NativeFailure::bad_request(format!("timestamp {text:?} is not milliseconds"), HINT))?,
         None => clock::now_ms(),

@@ -10,10 +10,8 @@ use promql::subplan::{QueryText, SUBPLAN_VERSION, Subplan};
 use proto::query as wire;
 use storage::{MatchOp, Pattern, SeriesLabels, SeriesMatcher};
 
-use crate::query::conditions::Conditions;
-
-pub fn matchers_to_disk(matchers: &[language::Matcher]) -> Result<Vec<SeriesMatcher>, SourceError> {
-    matchers.iter().map(disk_matcher_of).collect()
+pub fn matchers_to_disk<'a>(matchers: impl IntoIterator<Item = &'a language::Matcher>) -> Result<Vec<SeriesMatcher>, SourceError> {
+    matchers.into_iter().map(disk_matcher_of).collect()
 }
 
 /// The language's matcher keeps the disk's form of its pattern.
@@ -62,10 +60,9 @@ pub fn matchers_to_wire(matchers: &[language::Matcher]) -> Vec<wire::Matcher> {
         .collect()
 }
 
-/// The conditions of a question; the client has made them disjoint.
-pub fn conditions_from_wire(sets: &[wire::MatcherSet]) -> Result<Conditions, SourceError> {
-    let set = |set: &wire::MatcherSet| set.matchers.iter().map(language_matcher).collect::<Result<Vec<_>, _>>();
-    Ok(Conditions::of_disjoint(sets.iter().map(set).collect::<Result<_, _>>()?))
+/// The matchers that every selector of a query must pass too.
+pub fn conditions_from_wire(sets: &[wire::MatcherSet]) -> Result<Vec<language::Matcher>, SourceError> {
+    sets.iter().flat_map(|set| &set.matchers).map(language_matcher).collect()
 }
 
 fn language_matcher(matcher: &wire::Matcher) -> Result<language::Matcher, SourceError> {
@@ -90,9 +87,9 @@ fn subplan_version(sets: &[wire::MatcherSet]) -> u32 {
 }
 
 /// The question to a peer that holds the shard of `selection`.
-pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions: &Conditions) -> wire::EvaluateRequest {
+pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions: &[language::Matcher]) -> wire::EvaluateRequest {
     let parser = subplan.query.parser;
-    let conditions: Vec<_> = conditions.sets().iter().map(|set| wire::MatcherSet { matchers: matchers_to_wire(set) }).collect();
+    let conditions = Vec::from_iter((!conditions.is_empty()).then(|| wire::MatcherSet { matchers: matchers_to_wire(conditions) }));
     wire::EvaluateRequest {
         selection: Some(selection),
         version: subplan_version(&conditions),
@@ -202,8 +199,7 @@ mod tests {
 
     #[test]
     fn conditions_travel_with_a_version_of_their_own() {
-        let equal = |value: &str| vec![language::Matcher::equal("tenant", value)];
-        let conditions = Conditions::any_of(&[equal("a"), equal("b")]).expect("two");
+        let conditions = vec![language::Matcher::equal("tenant", "a"), language::Matcher::equal("zone", "b")];
         let subplan = Subplan {
             query: QueryText { text: "up".into(), parser: ParserOptions::default() },
             run_start_ms: 0,
@@ -220,7 +216,7 @@ mod tests {
             start_timestamps: false,
             samples_max: 0,
         };
-        let plain = subplan_to_wire(&subplan, wire::Selection::default(), &Conditions::default());
+        let plain = subplan_to_wire(&subplan, wire::Selection::default(), &[]);
         assert_eq!((plain.version, subplan_from_wire(&plain).is_some()), (SUBPLAN_VERSION, true));
         let conditional = subplan_to_wire(&subplan, wire::Selection::default(), &conditions);
         assert_eq!(conditions_from_wire(&conditional.conditions).expect("valid"), conditions);

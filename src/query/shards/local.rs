@@ -37,21 +37,18 @@ pub struct LocalCursor {
 }
 
 impl LocalCursor {
-    /// The series of disjoint selectors, one selector after the other. Both ends of the range are inclusive. Where raw samples are gone,
+    /// The series that pass all matchers. Both ends of the range are inclusive. Where raw samples are gone,
     /// there are buckets of the resolution that suffices for what the query makes of the series.
     pub fn open(
         shard: Arc<Shard>,
-        selectors: &[Vec<SeriesMatcher>],
+        matchers: &[SeriesMatcher],
         start_ms: i64,
         end_ms: i64,
         hints: &SelectHints,
         metrics: Arc<SelfMetrics>,
     ) -> Result<LocalCursor, SourceError> {
         let resolution = resolution_for(hints);
-        let mut series = Vec::new();
-        for matchers in selectors {
-            series.append(&mut shard.select(matchers, start_ms, end_ms).map_err(read_failed)?);
-        }
+        let series = shard.select(matchers, start_ms, end_ms).map_err(read_failed)?;
         let reader = shard.reader().with_rollups(resolution);
         Ok(LocalCursor {
             shard,

@@ -2,11 +2,11 @@
 //! peer's; and what the engine would make of a peer's series, the peer is asked to do itself. Samples older than retention
 //! do not exist for a query, although they leave the disk a day at a time.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use promql::source::{Part, PartAnswer, PartFrame, SelectRequest, SeriesBuffer, SeriesCursor, Source, SourceError};
+use promql::matcher::Matcher;
+use promql::source::{Part, PartAnswer, PartFrame, SelectRequest, SeriesCursor, Source, SourceError};
 use promql::subplan::Subplan;
 use proto::query as wire;
 use storage::labels::ShardId;
@@ -14,7 +14,6 @@ use tokio::runtime::Handle;
 
 use crate::config::Consistency;
 use crate::peers::Peers;
-use crate::query::conditions::Conditions;
 use crate::query::progress::{Counted, Progress};
 use crate::query::replicas::Replicas;
 use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire, subplan_to_wire};
@@ -33,7 +32,7 @@ pub struct ClusterSource {
     pub oldest_ms: i64,
     pub deadline: Instant,
     /// What every selector of the query must meet too.
-    pub conditions: Conditions,
+    pub conditions: Vec<Matcher>,
     pub progress: Arc<Progress>,
 }
 
@@ -65,13 +64,12 @@ impl ClusterSource {
         if start_ms > request.end_ms {
             return Ok(Vec::new());
         }
-        let selectors = self.conditions.applied_to(&request.matchers);
-        let selectors = selectors.iter().map(|selector| matchers_to_disk(selector)).collect::<Result<Vec<_>, _>>()?;
+        let matchers = matchers_to_disk(request.matchers.iter().chain(&self.conditions))?;
         let parts = (0..self.replicas.shards())
             .map(|shard| {
                 let Some(replica) = self.replicas.local(shard) else { return Ok(remote(shard, start_ms)) };
                 let metrics = Arc::clone(&self.metrics);
-                let cursor = LocalCursor::open(Arc::clone(replica), &selectors, start_ms, request.end_ms, &request.hints, metrics)?;
+                let cursor = LocalCursor::open(Arc::clone(replica), &matchers, start_ms, request.end_ms, &request.hints, metrics)?;
                 Ok(local(Box::new(Counted::new(cursor, Arc::clone(&self.progress)))))
             })
             .collect();
@@ -80,11 +78,8 @@ impl ClusterSource {
     }
 
     fn remote<'a>(&self, shard: ShardId, request: &SelectRequest, start_ms: i64) -> Cursor<'a> {
-        let cursors = self.conditions.applied_to(&request.matchers).into_iter().map(|selector| {
-            let selection = self.selection(shard, matchers_to_wire(&selector), start_ms, request.end_ms);
-            RemoteCursor::open(&self.peers, &self.runtime, selection)
-        });
-        Box::new(OneByOne { cursors: cursors.collect() })
+        let matchers = matchers_to_wire(&[&request.matchers[..], &self.conditions].concat());
+        Box::new(RemoteCursor::open(&self.peers, &self.runtime, self.selection(shard, matchers, start_ms, request.end_ms)))
     }
 
     /// The question to a peer about one shard.
@@ -94,23 +89,6 @@ impl ClusterSource {
             Consistency::Eventual => wire::Consistency::Eventual,
         };
         wire::Selection { shard, matchers, start_ms, end_ms, consistency: consistency.into(), deadline_ms: deadline_ms(self.deadline) }
-    }
-}
-
-/// The series of disjoint selectors in the order in which a local cursor has them.
-struct OneByOne {
-    cursors: VecDeque<RemoteCursor>,
-}
-
-impl SeriesCursor for OneByOne {
-    fn next(&mut self, buffer: &mut SeriesBuffer) -> Result<bool, SourceError> {
-        while let Some(cursor) = self.cursors.front_mut() {
-            if cursor.next(buffer)? {
-                return Ok(true);
-            }
-            self.cursors.pop_front();
-        }
-        Ok(false)
     }
 }
 

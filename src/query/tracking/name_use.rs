@@ -11,6 +11,8 @@ use promql::matcher::MatchOp;
 const METRIC_NAME: &str = "__name__";
 /// Names beyond this many are not counted: queries may name metrics that do not exist.
 const NAMES_MAX: usize = 100_000;
+/// Nor are longer names, so that the table stays below 32 MiB.
+const NAME_BYTES_MAX: usize = 256;
 
 /// What is known about one name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,7 +34,7 @@ impl NameUse {
         for name in query.selectors().into_iter().filter_map(name_of) {
             if let Some(known) = names.get_mut(name) {
                 *known = Use { requests: known.requests + 1, last_ms: now_ms };
-            } else if names.len() < NAMES_MAX {
+            } else if names.len() < NAMES_MAX && name.len() <= NAME_BYTES_MAX {
                 names.insert(name.into(), Use { requests: 1, last_ms: now_ms });
             }
         }
@@ -61,6 +63,8 @@ mod tests {
         }
         assert_eq!(uses.of("up"), Use { requests: 2, last_ms: 7 });
         assert_eq!(uses.of("down").requests, 1);
-        assert_eq!(uses.of("never"), Use::default());
+        let long = "m".repeat(NAME_BYTES_MAX + 1);
+        uses.record(&parse(&long, ParserOptions::default()).expect("a name"), 7);
+        assert_eq!((uses.of("never"), uses.of(&long)), (Use::default(), Use::default()));
     }
 }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use raft::RateLimitedLog;
 use storage::batch::ConflictPolicy;
 
+use crate::fairness::Client;
 use crate::ingest::budget::ByteBudget;
 use crate::ingest::refusals::Tolerance;
 use crate::ingest::write_report::WriteFailure;
@@ -113,7 +114,7 @@ impl Outbox {
                 copy.iter().try_for_each(|columns| into.append(columns))?;
                 Ok(body)
             };
-            match self.writer.write(Bytes::new(), Some(bytes), rules, parse).await {
+            match self.writer.write(&Client::Node, Bytes::new(), Some(bytes), rules, parse).await {
                 Ok(_) => return,
                 Err(WriteFailure::Unavailable(_)) => {
                     // Targets may go on to other series meanwhile, and then the labels are kept for this write alone.

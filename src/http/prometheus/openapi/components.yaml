@@ -35,7 +35,7 @@ components:
     extraFilters:
       name: extra_filters[]
       in: query
-      description: Selectors, of which every series must meet one too.
+      description: Selectors that every series must meet too, all of them.
       schema: {$ref: '#/components/schemas/Texts'}
     roundDigits:
       name: round_digits

@@ -1,0 +1,33 @@
+//! Who a request is accounted to.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The unit of fairness. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Client {
+    /// The node's own work: scrapes and rules.
+    Node,
+    /// A sender of HTTP requests. `address` is the one that a trusted proxy names, else the connection's. `account` is `user NAME` or
+    /// `token NAME`, and `None` without `auth.file`.
+    Remote { address: IpAddr, account: Option<Arc<str>> },
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Client::Node => out.write_str("this node"),
+            Client::Remote { address, account: None } => write!(out, "{address}"),
+            Client::Remote { address, account: Some(account) } => write!(out, "{account} at {address}"),
+        }
+    }
+}
+
+#[cfg(test)]
+impl Client {
+    /// The client at `127.0.0.NUMBER`.
+    pub fn numbered(number: u8) -> Client {
+        Client::Remote { address: [127, 0, 0, number].into(), account: None }
+    }
+}

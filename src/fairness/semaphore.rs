@@ -1,0 +1,238 @@
+//! A semaphore with a queue for each client.
+//!
+//! A free permit goes to the waiting client that holds the fewest, and among equals to each in turn. Work that holds a permit may run for
+//! minutes, so a quarter more permits are reserved for clients that hold none: they need not wait for another client's work to end.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::Hash;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+/// One permit is reserved for each so many, rounded up.
+const PERMITS_PER_RESERVED: usize = 4;
+/// A client may have this many times as many requests in the queue as there is room left in it.
+const QUEUE_MULTIPLE: usize = 3;
+
+/// Bounds how much work runs at once. `K` tells clients apart.
+pub struct FairSemaphore<K> {
+    permits: usize,
+    queue_max: usize,
+    order: Order,
+    state: Mutex<State<K>>,
+}
+
+/// Which of a client's own requests is served first.
+#[derive(Clone, Copy)]
+enum Order {
+    OldestFirst,
+    NewestFirst,
+}
+
+struct State<K> {
+    held: usize,
+    waiting: usize,
+    /// Grows with every arrival and every grant.
+    sequence: u64,
+    clients: HashMap<K, Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    held: usize,
+    /// When the client arrived or was last served, as [`State::sequence`].
+    turn: u64,
+    /// By the sequence number of their arrival.
+    waiters: BTreeMap<u64, oneshot::Sender<()>>,
+}
+
+/// The queue, or this client's share of it, is full.
+#[derive(Debug, PartialEq, Eq)]
+pub struct QueueFull;
+
+/// Dropping it gives the permit back.
+pub struct Permit<K: Hash + Eq> {
+    semaphore: Arc<FairSemaphore<K>>,
+    client: K,
+    arrival: u64,
+}
+
+impl<K: Hash + Eq + Clone> FairSemaphore<K> {
+    /// `permits` for all clients together, without the reserved ones; `queue_max` requests may wait.
+    pub fn new(permits: usize, queue_max: usize) -> Arc<Self> {
+        Self::with_order(permits, queue_max, Order::OldestFirst)
+    }
+
+    /// The same where a client's newest request goes first, so that it does not wait for that client's backlog.
+    pub fn newest_first(permits: usize, queue_max: usize) -> Arc<Self> {
+        Self::with_order(permits, queue_max, Order::NewestFirst)
+    }
+
+    fn with_order(permits: usize, queue_max: usize, order: Order) -> Arc<Self> {
+        let state = State { held: 0, waiting: 0, sequence: 0, clients: HashMap::new() };
+        Arc::new(FairSemaphore { permits, queue_max, order, state: Mutex::new(state) })
+    }
+
+    /// Waits for a permit. Dropping the future leaves the queue.
+    pub async fn acquire(self: &Arc<Self>, client: K) -> Result<Permit<K>, QueueFull> {
+        let (arrival, granted) = self.arrive(&client)?;
+        let permit = Permit { semaphore: Arc::clone(self), client, arrival };
+        if let Some(granted) = granted {
+            // Cannot fail: the sender is dropped only by a grant, or by the permit.
+            let _ = granted.await;
+        }
+        Ok(permit)
+    }
+
+    /// Takes a permit or joins the queue. No waiter is passed over: `release` has served all who could take a permit.
+    fn arrive(&self, client: &K) -> Result<(u64, Option<oneshot::Receiver<()>>), QueueFull> {
+        let state = &mut *self.state.lock();
+        let (own_held, own_waiting) = state.clients.get(client).map_or((0, 0), |queue| (queue.held, queue.waiters.len()));
+        let is_free = self.has_permit(state.held, own_held);
+        if !is_free && own_waiting >= (self.queue_max - state.waiting).saturating_mul(QUEUE_MULTIPLE) {
+            return Err(QueueFull);
+        }
+        state.sequence += 1;
+        let arrival = state.sequence;
+        let queue = state.clients.entry(client.clone()).or_insert_with(|| Queue { turn: arrival, ..Queue::default() });
+        if is_free {
+            queue.held += 1;
+            state.held += 1;
+            return Ok((arrival, None));
+        }
+        let (sender, receiver) = oneshot::channel();
+        queue.waiters.insert(arrival, sender);
+        state.waiting += 1;
+        Ok((arrival, Some(receiver)))
+    }
+}
+
+impl<K: Hash + Eq> FairSemaphore<K> {
+    fn has_permit(&self, held: usize, own_held: usize) -> bool {
+        let reserved = if own_held == 0 { self.permits.div_ceil(PERMITS_PER_RESERVED) } else { 0 };
+        held < self.permits + reserved
+    }
+
+    fn release(&self, client: &K, arrival: u64) {
+        let state = &mut *self.state.lock();
+        let Some(queue) = state.clients.get_mut(client) else { return };
+        if queue.waiters.remove(&arrival).is_some() {
+            state.waiting -= 1;
+        } else {
+            queue.held -= 1;
+            state.held -= 1;
+        }
+        if queue.held == 0 && queue.waiters.is_empty() {
+            state.clients.remove(client);
+        }
+        while state.waiting > 0 && self.grant(state) {}
+    }
+
+    /// Serves one waiter; false when none can be served.
+    fn grant(&self, state: &mut State<K>) -> bool {
+        let ready = state.clients.values_mut().filter(|queue| !queue.waiters.is_empty() && self.has_permit(state.held, queue.held));
+        let Some(queue) = ready.min_by_key(|queue| (queue.held, queue.turn)) else { return false };
+        let next = match self.order {
+            Order::OldestFirst => queue.waiters.pop_first(),
+            Order::NewestFirst => queue.waiters.pop_last(),
+        };
+        let Some((_, waiter)) = next else { return false };
+        state.sequence += 1;
+        queue.turn = state.sequence;
+        queue.held += 1;
+        state.held += 1;
+        state.waiting -= 1;
+        // A waiter that has just left gives the permit back when it is dropped.
+        let _ = waiter.send(());
+        true
+    }
+}
+
+impl<K: Hash + Eq> Drop for Permit<K> {
+    fn drop(&mut self) {
+        self.semaphore.release(&self.client, self.arrival);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use futures::future::BoxFuture;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    type Waiter = BoxFuture<'static, Result<Permit<u8>, QueueFull>>;
+
+    fn ask(semaphore: &Arc<FairSemaphore<u8>>, client: u8) -> Waiter {
+        let semaphore = Arc::clone(semaphore);
+        async move { semaphore.acquire(client).await }.boxed()
+    }
+
+    fn take(semaphore: &Arc<FairSemaphore<u8>>, client: u8) -> Permit<u8> {
+        ask(semaphore, client).now_or_never().expect("no wait").expect("a permit")
+    }
+
+    fn queue(semaphore: &Arc<FairSemaphore<u8>>, client: u8) -> Waiter {
+        let mut waiter = ask(semaphore, client);
+        assert!((&mut waiter).now_or_never().is_none(), "it has to wait");
+        waiter
+    }
+
+    #[test]
+    fn a_client_without_a_permit_goes_before_another_clients_backlog() {
+        let semaphore = FairSemaphore::new(2, 100);
+        let mut held = vec![take(&semaphore, 1), take(&semaphore, 1)];
+        let mut backlog: Vec<_> = (0..10).map(|_| queue(&semaphore, 1)).collect();
+        let _reserved = take(&semaphore, 2);
+        let third = queue(&semaphore, 3);
+        held.pop();
+        let _third = third.now_or_never().expect("served first").expect("a permit");
+        assert!(backlog.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
+    }
+
+    #[test]
+    fn a_client_cannot_fill_the_queue() {
+        let semaphore = FairSemaphore::new(1, 40);
+        let _held = [take(&semaphore, 1), take(&semaphore, 2)];
+        let _backlog: Vec<_> = (0..30).map(|_| queue(&semaphore, 1)).collect();
+        assert!(matches!(ask(&semaphore, 1).now_or_never(), Some(Err(QueueFull))));
+        drop(queue(&semaphore, 3));
+    }
+
+    #[test]
+    fn the_order_within_a_client_is_as_chosen() {
+        for (semaphore, first) in [(FairSemaphore::new(1, 10), 0), (FairSemaphore::newest_first(1, 10), 1)] {
+            let held = take(&semaphore, 1);
+            let mut waiters = [queue(&semaphore, 1), queue(&semaphore, 1)];
+            drop(held);
+            assert!((&mut waiters[1 - first]).now_or_never().is_none());
+            assert!((&mut waiters[first]).now_or_never().is_some());
+        }
+    }
+
+    proptest! {
+        /// Requests arrive and leave at any moment, waiting or served.
+        #[test]
+        fn permits_are_bounded_and_none_is_lost(steps in prop::collection::vec((0..5u8, any::<bool>(), any::<usize>()), 0..200)) {
+            let semaphore = FairSemaphore::new(4, 20);
+            let mut requests = Vec::new();
+            for (client, arrives, which) in steps {
+                if arrives || requests.is_empty() {
+                    let mut request = futures::future::maybe_done(ask(&semaphore, client));
+                    let _ = (&mut request).now_or_never();
+                    requests.push(request);
+                } else {
+                    requests.swap_remove(which % requests.len());
+                }
+                let state = semaphore.state.lock();
+                prop_assert!(state.held <= 5 && state.waiting <= 20);
+                prop_assert!(state.waiting == 0 || state.held >= 4, "a permit is free while requests wait");
+            }
+            drop(requests);
+            let state = semaphore.state.lock();
+            prop_assert_eq!((state.held, state.waiting, state.clients.len()), (0, 0, 0));
+        }
+    }
+}

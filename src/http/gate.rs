@@ -1,0 +1,110 @@
+//! The one way from a connection to a handler: `access`, then `admission`.
+//!
+//! Handlers need the [`App`] as their state, and a router that lacks its state cannot be served. Only [`Gate::finish`] gives it
+//! (`tests/tidy` proves that), and only to routes that were added with a role and a [`Lane`]. So no route can be forgotten.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+
+use super::admin::health;
+use crate::http::App;
+use crate::http::access::{self, Need};
+use crate::http::admission::{Lane, admit};
+use crate::http::cors::{self, allow_origins};
+use crate::http::failure::{Failure, Kind};
+use crate::http::observe::observe;
+
+/// Routes that are not served yet.
+pub type Routes = Router<Arc<App>>;
+
+/// Collects all routes of a node.
+pub struct Gate {
+    app: Arc<App>,
+    routes: Routes,
+}
+
+#[derive(Clone)]
+struct Guard {
+    app: Arc<App>,
+    need: Need,
+    lane: Lane,
+}
+
+impl Gate {
+    /// Begins with `/-/healthy` and `/-/ready`. They answer with constants, and wait for nobody.
+    pub fn new(app: Arc<App>) -> Gate {
+        let mut routes = Router::new().route("/-/healthy", get(health::healthy)).route("/-/ready", get(health::ready));
+        if !app.settings.auth.open_health {
+            routes = routes.layer(from_fn_with_state(Arc::clone(&app), only_with_account));
+        }
+        Gate { app, routes }
+    }
+
+    pub fn add(mut self, need: Need, lane: Lane, routes: Routes) -> Gate {
+        let guarded = self.guarded(need, lane, routes);
+        self.routes = self.routes.merge(guarded);
+        self
+    }
+
+    /// The same for answers that scripts of other sites may read (`web.cors_origin`).
+    pub fn add_with_cors(mut self, need: Need, lane: Lane, routes: Routes) -> Gate {
+        let guarded = self.guarded(need, lane, routes).layer(from_fn_with_state(Arc::clone(&self.app), allow_origins));
+        self.routes = self.routes.merge(guarded);
+        self
+    }
+
+    fn guarded(&self, need: Need, lane: Lane, routes: Routes) -> Routes {
+        routes.layer(from_fn_with_state(Guard { app: Arc::clone(&self.app), need, lane }, pass))
+    }
+
+    pub fn finish(self) -> Router {
+        self.routes
+            .fallback(not_found)
+            .method_not_allowed_fallback(method_not_allowed)
+            .layer(from_fn_with_state(Arc::clone(&self.app), answer_options))
+            .layer(from_fn_with_state(Arc::clone(&self.app), observe))
+            .with_state(self.app)
+    }
+}
+
+async fn pass(State(Guard { app, need, lane }): State<Guard>, mut request: Request, next: Next) -> Response {
+    let client = match access::check(&app, need, &mut request).await {
+        Ok(client) => client,
+        Err(refusal) => return *refusal,
+    };
+    // A load balancer sees 503 and turns to another node.
+    if app.is_stopping() && lane != Lane::Status {
+        return health::stopping();
+    }
+    request.extensions_mut().insert(client.clone());
+    admit(&app, lane, client, request, next).await
+}
+
+async fn only_with_account(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
+    match access::check(&app, Need::Account, &mut request).await {
+        Ok(_) => next.run(request).await,
+        Err(refusal) => *refusal,
+    }
+}
+
+/// Browsers ask before they send; the answer is the same for every path.
+async fn answer_options(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+    if request.method() == Method::OPTIONS {
+        return cors::preflight(&app, request.headers());
+    }
+    next.run(request).await
+}
+
+async fn not_found(request: Request) -> Response {
+    Failure::new(Kind::NotFound, format!("no such path: {:.200}", request.uri().path())).into_response()
+}
+
+async fn method_not_allowed() -> Response {
+    (StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n").into_response()
+}

@@ -1,0 +1,126 @@
+//! What a connection is doing. Its timeouts follow from it, and which connection is closed when a new one needs the place.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Shared by a connection's socket and its requests.
+pub struct Activity {
+    state: Mutex<State>,
+}
+
+struct State {
+    running: usize,
+    /// Running requests that wait for more of their bodies, and since when the latest does.
+    awaiting_body: (usize, Instant),
+    had_requests: bool,
+    has_streams: bool,
+    /// When the latest request began.
+    busy_since: Instant,
+    quiet_since: Instant,
+    head_since: Option<Instant>,
+    /// Since when the client takes nothing of what is sent.
+    blocked_since: Option<Instant>,
+}
+
+/// The state of a connection, and how long it has lasted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// No request has arrived yet.
+    New(Duration),
+    /// Between requests. `head`: for how long the next one has been arriving over HTTP/1.
+    Idle { time: Duration, head: Option<Duration> },
+    /// The node waits for the client to send a body or to take an answer. `busy`: the age of the latest request.
+    Stalled { time: Duration, busy: Duration },
+    /// The node works on a request, or has it in a queue.
+    Busy(Duration),
+}
+
+impl Activity {
+    /// Of a connection that begins now.
+    pub fn begin() -> Arc<Activity> {
+        let now = Instant::now();
+        let state = State {
+            running: 0,
+            awaiting_body: (0, now),
+            had_requests: false,
+            has_streams: false,
+            busy_since: now,
+            quiet_since: now,
+            head_since: None,
+            blocked_since: None,
+        };
+        Arc::new(Activity { state: Mutex::new(state) })
+    }
+
+    /// A request has arrived; it runs until the result is dropped. `has_streams`: HTTP/2, where other frames than heads come as well.
+    pub fn request(self: &Arc<Activity>, has_streams: bool) -> Running {
+        let mut state = self.state.lock();
+        state.running += 1;
+        state.had_requests = true;
+        state.has_streams = has_streams;
+        state.busy_since = Instant::now();
+        Running(Arc::clone(self))
+    }
+
+    /// A request waits for more of its body until the result is dropped.
+    pub fn await_body(self: &Arc<Activity>) -> AwaitingBody {
+        let mut state = self.state.lock();
+        state.awaiting_body = (state.awaiting_body.0 + 1, Instant::now());
+        AwaitingBody(Arc::clone(self))
+    }
+
+    /// Bytes have arrived.
+    pub fn heard(&self) {
+        let mut state = self.state.lock();
+        if state.running == 0 && state.head_since.is_none() {
+            state.head_since = Some(Instant::now());
+        }
+    }
+
+    /// The client has taken nothing since `since`; `None` when it takes something again.
+    pub fn set_blocked(&self, since: Option<Instant>) {
+        let mut state = self.state.lock();
+        state.blocked_since = since;
+        state.quiet_since = Instant::now();
+    }
+
+    pub fn phase(&self, now: Instant) -> Phase {
+        let state = self.state.lock();
+        let busy = now - state.busy_since;
+        // For hyper a request has ended when the last of its answer waits to be sent.
+        match (state.blocked_since, state.running) {
+            (Some(since), _) => Phase::Stalled { time: now - since, busy },
+            (None, 0) if !state.had_requests => Phase::New(now - state.quiet_since),
+            (None, 0) => Phase::Idle {
+                time: now - state.quiet_since,
+                head: state.head_since.filter(|_| !state.has_streams).map(|since| now - since),
+            },
+            (None, running) if running == state.awaiting_body.0 => Phase::Stalled { time: now - state.awaiting_body.1, busy },
+            (None, _) => Phase::Busy(busy),
+        }
+    }
+}
+
+/// A request under way.
+pub struct Running(Arc<Activity>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.running -= 1;
+        state.quiet_since = Instant::now();
+        state.head_since = None;
+    }
+}
+
+/// See [`Activity::await_body`].
+pub struct AwaitingBody(Arc<Activity>);
+
+impl Drop for AwaitingBody {
+    fn drop(&mut self) {
+        self.0.state.lock().awaiting_body.0 -= 1;
+    }
+}
