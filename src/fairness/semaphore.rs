@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 /// One permit is reserved for each so many, rounded up.
 const PERMITS_PER_RESERVED: usize = 4;
-/// A client may have this many times as many requests in the queue as there is room left in it.
+/// A client may have this many times as many requests in the queue as there is room left in it, and always one.
 const QUEUE_MULTIPLE: usize = 3;
 
 /// Bounds how much work runs at once. `K` tells clients apart.
@@ -47,7 +47,7 @@ struct Queue {
     waiters: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// The queue, or this client's share of it, is full.
+/// The client's share of the queue is full.
 #[derive(Debug, PartialEq, Eq)]
 pub struct QueueFull;
 
@@ -90,7 +90,8 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         let state = &mut *self.state.lock();
         let (own_held, own_waiting) = state.clients.get(client).map_or((0, 0), |queue| (queue.held, queue.waiters.len()));
         let is_free = self.has_permit(state.held, own_held);
-        if !is_free && own_waiting >= (self.queue_max - state.waiting).saturating_mul(QUEUE_MULTIPLE) {
+        let own_max = self.queue_max.saturating_sub(state.waiting).saturating_mul(QUEUE_MULTIPLE).max(self.queue_max.min(1));
+        if !is_free && own_waiting >= own_max {
             return Err(QueueFull);
         }
         state.sequence += 1;
@@ -198,7 +199,7 @@ mod tests {
         let _held = [take(&semaphore, 1), take(&semaphore, 2)];
         let _backlog: Vec<_> = (0..30).map(|_| queue(&semaphore, 1)).collect();
         assert!(matches!(ask(&semaphore, 1).now_or_never(), Some(Err(QueueFull))));
-        drop(queue(&semaphore, 3));
+        let _one_each: Vec<_> = (3..100).map(|client| queue(&semaphore, client)).collect();
     }
 
     #[test]
@@ -227,7 +228,7 @@ mod tests {
                     requests.swap_remove(which % requests.len());
                 }
                 let state = semaphore.state.lock();
-                prop_assert!(state.held <= 5 && state.waiting <= 20);
+                prop_assert!(state.held <= 5 && state.waiting <= 20 + 5);
                 prop_assert!(state.waiting == 0 || state.held >= 4, "a permit is free while requests wait");
             }
             drop(requests);

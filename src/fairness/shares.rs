@@ -1,7 +1,10 @@
 //! Accounts bytes by client, and refuses the client that would fill the budget.
 //!
 //! A client may hold a multiple of what is still free (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
-//! switches", 1998). So one client gets three quarters of the budget, two get six sevenths, and there is always room for one more.
+//! switches", 1998). So one client gets three quarters of the budget, and the next three quarters of the rest.
+//!
+//! Nothing is taken back from a client, so a few of them could use the budget up. Each client therefore has a minimum that it gets in any
+//! case. The minimums of a thousand clients exceed the budget by half at most.
 
 use std::collections::HashMap;
 
@@ -12,6 +15,8 @@ const MULTIPLE: usize = 3;
 /// The same for small requests, so that they pass beside large ones of the same client: all users of a Grafana are one client.
 const MULTIPLE_FOR_SMALL: usize = 15;
 const SMALL_BYTES: usize = 64 << 10;
+/// A sixteenth of the budget, divided by the number of clients, is a client's minimum.
+const MINIMUM_DIVISOR: usize = 16;
 
 /// The bytes that each client holds of a budget. The owner locks it.
 #[derive(Debug)]
@@ -36,9 +41,19 @@ impl Shares {
 
     /// Whether a request of `client` that holds `held` bytes may take `more`. [`Client::Node`] may use the whole budget.
     pub fn fits(&self, client: &Client, held: usize, more: usize) -> bool {
-        let Some(free) = self.capacity.checked_sub(self.used.saturating_add(more)) else { return false };
+        let own = self.by_client.get(client).map_or(more, |own| own.saturating_add(more));
+        let Some(free) = self.capacity.checked_sub(self.used.saturating_add(more)) else { return own <= self.minimum() };
         let multiple = if held + more <= SMALL_BYTES { MULTIPLE_FOR_SMALL } else { MULTIPLE };
-        *client == Client::Node || self.by_client.get(client).unwrap_or(&0) + more <= free.saturating_mul(multiple)
+        *client == Client::Node || own <= free.saturating_mul(multiple).max(self.minimum())
+    }
+
+    fn minimum(&self) -> usize {
+        self.capacity / MINIMUM_DIVISOR / (self.by_client.len() + 1)
+    }
+
+    /// The bytes that a client holds.
+    pub fn of(&self, client: &Client) -> usize {
+        self.by_client.get(client).copied().unwrap_or(0)
     }
 
     /// Accounts the bytes, whether they fit or not.
@@ -87,6 +102,15 @@ mod tests {
         assert_eq!(fill(&mut shares, &greedy, 1024), 48 * MIB);
         assert_eq!(fill(&mut shares, &Client::numbered(2), MIB), 12 * MIB);
         assert_eq!(fill(&mut shares, &Client::Node, MIB), 4 * MIB);
+    }
+
+    #[test]
+    fn many_greedy_clients_leave_a_minimum_to_the_next() {
+        let mut shares = Shares::new(256 * MIB);
+        for number in 0..=255 {
+            assert!(fill(&mut shares, &Client::numbered(number), 8 << 10) >= 48 << 10, "client {number}");
+        }
+        assert!(shares.used() <= 384 * MIB, "{}", shares.used());
     }
 
     #[test]

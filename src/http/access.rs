@@ -32,14 +32,14 @@ pub enum Need {
 pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Client, Box<Response>> {
     let peer = request.extensions().get::<PeerAddress>().copied().unwrap_or(PeerAddress(([0, 0, 0, 0], 0).into()));
     let changes_something = matches!(need, Need::Role(Role::Write | Role::Admin)) && !request.method().is_safe();
-    if changes_something && !is_own_page(request.method(), request.uri(), request.headers(), app) {
+    if changes_something && !may_change(request.method(), request.uri(), request.headers(), app) {
         return Err(refusal(request.uri(), Refused::OtherSite).into());
     }
     let address = peer.client(request.headers(), &app.settings.web.trusted_proxies);
     let Some(accounts) = &app.accounts else {
         // What only this machine may read is kept from unknown names altogether: a script can hide that a browser runs it.
         let is_local_only = need == Need::Role(Role::Admin) && request.method().is_safe() && peer.0.ip().to_canonical().is_loopback();
-        if (is_local_only || is_page_of_host(request))
+        if (is_local_only || is_same_origin_browser(request))
             && let Some(host) = hosts::unknown(app, request.uri(), request.headers())
         {
             return Err(refusal(request.uri(), Refused::UnknownHost(host)).into());
@@ -61,13 +61,15 @@ pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Clien
 
 /// Whether a browser sends the request for a page of the very host that it asks. Browsers send `Origin` with all but GET and HEAD.
 /// Grafana passes its user's `Sec-Fetch-Site` on to a data source, under a `User-Agent` of its own.
-fn is_page_of_host(request: &Request) -> bool {
+fn is_same_origin_browser(request: &Request) -> bool {
     let headers = request.headers();
     let is_agent = |name: &str| headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(name.as_bytes()));
     let is_browser = headers.contains_key(header::ORIGIN)
         || (headers.contains_key("sec-fetch-site") && !is_agent("Grafana/"))
         || (request.method().is_safe() && is_agent("Mozilla/"));
-    is_browser && is_same_site(request.uri(), headers, headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()))
+    let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok());
+    // A page that sends no referrer has the origin `null`, also for its own host.
+    is_browser && (origin == Some("null") || is_same_site(request.uri(), headers, origin))
 }
 
 /// Why somebody is turned away.
@@ -137,7 +139,7 @@ fn refusal(uri: &Uri, refused: Refused) -> Response {
 }
 
 /// Whether no page, or one of this server or of an origin named in `web.cors_origin`, sent the request.
-fn is_own_page(method: &Method, uri: &Uri, headers: &HeaderMap, app: &App) -> bool {
+fn may_change(method: &Method, uri: &Uri, headers: &HeaderMap, app: &App) -> bool {
     debug_assert!(!method.is_safe());
     let allowed = &app.settings.web.cors_origin;
     let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok());

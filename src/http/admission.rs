@@ -26,12 +26,16 @@ use crate::http::params::{Params, has_form};
 use crate::http::transport::answer::{Delivery, deliver};
 use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
-use crate::http::transport::read_budget::REQUEST_BYTES;
+use crate::http::transport::read_budget::{REQUEST_BYTES, ReadBudget};
 use crate::query::admission::{Admission, Admitted};
 use crate::query::failure::QueryFailure;
 
 /// Parameters up to this size are read in a fraction of a millisecond, unless there are patterns in them.
 const QUICK_BYTES_MAX: usize = 4 << 10;
+/// What a parsed parameter takes beside its text.
+const PARAMETER_BYTES: usize = 128;
+/// Room for thousands of writes.
+const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
 /// How often a request that waits for a place looks for clients that hold one without reading.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A query that has waited this long is attempted out of turn,
@@ -68,7 +72,7 @@ impl Lane {
             Lane::Query | Lane::Metadata | Lane::BulkRead => 32 << 20,
             // Prometheus sends 256 alerts at once.
             Lane::Change => 16 << 20,
-            Lane::Write | Lane::List | Lane::Status => 64 << 10,
+            _ => 64 << 10,
         }
     }
 
@@ -91,6 +95,8 @@ pub struct Lanes {
     list: Admission,
     status: Admission,
     change: Admission,
+    /// For the heads of writes and their answers, so that readers cannot have them refused.
+    write_budget: Arc<ReadBudget>,
 }
 
 impl Lanes {
@@ -104,6 +110,18 @@ impl Lanes {
             status: Admission::new("requests for the status", 8, query.timeout),
             // These mostly wait for a commit.
             change: Admission::new("changes", 32, query.timeout),
+            write_budget: ReadBudget::new(WRITE_HEADS_BYTES_MAX),
+        }
+    }
+
+    fn of(&self, lane: Lane) -> Option<&Admission> {
+        match lane {
+            Lane::Write => None,
+            Lane::Query | Lane::Metadata => Some(&self.query),
+            Lane::BulkRead => Some(&self.bulk_read),
+            Lane::List => Some(&self.list),
+            Lane::Status => Some(&self.status),
+            Lane::Change => Some(&self.change),
         }
     }
 }
@@ -127,8 +145,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Read {
 pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next: Next) -> Response {
     let is_native = is_native(request.uri().path());
     let delivery = Delivery {
-        budget: Arc::clone(&app.read_budget),
+        budget: Arc::clone(if lane == Lane::Write { &app.lanes.write_budget } else { &app.read_budget }),
         client,
+        places: app.lanes.of(lane).map_or("", Admission::name),
         encoding: Encoding::negotiate(request.headers()),
         deadline: Instant::now() + lane.delivery_timeout(&app.settings),
     };
@@ -141,16 +160,9 @@ pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next
 }
 
 async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request, next: Next) -> Result<Response, Failure> {
-    let mut held = app.read_budget.held(&delivery.client);
+    let mut held = delivery.budget.held(&delivery.client);
     held.grow(head_bytes(&request)).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
-    let admission = match lane {
-        Lane::Write => return Ok(write(delivery, request, next).await),
-        Lane::Query | Lane::Metadata => &app.lanes.query,
-        Lane::BulkRead => &app.lanes.bulk_read,
-        Lane::List => &app.lanes.list,
-        Lane::Status => &app.lanes.status,
-        Lane::Change => &app.lanes.change,
-    };
+    let Some(admission) = app.lanes.of(lane) else { return Ok(write(delivery, request, next).await) };
     // A request whose body does not come holds no place.
     let (mut parts, body) = request.into_parts();
     let body = Received::read(body, lane.body_bytes_max(), app.settings.web.read_timeout, held).await?;
@@ -178,7 +190,8 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
 /// What a request holds before its body is read.
 fn head_bytes(request: &Request) -> usize {
     let headers: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-    REQUEST_BYTES + headers + request.uri().path_and_query().map_or(0, |target| target.as_str().len())
+    let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+    REQUEST_BYTES + headers + 2 * target.len() + PARAMETER_BYTES * target.matches('&').count()
 }
 
 async fn write(delivery: &Delivery, request: Request, next: Next) -> Response {
@@ -195,7 +208,7 @@ async fn enter(app: &App, admission: &Admission, client: &Client) -> Result<Admi
     loop {
         match tokio::time::timeout(LOOK_INTERVAL, &mut entering).await {
             Ok(admitted) => return admitted,
-            Err(_) => app.read_budget.give_up_stalled_writers(),
+            Err(_) => app.read_budget.give_up_stalled_writer(admission.name()),
         }
     }
 }
@@ -259,8 +272,11 @@ mod tests {
         pub async fn of_test() -> Read {
             let (client, minute) = (Client::Node, Duration::from_secs(60));
             let admitted = Admission::new("queries", 1, minute).enter(&client).await.expect("free");
-            let budget = crate::http::ReadBudget::new(1 << 20);
-            Read { admitted, delivery: Delivery { budget, client, encoding: Encoding::Identity, deadline: Instant::now() + minute } }
+            let budget = ReadBudget::new(1 << 20);
+            Read {
+                admitted,
+                delivery: Delivery { budget, client, places: "queries", encoding: Encoding::Identity, deadline: Instant::now() + minute },
+            }
         }
     }
 }

@@ -22,8 +22,13 @@ const PARAMETERS: [&str; 3] = ["extra_label", "extra_filters", "extra_filters[]"
 /// More digits than a float has.
 const DIGITS_MAX: usize = 100;
 
-/// Matchers of all conditions together; each selector gets a copy of them.
+/// Matchers of all conditions together.
 const MATCHERS_MAX: usize = 100;
+/// Bytes of all conditions together, and of their copies for all selectors of a request.
+const BYTES_MAX: usize = 64 << 10;
+const COPIED_BYTES_MAX: usize = 16 << 20;
+/// What a matcher takes beside its name and value.
+const MATCHER_BYTES: usize = 128;
 
 /// The matchers of all conditions of a request.
 pub fn enforced(app: &App, params: &Params) -> Result<Vec<Matcher>, Failure> {
@@ -37,8 +42,8 @@ pub fn enforced(app: &App, params: &Params) -> Result<Vec<Matcher>, Failure> {
             let filter = app.queries.parse_selector(text, &mut patterns);
             matchers.extend(filter.map_err(|failure| Failure::parameter("extra_filters[]", failure))?);
         }
-        if matchers.len() > MATCHERS_MAX {
-            return Err(Failure::parameter(name, format!("more than {MATCHERS_MAX} matchers in all; send fewer")));
+        if matchers.len() > MATCHERS_MAX || bytes_of(&matchers) > BYTES_MAX {
+            return Err(Failure::parameter(name, format!("more than {MATCHERS_MAX} matchers or {BYTES_MAX} bytes in all; send fewer")));
         }
     }
     Ok(matchers)
@@ -47,11 +52,18 @@ pub fn enforced(app: &App, params: &Params) -> Result<Vec<Matcher>, Failure> {
 /// Adds the conditions of a request to each selector; without a selector they are the only one.
 pub fn enforce(selectors: &mut Vec<Vec<Matcher>>, app: &App, params: &Params) -> Result<(), Failure> {
     let conditions = enforced(app, params)?;
+    if selectors.len() * bytes_of(&conditions) > COPIED_BYTES_MAX {
+        return Err(Failure::parameter("extra_filters[]", "with so many selectors send fewer or shorter filters"));
+    }
     if selectors.is_empty() && !conditions.is_empty() {
         selectors.push(Vec::new());
     }
     selectors.iter_mut().for_each(|selector| selector.extend_from_slice(&conditions));
     Ok(())
+}
+
+fn bytes_of(matchers: &[Matcher]) -> usize {
+    matchers.iter().map(|matcher| MATCHER_BYTES + matcher.name.len() + matcher.value.len()).sum()
 }
 
 /// Around calls whose answers cannot be cut down to certain series: who may see only those is refused.

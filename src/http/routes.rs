@@ -88,7 +88,7 @@ fn bulk_reads() -> Routes {
         .route("/federate", get(federate::federate))
 }
 
-/// Bodies of any length, which pass through in blocks: only these count against the bytes of writes under way.
+/// Bodies of any length, which pass through in blocks.
 fn streamed_writes() -> Routes {
     Router::new().route("/api/v1/import", post(import::json)).route("/api/v1/import/csv", post(import::csv))
 }
@@ -215,7 +215,7 @@ fn status() -> Routes {
         .route("/api/v1/status/walreplay", get(node_status::wal_replay))
 }
 
-/// Streams that are never packed: their events are small and must arrive at once.
+/// Streams that are never compressed: their events are small and must arrive at once.
 fn live() -> Routes {
     Router::new().route("/api/v1/notifications/live", get(notifications::live)).route("/ui/changes", get(changes::changes))
 }

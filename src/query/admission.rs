@@ -37,6 +37,10 @@ impl Admission {
         Admission { places: FairSemaphore::newest_first(concurrency.div_ceil(4), concurrency * WAITING_FACTOR), timeout, name }
     }
 
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
     /// Waits for a place, as long as the read may take in all. Errs at once when the client's share of the queue is full.
     pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();

@@ -43,6 +43,10 @@ async fn enforced_conditions_hold_for_every_call() -> TestResult {
     for path in ["/metrics", "/api/v1/status/self_metrics", "/api/v1/rules", "/api/v1/targets", "/api/v2/alerts"] {
         expect_status(&client.get(path, &[("extra_label", "tenant=a")]).await?, 400);
     }
+    let selectors: String = (0..1000).map(|number| format!("&match[]=m{number}")).collect();
+    for length in [60_000, 1 << 20] {
+        expect_status(&client.post("/api/v1/export", &form, format!("extra_label=a%3D{}{selectors}", "x".repeat(length))).await?, 400);
+    }
     for wrong in [("extra_label", "tenant"), ("extra_filters[]", "{"), ("round_digits", "x")] {
         expect_status(&client.get("/api/v1/query", &[("query", "m"), wrong]).await?, 400);
     }

@@ -25,6 +25,7 @@ async fn browsers_are_served_under_known_names_only() -> TestResult {
     ] {
         let origin = format!("http://{host}");
         assert_eq!(status("PUT", "/api/v1/saved/query/a", host, &[("origin", &origin)]).await?, expected, "{host}");
+        assert_eq!(status("POST", "/api/v1/labels", host, &[("origin", "null")]).await?, expected, "{host}");
         assert_eq!(status("GET", "/metrics", host, &browser).await?, expected, "{host}");
         assert_eq!(status("GET", "/api/v1/admin/cluster/members", host, &[]).await?, expected, "{host}");
         assert_eq!(status("GET", "/-/healthy", host, &browser).await?, 200, "{host}");

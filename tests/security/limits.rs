@@ -142,6 +142,9 @@ async fn heads_have_bounds() -> TestResult {
     assert!(large.starts_with("HTTP/1.1 431") && large.contains("web.header_bytes"), "{large}");
     let huge = ask(&many(10, &"y".repeat(100_000)))?;
     assert!(huge.is_empty() || huge.starts_with("HTTP/1.1 431"), "{huge:.200}");
+    let mut stream = connect_to(cluster.address(1))?;
+    stream.write_all(format!("GET /graph?g0.expr={} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n", "+".repeat(60_000)).as_bytes())?;
+    assert!(until_closed(&mut stream)?.starts_with("HTTP/1.1 414"), "the answer's head would quote it");
     // A query may be longer than headers.
     let mut stream = connect_to(cluster.address(1))?;
     stream.write_all(

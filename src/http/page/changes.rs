@@ -86,7 +86,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_page_hears_of_silences_and_not_of_what_always_changes() {
         let (sender, meta) = watch::channel(Arc::<MetaState>::default());
-        let place = LISTENERS.acquire().await.expect("open");
+        let place = LISTENERS.acquire(Client::Node).await.expect("open");
         let seen = newest(&meta.borrow().kv);
         let mut listener = Listener { seen, meta, _place: place };
         assert_eq!(listener.next().await, SILENCE);

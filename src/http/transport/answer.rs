@@ -37,6 +37,8 @@ const END_WAIT: Duration = Duration::from_millis(50);
 pub struct Delivery {
     pub budget: Arc<ReadBudget>,
     pub client: Client,
+    /// The name of the places of which the request holds one.
+    pub places: &'static str,
     pub encoding: Encoding,
     /// The client must have taken all but the last pieces by then.
     pub deadline: Instant,
@@ -88,8 +90,8 @@ pub async fn respond<W>(delivery: Delivery, mut head: Response, write: W) -> Res
 where
     W: FnOnce(&mut AnswerWriter) -> Result<(), QueryFailure> + Send + 'static,
 {
-    let Delivery { budget, client, encoding, deadline } = delivery;
-    let (sender, mut receiver) = budget.answer(&client);
+    let Delivery { budget, client, places, encoding, deadline } = delivery;
+    let (sender, mut receiver) = budget.answer(&client, places);
     let sender = Arc::new(sender);
     tokio::task::spawn_blocking(move || {
         let pieces = Pieces { buffer: Vec::new(), sender: Arc::clone(&sender), deadline };
@@ -101,7 +103,11 @@ where
     // Whether the answer ends here is known soon when it is small; a writer that flushes may let the next piece wait.
     let rest = tokio::time::timeout(END_WAIT, poll_fn(|context| receiver.poll_rest(WHOLE_BYTES_MAX, context))).await;
     *head.body_mut() = match rest {
-        Ok(Some(rest)) => Body::from(budget.count(&client, [&first[..], &rest].concat().into())),
+        Ok(Some(rest)) => {
+            let whole = [&first[..], &rest].concat();
+            drop((first, receiver));
+            Body::from(budget.count(&client, whole.into())?)
+        }
         _ => Body::from_stream(AnswerBody { first: Some(first), receiver }),
     };
     Ok(head)
@@ -144,7 +150,10 @@ pub async fn deliver(mut delivery: Delivery, response: Response, place: impl Sen
     let (encoding, body) = compress_whole(delivery.encoding, body).await;
     encoding.name_in(head.headers_mut());
     head.extensions_mut().insert(Counted);
-    head.map(|_| Body::from(delivery.budget.count(&delivery.client, body)))
+    match delivery.budget.count(&delivery.client, body) {
+        Ok(body) => head.map(|_| Body::from(body)),
+        Err(error) => Failure::from(QueryFailure::from(error)).into_response(),
+    }
 }
 
 /// An answer of short events that are made one at a time, when the connection asks for the next. The stream must hold no more than that,
@@ -200,7 +209,7 @@ mod tests {
 
     fn to(encoding: Encoding) -> Delivery {
         let deadline = Instant::now() + Duration::from_secs(60);
-        Delivery { budget: ReadBudget::new(64 << 20), client: Client::Node, encoding, deadline }
+        Delivery { budget: ReadBudget::new(64 << 20), client: Client::Node, places: "queries", encoding, deadline }
     }
 
     fn fill(out: &mut AnswerWriter, bytes: usize) -> Result<(), QueryFailure> {

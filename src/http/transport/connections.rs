@@ -19,7 +19,7 @@ use crate::http::transport::activity::{Activity, Phase};
 const FREED_AT_ONCE: usize = 16;
 /// How long a new connection waits for others to close before it chooses again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// The time that a connection gets to send its request, and a request to be answered, before it may be closed.
+/// The time that a new connection gets for its first request before it may be closed, and after which a pause counts as one.
 const GRACE: Duration = Duration::from_millis(50);
 
 /// The connections of a listener.
@@ -37,6 +37,7 @@ struct Open {
 
 struct Connection {
     address: IpAddr,
+    opened: Instant,
     activity: Arc<Activity>,
     evicted: CancellationToken,
 }
@@ -82,7 +83,7 @@ impl Connections {
         let mut open = self.open.lock();
         let id = open.next_id;
         open.next_id += 1;
-        open.by_id.insert(id, Connection { address, activity: Arc::clone(&activity), evicted: evicted.clone() });
+        open.by_id.insert(id, Connection { address, opened: Instant::now(), activity: Arc::clone(&activity), evicted: evicted.clone() });
         Ok(Place { activity, evicted, id, connections: Arc::clone(self), _permit: permit })
     }
 
@@ -96,7 +97,8 @@ impl Connections {
         let most = by_address.into_iter().max_by_key(|(_, count)| *count).filter(|(_, count)| *count > quarter);
         let candidates = open.by_id.values().filter(|connection| most.is_none_or(|(address, _)| address == connection.address));
         let phases: Vec<_> = candidates.map(|connection| (connection.activity.phase(now), connection)).collect();
-        let mut ranked: Vec<_> = phases.iter().filter_map(|(phase, connection)| Some((rank(*phase)?, connection))).collect();
+        let mut ranked: Vec<_> =
+            phases.iter().filter_map(|(phase, connection)| Some((rank(*phase, now - connection.opened)?, connection))).collect();
         ranked.sort_unstable_by_key(|(rank, _)| *rank);
         let Some(&((least, _), _)) = ranked.first() else { return };
         // Many new connections will soon be idle or busy: that is worth waiting for.
@@ -110,12 +112,12 @@ impl Connections {
 
 /// Connections are closed in this order; `None` while one is within its grace. Of those that wait the oldest goes first. Of requests
 /// the newest does, which is most likely still in a queue.
-fn rank(phase: Phase) -> Option<(Cost, Duration)> {
+fn rank(phase: Phase, age: Duration) -> Option<(Cost, Duration)> {
     match phase {
         Phase::New(time) | Phase::Idle { time, .. } if time >= GRACE => Some((Cost::Idle, Duration::MAX - time)),
         Phase::Stalled { time, .. } if time >= GRACE => Some((Cost::Stalled, Duration::MAX - time)),
         Phase::Idle { time, .. } => Some((Cost::JustAnswered, Duration::MAX - time)),
-        Phase::Stalled { busy, .. } | Phase::Busy(busy) if busy >= GRACE => Some((Cost::Busy, busy)),
+        Phase::Stalled { busy, .. } | Phase::Busy(busy) if age >= GRACE => Some((Cost::Busy, busy)),
         _ => None,
     }
 }
@@ -161,6 +163,13 @@ mod tests {
         let _awaiting = places[1].activity.await_body();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!([(); 6].map(|()| evict(&connections, &mut places)), [4, 5, 0, 1, 3, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_requests_do_not_renew_the_grace() {
+        let (connections, mut places) = full(&[1]).await;
+        let _running = places[0].activity.request(true);
+        assert_eq!(evict(&connections, &mut places), 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -38,6 +38,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Connections that may wait to be accepted; Linux cuts it to `net.core.somaxconn`.
 const BACKLOG: u32 = 4096;
+/// What the kernel takes of an answer beyond what is in flight. It would take megabytes, and ask for more only when a third of them is
+/// sent; until then a slow client would look like one that does not read.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
+/// Heads of answers are counted nowhere, and some quote the request.
+const HEADER_VALUE_BYTES_MAX: usize = 8 << 10;
 /// A request's line (a query may stand in it) beside its headers.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -86,6 +91,7 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
 async fn accept(listener: &TcpListener, connections: &Arc<Connections>) -> io::Result<(TcpStream, SocketAddr, Place)> {
     let (stream, peer) = listener.accept().await?;
     stream.set_nodelay(true)?;
+    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     Ok((stream, peer, connections.enter(peer.ip()).await?))
 }
 
@@ -140,6 +146,9 @@ async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: h
     let mut request: Request = request.map(|body| Body::new(PacedBody::new(body, pace, activity)));
     request.extensions_mut().insert(PeerAddress(peer));
     match Router::clone(&web.router.load()).oneshot(request).await {
+        Ok(response) if response.headers().values().any(|value| value.len() > HEADER_VALUE_BYTES_MAX) => {
+            PlainFailure::new(StatusCode::URI_TOO_LONG, "the answer would need too long a header; send a shorter address").into_response()
+        }
         Ok(response) => response,
         Err(never) => match never {},
     }

@@ -1,8 +1,8 @@
 //! One bound for the bytes that a node holds for its clients: requests as they come, and answers that wait to be sent. Each client has
 //! a share of it (see [`Shares`]). The bodies of writes have a budget of their own.
 //!
-//! The queues of unsent answers live here, because when the bound is reached one of them has to go: that of the client which has taken
-//! nothing for the longest time. So clients that ask and do not read cannot keep others from being answered.
+//! The queues of unsent answers live here, because one of them has to go when a client needs room: the answer that has stalled for the
+//! longest time, of that client or of one that holds more. So clients that ask and do not read cannot keep others from being answered.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use crate::query::failure::QueryFailure;
 pub const REQUEST_BYTES: usize = 8 << 10;
 /// What one answer may have waiting before its writer waits too. Usual answers fit: their writer is done before the client has read them.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
-/// A client that takes nothing for this long is given up when others need the room. With pieces of 32 KiB a client gets on at 16 KiB a
-/// second.
+/// A client that takes nothing for this long is given up when others need the room. The kernel takes 64 KiB at a time
+/// (`listener::UNSENT_BYTES_MAX`), so a client has to read about 32 KiB a second.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// How often a writer that waits for room looks for stalled clients.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,6 +41,10 @@ struct State {
 /// An answer on its way to its client.
 struct Unsent {
     client: Client,
+    /// The name of the places of which its writer holds one.
+    places: &'static str,
+    /// Whether a piece was queued.
+    has_begun: bool,
     pieces: VecDeque<Bytes>,
     /// Of `pieces`, and of those that the connection has taken and not sent.
     bytes: usize,
@@ -52,8 +56,14 @@ struct Unsent {
 
 /// More bytes than allowed are held for others; later there will be room again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("requests and unread answers exceed this client's share of {0} bytes (query.bytes_in_flight_max); try again")]
+#[error("this client's requests and unread answers need more than its share of {0} bytes (query.bytes_in_flight_max); try again")]
 pub struct OverReadBudget(usize);
+
+impl From<OverReadBudget> for QueryFailure {
+    fn from(error: OverReadBudget) -> QueryFailure {
+        QueryFailure::Unavailable(error.to_string())
+    }
+}
 
 /// Bytes of a request that are held until this is dropped.
 pub struct HeldBytes {
@@ -78,27 +88,41 @@ impl ReadBudget {
         HeldBytes { budget: Arc::clone(self), client: client.clone(), bytes: 0 }
     }
 
-    /// Counts a small answer until the connection has sent it. It is never refused: the client's next request is.
-    pub fn count(self: &Arc<Self>, client: &Client, answer: Bytes) -> Bytes {
+    /// Counts a small answer until the connection has sent it. Errs when the client's share has no room for it; one of up to
+    /// [`REQUEST_BYTES`] takes the room of its request.
+    pub fn count(self: &Arc<Self>, client: &Client, answer: Bytes) -> Result<Bytes, OverReadBudget> {
         let mut held = self.held(client);
-        held.bytes = answer.len() + REQUEST_BYTES;
-        self.state.lock().shares.add(client, held.bytes);
-        Bytes::from_owner(SmallAnswer { answer, _held: held })
+        if answer.len() > REQUEST_BYTES {
+            held.grow(answer.len())?;
+        } else {
+            held.bytes = REQUEST_BYTES;
+            self.state.lock().shares.add(client, held.bytes);
+        }
+        Ok(Bytes::from_owner(SmallAnswer { answer, _held: held }))
     }
 
     /// Begins an answer: one end is written to, the other one is read by the connection.
-    pub fn answer(self: &Arc<Self>, client: &Client) -> (AnswerSender, AnswerReceiver) {
+    pub fn answer(self: &Arc<Self>, client: &Client, places: &'static str) -> (AnswerSender, AnswerReceiver) {
         let mut state = self.state.lock();
         state.last_id += 1;
         let id = state.last_id;
-        let unsent = Unsent { client: client.clone(), pieces: VecDeque::new(), bytes: 0, taken: Instant::now(), end: None, reader: None };
+        let unsent = Unsent {
+            client: client.clone(),
+            places,
+            has_begun: false,
+            pieces: VecDeque::new(),
+            bytes: 0,
+            taken: Instant::now(),
+            end: None,
+            reader: None,
+        };
         state.answers.insert(id, unsent);
         (AnswerSender { budget: Arc::clone(self), id }, AnswerReceiver { budget: Arc::clone(self), id })
     }
 
-    /// Gives up the answer that is still being written and whose client has taken nothing for the longest time, if one stalls.
-    pub fn give_up_stalled_writers(&self) {
-        if self.state.lock().give_up_stalled(|answer| answer.end.is_none()) {
+    /// Frees one of these `places`, if an answer that is still being written in one has stalled.
+    pub fn give_up_stalled_writer(&self, places: &str) {
+        if self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.places == places) {
             self.room.notify_all();
         }
     }
@@ -116,9 +140,15 @@ impl ReadBudget {
 }
 
 impl State {
-    fn give_up_stalled(&mut self, which: impl Fn(&Unsent) -> bool) -> bool {
+    /// Gives up a stalled answer of this client, or of one that holds more.
+    fn make_room_for(&mut self, client: &Client) -> bool {
+        let own = self.shares.of(client);
+        self.give_up_stalled(|answer, shares| shares.of(&answer.client) >= own)
+    }
+
+    fn give_up_stalled(&mut self, which: impl Fn(&Unsent, &Shares) -> bool) -> bool {
         let is_stalled = |answer: &Unsent| answer.bytes > 0 && answer.taken.elapsed() >= STALLED_AFTER;
-        let stalled = self.answers.iter().filter(|(_, answer)| is_stalled(answer) && which(answer));
+        let stalled = self.answers.iter().filter(|(_, answer)| is_stalled(answer) && which(answer, &self.shares));
         let Some((&id, _)) = stalled.min_by_key(|(_, answer)| answer.taken) else { return false };
         self.remove(id);
         true
@@ -144,17 +174,18 @@ impl AnswerSender {
     /// Waits for room, but not beyond the deadline. Blocks.
     pub fn send(&self, piece: Vec<u8>, deadline: Instant) -> Result<(), QueryFailure> {
         let (length, budget) = (piece.len(), &self.budget);
-        let mut state = budget.state.lock();
+        let (mut state, since) = (budget.state.lock(), Instant::now());
         loop {
             let State { shares, answers, .. } = &mut *state;
             let Some(answer) = answers.get_mut(&self.id).filter(|answer| answer.end.is_none()) else { return Err(gone()) };
-            let is_full = !shares.fits(&answer.client, answer.bytes, length);
-            // One piece may always be under way, else nothing would ever get on.
-            if answer.bytes == 0 || (!is_full && answer.bytes + length <= UNSENT_BYTES_MAX) {
+            let is_full = shares.used() > 0 && !shares.fits(&answer.client, answer.bytes, length);
+            // Of an answer that has begun one piece may always be under way, else it might never end.
+            if (answer.has_begun && answer.bytes == 0) || (!is_full && answer.bytes + length <= UNSENT_BYTES_MAX) {
                 if answer.bytes == 0 {
                     // Until now there was nothing to take.
                     answer.taken = Instant::now();
                 }
+                answer.has_begun = true;
                 answer.bytes += length;
                 answer.pieces.push_back(Bytes::from(piece));
                 answer.wake();
@@ -164,7 +195,12 @@ impl AnswerSender {
             if Instant::now() >= deadline {
                 return Err(QueryFailure::Timeout("the client took longer than the read may".to_string()));
             }
-            if is_full && state.give_up_stalled(|_| true) {
+            // By now all that had stalled is given up.
+            if !answer.has_begun && since.elapsed() > 2 * STALLED_AFTER {
+                return Err(OverReadBudget(shares.capacity()).into());
+            }
+            let client = answer.client.clone();
+            if is_full && state.make_room_for(&client) {
                 budget.room.notify_all();
                 continue;
             }
@@ -288,7 +324,7 @@ impl HeldBytes {
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverReadBudget> {
         let mut state = self.budget.state.lock();
         while !state.shares.fits(&self.client, self.bytes, bytes) && state.shares.used() > self.bytes {
-            if !state.give_up_stalled(|_| true) {
+            if !state.make_room_for(&self.client) {
                 return Err(OverReadBudget(state.shares.capacity()));
             }
             self.budget.room.notify_all();
@@ -327,7 +363,7 @@ mod tests {
     #[tokio::test]
     async fn a_piece_counts_until_it_is_sent() {
         let budget = ReadBudget::new(100);
-        let (sender, mut receiver) = budget.answer(&Client::Node);
+        let (sender, mut receiver) = budget.answer(&Client::Node, "queries");
         sender.send(vec![1; 60], soon()).expect("room");
         let piece = next(&mut receiver).await.expect("a piece").expect("good");
         assert_eq!((piece.len(), budget.used()), (60, 60));
@@ -340,7 +376,7 @@ mod tests {
     #[tokio::test]
     async fn a_writer_that_dies_is_no_end() {
         let budget = ReadBudget::new(100);
-        let (sender, mut receiver) = budget.answer(&Client::Node);
+        let (sender, mut receiver) = budget.answer(&Client::Node, "queries");
         drop(sender);
         assert!(matches!(next(&mut receiver).await, Some(Err(QueryFailure::Internal(_)))));
     }
@@ -348,11 +384,11 @@ mod tests {
     #[test]
     fn who_does_not_read_makes_room_for_others() {
         let budget = ReadBudget::new(100);
-        let (stalled, _receiver) = budget.answer(&Client::Node);
+        let (stalled, _receiver) = budget.answer(&Client::Node, "queries");
         stalled.send(vec![1; 90], soon()).expect("room");
         let mut request = budget.held(&Client::Node);
         assert_eq!(request.grow(50), Err(OverReadBudget(100)), "it may be reading");
-        let (other, _other_receiver) = budget.answer(&Client::Node);
+        let (other, _other_receiver) = budget.answer(&Client::Node, "queries");
         other.send(vec![1; 5], soon()).expect("the first piece");
         // Waits until the first client counts as stalled.
         other.send(vec![1; 50], soon()).expect("room");
@@ -363,7 +399,7 @@ mod tests {
     #[test]
     fn at_the_deadline_a_writer_gives_up() {
         let budget = ReadBudget::new(100);
-        let (sender, _receiver) = budget.answer(&Client::Node);
+        let (sender, _receiver) = budget.answer(&Client::Node, "queries");
         sender.send(vec![1; 90], soon()).expect("room");
         let late = sender.send(vec![1; 90], Instant::now() + Duration::from_millis(10));
         assert!(matches!(late, Err(QueryFailure::Timeout(_))));
@@ -373,18 +409,36 @@ mod tests {
     fn small_answers_that_are_not_read_stop_only_their_client() {
         let budget = ReadBudget::new(1 << 20);
         let (deaf, mut unread) = (Client::numbered(1), Vec::new());
+        // Requests that were let in together end together.
+        unread.extend((0..100).filter_map(|_| budget.count(&deaf, vec![1; 100_000].into()).ok()));
         while budget.held(&deaf).grow(REQUEST_BYTES).is_ok() {
-            unread.push(budget.count(&deaf, vec![1; 1000].into()));
+            unread.push(budget.count(&deaf, vec![1; 1000].into()).expect("in the room of its request"));
         }
+        assert!(budget.used() <= 1 << 20, "{}", budget.used());
         budget.held(&Client::numbered(2)).grow(REQUEST_BYTES).expect("room for others");
         drop(unread);
         assert_eq!(budget.used(), 0);
     }
 
     #[test]
+    fn a_slow_client_loses_its_answer_only_when_that_helps_a_smaller_one() {
+        let budget = ReadBudget::new(1 << 20);
+        let (slow, _receiver) = budget.answer(&Client::numbered(1), "exports");
+        slow.send(vec![1; 100_000], soon()).expect("room");
+        budget.state.lock().answers.values_mut().for_each(|answer| answer.taken -= STALLED_AFTER);
+        let mut greedy = budget.held(&Client::numbered(2));
+        greedy.grow(600_000).expect("room");
+        assert!(greedy.grow(300_000).is_err());
+        budget.give_up_stalled_writer("queries");
+        assert_eq!(budget.used(), 700_000);
+        budget.give_up_stalled_writer("exports");
+        assert_eq!(budget.used(), 600_000);
+    }
+
+    #[test]
     fn everything_is_given_back() {
         let budget = ReadBudget::new(100);
-        let (sender, receiver) = budget.answer(&Client::Node);
+        let (sender, receiver) = budget.answer(&Client::Node, "queries");
         sender.send(vec![1; 90], soon()).expect("room");
         let mut request = budget.held(&Client::Node);
         request.grow(10).expect("room");
