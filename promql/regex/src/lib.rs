@@ -11,6 +11,7 @@ mod syntax;
 mod template;
 mod search;
 
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
@@ -24,6 +25,9 @@ pub const PATTERN_BYTES_MAX: usize = 256 << 10;
 
 /// The compiled automaton of one pattern may take this much memory.
 const COMPILED_BYTES_MAX: usize = 10 << 20;
+
+/// A search with one pattern may take this much memory. See [`search_bytes`].
+const SEARCH_BYTES_MAX: usize = 64 << 20;
 
 /// A regular expression that matches a whole value or nothing; the dot matches newlines too, as in Prometheus 3.
 #[derive(Clone)]
@@ -41,15 +45,9 @@ pub struct RegexError(pub String);
 
 impl AnchoredRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
-        let too_large = || RegexError("expression too large".to_owned());
-        if pattern.len() > PATTERN_BYTES_MAX {
-            return Err(too_large());
-        }
         let parsed = syntax::parse(pattern)?;
         let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
-        let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX));
-        let compiled = meta::Builder::new().configure(limits).build_from_hir(&anchored).map_err(|_| too_large())?;
-        Ok(Self { pattern: pattern.to_owned(), compiled, names: parsed.names.into() })
+        Ok(Self { pattern: pattern.to_owned(), compiled: compile(&anchored)?, names: parsed.names.into() })
     }
 
     /// The expression as a tree, without the anchors around it: the index looks for literals in it.
@@ -62,9 +60,9 @@ impl AnchoredRegex {
         &self.pattern
     }
 
-    /// Bytes of memory of the compiled pattern, about.
+    /// Bytes of memory of the compiled pattern and of a search with it, about.
     pub fn memory_bytes(&self) -> usize {
-        self.pattern.len() + self.compiled.memory_usage()
+        self.pattern.len() + search_bytes(&self.compiled)
     }
 
     /// Whether the whole of `value` matches.
@@ -75,11 +73,37 @@ impl AnchoredRegex {
     /// Replaces the whole of `value`, if it matches, by `template`, in which `$1`, `${1}`, `$name` and `${name}` stand
     /// for groups and `$$` for a dollar sign. A name reaches as far as letters, digits and underscores do; one that no
     /// group has, and a group that took no part, stand for nothing.
+    ///
+    /// A short template can make a long text. For templates or values from outside use [`Self::try_replace`].
     pub fn replace(&self, value: &str, template: &str) -> Option<String> {
+        let Ok(replaced) = self.try_replace(value, template, |_| Ok::<(), Infallible>(()));
+        replaced
+    }
+
+    /// [`Self::replace`], which asks `reserve` for the length of the result in bytes before it makes it, and passes its error on.
+    pub fn try_replace<E>(&self, value: &str, template: &str, reserve: impl FnOnce(usize) -> Result<(), E>) -> Result<Option<String>, E> {
         let mut groups = self.compiled.create_captures();
         self.compiled.captures(value, &mut groups);
-        groups.is_match().then(|| template::expand(template, value, &groups, &self.names))
+        groups.is_match().then(|| template::expand(template, value, &groups, &self.names, reserve)).transpose()
     }
+}
+
+impl RegexError {
+    fn too_large() -> RegexError {
+        RegexError("expression too large".to_owned())
+    }
+}
+
+fn compile(tree: &Hir) -> Result<meta::Regex, RegexError> {
+    let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX));
+    let compiled = meta::Builder::new().configure(limits).build_from_hir(tree).ok();
+    compiled.filter(|compiled| search_bytes(compiled) <= SEARCH_BYTES_MAX).ok_or_else(RegexError::too_large)
+}
+
+/// A search keeps the position of every capture group for every state of the automaton.
+fn search_bytes(compiled: &meta::Regex) -> usize {
+    let groups = compiled.captures_len().saturating_sub(1);
+    compiled.memory_usage().saturating_mul(groups.max(1))
 }
 
 impl fmt::Debug for AnchoredRegex {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use regex_automata::meta;
 
-use super::{COMPILED_BYTES_MAX, PATTERN_BYTES_MAX, RegexError, syntax, template};
+use super::{RegexError, compile, syntax, template};
 
 /// A regular expression that matches parts of a text; the dot matches no newline unless the pattern says so, as in Go.
 #[derive(Clone)]
@@ -15,14 +15,8 @@ pub struct SearchRegex {
 
 impl SearchRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
-        let too_large = || RegexError("expression too large".to_owned());
-        if pattern.len() > PATTERN_BYTES_MAX {
-            return Err(too_large());
-        }
         let parsed = syntax::parse_plain(pattern)?;
-        let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX));
-        let compiled = meta::Builder::new().configure(limits).build_from_hir(&parsed.hir).map_err(|_| too_large())?;
-        Ok(Self { compiled, names: parsed.names.into() })
+        Ok(Self { compiled: compile(&parsed.hir)?, names: parsed.names.into() })
     }
 
     /// Whether a part of `text` matches.
@@ -38,11 +32,10 @@ impl SearchRegex {
         for groups in self.compiled.captures_iter(text) {
             let Some(found) = groups.get_match() else { continue };
             replaced.push_str(text.get(end..found.start()).unwrap_or_default());
-            replaced.push_str(&template::expand(template, text, &groups, &self.names));
+            let fits = |bytes: usize| if bytes.saturating_add(replaced.len()) <= bytes_max { Ok(()) } else { Err(()) };
+            let expanded = template::expand(template, text, &groups, &self.names, fits).ok()?;
+            replaced.push_str(&expanded);
             end = found.end();
-            if replaced.len() > bytes_max {
-                return None;
-            }
         }
         replaced.push_str(text.get(end..).unwrap_or_default());
         (replaced.len() <= bytes_max).then_some(replaced)

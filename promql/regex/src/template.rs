@@ -2,15 +2,30 @@
 
 use regex_automata::util::captures::Captures;
 
-/// `template` with the groups of a match of `value` put in; of groups that share a name the first that took part.
-pub(super) fn expand(template: &str, value: &str, groups: &Captures, names: &[(String, usize)]) -> String {
-    let mut expanded = String::new();
+/// `template` with the groups of a match of `value` put in. `reserve` is asked for the length in bytes before the text is made.
+pub(super) fn expand<E>(
+    template: &str,
+    value: &str,
+    groups: &Captures,
+    names: &[(String, usize)],
+    reserve: impl FnOnce(usize) -> Result<(), E>,
+) -> Result<String, E> {
+    let mut length = 0usize;
+    for_each_piece(template, value, groups, names, |piece| length = length.saturating_add(piece.len()));
+    reserve(length)?;
+    let mut expanded = String::with_capacity(length);
+    for_each_piece(template, value, groups, names, |piece| expanded.push_str(piece));
+    Ok(expanded)
+}
+
+/// Of groups that share a name, the first that took part counts.
+fn for_each_piece(template: &str, value: &str, groups: &Captures, names: &[(String, usize)], mut each: impl FnMut(&str)) {
     let mut rest = template;
     while let Some((before, behind)) = rest.split_once('$') {
-        expanded.push_str(before);
+        each(before);
         rest = behind;
         if let Some(behind) = rest.strip_prefix('$') {
-            expanded.push('$');
+            each("$");
             rest = behind;
         } else if let Some((name, behind)) = group_name(rest) {
             let of_name = || {
@@ -18,15 +33,14 @@ pub(super) fn expand(template: &str, value: &str, groups: &Captures, names: &[(S
                 candidates.find_map(|&(_, index)| groups.get_group(index))
             };
             let span = group_number(name).map_or_else(of_name, |index| groups.get_group(index));
-            expanded.push_str(span.and_then(|span| value.get(span.range())).unwrap_or(""));
+            each(span.and_then(|span| value.get(span.range())).unwrap_or(""));
             rest = behind;
         } else {
             // No name follows: the dollar sign stands for itself.
-            expanded.push('$');
+            each("$");
         }
     }
-    expanded.push_str(rest);
-    expanded
+    each(rest);
 }
 
 /// The name behind a dollar sign, and what follows it.

@@ -4,13 +4,14 @@ mod bracket_class;
 
 use regex_syntax::hir::{Capture, Class, ClassUnicode, Hir, Look, Repetition};
 
-use super::RegexError;
-use super::class;
+use super::{PATTERN_BYTES_MAX, RegexError, class};
 
 /// The greatest count in `{n,m}`, and the greatest product of nested ones.
 const REPEAT_MAX: u32 = 1000;
 /// Groups inside groups. The compiler recurses over them.
 const NESTING_MAX: usize = 250;
+/// Ranges of characters in all named classes of a pattern. The three bytes of `\pL` stand for some 700 ranges.
+const CLASS_RANGES_MAX: usize = 1 << 20;
 
 /// A pattern that was read.
 pub(super) struct Parsed {
@@ -30,7 +31,10 @@ pub(super) fn parse_plain(pattern: &str) -> Result<Parsed, RegexError> {
 }
 
 fn parse_with(pattern: &str, flags: Flags) -> Result<Parsed, RegexError> {
-    let mut parser = Parser { pattern, position: 0, flags, groups: 0, names: Vec::new(), nesting: 0 };
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(RegexError::too_large());
+    }
+    let mut parser = Parser { pattern, position: 0, flags, groups: 0, names: Vec::new(), nesting: 0, class_ranges: 0 };
     let piece = parser.alternation()?;
     if !parser.rest().is_empty() {
         return Err(refused("unexpected )", pattern));
@@ -89,6 +93,7 @@ struct Parser<'a> {
     groups: u32,
     names: Vec<(String, usize)>,
     nesting: usize,
+    class_ranges: usize,
 }
 
 impl<'a> Parser<'a> {
@@ -261,6 +266,10 @@ impl<'a> Parser<'a> {
         self.position += length;
         let written = &self.pattern[start..self.position];
         let class = class::unicode(name).ok_or_else(|| refused("invalid character class range", written))?;
+        self.class_ranges += class.ranges().len();
+        if self.class_ranges > CLASS_RANGES_MAX {
+            return Err(RegexError::too_large());
+        }
         Ok(Some(class::complement_if(self.folded(class), letter == 'P')))
     }
 
