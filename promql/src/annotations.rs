@@ -338,12 +338,15 @@ impl Annotation {
 
 /// So many different texts are kept, and later ones are not: a query may have one for each of its steps.
 const ANNOTATIONS_MAX: usize = 10_000;
+/// The same for their length together: they quote labels, which may be long.
+const ANNOTATION_BYTES_MAX: usize = 2 << 20;
 
 /// A set of annotations, each text once, in the order in which the texts first came up.
 #[derive(Clone, Debug, Default)]
 pub struct Annotations {
     list: Vec<Annotation>,
     by_text: HashMap<String, usize>,
+    text_bytes: usize,
 }
 
 impl Annotations {
@@ -355,8 +358,11 @@ impl Annotations {
     /// from left to right that is the later one, and it does not depend on where parts are evaluated.
     pub fn add(&mut self, annotation: Annotation) {
         match self.by_text.entry(annotation.kind.to_string()) {
-            std::collections::hash_map::Entry::Vacant(_) if self.list.len() >= ANNOTATIONS_MAX => {}
             std::collections::hash_map::Entry::Vacant(entry) => {
+                if self.list.len() >= ANNOTATIONS_MAX || self.text_bytes + entry.key().len() > ANNOTATION_BYTES_MAX {
+                    return;
+                }
+                self.text_bytes += entry.key().len();
                 entry.insert(self.list.len());
                 self.list.push(annotation);
             }

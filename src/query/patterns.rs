@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use promql::function_signatures::Function;
 use promql::lexer::{Language, Lexer};
 use promql::literal::unquote;
 use promql::regex::AnchoredRegex;
@@ -23,19 +24,47 @@ pub struct PatternBudget {
     known: HashMap<String, usize>,
 }
 
+/// A parenthesis or brace that is open.
+enum Bracket {
+    /// With the position of the present argument, from 0.
+    LabelReplace {
+        argument: usize,
+    },
+    AroundPattern,
+    Other,
+}
+
+impl Bracket {
+    fn is_at_pattern(&self) -> bool {
+        matches!(self, Bracket::LabelReplace { argument: 4 } | Bracket::AroundPattern)
+    }
+}
+
 impl PatternBudget {
-    /// Counts the patterns of a query or selector before it is parsed. Each is compiled alone, so that no more than one is in memory.
+    /// Counts the patterns of matchers and of `label_replace` before a text is parsed. Each is compiled alone, so that no more than one is in memory.
     /// What is wrong with the text, its parser will say.
     pub fn take(&mut self, text: &str) -> Result<(), QueryFailure> {
         let mut lexer = Lexer::new(text, Language::Expression);
-        let mut is_pattern = false;
+        let mut open: Vec<Bracket> = Vec::new();
+        let (mut follows_operator, mut follows_label_replace) = (false, false);
         while let Ok(token) = lexer.next_token() {
+            let in_pattern = open.last().is_some_and(Bracket::is_at_pattern);
             match token.kind {
                 TokenKind::EndOfInput => break,
-                TokenKind::String if is_pattern => self.count(token.text)?,
+                TokenKind::String if follows_operator || in_pattern => self.count(token.text)?,
+                TokenKind::LeftParen if follows_label_replace => open.push(Bracket::LabelReplace { argument: 0 }),
+                TokenKind::LeftParen if in_pattern => open.push(Bracket::AroundPattern),
+                TokenKind::LeftParen | TokenKind::LeftBrace => open.push(Bracket::Other),
+                TokenKind::RightParen | TokenKind::RightBrace => drop(open.pop()),
+                TokenKind::Comma => {
+                    if let Some(Bracket::LabelReplace { argument }) = open.last_mut() {
+                        *argument += 1;
+                    }
+                }
                 _ => {}
             }
-            is_pattern = matches!(token.kind, TokenKind::EqualRegex | TokenKind::NotEqualRegex);
+            follows_operator = matches!(token.kind, TokenKind::EqualRegex | TokenKind::NotEqualRegex);
+            follows_label_replace = token.text == Function::LabelReplace.name();
         }
         Ok(())
     }
@@ -92,5 +121,16 @@ mod tests {
         for text in ["", "{", r#"{a=~"("}"#, "up{a=~", "\u{0}", r#"{a=~"x"#] {
             assert!(PatternBudget::default().take(text).is_ok(), "{text}");
         }
+    }
+
+    #[test]
+    fn patterns_of_label_replace_count() {
+        let nested = |arguments: &str| {
+            let query = (0..200).fold(r#"up{a="b",c="d"}"#.to_owned(), |inner, _| format!("label_replace # why\n({inner}, {arguments})"));
+            PatternBudget::default().take(&query)
+        };
+        assert!(nested(r#""a", "b", "c", ".{1000}""#).is_err());
+        assert!(nested(r#""a", ("b"), "c", ((".{1000}"))"#).is_err());
+        assert!(nested(r#""a", ".{1000}", ".{1000}", "(.*)""#).is_ok());
     }
 }

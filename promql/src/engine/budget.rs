@@ -7,6 +7,7 @@ use std::time::Instant;
 use super::column::{Column, SAMPLE_BYTES};
 use super::error::QueryError;
 use super::options::{EngineOptions, QueryOptions};
+use crate::histogram::FloatHistogram;
 
 /// In which part of the engine a limit is hit.
 const EVALUATION: &str = QueryError::EVALUATION;
@@ -141,10 +142,22 @@ impl Budget {
         if self.samples.load(Ordering::Relaxed) + samples > self.samples_max {
             return Err(QueryError::TooManySamples(EXECUTION));
         }
-        if self.bytes.load(Ordering::Relaxed) + samples * SAMPLE_BYTES > self.bytes_max {
+        self.check_bytes(samples * SAMPLE_BYTES)
+    }
+
+    /// Errs when `bytes` would not fit beside what is held now.
+    pub fn check_bytes(&self, bytes: usize) -> Result<(), QueryError> {
+        if self.bytes.load(Ordering::Relaxed).saturating_add(bytes) > self.bytes_max {
             return Err(QueryError::TooMuchMemory(EXECUTION));
         }
         Ok(())
+    }
+
+    /// Errs when a series could not have a copy of its largest histogram at every step. Functions and operators make such copies of a
+    /// whole series before it is charged.
+    pub fn check_histograms<'h>(&self, histograms: impl Iterator<Item = &'h Arc<FloatHistogram>>, steps: usize) -> Result<(), QueryError> {
+        let largest = histograms.map(|histogram| histogram.size_in_samples()).max();
+        largest.map_or(Ok(()), |samples| self.check_bytes(steps.saturating_mul(samples * SAMPLE_BYTES)))
     }
 
     pub fn samples_peak(&self) -> usize {
@@ -152,7 +165,12 @@ impl Budget {
     }
 }
 
-impl Charge<'_> {
+impl<'b> Charge<'b> {
+    /// See [`Budget::ticker`].
+    pub fn ticker(&self) -> Ticker<'b> {
+        self.budget.ticker()
+    }
+
     /// Holds `samples` more.
     pub fn add(&mut self, samples: usize) -> Result<(), QueryError> {
         let total = self.budget.samples.fetch_add(samples, Ordering::Relaxed) + samples;
@@ -182,12 +200,6 @@ impl Charge<'_> {
         self.release();
         self.add(samples)?;
         self.add_bytes(samples * SAMPLE_BYTES)
-    }
-
-    /// Holds what `other` held.
-    pub fn absorb(&mut self, mut other: Charge) {
-        self.samples += std::mem::take(&mut other.samples);
-        self.bytes += std::mem::take(&mut other.bytes);
     }
 
     fn release(&mut self) {

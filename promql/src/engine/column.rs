@@ -23,9 +23,14 @@ pub fn is_metadata(name: &str) -> bool {
     matches!(name, METRIC_NAME | TYPE_LABEL | UNIT_LABEL)
 }
 
-/// Bytes of a series without values.
+/// Name and value of a label up to this length count as shared with other series.
+const SHARED_LABEL_BYTES: usize = 64;
+
+/// Bytes of a series without values. Long labels count for every series that has them, even where the series share one copy: they are
+/// hashed, compared and written into the answer once for each.
 pub fn series_bytes(labels: &Labels) -> usize {
-    size_of::<Column>() + labels.len() * size_of::<Label>()
+    let label_bytes = |label: &Label| size_of::<Label>() + (label.name.len() + label.value.len()).saturating_sub(SHARED_LABEL_BYTES);
+    size_of::<Column>() + labels.iter().map(label_bytes).sum::<usize>()
 }
 
 /// The values of one series at the steps of a grid.
@@ -119,8 +124,7 @@ impl Column {
         }
     }
 
-    /// Bytes of memory that it takes, about. Texts of labels are shared with those who gave them, and histograms that hold over
-    /// several steps are one.
+    /// Bytes of memory that it takes, about. A histogram that holds over several steps counts once.
     pub fn bytes(&self) -> usize {
         let mut histograms = 0;
         let mut last: Option<&Arc<FloatHistogram>> = None;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::budget::Charge;
-use super::super::column::{Column, is_absent, series_bytes};
+use super::super::column::{Column, SAMPLE_BYTES, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::plan::Text;
 use super::grouping::{GroupIndex, GroupLabels};
@@ -38,12 +38,17 @@ impl ValueCounts {
     pub fn add(&mut self, column: &Column, charge: &mut Charge) -> Result<(), QueryError> {
         // Values often stay the same from step to step; so does then the group.
         let mut last: Option<(u64, usize)> = None;
+        let mut ticker = charge.ticker();
+        let work = (series_bytes(&column.labels) + self.label.len()) / SAMPLE_BYTES;
         for step in 0..self.steps {
             let Some(value) = column.value(step) else { continue };
             let bits = value.float().map(f64::to_bits);
             let group = match last {
                 Some((last_bits, group)) if Some(last_bits) == bits => group,
-                _ => self.group_of(&with_value(&column.labels, &self.label, &value), charge)?,
+                _ => {
+                    ticker.tick(work)?;
+                    self.group_of(&with_value(&column.labels, &self.label, &value), charge)?
+                }
             };
             last = bits.map(|bits| (bits, group));
             count(&mut self.counts[group].floats[step], 1.0);
@@ -68,7 +73,7 @@ impl ValueCounts {
         if group == self.counts.len() {
             let labels = &self.index.groups()[group];
             charge.add(self.steps)?;
-            charge.add_bytes(series_bytes(labels) + labels.get(&self.label).len() + self.steps * size_of::<f64>())?;
+            charge.add_bytes(series_bytes(labels) + self.steps * size_of::<f64>())?;
             self.counts.push(Column::empty(labels.clone(), self.steps));
         }
         Ok(group)

@@ -6,7 +6,7 @@
 use hashbrown::HashMap;
 
 use super::super::budget::{Budget, Charge, Ticker};
-use super::super::column::Column;
+use super::super::column::{Column, SAMPLE_BYTES};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::notes::Notes;
@@ -14,9 +14,9 @@ use super::super::plan::VectorVector;
 use super::element::Operation;
 pub use super::result_labels::NameRemoval;
 use super::result_labels::result_labels;
-use super::signatures::{Signatures, by_signature, matched_labels};
+use super::signatures::{Signatures, by_signature, matched_labels, work};
 use crate::ast::Cardinality;
-use crate::labels::Labels;
+use crate::labels::{Label, Labels};
 use crate::sample::SampleValue;
 
 /// The matched series of `left` and `right`.
@@ -28,7 +28,7 @@ pub fn match_vectors(
     removal: NameRemoval,
     notes: &mut Notes,
 ) -> Result<Vec<Column>, QueryError> {
-    let mut signatures = Signatures::new(left, right, &operation.matching);
+    let mut signatures = Signatures::new(left, right, &operation.matching, &mut budget.ticker())?;
     let (mut many, mut one) = (left, right);
     if operation.matching.cardinality == Cardinality::OneToMany {
         std::mem::swap(&mut many, &mut one);
@@ -44,7 +44,7 @@ pub fn match_vectors(
     matcher.matched.resize(signatures.count, Vec::new());
     matcher.check_one_side(many, one, &ones, &mut ticker)?;
     for (column, signature) in many.iter().zip(&signatures.left) {
-        ticker.tick(grid.steps)?;
+        ticker.tick(grid.steps + work(column, &operation.matching))?;
         if let ([only], 1, true) = (&ones[*signature][..], many_of[*signature], operation.matching.fill.is_empty()) {
             matcher.only_pair(column, &one[*only], notes)?;
             continue;
@@ -178,6 +178,9 @@ impl SeriesPairs<'_> {
             result = Some(at);
             self.take(at, signature, step)?;
             if let Some(value) = given(operation, value, holds) {
+                if let SampleValue::Histogram(histogram) = &value {
+                    self.charge.add_bytes(histogram.size_in_samples() * SAMPLE_BYTES)?;
+                }
                 self.results[at].column.set(step, Some(value));
             }
         }
@@ -234,8 +237,8 @@ impl SeriesPairs<'_> {
 
     fn duplicate(&self, first: &Labels, second: &Labels) -> QueryError {
         let side = if self.operation.matching.cardinality == Cardinality::OneToMany { "left" } else { "right" };
-        let group = matched_labels(second, &self.operation.matching);
-        let (mut first, mut second) = (first.to_string(), second.to_string());
+        let group = shortened(&matched_labels(second, &self.operation.matching));
+        let (mut first, mut second) = (shortened(first).to_string(), shortened(second).to_string());
         if first > second {
             std::mem::swap(&mut first, &mut second);
         }
@@ -244,4 +247,10 @@ impl SeriesPairs<'_> {
              many-to-many matching not allowed: matching labels must be unique on one side"
         ))
     }
+}
+
+/// For an error message. Stored values are never longer, but those that functions make can be.
+fn shortened(labels: &Labels) -> Labels {
+    const VALUE_BYTES_MAX: usize = 16 << 10;
+    labels.iter().map(|label| Label::new(label.name.clone(), &label.value[..label.value.floor_char_boundary(VALUE_BYTES_MAX)])).collect()
 }

@@ -17,7 +17,7 @@ pub fn combine(
     grid: &Grid,
     budget: &Budget,
 ) -> Result<Vec<Column>, QueryError> {
-    let signatures = Signatures::new(&left, &right, matching);
+    let signatures = Signatures::new(&left, &right, matching, &mut budget.ticker())?;
     let mut charge = budget.charge();
     charge.add_bytes(signatures.count * grid.steps)?;
     let mut ticker = budget.ticker();

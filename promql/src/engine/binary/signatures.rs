@@ -4,7 +4,9 @@ use std::hash::{BuildHasher, Hash, Hasher};
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
+use super::super::budget::Ticker;
 use super::super::column::Column;
+use super::super::error::QueryError;
 use crate::ast::{MatchingMode, VectorMatching};
 use crate::labels::{Label, Labels, METRIC_NAME};
 
@@ -21,6 +23,11 @@ fn is_matched(name: &str, matching: &VectorMatching) -> bool {
     }
 }
 
+/// As how many samples it counts to match the labels of a series: each is compared with each name that the operator lists.
+pub fn work(column: &Column, matching: &VectorMatching) -> usize {
+    column.labels.len() * (matching.labels.len() + matching.include.len())
+}
+
 /// A number for each series of both sides; series with the same number may meet.
 #[derive(Debug)]
 pub struct Signatures {
@@ -30,7 +37,12 @@ pub struct Signatures {
 }
 
 impl Signatures {
-    pub fn new(left: &[Column], right: &[Column], matching: &VectorMatching) -> Signatures {
+    pub fn new<'c>(
+        left: &'c [Column],
+        right: &'c [Column],
+        matching: &VectorMatching,
+        ticker: &mut Ticker,
+    ) -> Result<Signatures, QueryError> {
         let hasher = DefaultHashBuilder::default();
         let hash = |labels: &Labels| {
             let mut state = hasher.build_hasher();
@@ -50,9 +62,12 @@ impl Signatures {
             numbers.insert_unique(hash_here, firsts.len() - 1, |known| hash(firsts[*known]));
             firsts.len() - 1
         };
-        let left = left.iter().map(|column| number(&column.labels)).collect();
-        let right = right.iter().map(|column| number(&column.labels)).collect();
-        Signatures { left, right, count: firsts.len() }
+        let mut numbers_of = |columns: &'c [Column]| {
+            let numbered = |column: &'c Column| ticker.tick(work(column, matching)).map(|()| number(&column.labels));
+            columns.iter().map(numbered).collect::<Result<Vec<usize>, QueryError>>()
+        };
+        let (left, right) = (numbers_of(left)?, numbers_of(right)?);
+        Ok(Signatures { left, right, count: firsts.len() })
     }
 }
 

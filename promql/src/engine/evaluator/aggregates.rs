@@ -32,6 +32,7 @@ impl<'a> Evaluator<'a> {
             }
             (AggregateOp::TopK | AggregateOp::BottomK | AggregateOp::LimitK | AggregateOp::LimitRatio, Some(parameter)) => {
                 let parameter = self.scalar(parameter, grid, notes)?;
+                let _held = self.budget.hold_numbers(parameter.len(), 1)?;
                 // A parameter that makes no sense is an error, but one that the child may have comes first, in whichever part.
                 let offer = if selection::makes_sense(&parameter) { self.subplan(node, grid) } else { None };
                 let columns = match self.streams(&aggregate.child) {
@@ -45,6 +46,7 @@ impl<'a> Evaluator<'a> {
                     Some(parameter) => self.scalar(parameter, grid, notes)?,
                     None => Vec::new(),
                 };
+                let _held = self.budget.hold_numbers(parameter.len(), 1)?;
                 let (groups, _charge) = self.groups(aggregate, self.subplan(node, grid), grid, notes)?;
                 if aggregate.op == AggregateOp::Quantile {
                     note_quantiles(aggregate, &parameter, notes);
@@ -65,6 +67,7 @@ impl<'a> Evaluator<'a> {
         let site = AggregationSite { op: aggregate.op, position: aggregate.child_position };
         let new = || (Groups::new(site, &aggregate.grouping, grid.steps), self.budget.charge());
         let push = |(groups, charge): &mut (Groups, Charge), column: &mut Column, notes: &mut Notes| {
+            self.budget.check_work(aggregate.grouping.labels.len() * column.labels.len())?;
             let before = groups.len();
             let bytes = groups.add(column, notes);
             charge.add((groups.len() - before) * grid.steps)?;

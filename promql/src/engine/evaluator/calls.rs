@@ -17,39 +17,37 @@ use super::sink::{Offer, PartOptions, Sink, columns_into};
 use super::{Charge, Evaluator, Vector};
 use crate::annotations::AnnotationKind;
 use crate::function_signatures::Function;
-use crate::labels::Labels;
 use crate::number::open_metrics;
 use crate::position::PositionRange;
-
-const LABELS_IN_SAMPLES: usize = 100;
 
 impl<'a> Evaluator<'a> {
     pub(super) fn call(&self, call: &Call, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
         match (call.function, call.args.as_slice()) {
             (Function::Vector, [scalar]) => {
-                let mut column = Column::empty(Labels::empty(), grid.steps);
-                column.floats = self.scalar(&scalar.node, grid, notes)?;
-                self.charged(vec![column])
+                let floats = self.scalar(&scalar.node, grid, notes)?;
+                self.charged(vec![Column { floats, ..Column::default() }])
             }
             (Function::Absent, [vector]) => self.absent(call, &vector.node, grid, notes),
             (Function::LabelReplace, [vector, target, replacement, source, pattern]) => {
                 let (target, replacement, source) = (text(target)?, text(replacement)?, text(source)?);
                 let change = LabelReplacement::new(target, replacement, source, text(pattern)?)?;
-                self.change_labels(&vector.node, grid, notes, |column| change.apply(column))
+                self.change_labels(&vector.node, grid, notes, |column, charge| change.apply(column, charge))
             }
             (Function::LabelJoin, [vector, target, separator, sources @ ..]) => {
                 let sources = sources.iter().map(text).collect::<Result<Vec<_>, _>>()?;
                 let change = LabelJoin::new(text(target)?, text(separator)?, &sources)?;
-                self.change_labels(&vector.node, grid, notes, |column| change.apply(column))
+                self.change_labels(&vector.node, grid, notes, |column, charge| change.apply(column, charge))
             }
             (Function::Sort | Function::SortDesc | Function::SortByLabel | Function::SortByLabelDesc, [vector, labels @ ..]) => {
                 self.sort(call, &vector.node, labels, grid, notes)
             }
             (Function::HistogramQuantile, [quantile, vector]) => {
+                let _held = self.budget.hold_numbers(grid.steps, 1)?;
                 let quantiles = self.quantiles(quantile, grid, notes)?;
                 self.histogram_call(&Question::Quantile(&quantiles), vector, grid, notes)
             }
             (Function::HistogramFraction, [lower, upper, vector]) => {
+                let _held = self.budget.hold_numbers(grid.steps, 2)?;
                 let lower = self.scalar(&lower.node, grid, notes)?;
                 let upper = self.scalar(&upper.node, grid, notes)?;
                 self.histogram_call(&Question::Fraction { lower: &lower, upper: &upper }, vector, grid, notes)
@@ -73,18 +71,17 @@ impl<'a> Evaluator<'a> {
         node: &Node,
         grid: &Grid,
         notes: &mut Notes,
-        change: impl Fn(&mut Column) -> usize,
+        change: impl Fn(&mut Column, &mut Charge) -> Result<(), QueryError>,
     ) -> Result<Vector<'a>, QueryError> {
         let mut vector = self.vector(node, grid, notes)?;
-        let (mut ticker, mut texts) = (self.budget.ticker(), self.budget.charge());
+        let mut texts = self.budget.charge();
         for column in &mut vector.columns {
-            // New labels cost about as much as so many samples.
-            ticker.tick(grid.steps + LABELS_IN_SAMPLES)?;
-            texts.add_bytes(change(column))?;
+            self.budget.check_time()?;
+            change(column, &mut texts)?;
         }
-        let mut changed = self.charged(same_labels::merge(vector.columns)?)?;
-        changed.charge.absorb(texts);
-        Ok(changed)
+        let columns = same_labels::merge(vector.columns)?;
+        drop((vector.charge, texts));
+        self.charged(columns)
     }
 
     fn sort(&self, call: &Call, node: &Node, labels: &[Argument], grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
@@ -175,6 +172,9 @@ impl<'a> Evaluator<'a> {
     ) -> Result<Vector<'a>, QueryError> {
         let given = self.vector(&vector.node, grid, notes)?;
         let histograms = Histograms::gather(&given.columns, vector.position, self.naming(), notes);
+        // What `gather` made stays while the quantiles are evaluated.
+        let mut gathered = self.budget.charge();
+        gathered.add_bytes(given.columns.iter().map(|column| series_bytes(&column.labels)).sum())?;
         let (mut answers, mut charge) = (Vec::new(), self.budget.charge());
         for quantile in quantiles {
             let quantiles = self.quantiles(quantile, grid, notes)?;

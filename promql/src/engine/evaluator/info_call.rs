@@ -9,7 +9,7 @@ use super::super::plan::{Call, HistogramDetail, Node, Selector};
 use super::super::same_labels;
 use super::reading::Each;
 use super::sink::PartOptions;
-use super::{Column, Evaluator, Vector};
+use super::{Charge, Column, Evaluator, Vector};
 use crate::ast::Extension;
 use crate::matcher::Matcher;
 use crate::position::PositionRange;
@@ -21,13 +21,13 @@ impl<'a> Evaluator<'a> {
         let query = InfoQuery::new(&call.matchers)?;
         let infos = match query.selection(&base.columns)? {
             Some(matchers) => self.info_series(call, matchers, grid, notes)?,
-            None => Vec::new(),
+            None => self.charged(Vec::new())?,
         };
-        self.charged(same_labels::merge(query.combine(&base.columns, &infos, grid, self.budget)?)?)
+        self.charged(same_labels::merge(query.combine(&base.columns, &infos.columns, grid, self.budget)?)?)
     }
 
     /// Info series; their values are the times of the samples that hold.
-    fn info_series(&self, call: &Call, matchers: Vec<Matcher>, grid: &Grid, notes: &mut Notes) -> Result<Vec<Column>, QueryError> {
+    fn info_series(&self, call: &Call, matchers: Vec<Matcher>, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
         let (at_ms, offset_ms) = call.info_time;
         let hints = SelectHints { step_ms: grid.step_ms, ..SelectHints::default() };
         let position = PositionRange::default();
@@ -37,8 +37,8 @@ impl<'a> Evaluator<'a> {
             &selector,
             self.instant_range(&selector, grid),
             grid,
-            PartOptions { new: &Vec::new, offer: None, labels: None },
-            &Each::Series(&|columns: &mut Vec<Column>, scratch, notes| {
+            PartOptions { new: &|| (Vec::new(), self.budget.charge()), offer: None, labels: None },
+            &Each::Series(&|(columns, charge): &mut (Vec<Column>, Charge), scratch, notes| {
                 let buffer = &scratch.buffer;
                 let mut column = Column::empty(buffer.labels.clone(), grid.steps);
                 let mut has_histograms = false;
@@ -52,12 +52,13 @@ impl<'a> Evaluator<'a> {
                     return Err(QueryError::execution(text));
                 }
                 if !column.is_empty() {
+                    charge.add_bytes(column.bytes())?;
                     columns.push(column);
                 }
                 Ok(())
             }),
             notes,
         )?;
-        Ok(parts.into_iter().flatten().collect())
+        self.charged(parts.into_iter().flat_map(|(columns, _)| columns).collect())
     }
 }

@@ -151,6 +151,7 @@ impl<'a> Evaluator<'a> {
         let mut columns = Vec::with_capacity(vector.columns.len());
         for column in vector.columns {
             ticker.tick(grid.steps)?;
+            self.budget.check_histograms(column.histograms.iter().flatten(), grid.steps)?;
             let column = broadcast(column, grid);
             charge.add_column(&column)?;
             columns.push(column);

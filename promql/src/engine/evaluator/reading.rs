@@ -131,6 +131,7 @@ impl Evaluator<'_> {
             if how.without_buckets {
                 drop_buckets(&mut scratch.buffer);
             }
+            self.budget.check_histograms(scratch.buffer.histograms.iter().map(|(_, histogram)| histogram), how.grid.steps)?;
             return Ok(true);
         }
         Ok(false)

@@ -103,8 +103,8 @@ impl Evaluator<'_> {
                 self.fold(&operation.vector, grid, &sink.before(&apply), notes)
             }
             Node::Call(call) => {
+                let _held = self.budget.hold_numbers(grid.steps, call.args.len() - 1)?;
                 let scalars = call.args[1..].iter().map(|arg| self.scalar(&arg.node, grid, notes)).collect::<Result<Vec<_>, _>>()?;
-                let _held = self.budget.hold_numbers(grid.steps, scalars.len())?;
                 let apply = |state: &mut S, column: &mut Column, notes: &mut Notes| {
                     self.budget.check_work(grid.steps)?;
                     elementwise::apply(call.function, column, &scalars);
@@ -210,8 +210,8 @@ impl Evaluator<'_> {
     }
 
     fn fold_range_call<S: Send>(&self, call: &RangeCall, grid: &Grid, sink: &Sink<'_, S>, notes: &mut Notes) -> Result<Vec<S>, QueryError> {
+        let _held = self.budget.hold_numbers(grid.steps, call.scalars.len())?;
         let scalars = call.scalars.iter().map(|scalar| self.scalar(scalar, grid, notes)).collect::<Result<Vec<_>, _>>()?;
-        let _held = self.budget.hold_numbers(grid.steps, scalars.len())?;
         let function = RangeFunction::new(call, *grid, self.lookback_ms, &scalars, self.budget);
         let start_times = if self.options.start_timestamps { start_times_of(call.function) } else { StartTimes::Ignore };
         let drop_name = !keeps_metric_name(call.function);

@@ -38,6 +38,7 @@ impl<'a> Evaluator<'a> {
         let (mut buffer, mut split) = (SeriesBuffer::default(), SplitSeries::default());
         for column in vector.columns {
             self.budget.check_time()?;
+            self.budget.check_histograms(column.histograms.iter().flatten(), grid.steps.max(inner.steps))?;
             buffer.clear();
             buffer.labels = column.labels.clone();
             for step in (0..inner.steps).filter(|step| column.is_present(*step)) {
@@ -55,9 +56,8 @@ impl<'a> Evaluator<'a> {
 
     fn evaluate_subquery(&self, subquery: &Subquery, inner: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
         if subquery.is_scalar {
-            let mut column = super::Column::empty(crate::labels::Labels::empty(), inner.steps);
-            column.floats = self.scalar(&subquery.expr, inner, notes)?;
-            return self.charged(vec![column]);
+            let floats = self.scalar(&subquery.expr, inner, notes)?;
+            return self.charged(vec![super::Column { floats, ..super::Column::default() }]);
         }
         self.vector(&subquery.expr, inner, notes)
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::super::budget::Budget;
-use super::super::column::{Column, is_absent};
+use super::super::column::{Column, SAMPLE_BYTES, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
 use crate::labels::{Labels, LabelsBuilder, METRIC_NAME};
@@ -72,8 +72,8 @@ impl InfoQuery {
         }
         for column in base {
             ticker.tick(grid.steps)?;
-            charge.add_bytes(column.bytes())?;
             if self.is_info_series(&column.labels) {
+                charge.add_bytes(column.bytes())?;
                 combined.push(column.clone());
                 continue;
             }
@@ -86,10 +86,12 @@ impl InfoQuery {
                     continue;
                 }
                 let labels = self.enriched(&column.labels, &holding)?;
-                let at = results.iter().position(|result| result.labels == labels).unwrap_or_else(|| {
+                ticker.tick(results.len() + series_bytes(&labels) / SAMPLE_BYTES)?;
+                let at = results.iter().position(|result| result.labels == labels).unwrap_or(results.len());
+                if at == results.len() {
+                    charge.add_bytes(series_bytes(&labels) + grid.steps * size_of::<f64>())?;
                     results.push(Column { drop_name: column.drop_name, ..Column::empty(labels, grid.steps) });
-                    results.len() - 1
-                });
+                }
                 results[at].set(step, column.value(step));
             }
             combined.append(&mut results);

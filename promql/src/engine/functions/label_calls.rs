@@ -2,11 +2,17 @@
 
 use std::sync::Arc;
 
+use super::super::budget::Charge;
 use super::super::column::Column;
 use super::super::error::QueryError;
 use super::super::plan::Text;
 use crate::labels::METRIC_NAME;
 use crate::regex::AnchoredRegex;
+
+/// No stored label is longer than this; only functions make longer ones.
+const STORED_LABEL_BYTES_MAX: usize = 64 << 10;
+/// Length of such a value times the size of the pattern. One match cannot be canceled, and this bounds it to seconds.
+const MATCH_WORK_MAX: usize = 1 << 34;
 
 /// Where `label_replace` looks and what it writes.
 pub struct LabelReplacement {
@@ -29,10 +35,17 @@ impl LabelReplacement {
         Ok(LabelReplacement { target: name.clone(), replacement, source, pattern: regex })
     }
 
-    /// Answers how many bytes of text that made.
-    pub fn apply(&self, column: &mut Column) -> usize {
-        let value = self.pattern.replace(column.labels.get(&self.source), &self.replacement);
-        value.map_or(0, |value| set(column, &self.target, value))
+    /// The new label is charged before it is made.
+    pub fn apply(&self, column: &mut Column, charge: &mut Charge) -> Result<(), QueryError> {
+        let source = column.labels.get(&self.source);
+        if source.len() > STORED_LABEL_BYTES_MAX && source.len().saturating_mul(self.pattern.memory_bytes()) > MATCH_WORK_MAX {
+            let text = format!("a label of {} bytes is too long for the regular expression in label_replace(); shorten it", source.len());
+            return Err(QueryError::execution(text));
+        }
+        if let Some(value) = self.pattern.try_replace(source, &self.replacement, |bytes| charge.add_bytes(self.target.len() + bytes))? {
+            set(column, &self.target, value);
+        }
+        Ok(())
     }
 }
 
@@ -55,20 +68,21 @@ impl LabelJoin {
         Ok(LabelJoin { target: target.value.clone(), separator: separator.value.clone(), sources })
     }
 
-    /// Answers how many bytes of text that made.
-    pub fn apply(&self, column: &mut Column) -> usize {
+    /// The new label is charged before it is made.
+    pub fn apply(&self, column: &mut Column, charge: &mut Charge) -> Result<(), QueryError> {
         let values: Vec<&str> = self.sources.iter().map(|source| column.labels.get(source)).collect();
+        let separators = self.separator.len() * values.len().saturating_sub(1);
+        charge.add_bytes(self.target.len() + separators + values.iter().map(|value| value.len()).sum::<usize>())?;
         let value = values.join(&self.separator);
-        set(column, &self.target, value)
+        set(column, &self.target, value);
+        Ok(())
     }
 }
 
-fn set(column: &mut Column, target: &Arc<str>, value: String) -> usize {
-    let bytes = value.len();
+fn set(column: &mut Column, target: &Arc<str>, value: String) {
     column.labels = column.labels.with(target.clone(), value);
     if &**target == METRIC_NAME {
         // The name was just given; no function before shall take it away.
         column.drop_name = false;
     }
-    bytes
 }

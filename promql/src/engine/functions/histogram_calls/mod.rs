@@ -16,6 +16,9 @@ use crate::position::PositionRange;
 use crate::sample::SampleValue;
 use classic_histogram::ClassicBucket;
 
+/// So much of a label is quoted in a warning. No stored value is longer.
+const QUOTED_BYTES_MAX: usize = 16 << 10;
+
 /// What is asked of each histogram; numbers have one value a step.
 pub enum Question<'a> {
     Quantile(&'a [f64]),
@@ -51,7 +54,8 @@ impl<'a> Histograms<'a> {
         for (at, column) in columns.iter().enumerate().filter(|(_, column)| column.has_floats()) {
             let bound = column.labels.get(BUCKET_LABEL);
             let Ok(upper) = bound.parse::<f64>() else {
-                let kind = AnnotationKind::BadBucketLabel { metric: histograms.metric(&column.labels), value: bound.to_owned() };
+                let value = bound[..bound.floor_char_boundary(QUOTED_BYTES_MAX)].to_owned();
+                let kind = AnnotationKind::BadBucketLabel { metric: histograms.metric(&column.labels), value };
                 notes.push(kind, position);
                 continue;
             };

@@ -3,6 +3,7 @@
 mod natural_order;
 
 use std::cmp::Ordering;
+use std::collections::HashSet;
 
 use super::super::column::Column;
 use super::super::plan::Text;
@@ -26,6 +27,9 @@ pub fn sort_by_value(function: Function, columns: &mut Vec<Column>) {
 /// Sorts the series of a vector by the values of `labels`, as people read them; equal ones by all labels.
 pub fn sort_by_label(function: Function, columns: &mut [Column], labels: &[&Text]) {
     let descending = function == Function::SortByLabelDesc;
+    // Sorting cannot be canceled, so names that decide nothing are left out: repeated ones, and those that no series has.
+    let mut present: HashSet<&str> = columns.iter().flat_map(|column| &column.labels).map(|label| &*label.name).collect();
+    let labels: Vec<&Text> = labels.iter().copied().filter(|name| present.remove(&*name.value)).collect();
     columns.sort_by(|left, right| {
         let by_label = |name: &&Text| natural_order(left.labels.get(&name.value), right.labels.get(&name.value));
         let ordering = labels.iter().map(by_label).find(|ordering| ordering.is_ne()).unwrap_or(Ordering::Equal);
