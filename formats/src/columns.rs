@@ -20,26 +20,10 @@ use storage::{Exemplar, Histogram, Metadata, histogram};
 
 use crate::decode_error::DecodeError;
 use crate::label_forms::{self, LabelProblem};
-pub use crate::staged::{KeptLabels, KeyForm, MetadataReferences, RefusedSeries, Staged};
+use crate::request_limits::side_bytes_max;
+pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_ENTRIES_MAX, arena_bytes_max};
+pub use crate::staged::{KeptLabels, KeyForm, RefusedSeries, Staged};
 use crate::staged::{Series, StagedHistogram};
-
-/// So many refused series are listed one by one; further ones are counted in the last entry. A hostile request could
-/// hold millions.
-pub const REFUSED_LISTED_MAX: usize = 64;
-
-/// A few bytes of a body can mean a series, which takes some hundred bytes until it is written. Senders pack thousands into a request, and
-/// imports are cut into blocks.
-pub const SERIES_MAX: usize = 1 << 20;
-
-/// Exemplars, and as many entries of metadata, that one request may carry; a few bytes of a body can mean one. What comes
-/// after is not stored.
-pub const SIDE_ENTRIES_MAX: usize = 100_000;
-
-/// Bound of the labels that a request of so many bytes may spell out in the arena: few bytes of references can mean many of
-/// labels. Honest requests stay below 16 times their size.
-pub fn arena_bytes_max(body_bytes: usize) -> usize {
-    (32 * body_bytes).clamp(1 << 20, 64 << 20)
-}
 
 /// One parsed request.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +43,10 @@ pub struct SampleColumns {
     /// Exemplars that cannot be stored: labels too long, twice or no text, or too many in one request.
     pub exemplars_refused: usize,
     pub metadata: Vec<Metadata>,
+    /// Memory of `exemplars` and `metadata`.
+    side_bytes: usize,
+    /// See [`Self::spelled_kept_bytes`].
+    spelled_kept_bytes: usize,
     pub refused: Vec<RefusedSeries>,
     /// Series of a text format whose keys stand in the arena, and where their lines begin in the body.
     places: Vec<(u32, u32)>,
@@ -69,8 +57,6 @@ pub struct SampleColumns {
     left_out: Option<Arc<str>>,
     /// Whether a key may hold more than labels.
     presumes: bool,
-    /// What the decoder of remote write 2.0 staged last as metadata.
-    pub(crate) metadata_last: Option<MetadataReferences>,
 }
 
 impl SampleColumns {
@@ -90,11 +76,12 @@ impl SampleColumns {
         self.exemplars.clear();
         self.exemplars_refused = 0;
         self.metadata.clear();
+        self.side_bytes = 0;
+        self.spelled_kept_bytes = 0;
         self.refused.clear();
         self.places.clear();
         self.symbols.clear();
         self.references.clear();
-        self.metadata_last = None;
         self.left_out = None;
         self.presumes = false;
     }
@@ -121,7 +108,22 @@ impl SampleColumns {
 
     /// Bytes of the request that is staged.
     pub fn bytes(&self) -> usize {
-        self.series.len() * size_of::<Series>() + self.arena.len() + self.timestamps.len() * 16 + self.histogram_bytes.len()
+        self.series.len() * size_of::<Series>()
+            + self.arena.len()
+            + self.timestamps.len() * 16
+            + self.histogram_bytes.len()
+            + self.side_bytes
+    }
+
+    /// Whether a request of `body_bytes` may stage another exemplar. A decoder whose format names one text for many
+    /// series asks before it copies the text, and leaves out what does not fit.
+    pub fn has_room_for_exemplar(&self, body_bytes: usize) -> bool {
+        self.side_bytes < side_bytes_max(body_bytes)
+    }
+
+    /// Bytes of the kept labels when they are spelled out for every series, as the writer does for series that it does not know.
+    pub fn spelled_kept_bytes(&self) -> usize {
+        self.spelled_kept_bytes
     }
 
     /// Bytes of the labels that a sender keeps for this request, perhaps for this one alone.
@@ -282,6 +284,7 @@ impl SampleColumns {
             self.kept.push(Arc::clone(kept));
         }
         let keeper = u16::try_from(self.kept.len() - 1).map_err(|_| DecodeError::TooManySeries(SERIES_MAX))?;
+        self.spelled_kept_bytes += own.len() + if form == KeyForm::KeptWithCommon { kept.common.len() } else { 0 };
         self.series.push(Series { key_start: own.start, key_end: own.end, first_sample: self.timestamps.len() as u32, form, keeper });
         Ok(())
     }
@@ -437,6 +440,8 @@ impl SampleColumns {
     pub fn push_exemplar(&mut self, exemplar: &Exemplar) {
         let Some(series) = self.series.len().checked_sub(1) else { return };
         if self.exemplars.len() < SIDE_ENTRIES_MAX && exemplar.is_valid() {
+            let label_bytes = exemplar.labels.iter().map(|(name, value)| size_of::<(String, String)>() + name.len() + value.len());
+            self.side_bytes += size_of::<(u32, Exemplar)>() + label_bytes.sum::<usize>();
             self.exemplars.push((series as u32, exemplar.clone()));
         } else {
             self.exemplars_refused += 1;
@@ -471,13 +476,18 @@ impl SampleColumns {
         self.histogram_bytes.extend_from_slice(&other.histogram_bytes);
         self.exemplars.extend(other.exemplars.iter().map(|(of, exemplar)| (of + series, exemplar.clone())));
         self.metadata.extend_from_slice(&other.metadata);
+        self.side_bytes += other.side_bytes;
+        self.spelled_kept_bytes += other.spelled_kept_bytes;
         Ok(())
     }
 
     /// Appends what is said about a metric.
     pub fn push_metadata(&mut self, metadata: Metadata) {
         if self.metadata.len() < SIDE_ENTRIES_MAX && !metadata.metric.is_empty() {
-            self.metadata.push(metadata.shortened());
+            let mut metadata = metadata.shortened();
+            [&mut metadata.metric, &mut metadata.help, &mut metadata.unit].into_iter().for_each(String::shrink_to_fit);
+            self.side_bytes += size_of::<Metadata>() + metadata.metric.len() + metadata.help.len() + metadata.unit.len();
+            self.metadata.push(metadata);
         }
     }
 }

@@ -35,7 +35,7 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// A snappy element of three bytes yields at most 64.
 const SNAPPY_RATIO_MAX: usize = 64;
 
-/// By how much the output grows at first; later by as much as it has.
+/// By how much the output grows at first; later by a quarter of what it has.
 const CHUNK_BYTES: usize = 64 << 10;
 
 impl Encoding {
@@ -71,8 +71,17 @@ pub fn decompress(content_encoding: &str, raw: Bytes, decompressed_bytes_max: us
             Ok(raw)
         }
         Encoding::Snappy => snappy(&raw, decompressed_bytes_max),
-        _ => drain(&mut open(encoding, &raw)?, encoding, raw.len(), decompressed_bytes_max),
+        _ => drain(&mut open(encoding, &raw)?, encoding, raw.len(), decompressed_bytes_max, |_| Ok(())),
     }
+}
+
+/// Uncompresses gzip as [`decompress`] does, and asks `reserve` for every byte of memory before it takes it. Passes its error on.
+pub fn gunzip_counted<E: From<DecodeError>>(
+    raw: &[u8],
+    decompressed_bytes_max: usize,
+    reserve: impl FnMut(usize) -> Result<(), E>,
+) -> Result<Bytes, E> {
+    drain(&mut open(Encoding::Gzip, raw)?, Encoding::Gzip, raw.len(), decompressed_bytes_max, reserve)
 }
 
 /// How large a body will be, as far as it says before it is uncompressed.
@@ -176,18 +185,27 @@ fn is_zlib(raw: &[u8]) -> bool {
 }
 
 /// Reads a stream to its end in chunks, and stops as soon as it passes a limit.
-fn drain(stream: &mut dyn Read, encoding: Encoding, compressed: usize, limit_bytes: usize) -> Result<Bytes, DecodeError> {
+fn drain<E: From<DecodeError>>(
+    stream: &mut dyn Read,
+    encoding: Encoding,
+    compressed: usize,
+    limit_bytes: usize,
+    mut reserve: impl FnMut(usize) -> Result<(), E>,
+) -> Result<Bytes, E> {
     let mut out = Vec::new();
     let mut filled = 0;
     loop {
         if filled == out.len() {
-            out.resize(filled + filled.max(CHUNK_BYTES).min(limit_bytes + 1), 0);
+            let more = (filled / 4).max(CHUNK_BYTES).min(limit_bytes.saturating_add(1) - filled);
+            reserve(more)?;
+            out.reserve_exact(more);
+            out.resize(filled + more, 0);
         }
         let read = stream.read(&mut out[filled..]).map_err(|error| damaged(encoding, error))?;
         filled += read;
         check_size(filled, limit_bytes)?;
         if filled > RATIO_FROM_BYTES && filled / RATIO_MAX > compressed {
-            return Err(DecodeError::Bomb { encoding: encoding.name(), limit: RATIO_MAX });
+            return Err(DecodeError::Bomb { encoding: encoding.name(), limit: RATIO_MAX }.into());
         }
         if read == 0 {
             out.truncate(filled);

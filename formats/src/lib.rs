@@ -14,6 +14,7 @@ pub mod sample_text;
 pub mod decode_error;
 pub mod protobuf;
 pub mod label_forms;
+mod request_limits;
 mod staged;
 pub mod columns;
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! What the columns of a request are made of, beside numbers: keys of series, values, and series that are left out.
 
-use storage::MetricType;
-
 /// How the bytes of a key encode labels, and where they stand. Two keys mean the same labels only if their forms are
 /// equal too, so the form belongs into the cache's hash: see [`SampleColumns::key_seed`](crate::columns::SampleColumns::key_seed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,13 +65,4 @@ pub struct RefusedSeries {
     pub samples: usize,
     pub histograms: usize,
     pub reason: String,
-}
-
-/// One metadata message of remote write 2.0; its references are those of the symbol table.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MetadataReferences {
-    pub metric: u32,
-    pub metric_type: MetricType,
-    pub help: u32,
-    pub unit: u32,
 }

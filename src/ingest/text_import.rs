@@ -65,7 +65,14 @@ impl Sink for Import<'_> {
             Value::Float(value) => self.columns.push_sample(timestamp_ms, value),
             Value::Histogram(histogram) => self.columns.push_histogram(timestamp_ms, histogram),
         }
-        sample.exemplars.iter().for_each(|exemplar| self.columns.push_exemplar(&exemplar.stored(timestamp_ms)));
+        // Those of a histogram on one line come again with each of its buckets.
+        for (taken, exemplar) in sample.exemplars.iter().enumerate() {
+            if !self.columns.has_room_for_exemplar(self.body.len()) {
+                self.columns.exemplars_refused += sample.exemplars.len() - taken;
+                break;
+            }
+            self.columns.push_exemplar(&exemplar.stored(timestamp_ms));
+        }
         Ok(())
     }
 

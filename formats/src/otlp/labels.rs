@@ -143,20 +143,25 @@ impl<'s, 'a> Labeller<'s, 'a> {
         Ok(labels)
     }
 
-    /// The labels of a point's series, without the metric name.
-    pub fn point(&mut self, attributes: Attributes<'a>, resource: &Resource<'a>, scope: &LabelSet<'a>) -> Result<LabelSet<'a>, Fault> {
-        let mut labels = self.own_labels(attributes)?;
+    /// The labels of a point's series, without the metric name. Values of the resource and the scope are not copied.
+    pub fn point<'r>(
+        &mut self,
+        attributes: Attributes<'a>,
+        resource: &'r Resource<'a>,
+        scope: &'r LabelSet<'a>,
+    ) -> Result<LabelSet<'r>, Fault> {
+        let mut labels: LabelSet<'r> = self.own_labels(attributes)?;
         let own = labels.labels.len();
         for (name, value) in &resource.promoted.labels {
             match labels.labels[..own].iter_mut().find(|label| label.0 == *name) {
-                Some(label) if label.1.is_empty() => label.1 = value.clone(),
+                Some(label) if label.1.is_empty() => label.1 = Cow::Borrowed(value),
                 Some(_) => {}
-                None => labels.labels.push((Rc::clone(name), value.clone())),
+                None => labels.labels.push((Rc::clone(name), Cow::Borrowed(value))),
             }
         }
         self.add_identity(resource, &mut labels);
         for (name, value) in &scope.labels {
-            labels.set(Rc::clone(name), value.clone());
+            labels.set(Rc::clone(name), Cow::Borrowed(value));
         }
         if labels.bytes() > SERIES_BYTES_MAX {
             return Err(Fault::Refused(LabelProblem::SeriesTooLong.to_string()));
@@ -165,23 +170,23 @@ impl<'s, 'a> Labeller<'s, 'a> {
     }
 
     /// The labels of `target_info`; none when the resource says nothing beside its identity, or has no identity.
-    pub fn target_info(&mut self, resource: &Resource<'a>) -> Result<Option<LabelSet<'a>>, Fault> {
+    pub fn target_info<'r>(&mut self, resource: &'r Resource<'a>) -> Result<Option<LabelSet<'r>>, Fault> {
         let identifies = |key: &str| [SERVICE_NAME, SERVICE_NAMESPACE, SERVICE_INSTANCE].contains(&key);
         if resource.attributes.iter().all(|(key, _)| identifies(key)) {
             return Ok(None);
         }
         let kept = |key: &str| self.settings.keep_identifying_resource_attributes || !identifies(key);
         let attributes = resource.attributes.iter().filter(|(key, _)| kept(key)).cloned().collect();
-        let mut labels = self.own_labels(attributes)?;
+        let mut labels: LabelSet<'r> = self.own_labels(attributes)?;
         self.add_identity(resource, &mut labels);
         let is_identified = labels.get("job").or(labels.get("instance")).is_some();
         Ok(Some(labels).filter(|_| is_identified))
     }
 
-    fn add_identity(&self, resource: &Resource<'a>, labels: &mut LabelSet<'a>) {
+    fn add_identity<'r>(&self, resource: &'r Resource<'a>, labels: &mut LabelSet<'r>) {
         for (name, value) in [(&self.job, &resource.job), (&self.instance, &resource.instance)] {
             if let Some(value) = value.as_ref().filter(|value| !value.is_empty()) {
-                labels.set(Rc::clone(name), value.clone());
+                labels.set(Rc::clone(name), Cow::Borrowed(value));
             }
         }
     }

@@ -43,6 +43,9 @@ const TARGET_INFO: &str = "target_info";
 /// a resource, so a hostile request with a point in 1970 could have millions.
 const TARGET_INFO_SAMPLES_MAX: usize = 1 << 16;
 
+/// A reason may quote an attribute of a resource, and is given for each of its metrics.
+const REASON_BYTES_MAX: usize = 1 << 10;
+
 /// Bound of the labels that a request of so many bytes may spell out: the labels of a resource stand once in it, and go to every
 /// bucket of every histogram.
 fn arena_bytes_max(body_bytes: usize) -> usize {
@@ -177,7 +180,7 @@ impl<'a> Translation<'_, 'a> {
                 continue;
             }
             let count = Metric::read(part)?.point_count()?;
-            self.refuse(count, reason.to_string());
+            self.refuse(count, reason);
             self.points += count;
         }
         Ok(())
@@ -190,7 +193,7 @@ impl<'a> Translation<'_, 'a> {
         let name = match self.check(&metric) {
             Ok(name) => name,
             Err(reason) => {
-                self.refuse(count, reason);
+                self.refuse(count, &reason);
                 self.points += count;
                 return Ok(());
             }
@@ -242,13 +245,14 @@ impl<'a> Translation<'_, 'a> {
             Ok(()) => Ok(()),
             Err(Fault::Broken(error)) => Err(error),
             Err(Fault::Refused(reason)) => {
-                self.refuse(points, reason);
+                self.refuse(points, &reason);
                 Ok(())
             }
         }
     }
 
-    fn refuse(&mut self, samples: usize, reason: String) {
+    fn refuse(&mut self, samples: usize, reason: &str) {
+        let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
         self.columns.refuse(RefusedSeries { position: self.points, samples, histograms: 0, reason });
     }
 

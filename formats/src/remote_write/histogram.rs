@@ -12,10 +12,13 @@
 //! count is one.
 
 use storage::Histogram;
-use storage::histogram::{Counts, ResetHint, Span, absolute_counts};
+use storage::histogram::{BUCKETS_MAX, Counts, ResetHint, Span, absolute_counts};
 
 use crate::decode_error::DecodeError;
 use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
+
+/// No valid histogram is longer, with a span, a count and a bound for each bucket. One byte of a message can become 16 when it is read.
+const MESSAGE_BYTES_MAX: usize = 32 * BUCKETS_MAX;
 
 /// A decoded histogram and its time, or what is wrong with it.
 pub type Parsed = Result<(i64, Histogram), String>;
@@ -46,6 +49,9 @@ struct Side {
 
 /// Reads one message. An error means that the bytes are no protobuf; what is merely no valid histogram is part of the answer.
 pub fn parse(mut message: Cursor) -> Result<Parsed, DecodeError> {
+    if message.rest().len() > MESSAGE_BYTES_MAX {
+        return Ok(Err(format!("a histogram has more than {MESSAGE_BYTES_MAX} bytes; lower its resolution")));
+    }
     let mut fields = Fields::default();
     while !message.is_empty() {
         match message.tag()? {

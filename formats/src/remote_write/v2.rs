@@ -17,15 +17,18 @@
 //! A series whose references or shape are wrong is refused alone, as Prometheus 3 does; its labels themselves (metric
 //! name, UTF-8, duplicates) are judged by [`SampleColumns::labels`]. Bytes that are no protobuf refuse the whole request.
 
-use storage::exemplar::LABEL_CHARS_MAX;
+use std::collections::HashSet;
+
+use storage::exemplar::{HELP_BYTES_MAX, LABEL_CHARS_MAX};
 use storage::{Exemplar, Metadata, MetricType};
 
-use crate::columns::{MetadataReferences, RefusedSeries, SampleColumns, arena_bytes_max};
+use crate::columns::{RefusedSeries, SIDE_ENTRIES_MAX, SampleColumns, arena_bytes_max};
 use crate::decode_error::DecodeError;
 use crate::label_forms::{LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
 use crate::protobuf::{Cursor, LENGTH, VARINT, tag};
 use crate::remote_write::histogram;
 use crate::remote_write::v1::{EXEMPLAR_TIMESTAMP, EXEMPLAR_VALUE, METRIC_TYPE, parse_sample};
+use crate::request_limits::side_bytes_max;
 
 const SYMBOL: u32 = tag(4, LENGTH);
 const SERIES: u32 = tag(5, LENGTH);
@@ -54,11 +57,11 @@ pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeErro
     }
     find_symbols(body, columns)?;
     let mut request = Cursor::new(body);
-    let mut position = 0;
+    let (mut position, mut staged) = (0, StagedMetadata::default());
     while !request.is_empty() {
         match request.tag()? {
             SERIES => {
-                parse_series(body, request.message()?, position, columns)?;
+                parse_series(body, request.message()?, position, &mut staged, columns)?;
                 position += 1;
             }
             other => request.skip(other)?,
@@ -86,7 +89,6 @@ fn find_symbols(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeEr
 
 /// How much of the columns stood before a series, so that it can be taken back.
 struct Before {
-    arena: usize,
     samples: usize,
     histograms: usize,
 }
@@ -95,11 +97,18 @@ struct Before {
 #[derive(Default)]
 struct Attached<'a> {
     exemplars: Vec<Cursor<'a>>,
+    exemplars_left_out: usize,
     metadata: Option<Cursor<'a>>,
 }
 
-fn parse_series(body: &[u8], mut series: Cursor, position: usize, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    let before = Before { arena: columns.arena_mark(), samples: columns.sample_count(), histograms: columns.histogram_count() };
+fn parse_series(
+    body: &[u8],
+    mut series: Cursor,
+    position: usize,
+    staged: &mut StagedMetadata,
+    columns: &mut SampleColumns,
+) -> Result<(), DecodeError> {
+    let before = Before { samples: columns.sample_count(), histograms: columns.histogram_count() };
     let mut attached = Attached::default();
     let mut problem = None;
     columns.references.clear();
@@ -118,7 +127,8 @@ fn parse_series(body: &[u8], mut series: Cursor, position: usize, columns: &mut 
                 Ok((timestamp_ms, histogram)) => columns.push_histogram(timestamp_ms, &histogram),
                 Err(reason) => problem = problem.or(Some(reason)),
             },
-            EXEMPLAR => attached.exemplars.push(series.message()?),
+            EXEMPLAR if attached.exemplars.len() < SIDE_ENTRIES_MAX => attached.exemplars.push(series.message()?),
+            EXEMPLAR => attached.exemplars_left_out += series.message().map(|_| 1)?,
             METADATA => {
                 let metadata = series.message()?;
                 attached.metadata = Some(metadata);
@@ -128,31 +138,47 @@ fn parse_series(body: &[u8], mut series: Cursor, position: usize, columns: &mut 
         }
     }
     let has_none = columns.sample_count() == before.samples;
-    let problem = resolve_labels(body, columns)?.or(problem).or_else(|| has_none.then(no_samples));
+    let problem = check_labels(columns).or(problem).or_else(|| has_none.then(no_samples));
     match problem {
-        None => columns.begin_series_behind(before.arena, before.samples)?,
+        None => {
+            let mark = columns.arena_mark();
+            copy_labels(body, columns)?;
+            columns.begin_series_behind(mark, before.samples)?;
+        }
         Some(reason) => {
             refuse(columns, &before, position, reason);
             return Ok(());
         }
     }
+    columns.exemplars_refused += attached.exemplars_left_out;
     for exemplar in attached.exemplars {
         match parse_exemplar(body, exemplar, columns)? {
             Some(exemplar) => columns.push_exemplar(&exemplar),
             None => columns.exemplars_refused += 1,
         }
     }
-    attached.metadata.map_or(Ok(()), |metadata| stage_metadata(body, metadata, columns))
+    attached.metadata.map_or(Ok(()), |metadata| stage_metadata(body, metadata, staged, columns))
 }
 
-/// The text that a reference means; none when there is no such symbol, or when it is no text.
-fn symbol<'a>(body: &'a [u8], columns: &SampleColumns, reference: u32) -> Option<&'a str> {
+/// The bytes that a reference means; none when there is no such symbol.
+fn symbol<'a>(body: &'a [u8], columns: &SampleColumns, reference: u32) -> Option<&'a [u8]> {
     let &(start, end) = columns.symbols.get(reference as usize)?;
-    let text = Cursor::new(&body[start as usize..end as usize]).bytes().ok()?;
-    std::str::from_utf8(text).ok()
+    Cursor::new(&body[start as usize..end as usize]).bytes().ok()
 }
 
-/// None when a reference is wrong or the labels are longer than allowed.
+/// As much of a symbol as metadata keep; empty when it is no text. The rest is not read, for every series may name the same long symbol.
+fn metadata_text(symbol: &[u8]) -> &str {
+    let kept = &symbol[..symbol.len().min(HELP_BYTES_MAX)];
+    match std::str::from_utf8(kept) {
+        Ok(text) => text,
+        Err(error) if error.error_len().is_none() && kept.len() < symbol.len() => {
+            std::str::from_utf8(&kept[..error.valid_up_to()]).unwrap_or_default()
+        }
+        Err(_) => "",
+    }
+}
+
+/// None when a reference is wrong, the labels are longer than allowed, or the request has no room for more exemplars.
 fn parse_exemplar(body: &[u8], mut message: Cursor, columns: &SampleColumns) -> Result<Option<Exemplar>, DecodeError> {
     let mut exemplar = Exemplar { timestamp_ms: 0, value: 0.0, labels: Vec::new() };
     let mut references = Vec::new();
@@ -170,27 +196,56 @@ fn parse_exemplar(body: &[u8], mut message: Cursor, columns: &SampleColumns) -> 
             other => message.skip(other)?,
         }
     }
-    if !references.len().is_multiple_of(2) {
+    if !references.len().is_multiple_of(2) || !columns.has_room_for_exemplar(body.len()) {
         return Ok(None);
     }
     let mut bytes = 0;
     for pair in references.chunks(2) {
         let (Some(name), Some(value)) = (symbol(body, columns, pair[0]), symbol(body, columns, pair[1])) else { return Ok(None) };
+        if value.is_empty() {
+            continue;
+        }
         // A few references can mean much text: it is refused before it is copied.
-        bytes += if value.is_empty() { 0 } else { name.len() + value.len() };
+        bytes += name.len() + value.len();
         if bytes > LABEL_CHARS_MAX * CHAR_BYTES_MAX {
             return Ok(None);
         }
+        let (Ok(name), Ok(value)) = (std::str::from_utf8(name), std::str::from_utf8(value)) else { return Ok(None) };
         exemplar.push_label(name, value);
     }
     exemplar.sort_labels();
     Ok(Some(exemplar))
 }
 
-/// Every series of a metric brings the same metadata; neighbours' are staged once.
-fn stage_metadata(body: &[u8], mut message: Cursor, columns: &mut SampleColumns) -> Result<(), DecodeError> {
+/// One metadata message; its references are those of the symbol table.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct MetadataReferences {
+    metric: u32,
+    metric_type: MetricType,
+    help: u32,
+    unit: u32,
+}
+
+/// The metadata that a request has staged so far.
+#[derive(Default)]
+struct StagedMetadata {
+    last: Option<MetadataReferences>,
+    all: HashSet<MetadataReferences>,
+    /// Of their help texts and units.
+    text_bytes: usize,
+}
+
+impl StagedMetadata {
+    /// Whether these are new, and there is room for them.
+    fn insert(&mut self, found: MetadataReferences) -> bool {
+        self.last.replace(found) != Some(found) && self.all.len() < SIDE_ENTRIES_MAX && self.all.insert(found)
+    }
+}
+
+/// Every series of a metric brings the same metadata, which are staged once. Errs when many metrics name one long text.
+fn stage_metadata(body: &[u8], mut message: Cursor, staged: &mut StagedMetadata, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let pairs = columns.references.chunks(2);
-    let named = pairs.filter(|pair| symbol(body, columns, pair[0]) == Some(METRIC_NAME)).map(|pair| pair[1]).next();
+    let named = pairs.filter(|pair| symbol(body, columns, pair[0]) == Some(METRIC_NAME.as_bytes())).map(|pair| pair[1]).next();
     let Some(metric) = named else { return Ok(()) };
     let mut found = MetadataReferences { metric, ..MetadataReferences::default() };
     while !message.is_empty() {
@@ -201,10 +256,15 @@ fn stage_metadata(body: &[u8], mut message: Cursor, columns: &mut SampleColumns)
             other => message.skip(other)?,
         }
     }
-    if columns.metadata_last.replace(found) == Some(found) {
+    if !staged.insert(found) {
         return Ok(());
     }
-    let text = |reference| symbol(body, columns, reference).unwrap_or_default();
+    let text = |reference| metadata_text(symbol(body, columns, reference).unwrap_or_default());
+    staged.text_bytes += text(found.help).len() + text(found.unit).len();
+    let limit_bytes = side_bytes_max(body.len());
+    if staged.text_bytes > limit_bytes {
+        return Err(DecodeError::TooLarge { what: "the help and unit of all metrics, spelled out,", limit_bytes });
+    }
     let says_nothing = found.metric_type == MetricType::Unknown && text(found.help).is_empty() && text(found.unit).is_empty();
     if !says_nothing {
         let metric = family(text(metric), found.metric_type);
@@ -250,30 +310,36 @@ fn reference(cursor: &mut Cursor) -> Result<u32, DecodeError> {
     Ok(u32::try_from(cursor.varint()?).unwrap_or(u32::MAX))
 }
 
-/// Copies the labels that the references mean into the arena. Answers what is wrong with them.
-fn resolve_labels(body: &[u8], columns: &mut SampleColumns) -> Result<Option<String>, DecodeError> {
+/// What is wrong with the label references of a series.
+fn check_labels(columns: &SampleColumns) -> Option<String> {
     let count = columns.references.len();
     if !count.is_multiple_of(2) {
-        return Ok(Some(format!("the number of label references must be even, got {count}")));
+        return Some(format!("the number of label references must be even, got {count}"));
     }
-    let arena_max = arena_bytes_max(body.len());
-    let series_max = columns.arena_mark() + SERIES_BYTES_MAX + count * LENGTH_BYTES_MAX;
-    for position in 0..count {
-        let reference = columns.references[position];
+    let mut bytes = 0;
+    for &reference in &columns.references {
         let Some(&(start, end)) = columns.symbols.get(reference as usize) else {
-            let symbols = columns.symbols.len();
-            return Ok(Some(format!("label reference {reference} is outside of the symbol table of {symbols}")));
+            return Some(format!("label reference {reference} is outside of the symbol table of {}", columns.symbols.len()));
         };
-        let end_of_label = columns.arena_mark() + (end - start) as usize;
-        if end_of_label > series_max {
-            return Ok(Some(LabelProblem::SeriesTooLong.to_string()));
+        bytes += (end - start) as usize;
+        if bytes > SERIES_BYTES_MAX + count * LENGTH_BYTES_MAX {
+            return Some(LabelProblem::SeriesTooLong.to_string());
         }
-        if end_of_label > arena_max {
+    }
+    None
+}
+
+/// Copies the labels of references that were checked into the arena.
+fn copy_labels(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
+    let arena_max = arena_bytes_max(body.len());
+    for position in 0..columns.references.len() {
+        let (start, end) = columns.symbols[columns.references[position] as usize];
+        if columns.arena_mark() + (end - start) as usize > arena_max {
             return Err(DecodeError::TooLarge { what: "the labels of the request, spelled out,", limit_bytes: arena_max });
         }
         columns.push_prefixed(&body[start as usize..end as usize]);
     }
-    Ok(None)
+    Ok(())
 }
 
 fn check_metadata(mut metadata: Cursor, symbols: usize) -> Result<Option<String>, DecodeError> {
@@ -298,6 +364,5 @@ fn refuse(columns: &mut SampleColumns, before: &Before, position: usize, reason:
     let histograms = columns.histogram_count() - before.histograms;
     let samples = columns.sample_count() - before.samples - histograms;
     columns.refuse(RefusedSeries { position, samples, histograms, reason });
-    columns.rewind_arena(before.arena);
     columns.rewind_samples(before.samples);
 }

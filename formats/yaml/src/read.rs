@@ -16,6 +16,9 @@ const DEPTH_MAX: usize = 64;
 /// The most values of a document. An alias counts as often as it is used, so that a few lines cannot stand
 /// for billions.
 const NODES_MAX: usize = 2_000_000;
+/// A short document may have fewer: so many, and so many more for each of its bytes.
+const NODES_MIN: usize = 100_000;
+const NODES_PER_BYTE: usize = 4;
 /// Bytes of a long text that count as a value, for aliases repeat texts too.
 const BYTES_PER_NODE: usize = 64;
 
@@ -42,7 +45,7 @@ pub fn load(text: &str) -> Result<Documents, YamlError> {
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let empty = || Node { position: begin, kind: Kind::Null };
-    let mut builder = Builder::default();
+    let mut builder = Builder { nodes_max: NODES_MAX.min(NODES_MIN + NODES_PER_BYTE * text.len()), ..Builder::default() };
     let mut first = None;
     for item in Parser::new_from_str(text) {
         let (event, span) = match item {
@@ -86,6 +89,7 @@ struct Builder {
     anchors: HashMap<usize, (Node, usize)>,
     root: Option<Node>,
     nodes: usize,
+    nodes_max: usize,
 }
 
 impl Builder {
@@ -115,8 +119,8 @@ impl Builder {
 
     fn count(&mut self, nodes: usize, position: Position) -> Result<(), YamlError> {
         self.nodes = self.nodes.saturating_add(nodes);
-        let message = || format!("the document has more than {NODES_MAX} values, aliases counted in full");
-        if self.nodes > NODES_MAX { Err(YamlError::new(position, message())) } else { Ok(()) }
+        let message = || format!("the document has more than {} values, aliases counted in full", self.nodes_max);
+        if self.nodes > self.nodes_max { Err(YamlError::new(position, message())) } else { Ok(()) }
     }
 
     fn begin(&mut self, position: Position, is_map: bool, anchor: usize) -> Result<(), YamlError> {
