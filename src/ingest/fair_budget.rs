@@ -1,0 +1,150 @@
+//! A bound for memory that many senders inside a node share: scrape targets, or rule groups. Whoever fills it is refused first.
+//!
+//! Each sender has a [`Share`], and holds bytes through [`Lease`]s. Nobody waits. Two rules keep room for the others:
+//! - a sender may hold three times what it leaves free, so one alone gets three quarters of the budget;
+//! - the last eighth is for senders that hold little.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A lease of this size only has to fit: a sender that holds too much can still report that.
+const REPORT_BYTES: usize = 4 << 10;
+
+/// One for each kind of sender on a node.
+#[derive(Debug)]
+pub struct FairBudget {
+    bytes_max: usize,
+    /// The name of the setting, for errors.
+    setting: &'static str,
+    used: AtomicUsize,
+}
+
+/// What one sender holds of a budget.
+#[derive(Debug)]
+pub struct Share {
+    budget: Arc<FairBudget>,
+    used: AtomicUsize,
+}
+
+/// Bytes that a sender holds; they are given back when it is dropped.
+#[derive(Debug)]
+pub struct Lease {
+    share: Arc<Share>,
+    bytes: usize,
+}
+
+/// A lease cannot grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{wanted} bytes of memory do not fit into {setting} ({bytes_max} bytes, shared with others)")]
+pub struct NoRoom {
+    /// What the sender would hold in all.
+    wanted: usize,
+    bytes_max: usize,
+    setting: &'static str,
+}
+
+impl NoRoom {
+    /// Whether the sender asked for much. Otherwise others have filled the budget.
+    pub fn is_large(&self) -> bool {
+        self.wanted > self.bytes_max / 256
+    }
+}
+
+impl FairBudget {
+    pub fn new(bytes_max: usize, setting: &'static str) -> Arc<FairBudget> {
+        Arc::new(FairBudget { bytes_max, setting, used: AtomicUsize::new(0) })
+    }
+
+    /// For one more sender.
+    pub fn share(self: &Arc<Self>) -> Arc<Share> {
+        Arc::new(Share { budget: Arc::clone(self), used: AtomicUsize::new(0) })
+    }
+
+    /// Bytes that all senders hold.
+    pub fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+}
+
+impl Share {
+    /// A lease of no bytes yet.
+    pub fn lease(self: &Arc<Self>) -> Lease {
+        Lease { share: Arc::clone(self), bytes: 0 }
+    }
+}
+
+impl Lease {
+    /// Holds `bytes` more. After an error it holds what it held before.
+    pub fn grow(&mut self, bytes: usize) -> Result<(), NoRoom> {
+        let FairBudget { bytes_max, setting, ref used } = *self.share.budget;
+        let refusal = NoRoom { wanted: self.share.used.load(Ordering::Relaxed).saturating_add(bytes), bytes_max, setting };
+        let left_free = match self.bytes.saturating_add(bytes) <= REPORT_BYTES {
+            true => 0,
+            false if refusal.is_large() => (refusal.wanted / 3).max(bytes_max / 8),
+            false => refusal.wanted / 3,
+        };
+        let grown = |used: usize| used.checked_add(bytes).filter(|used| used.saturating_add(left_free) <= bytes_max);
+        used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).map_err(|_| refusal)?;
+        self.share.used.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    /// Holds `bytes` in place of what it held. Errs only when that is more.
+    pub fn resize(&mut self, bytes: usize) -> Result<(), NoRoom> {
+        match self.bytes.checked_sub(bytes) {
+            Some(fewer) => {
+                self.give_back(fewer);
+                Ok(())
+            }
+            None => self.grow(bytes - self.bytes),
+        }
+    }
+
+    fn give_back(&mut self, bytes: usize) {
+        self.share.budget.used.fetch_sub(bytes, Ordering::Relaxed);
+        self.share.used.fetch_sub(bytes, Ordering::Relaxed);
+        self.bytes -= bytes;
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.give_back(self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn filled(share: &Arc<Share>) -> Lease {
+        let mut lease = share.lease();
+        while lease.grow(MIB / 4).is_ok() {}
+        lease
+    }
+
+    #[test]
+    fn one_sender_leaves_room_for_a_large_one() {
+        let budget = FairBudget::new(256 * MIB, "setting");
+        let greedy = budget.share();
+        let held = [filled(&greedy), filled(&greedy)];
+        assert_eq!(budget.used(), 192 * MIB, "all leases of a sender count together");
+        assert!(budget.share().lease().grow(30 * MIB).is_ok());
+        assert!(greedy.lease().grow(100).is_ok(), "it can still report");
+        drop(held);
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn several_senders_leave_room_for_small_ones() {
+        let budget = FairBudget::new(256 * MIB, "setting");
+        let mut held: Vec<Lease> = (0..20).map(|_| filled(&budget.share())).collect();
+        assert!(budget.share().lease().grow(MIB).is_ok());
+        assert!(budget.share().lease().grow(2 * MIB).is_err_and(|refusal| refusal.is_large()));
+        held[0].resize(0).expect("fewer");
+        assert!(budget.share().lease().grow(2 * MIB).is_ok());
+    }
+}
