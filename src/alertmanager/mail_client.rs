@@ -12,8 +12,8 @@ use lettre::transport::smtp::authentication::{Credentials, Mechanism as Offered}
 use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, CertificateStore, Identity, TlsParameters, TlsVersion};
 use lettre::transport::smtp::extension::ClientId;
 
-use super::destinations::Destinations;
 use super::secret_files::SecretFiles;
+use crate::web_client::destinations::Destinations;
 
 /// Delivers one mail.
 pub async fn send(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Answer {

@@ -11,7 +11,6 @@
 mod reading;
 mod store;
 mod metrics;
-mod destinations;
 mod secret_files;
 mod web_client;
 mod mail_client;

@@ -13,12 +13,12 @@ use alerting::manager::receivers::step;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::destinations::Destinations;
 use super::mail_client;
 use super::secret_files::SecretFiles;
 use super::web_client::WebClients;
 use crate::clock;
 use crate::config::AlertmanagerSettings;
+use crate::web_client::destinations::Destinations;
 
 /// Tokens that services do not hand out at will, kept for as long as they hold.
 const TOKENS_MAX: usize = 64;

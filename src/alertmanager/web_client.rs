@@ -11,9 +11,9 @@ use reqwest::header::{HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, Method, Url};
 
-use super::destinations::{Destinations, Resolver};
 use super::secret_files::SecretFiles;
 use crate::web_client::connections::{GivenProxy, GivenTls, described, header_map};
+use crate::web_client::destinations::{Destinations, Resolver};
 
 /// What is read of an answer. Receivers answer with a few words, or an id.
 const ANSWER_BYTES_MAX: usize = 1 << 20;

@@ -4,22 +4,21 @@ use bytes::{Bytes, BytesMut};
 use reqwest::Response;
 
 use super::connections::described;
-use crate::ingest::budget::{OverBudget, Reservation};
+use crate::ingest::fair_budget::{Lease, NoRoom};
 
 /// Why there is no body.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadFailure {
     #[error("the answer has more than {0} bytes")]
     TooLarge(usize),
-    /// This node's own fault.
     #[error(transparent)]
-    NoRoom(#[from] OverBudget),
+    NoRoom(#[from] NoRoom),
     #[error("{0}")]
     Broken(String),
 }
 
 /// Reads up to `bytes_max` bytes, each of them counted.
-pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut Reservation) -> Result<Bytes, ReadFailure> {
+pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut Lease) -> Result<Bytes, ReadFailure> {
     let mut first = None;
     let mut body = BytesMut::new();
     loop {

@@ -4,16 +4,13 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use reqwest::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName};
-use reqwest::{Method, RequestBuilder, Response, Url};
+use reqwest::{Client, Method, Response, Url};
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{HttpConfig, Setting};
 
 use super::answer::read_whole;
-use super::connections::{Connections, Way, described, header_value};
+use super::connections::{Connections, Way, header_value, is_redirected};
 use super::credentials::{Credentials, read_secret};
-
-/// Lists of targets and of objects; a large cluster of Kubernetes has some hundred megabytes.
-const LIST_BYTES_MAX: usize = 512 << 20;
 
 /// Reads a file that holds an `http_config`, as promtool takes it (`--http.config.file`). Paths in it are taken from its folder.
 pub fn read_http_config(path: &Path) -> anyhow::Result<HttpConfig> {
@@ -38,17 +35,17 @@ impl WebClient {
     /// Sends a GET and answers with the head of the response. Errors never show the URL, which may hold a password. The caller minds the
     /// time.
     pub async fn get(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap) -> Result<Response, String> {
-        self.request(Method::GET, url, unix_socket, headers).await?.send().await.map_err(described)
+        self.request(Method::GET, url, unix_socket, headers, None).await
     }
 
     /// The same with a POST.
     pub async fn post(&self, url: &str, headers: HeaderMap, body: Vec<u8>) -> Result<Response, String> {
-        self.request(Method::POST, url, None, headers).await?.body(body).send().await.map_err(described)
+        self.request(Method::POST, url, None, headers, Some(body)).await
     }
 
     /// The same with any method.
     pub async fn send(&self, method: Method, url: &str, body: Vec<u8>) -> Result<Response, String> {
-        self.request(method, url, None, HeaderMap::new()).await?.body(body).send().await.map_err(described)
+        self.request(method, url, None, HeaderMap::new(), Some(body)).await
     }
 
     async fn request(
@@ -57,10 +54,11 @@ impl WebClient {
         url: &str,
         unix_socket: Option<&str>,
         mut headers: HeaderMap,
-    ) -> Result<RequestBuilder, String> {
+        body: Option<Vec<u8>>,
+    ) -> Result<Response, String> {
         let mut url = Url::parse(url).map_err(|error| format!("the address is not valid: {error}"))?;
         self.add_headers(&mut headers).await?;
-        let mut way = Way { unix_socket: unix_socket.map(str::to_owned), alias_of: None };
+        let mut way = Way { unix_socket: unix_socket.map(str::to_owned), ..Way::default() };
         let server_name = &self.config.tls_config.server_name;
         let host = url.host_str().unwrap_or_default().to_owned();
         if url.scheme() == "https" && !server_name.is_empty() && !server_name.eq_ignore_ascii_case(&host) {
@@ -70,15 +68,24 @@ impl WebClient {
             url.set_host(Some(server_name)).map_err(|error| format!("tls_config.server_name: {error}"))?;
             way.alias_of = Some(host);
         }
-        let client = self.connections.client(way).await?;
-        Ok(client.request(method, url).headers(headers))
+        let build = |client: &Client| {
+            let request = client.request(method, url).headers(headers);
+            match body {
+                Some(body) => request.body(body),
+                None => request,
+            }
+        };
+        self.connections.send(way, build).await
     }
 
-    /// Asks for a list of something; only status 200 will do.
-    pub async fn get_list(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap) -> Result<Vec<u8>, String> {
+    /// Asks for a list of at most `bytes_max` bytes; only status 200 will do.
+    pub async fn get_list(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap, bytes_max: usize) -> Result<Vec<u8>, String> {
         let response = self.get(url, unix_socket, headers).await?;
         let status = response.status().as_u16();
-        let body = read_whole(response, LIST_BYTES_MAX).await?;
+        if status != 200 && is_redirected(&response) {
+            return Err(format!("the server that a redirect led to answered with status {status}"));
+        }
+        let body = read_whole(response, bytes_max).await?;
         if status == 200 {
             return Ok(body);
         }

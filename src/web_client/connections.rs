@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::error::Error;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,13 +12,14 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::tls::Version;
-use reqwest::{Certificate, Client, ClientBuilder, Identity, NoProxy, Proxy};
+use reqwest::{Certificate, Client, ClientBuilder, Identity, Method, NoProxy, Proxy, Request, RequestBuilder, Response, Url};
 use scraping::prometheus_config::http_config::{HttpConfig, ProxyConfig, TlsConfig, TlsVersion};
 use scraping::prometheus_config::{FilePath, Setting};
 
+use super::destinations::{RedirectRefused, Redirects};
 use crate::version;
 
 /// Authorities that the machine trusts, on Debian and its kin.
@@ -44,6 +45,18 @@ pub struct Way {
     pub unix_socket: Option<String>,
     /// The host that is reached under the name of `tls_config.server_name`.
     pub alias_of: Option<String>,
+    /// For requests that follow a redirect: the addresses that names may lead to.
+    pub redirects: Option<Redirects>,
+}
+
+/// Marks a response that a redirect has led to.
+#[derive(Clone, Copy)]
+struct Redirected;
+
+/// Whether a redirect has led to this response. Then nothing of it may be quoted in an error: the server has chosen it, and it may be a
+/// page that only this node can reach.
+pub fn is_redirected(response: &Response) -> bool {
+    response.extensions().get::<Redirected>().is_some()
 }
 
 struct Made {
@@ -60,7 +73,47 @@ impl Connections {
         Connections { config: config.clone(), clients: Mutex::default() }
     }
 
-    /// A client for a way; cheap to copy.
+    /// Sends the request that `build` makes, and follows redirects as far as the configuration and [`Redirects`] allow. Errors never show
+    /// a URL.
+    pub async fn send(&self, way: Way, build: impl FnOnce(&Client) -> RequestBuilder) -> Result<Response, String> {
+        let client = self.client(way.clone()).await?;
+        let mut request = build(&client).build().map_err(described)?;
+        let mut response = client.execute(copy(&request)?).await.map_err(described)?;
+        if !self.config.follow_redirects || way.alias_of.is_some() {
+            return Ok(response);
+        }
+        let (configured, server) = (response.url().clone(), response.remote_addr().map(|address| address.ip()));
+        for _ in 0..=REDIRECTS_MAX {
+            let Some(url) = location(&response) else { return Ok(response) };
+            let redirects = self.redirects(&configured, server, &url).map_err(|refused| refused.to_string())?;
+            let client = self.client(Way { redirects, ..way.clone() }).await?;
+            redirect(&mut request, response.status().as_u16(), url);
+            response = client.execute(copy(&request)?).await.map_err(described_after_redirect)?;
+            response.extensions_mut().insert(Redirected);
+        }
+        Err(format!("more than {REDIRECTS_MAX} redirects"))
+    }
+
+    /// The rules for the name in `next`; None where it is the configured host, which is allowed. `server` is the address that answered
+    /// the first request. Errs when `next` holds an address that is not allowed.
+    fn redirects(&self, configured: &Url, server: Option<IpAddr>, next: &Url) -> Result<Option<Redirects>, RedirectRefused> {
+        // A Unix socket takes every request, whatever its host.
+        let Some(server) = server else { return Ok(None) };
+        let of_server = Redirects::from_server(server);
+        if next.host() == configured.host() && (literal_address(next).is_some() || of_server.check(server).is_err()) {
+            return Ok(None);
+        }
+        // Behind a proxy `server` is the proxy, which says nothing about the target. The proxy looks names up itself.
+        let has_proxy = !self.config.proxy.proxy_url.0.is_empty() || self.config.proxy.proxy_from_environment;
+        let of_target = match has_proxy {
+            true => literal_address(configured).map_or(Redirects::FromElsewhere, Redirects::from_server),
+            false => of_server,
+        };
+        literal_address(next).map_or(Ok(()), |address| of_target.check(address))?;
+        Ok(Some(of_server))
+    }
+
+    /// A client for a way; cheap to copy. It follows no redirects.
     pub async fn client(&self, way: Way) -> Result<Client, String> {
         if let Some(client) = self.known(&way) {
             return Ok(client);
@@ -94,6 +147,53 @@ impl Connections {
     }
 }
 
+fn copy(request: &Request) -> Result<Request, String> {
+    request.try_clone().ok_or_else(|| "the body of a request must be whole before it is sent".to_owned())
+}
+
+/// The address that a URL names without a look-up.
+fn literal_address(url: &Url) -> Option<IpAddr> {
+    match url.host_str()? {
+        "localhost" => Some(IpAddr::from([127, 0, 0, 1])),
+        host => host.trim_matches(['[', ']']).parse().ok(),
+    }
+}
+
+/// Where a redirect leads; None for other responses.
+fn location(response: &Response) -> Option<Url> {
+    let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+    let location = response.headers().get(header::LOCATION).filter(|_| is_redirect)?;
+    response.url().join(location.to_str().ok()?).ok()
+}
+
+/// Makes a request the one that follows a redirect (RFC 9110, 15.4). Credentials stay with the server that they were meant for.
+fn redirect(request: &mut Request, status: u16, url: Url) {
+    let is_other_host = url.host() != request.url().host();
+    let is_other_server = is_other_host || url.port_or_known_default() != request.url().port_or_known_default();
+    let loses_body = status == 303 || (status < 303 && request.method() == Method::POST);
+    let stays_behind = |name: &HeaderName, value: &HeaderValue| {
+        (is_other_host && value.is_sensitive())
+            || (is_other_server && [header::AUTHORIZATION, header::COOKIE, header::HOST].contains(name))
+            || (loses_body && [header::CONTENT_TYPE, header::CONTENT_ENCODING, header::CONTENT_LENGTH].contains(name))
+    };
+    let kept = request.headers().iter().filter(|(name, value)| !stays_behind(name, value));
+    *request.headers_mut() = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+    if loses_body {
+        *request.method_mut() = Method::GET;
+        *request.body_mut() = None;
+    }
+    *request.url_mut() = url;
+}
+
+/// Causes are left out: they may quote what answered, its certificate for example.
+fn described_after_redirect(error: reqwest::Error) -> String {
+    let refused = RedirectRefused.to_string();
+    match described(error).contains(&refused) {
+        true => refused,
+        false => "the address that a redirect led to did not answer; configure that address itself to see why".to_owned(),
+    }
+}
+
 /// A value that is shown nowhere.
 pub fn header_value(value: &str) -> Result<HeaderValue, String> {
     let mut value = HeaderValue::from_str(value).map_err(|_| "the value of a header has characters that fit none".to_owned())?;
@@ -120,16 +220,16 @@ fn stamps(tls: &TlsConfig) -> Vec<Option<Stamp>> {
 fn make(config: &HttpConfig, way: &Way) -> Result<Client, String> {
     let mut builder = Client::builder().user_agent(format!("Tern/{}", version::TERN)).pool_idle_timeout(IDLE).pool_max_idle_per_host(1);
     // Bodies are unpacked by the caller, within its limits.
-    builder = builder.no_gzip().redirect(match config.follow_redirects && way.alias_of.is_none() {
-        true => Policy::limited(REDIRECTS_MAX),
-        false => Policy::none(),
-    });
+    builder = builder.no_gzip().redirect(Policy::none());
     if !config.enable_http2 || way.alias_of.is_some() {
         builder = builder.http1_only();
     }
     builder = with_proxy(builder, &config.proxy)?;
     if let Some(host) = &way.alias_of {
         builder = builder.dns_resolver(Arc::new(Alias(host.clone())));
+    }
+    if let Some(redirects) = way.redirects {
+        builder = builder.dns_resolver(Arc::new(redirects));
     }
     if let Some(path) = &way.unix_socket {
         builder = builder.unix_socket(path.as_str());
@@ -243,4 +343,51 @@ pub fn described(error: reqwest::Error) -> String {
         cause = inner.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_allowed(config: &HttpConfig, configured: &str, server: &str, next: &str) -> Result<Option<Redirects>, RedirectRefused> {
+        let url = |text: &str| Url::parse(text).expect("a URL");
+        Connections::new(config).redirects(&url(configured), server.parse().ok(), &url(next))
+    }
+
+    #[test]
+    fn a_remote_target_leads_neither_to_metadata_nor_to_this_machine() {
+        let plain = HttpConfig::default();
+        let from_remote = |next| is_allowed(&plain, "http://app:80/metrics", "10.0.0.1", next);
+        for next in
+            ["http://169.254.169.254/", "http://2852039166/", "http://0x7f.1:9201/", "http://[::1]/", "http://0/", "http://localhost/"]
+        {
+            assert!(from_remote(next).is_err(), "{next}");
+        }
+        for next in ["http://10.0.0.2/", "http://other/", "http://app:9201/"] {
+            assert_eq!(from_remote(next).ok(), Some(Some(Redirects::FromElsewhere)), "{next}: its name is checked when it is looked up");
+        }
+        let mut proxied = HttpConfig::default();
+        proxied.proxy.proxy_from_environment = true;
+        assert!(is_allowed(&proxied, "http://app/", "127.0.0.1", "http://127.0.0.1:9201/").is_err());
+    }
+
+    #[test]
+    fn a_target_at_a_link_local_address_may_lead_to_itself() {
+        let plain = HttpConfig::default();
+        for host in ["169.254.20.10", "dns-cache"] {
+            let configured = format!("http://{host}/metrics");
+            assert_eq!(is_allowed(&plain, &configured, "169.254.20.10", &format!("{configured}/")).ok(), Some(None));
+            assert!(is_allowed(&plain, &configured, "169.254.20.10", "http://169.254.169.254/").is_err());
+        }
+    }
+
+    #[test]
+    fn secrets_do_not_follow_to_another_host() {
+        let mut request = Request::new(Method::POST, Url::parse("http://a/").expect("a URL"));
+        request.headers_mut().insert("x-consul-token", header_value("secret").expect("a value"));
+        redirect(&mut request, 307, Url::parse("https://a/").expect("a URL"));
+        assert_eq!((request.method(), request.headers().len()), (&Method::POST, 1));
+        redirect(&mut request, 302, Url::parse("https://b/").expect("a URL"));
+        assert_eq!((request.method(), request.headers().len()), (&Method::GET, 0));
+    }
 }

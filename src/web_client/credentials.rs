@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use scraping::prometheus_config::http_config::{HttpConfig, OAuth2};
 use scraping::prometheus_config::setting::Secret;
 use scraping::prometheus_config::{FilePath, Setting};
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::sync::Mutex;
 
 use super::answer::read_whole;
-use super::connections::{Connections, Way, described, header_value};
+use super::connections::{Connections, Way, header_value};
 use crate::auth;
 
 /// A token is renewed so long before its end.
@@ -104,18 +104,18 @@ impl Tokens {
     /// The client shows itself in a header, as the RFC prefers. Servers that want it in the form refuse that.
     async fn ask(&self) -> Result<TokenAnswer, String> {
         let secret = secret(&self.config.client_secret, &self.config.client_secret_file).await?;
-        let client = self.connections.client(Way::default()).await?;
         let mut refusal = String::new();
         for is_in_form in [false, true] {
             let mut form = self.form();
-            let mut request = client.post(&self.config.token_url.0).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+            let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))]);
             if is_in_form {
                 put(&mut form, "client_id", &self.config.client_id);
                 put(&mut form, "client_secret", &secret);
             } else {
-                request = request.header(AUTHORIZATION, header_value(&auth::basic(&escaped(&self.config.client_id), &escaped(&secret)))?);
+                headers.insert(AUTHORIZATION, header_value(&auth::basic(&escaped(&self.config.client_id), &escaped(&secret)))?);
             }
-            let response = request.body(form).send().await.map_err(described)?;
+            let response =
+                self.connections.send(Way::default(), |client| client.post(&self.config.token_url.0).headers(headers).body(form)).await?;
             let status = response.status().as_u16();
             let body = read_whole(response, ANSWER_BYTES_MAX).await?;
             if status == 200 {

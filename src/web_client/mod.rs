@@ -2,6 +2,7 @@
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
+pub mod destinations;
 pub mod connections;
 pub mod answer;
 pub mod credentials;

@@ -1,7 +1,8 @@
-//! Where notifications may go: not to addresses where a machine or a cloud gives out secrets to whoever asks from inside.
+//! Where notifications and redirects may go: not to addresses where a machine or a cloud gives out secrets to whoever asks from inside.
 //!
 //! A name is looked up once and the connection goes to the address that was checked, so that a name that changes its mind gains nothing.
 
+use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -35,13 +36,63 @@ impl Destinations {
 
     /// The allowed addresses of a host.
     pub async fn resolve(self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        let found: Vec<SocketAddr> = tokio::net::lookup_host((host.trim_matches(['[', ']']), port)).await?.collect();
-        let allowed: Vec<SocketAddr> = found.iter().copied().filter(|address| self.check(address.ip()).is_ok()).collect();
-        match found.iter().find_map(|address| self.check(address.ip()).err()) {
-            Some(refusal) if allowed.is_empty() => Err(io::Error::other(refusal)),
-            _ => Ok(allowed),
-        }
+        resolve_allowed(host, port, |address| self.check(address)).await
     }
+}
+
+/// Where a server may send a scrape or a request for targets. Unlike the address in the configuration, nobody has chosen it on purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Redirects {
+    /// The server runs on this machine, and may lead to others there.
+    FromThisMachine,
+    /// It may not: what listens on loopback only counts on nobody else reaching it.
+    FromElsewhere,
+}
+
+/// A redirect to an address that [`Redirects`] does not allow.
+#[derive(Debug, thiserror::Error)]
+#[error("a redirect to a link-local, metadata or loopback address is not followed; if it is wanted, configure that address itself")]
+pub struct RedirectRefused;
+
+impl Redirects {
+    /// For a server at this address.
+    pub fn from_server(address: IpAddr) -> Redirects {
+        if is_this_machine(address) { Redirects::FromThisMachine } else { Redirects::FromElsewhere }
+    }
+
+    pub fn check(self, address: IpAddr) -> Result<(), RedirectRefused> {
+        let is_refused = is_guarded(address) || (self == Redirects::FromElsewhere && is_this_machine(address));
+        if is_refused { Err(RedirectRefused) } else { Ok(()) }
+    }
+}
+
+impl Resolve for Redirects {
+    fn resolve(&self, name: Name) -> Resolving {
+        let redirects = *self;
+        Box::pin(async move {
+            let addresses = resolve_allowed(name.as_str(), 0, |address| redirects.check(address)).await?;
+            Ok(Box::new(addresses.into_iter()) as Addrs)
+        })
+    }
+}
+
+/// The addresses of a host that pass `check`. Errs with its refusal when none does.
+async fn resolve_allowed<E>(host: &str, port: u16, check: impl Fn(IpAddr) -> Result<(), E>) -> io::Result<Vec<SocketAddr>>
+where
+    E: Into<Box<dyn Error + Send + Sync>>,
+{
+    let found: Vec<SocketAddr> = tokio::net::lookup_host((host.trim_matches(['[', ']']), port)).await?.collect();
+    let allowed: Vec<SocketAddr> = found.iter().copied().filter(|address| check(address.ip()).is_ok()).collect();
+    match found.iter().find_map(|address| check(address.ip()).err()) {
+        Some(refusal) if allowed.is_empty() => Err(io::Error::other(refusal)),
+        _ => Ok(allowed),
+    }
+}
+
+/// A connection to the unspecified address goes to loopback.
+fn is_this_machine(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    address.is_loopback() || address.is_unspecified()
 }
 
 fn is_guarded(address: IpAddr) -> bool {
@@ -95,5 +146,17 @@ mod tests {
         for fine in ["127.0.0.1", "10.0.0.1", "::1", "example.org", "64:ff9b::a00:1"] {
             assert!(strict.check_host(fine).is_ok(), "{fine}");
         }
+    }
+
+    #[tokio::test]
+    async fn only_a_server_on_this_machine_may_redirect_to_it() {
+        let address = |text: &str| text.parse::<IpAddr>().expect("an address");
+        let (near, far) = (Redirects::from_server(address("127.0.0.1")), Redirects::from_server(address("10.0.0.1")));
+        for local in ["127.0.0.1", "127.9.9.9", "::1", "0.0.0.0", "::", "::ffff:127.0.0.1"] {
+            assert!(near.check(address(local)).is_ok() && far.check(address(local)).is_err(), "{local}");
+        }
+        assert!(near.check(address("169.254.169.254")).is_err() && far.check(address("10.0.0.2")).is_ok());
+        let name = || "localhost".parse::<Name>().expect("a name");
+        assert!(near.resolve(name()).await.is_ok() && far.resolve(name()).await.is_err());
     }
 }
