@@ -320,3 +320,83 @@ async fn a_new_configuration_holds_for_all_nodes_and_a_wrong_one_for_none() -> T
     cluster.finish()?;
     Ok(())
 }
+
+fn redirect(location: &str) -> Option<String> {
+    Some(format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"))
+}
+
+/// What it answers depends on the path.
+fn redirecting(_: u64, head: &str) -> Option<String> {
+    match head.split(' ').nth(1)? {
+        "/moved" => redirect("/metrics"),
+        "/to-page" => redirect("/page"),
+        "/to-type" => redirect("/type"),
+        // Without an interface, such an address cannot be connected to: nothing leaves this machine if the redirect is followed.
+        "/to-link-local" => redirect("http://[fe80::1]/"),
+        "/circle" => redirect("/circle"),
+        "/page" => text("password hunter2\n"),
+        "/type" => response("200 OK", "text/hunter2", ""),
+        _ => text("found 1\n"),
+    }
+}
+
+async fn last_error(client: &Client, job: &str) -> anyhow::Result<String> {
+    let active = active_targets(client).await?;
+    let target = active.iter().find(|target| target["scrapePool"] == job).context("the target")?;
+    Ok(target["lastError"].as_str().unwrap_or_default().to_owned())
+}
+
+#[tokio::test]
+async fn redirects_keep_away_from_link_local_addresses_and_are_not_quoted() -> TestResult {
+    let target = Target::start(redirecting).await?;
+    let failing =
+        [("to-page", "redirect led to"), ("to-type", "redirect led to"), ("to-link-local", "link-local"), ("circle", "10 redirects")];
+    let job =
+        |path: &str| format!("- {{job_name: {path}, metrics_path: /{path}, static_configs: [{{targets: ['{}']}}]}}\n", target.address);
+    let jobs: String = failing.iter().map(|(path, _)| job(path)).chain([job("moved"), job("page")]).collect();
+    let configuration = Configuration::new(&format!("global: {{scrape_interval: 1s}}\nscrape_configs:\n{jobs}"))?;
+    let cluster = cluster(1, &configuration.path()).await?;
+    let client = cluster.client(1);
+    expect_now(&client, "found{job=\"moved\"}", Some(1.0)).await?;
+    expect_now(&client, "count(up == 0)", Some(5.0)).await?;
+    for (job, expected) in failing {
+        let error = last_error(&client, job).await?;
+        ensure!(error.contains(expected) && !error.contains("hunter2"), "{job}: {error}");
+    }
+    ensure!(last_error(&client, "page").await?.contains("hunter2"), "what the configuration names is quoted");
+    cluster.finish()?;
+    Ok(())
+}
+
+fn many_series(_: u64, _: &str) -> Option<String> {
+    text(&(0..100_000).map(|number| format!("m{number} 1\n")).collect::<String>())
+}
+
+fn many_comments(_: u64, _: &str) -> Option<String> {
+    text(&"# nothing\n".repeat(1_000_000))
+}
+
+#[tokio::test]
+async fn targets_that_do_not_fit_fail_by_themselves() -> TestResult {
+    let targets = [
+        ("small", Target::start(good).await?),
+        ("parsed", Target::start(many_series).await?),
+        ("read", Target::start(many_comments).await?),
+    ];
+    let job = |(job, target): &(&str, Target)| format!("- {{job_name: {job}, static_configs: [{{targets: ['{}']}}]}}\n", target.address);
+    let jobs: String = targets.iter().map(job).collect();
+    let configuration = Configuration::new(&format!("global: {{scrape_interval: 2s}}\nscrape_configs:\n{jobs}"))?;
+    let path = configuration.path();
+    let flags = ["--prometheus-config", path.to_str().context("a path as text")?, "--scraping-bytes-in-flight-max", "8MiB"];
+    let cluster = Cluster::start_with(TERN, 1, &flags).await?;
+    let client = cluster.client(1);
+    for job in ["parsed", "read"] {
+        expect_now(&client, &format!("up{{job=\"{job}\"}}"), Some(0.0)).await?;
+        let error = last_error(&client, job).await?;
+        ensure!(error.contains("scraping.bytes_in_flight_max"), "{job}: {error}");
+    }
+    expect_now(&client, "min_over_time(up{job=\"small\"}[1m])", Some(1.0)).await?;
+    expect_now(&client, "m1", None).await?;
+    cluster.finish()?;
+    Ok(())
+}

@@ -13,6 +13,8 @@ pub struct ScrapeSettings {
     pub targets: Vec<String>,
     /// What targets answer, and samples of them that wait for a shard.
     pub bytes_in_flight_max: usize,
+    /// What the targets of one section of service discovery may take.
+    pub discovery_bytes_max: usize,
 }
 
 impl ScrapeSettings {
@@ -21,6 +23,7 @@ impl ScrapeSettings {
             prometheus_config: layers.read("prometheus_config", value::optional_path)?,
             targets: layers.read("scrape", addresses)?,
             bytes_in_flight_max: layers.read("scraping.bytes_in_flight_max", value::size_above_zero)?,
+            discovery_bytes_max: layers.read("scraping.discovery_bytes_max", value::size_above_zero)?,
         })
     }
 }

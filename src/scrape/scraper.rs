@@ -28,7 +28,7 @@ use super::target::second_opinion::SecondOpinion;
 use super::target::target_loop::{Outcome, Surroundings};
 use crate::clock;
 use crate::config::ScrapeSettings;
-use crate::ingest::budget::ByteBudget;
+use crate::ingest::fair_budget::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::meta_store::StoreError;
 use crate::self_metrics::Page;
@@ -47,6 +47,7 @@ pub struct Scraper {
     knowledge: Arc<Knowledge>,
     metrics: Arc<ScrapeMetrics>,
     outbox: Arc<Outbox>,
+    discovery_bytes_max: usize,
     pools: ArcSwap<Pools>,
     own: Mutex<OwnTargets>,
     opinion: Arc<SecondOpinion>,
@@ -72,15 +73,14 @@ struct Inputs {
 impl Scraper {
     pub fn new(node: Arc<Node>, writer: Arc<Writer>, settings: &ScrapeSettings) -> Arc<Scraper> {
         let (metrics, knowledge) = (Arc::<ScrapeMetrics>::default(), Arc::<Knowledge>::default());
-        let outbox = Arc::new(Outbox::new(writer, ByteBudget::new(settings.bytes_in_flight_max), Arc::clone(&metrics)));
-        let (contact, budget) = (Arc::clone(&knowledge.contact), Arc::clone(outbox.budget()));
-        let opinion = Arc::new(SecondOpinion::new(Arc::clone(&node), contact, budget, settings.bytes_in_flight_max));
+        let budget = FairBudget::new(settings.bytes_in_flight_max, "scraping.bytes_in_flight_max");
+        let outbox = Arc::new(Outbox::new(writer, Arc::clone(&budget), Arc::clone(&metrics)));
+        let opinion = Arc::new(SecondOpinion::new(Arc::clone(&node), Arc::clone(&knowledge.contact), budget));
         let around = Surroundings {
             outbox: Arc::clone(&outbox),
             opinion: Arc::clone(&opinion),
             contact: Arc::clone(&knowledge.contact),
             metrics: Arc::clone(&metrics),
-            body_bytes_max: settings.bytes_in_flight_max,
         };
         Arc::new(Scraper {
             node,
@@ -88,6 +88,7 @@ impl Scraper {
             knowledge,
             metrics,
             outbox,
+            discovery_bytes_max: settings.discovery_bytes_max,
             pools: ArcSwap::default(),
             own: Mutex::new(OwnTargets::new(Arc::new(around))),
             opinion,
@@ -101,7 +102,13 @@ impl Scraper {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         // The leader's last deed is to give this node's targets to others.
         let end = CancellationToken::new();
-        let leading = leader::run(Arc::clone(&self.node), Arc::clone(&self.knowledge), Arc::clone(&self.metrics), end.clone());
+        let leading = leader::run(
+            Arc::clone(&self.node),
+            Arc::clone(&self.knowledge),
+            Arc::clone(&self.metrics),
+            self.discovery_bytes_max,
+            end.clone(),
+        );
         let leading = tokio::spawn(leading);
         let publishing = tokio::spawn(Arc::clone(&self).publish_at_start(stop.clone()));
         let mut meta = self.node.watch_meta();
@@ -225,7 +232,7 @@ impl Scraper {
 
     /// Looks for something else than targets by the same means.
     pub fn search(&self, provider: Provider) -> Search {
-        Search::begin(provider, Arc::clone(&self.metrics))
+        Search::begin(provider, Arc::clone(&self.metrics), self.discovery_bytes_max)
     }
 
     fn inputs(&self) -> Inputs {

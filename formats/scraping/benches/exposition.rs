@@ -89,7 +89,7 @@ fn whole_scrape(answers: &[String]) {
     measure("whole scrape (labels joined, duplicates, stale markers)", 1000, |round| {
         let scrape =
             Scrape { job: &job, target: &target, time_ms: round as i64, duration: Duration::ZERO, out_of_order_window: Duration::ZERO };
-        let answer = Answer { format: Format::Text, body: answers[round % 4].as_bytes() };
+        let answer = Answer { format: Format::Text, body: answers[round % 4].as_bytes(), reserve: &mut |_| Ok(()) };
         let mut store = |_: &Labels| {
             series += 1;
             series

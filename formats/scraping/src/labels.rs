@@ -69,6 +69,11 @@ impl Labels {
         self.0.len()
     }
 
+    /// Bytes of memory that they take, about.
+    pub fn bytes(&self) -> usize {
+        self.0.iter().map(|label| size_of_val(label) + label.0.len() + label.1.len()).sum()
+    }
+
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -124,16 +124,34 @@ pub struct Step<'r> {
     pub keep: bool,
 }
 
-/// Runs the rules over the labels. Answers false if they say to drop; the labels are then of no use.
+/// What rules may make of one set of labels, in bytes. Each rule can double it, and no stored series has a sixteenth of this.
+const LABELS_BYTES_MAX: usize = 1 << 20;
+
+/// A rule would have made too much of the labels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("relabelling makes more than {LABELS_BYTES_MAX} bytes of labels; look for a replacement or labelmap that repeats them")]
+pub struct LabelsTooLarge;
+
+/// Runs the rules over the labels. Answers false if they say to drop; the labels are then of no use, as after an error.
+pub fn try_relabel(rules: &[Rule], labels: &mut Labels) -> Result<bool, LabelsTooLarge> {
+    for rule in rules {
+        if !rule.apply(labels)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// [`try_relabel`] for callers that have nobody to tell: labels that become too large are dropped.
 pub fn relabel(rules: &[Rule], labels: &mut Labels) -> bool {
-    rules.iter().all(|rule| rule.apply(labels))
+    try_relabel(rules, labels) == Ok(true)
 }
 
 /// The same, rule by rule. After a drop every step has no labels.
 pub fn relabel_steps<'r>(rules: &'r [Rule], labels: &Labels) -> Vec<Step<'r>> {
     let (mut labels, mut keep) = (labels.clone(), true);
     let step = |rule: &'r Rule| {
-        keep = keep && rule.apply(&mut labels);
+        keep = keep && rule.apply(&mut labels) == Ok(true);
         if !keep {
             labels.clear();
         }
@@ -157,55 +175,69 @@ impl Rule {
     }
 
     /// Rewrites the labels. Answers false if they are to be dropped.
-    pub fn apply(&self, labels: &mut Labels) -> bool {
+    fn apply(&self, labels: &mut Labels) -> Result<bool, LabelsTooLarge> {
         let RuleFields { target_label, action, .. } = &self.fields;
+        let value = self.value(labels)?;
         match action {
-            Action::Replace => self.replace(labels),
-            Action::Keep => return self.regex.is_match(&self.value(labels)),
-            Action::Drop => return !self.regex.is_match(&self.value(labels)),
-            Action::KeepEqual => return labels.get(target_label) == self.value(labels),
-            Action::DropEqual => return labels.get(target_label) != self.value(labels),
-            Action::HashMod => {
-                let hash = (md5_tail(&self.value(labels)) % self.fields.modulus.max(1)).to_string();
-                labels.set(target_label, hash);
+            Action::Replace => self.replace(&value, labels)?,
+            Action::Keep => return Ok(self.regex.is_match(&value)),
+            Action::Drop => return Ok(!self.regex.is_match(&value)),
+            Action::KeepEqual => return Ok(labels.get(target_label) == value),
+            Action::DropEqual => return Ok(labels.get(target_label) != value),
+            Action::HashMod => labels.set(target_label, (md5_tail(&value) % self.fields.modulus.max(1)).to_string()),
+            Action::Lowercase | Action::Uppercase => {
+                check_size(labels.bytes() + value.len())?;
+                labels.set(target_label, if *action == Action::Lowercase { value.to_lowercase() } else { value.to_uppercase() });
             }
-            Action::Lowercase => labels.set(target_label, self.value(labels).to_lowercase()),
-            Action::Uppercase => labels.set(target_label, self.value(labels).to_uppercase()),
-            Action::LabelMap => self.map_names(labels),
+            Action::LabelMap => self.map_names(labels)?,
             Action::LabelDrop => labels.retain(|name, _| !self.regex.is_match(name)),
             Action::LabelKeep => labels.retain(|name, _| self.regex.is_match(name)),
         }
-        true
+        Ok(true)
     }
 
     /// The values of the source labels, joined.
-    fn value(&self, labels: &Labels) -> String {
+    fn value(&self, labels: &Labels) -> Result<String, LabelsTooLarge> {
         let mut value = String::new();
         for (place, name) in self.fields.source_labels.iter().enumerate() {
             if place > 0 {
                 value.push_str(&self.fields.separator);
             }
             value.push_str(labels.get(name));
+            check_size(value.len())?;
         }
-        value
+        Ok(value)
     }
 
-    fn replace(&self, labels: &mut Labels) {
-        let value = self.value(labels);
-        let Some(target_label) = self.regex.replace(&value, &self.fields.target_label) else { return };
+    fn replace(&self, value: &str, labels: &mut Labels) -> Result<(), LabelsTooLarge> {
+        let Some(target_label) = self.regex.try_replace(value, &self.fields.target_label, check_size)? else { return Ok(()) };
         if self.names.allows_label(&target_label) {
-            labels.set(&target_label, self.regex.replace(&value, &self.fields.replacement).unwrap_or_default());
+            let fits = |bytes: usize| check_size(bytes.saturating_add(labels.bytes() + target_label.len()));
+            let replaced = self.regex.try_replace(value, &self.fields.replacement, fits)?;
+            labels.set(&target_label, replaced.unwrap_or_default());
         }
+        Ok(())
     }
 
     /// Copies labels whose names match. All are read before one is written.
-    fn map_names(&self, labels: &mut Labels) {
-        let copied = |(name, value): (&str, &str)| Some((self.regex.replace(name, &self.fields.replacement)?, value.to_owned()));
-        let copies: Vec<_> = labels.iter().filter_map(copied).collect();
+    fn map_names(&self, labels: &mut Labels) -> Result<(), LabelsTooLarge> {
+        let (mut copies, mut bytes) = (Vec::new(), labels.bytes());
+        for (name, value) in labels.iter() {
+            let fits = |name_bytes: usize| {
+                bytes = bytes.saturating_add(name_bytes).saturating_add(size_of::<(String, String)>() + value.len());
+                check_size(bytes)
+            };
+            copies.extend(self.regex.try_replace(name, &self.fields.replacement, fits)?.map(|name| (name, value.to_owned())));
+        }
         for (name, value) in copies.into_iter().filter(|(name, _)| !name.is_empty()) {
             labels.set(&name, value);
         }
+        Ok(())
     }
+}
+
+fn check_size(bytes: usize) -> Result<(), LabelsTooLarge> {
+    if bytes > LABELS_BYTES_MAX { Err(LabelsTooLarge) } else { Ok(()) }
 }
 
 /// The last 8 bytes of the MD5, big-endian.

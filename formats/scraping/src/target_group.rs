@@ -6,6 +6,9 @@ use yaml::{Node, YamlError};
 /// The label that holds the address of a target.
 pub const ADDRESS: &str = "__address__";
 
+/// Memory of a target on every node, beside the labels that it was found with: those of its job, its URL, its place in lists.
+pub const TARGET_BYTES: usize = 2 << 10;
+
 /// Targets with common labels. An update replaces the group of the same source; a group without targets
 /// deletes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +25,13 @@ impl TargetGroup {
     /// A target that has nothing but an address.
     pub fn target(address: impl Into<String>) -> Labels {
         [(ADDRESS, address.into())].into_iter().collect()
+    }
+
+    /// Bytes of memory when its targets are made, about: each gets a copy of the common labels.
+    pub fn expanded_bytes(&self) -> usize {
+        let own: usize = self.targets.iter().map(Labels::bytes).sum();
+        let common = self.labels.bytes();
+        size_of::<TargetGroup>() + self.source.len() + common + own + self.targets.len() * (TARGET_BYTES + common)
     }
 
     /// Reads `{targets: [address, …], labels: {name: value, …}}`.

@@ -4,6 +4,7 @@ use futures::{StreamExt, TryStreamExt};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::HeaderMap;
 use scraping::discovery::consul::{group, services};
+use scraping::discovery::limits::Room;
 use scraping::prometheus_config::http_config::BasicAuth;
 use scraping::prometheus_config::service_discovery::ConsulSd;
 use scraping::prometheus_config::{HttpConfig, Setting};
@@ -25,15 +26,15 @@ pub fn client(config: &ConsulSd) -> WebClient {
     WebClient::new(&HttpConfig { ..http })
 }
 
-pub async fn look(config: &ConsulSd, client: &WebClient) -> Result<Vec<TargetGroup>, String> {
+pub async fn look(config: &ConsulSd, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
     let base = format!("{}://{}{}", config.scheme, config.server, config.path_prefix.trim_end_matches('/'));
     let datacenter = match config.datacenter.is_empty() {
-        true => own_datacenter(config, client, &base).await?,
+        true => own_datacenter(config, client, room, &base).await?,
         false => config.datacenter.clone(),
     };
     let conditions = conditions(config);
     let filter = parameter("filter", &config.filter);
-    let catalogue = get(config, client, &format!("{base}/v1/catalog/services?{conditions}{filter}")).await?;
+    let catalogue = get(config, client, room, &format!("{base}/v1/catalog/services?{conditions}{filter}")).await?;
     let names = services(&catalogue, &config.services, &config.tags).map_err(|error| error.to_string())?;
     let instances = names.into_iter().map(|name| {
         let path = utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string();
@@ -41,26 +42,30 @@ pub async fn look(config: &ConsulSd, client: &WebClient) -> Result<Vec<TargetGro
         let url = format!("{base}/v1/health/service/{path}?{conditions}{tags}{}", parameter("filter", &config.health_filter));
         let datacenter = &datacenter;
         async move {
-            let body = get(config, client, &url).await?;
+            let body = get(config, client, room, &url).await?;
             group(&name, datacenter, &config.tag_separator, &body).map_err(|error| format!("{name}: {error}"))
         }
     });
-    futures::stream::iter(instances).buffered(AT_ONCE).try_collect().await
+    let mut left = room;
+    let admitted = move |group: Result<TargetGroup, String>| left.admit(group?).map_err(|error| error.to_string());
+    futures::stream::iter(instances).buffered(AT_ONCE).map(admitted).try_collect().await
 }
 
-async fn own_datacenter(config: &ConsulSd, client: &WebClient, base: &str) -> Result<String, String> {
-    let body = get(config, client, &format!("{base}/v1/agent/self")).await?;
+async fn own_datacenter(config: &ConsulSd, client: &WebClient, room: Room, base: &str) -> Result<String, String> {
+    let body = get(config, client, room, &format!("{base}/v1/agent/self")).await?;
     let own: serde_json::Value = serde_json::from_slice(&body).map_err(|error| format!("the agent's description: {error}"))?;
     let name = own.pointer("/Config/Datacenter").and_then(serde_json::Value::as_str);
     name.map(str::to_owned).ok_or_else(|| "the agent does not name its datacenter; set datacenter".to_owned())
 }
 
-async fn get(config: &ConsulSd, client: &WebClient, url: &str) -> Result<Vec<u8>, String> {
+async fn get(config: &ConsulSd, client: &WebClient, room: Room, url: &str) -> Result<Vec<u8>, String> {
     let mut headers = HeaderMap::new();
     if !config.token.is_zero() {
         headers.insert("x-consul-token", header_value(&config.token.0)?);
     }
-    client.get_list(url, None, headers).await
+    let body = client.get_list(url, None, headers, room.answer_bytes_max()).await?;
+    room.check_json(&body).map_err(|error| error.to_string())?;
+    Ok(body)
 }
 
 fn conditions(config: &ConsulSd) -> String {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{HeaderMap, HeaderName};
 use scraping::discovery::ec2;
+use scraping::discovery::limits::Room;
 use scraping::prometheus_config::service_discovery::Ec2Sd;
 use scraping::prometheus_config::{HttpConfig, Setting};
 use scraping::target_group::TargetGroup;
@@ -27,7 +28,7 @@ const PARAMETER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(
 
 type Parameters = BTreeMap<String, String>;
 
-pub async fn look(config: &Ec2Sd, client: &WebClient) -> Result<Vec<TargetGroup>, String> {
+pub async fn look(config: &Ec2Sd, client: &WebClient, mut room: Room) -> Result<Vec<TargetGroup>, String> {
     let region = region(config).await?;
     let service = Service { client, region: &region, keys: keys(config, client, &region).await?, endpoint: &config.endpoint };
     let zones = service.ask("ec2", "2016-11-15", "DescribeAvailabilityZones", Parameters::new()).await;
@@ -37,7 +38,7 @@ pub async fn look(config: &Ec2Sd, client: &WebClient) -> Result<Vec<TargetGroup>
     for _ in 0..PAGES_MAX {
         let body = service.ask("ec2", "2016-11-15", "DescribeInstances", parameters.clone()).await?;
         let page = ec2::page(&region, config.port, &zones, &body).map_err(|error| error.to_string())?;
-        targets.extend(page.targets);
+        page.targets.into_iter().try_for_each(|target| room.push(&mut targets, target)).map_err(|error| error.to_string())?;
         match page.next_token {
             Some(token) => drop(parameters.insert("NextToken".to_owned(), token)),
             None => return Ok(vec![ec2::group(&region, targets)]),

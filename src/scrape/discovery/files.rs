@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use scraping::discovery::limits::Room;
 use scraping::discovery::target_list;
 use scraping::prometheus_config::service_discovery::FileSd;
 use scraping::prometheus_config::{Disk, Files};
@@ -14,7 +15,6 @@ use scraping::target_group::TargetGroup;
 use super::finding::Finding;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// A file as it was read last.
 struct KnownFile {
@@ -27,9 +27,9 @@ struct KnownFile {
 pub async fn follow(config: FileSd, finding: &Finding) {
     let mut known = BTreeMap::new();
     loop {
-        let config = config.clone();
+        let (config, room) = (config.clone(), finding.room);
         let looking = tokio::task::spawn_blocking(move || {
-            let errors = look(&config, &mut known);
+            let errors = look(&config, room, &mut known);
             (known, errors)
         });
         let Ok((looked, errors)) = looking.await else { return };
@@ -44,7 +44,7 @@ pub async fn follow(config: FileSd, finding: &Finding) {
 }
 
 /// Reads what has changed. A file that cannot be read keeps its targets.
-fn look(config: &FileSd, known: &mut BTreeMap<PathBuf, KnownFile>) -> Vec<String> {
+fn look(config: &FileSd, room: Room, known: &mut BTreeMap<PathBuf, KnownFile>) -> Vec<String> {
     let (mut errors, mut there) = (Vec::new(), Vec::new());
     for pattern in &config.files {
         match Disk.matching(&pattern.0) {
@@ -57,25 +57,25 @@ fn look(config: &FileSd, known: &mut BTreeMap<PathBuf, KnownFile>) -> Vec<String
     }
     known.retain(|path, _| there.contains(path));
     for path in there {
-        if let Err(error) = look_at(&path, config.refresh_interval, known) {
+        if let Err(error) = look_at(&path, config.refresh_interval, room, known) {
             errors.push(error);
         }
     }
     errors
 }
 
-fn look_at(path: &Path, refresh_interval: Duration, known: &mut BTreeMap<PathBuf, KnownFile>) -> Result<(), String> {
+fn look_at(path: &Path, refresh_interval: Duration, room: Room, known: &mut BTreeMap<PathBuf, KnownFile>) -> Result<(), String> {
     let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
     let found = std::fs::metadata(path).map_err(wrong)?;
     let stamp = (found.mtime(), found.mtime_nsec(), found.ino(), found.size());
     if known.get(path).is_some_and(|file| file.stamp == stamp && file.read_at.elapsed() < refresh_interval) {
         return Ok(());
     }
-    if found.size() > FILE_BYTES_MAX {
-        return Err(format!("{}: a list of targets may have {FILE_BYTES_MAX} bytes", path.display()));
+    if found.size() > room.answer_bytes_max() as u64 {
+        return Err(format!("{}: a list of targets may have a quarter of scraping.discovery_bytes_max; split it", path.display()));
     }
     let text = std::fs::read_to_string(path).map_err(wrong)?;
-    let groups = target_list::read_file(&path.to_string_lossy(), &text).map_err(|error| error.to_string())?;
+    let groups = target_list::read_file(&path.to_string_lossy(), &text, room).map_err(|error| error.to_string())?;
     known.insert(path.to_owned(), KnownFile { stamp, read_at: Instant::now(), groups });
     Ok(())
 }
@@ -96,10 +96,10 @@ mod tests {
         let targets = |known: &BTreeMap<PathBuf, KnownFile>| {
             known.values().flat_map(|file| &file.groups).map(|group| group.targets.len()).collect::<Vec<_>>()
         };
-        assert_eq!((look(&config, &mut known), targets(&known)), (Vec::new(), vec![2, 1]));
+        assert_eq!((look(&config, Room::new(1 << 20), &mut known), targets(&known)), (Vec::new(), vec![2, 1]));
         std::fs::write(file("a.json"), "[{").expect("write");
         std::fs::remove_file(file("b.json")).expect("remove");
-        let errors = look(&config, &mut known);
+        let errors = look(&config, Room::new(1 << 20), &mut known);
         assert!(errors.len() == 1 && errors[0].contains("a.json"), "{errors:?}");
         assert_eq!(targets(&known), [2]);
     }

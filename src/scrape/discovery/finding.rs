@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raft::RateLimitedLog;
+use scraping::discovery::limits::Room;
 use scraping::target_group::TargetGroup;
 
 use crate::scrape::metrics::ScrapeMetrics;
@@ -11,14 +12,16 @@ use crate::scrape::metrics::ScrapeMetrics;
 /// Written by the task that looks, read by the leader's rounds.
 pub struct Finding {
     kind: &'static str,
+    /// For all targets of the section.
+    pub room: Room,
     groups: Mutex<Option<Arc<Vec<TargetGroup>>>>,
     metrics: Arc<ScrapeMetrics>,
     complaints: RateLimitedLog,
 }
 
 impl Finding {
-    pub fn new(kind: &'static str, metrics: Arc<ScrapeMetrics>) -> Finding {
-        Finding { kind, groups: Mutex::default(), metrics, complaints: RateLimitedLog::default() }
+    pub fn new(kind: &'static str, room: Room, metrics: Arc<ScrapeMetrics>) -> Finding {
+        Finding { kind, room, groups: Mutex::default(), metrics, complaints: RateLimitedLog::default() }
     }
 
     /// None before the first success. The same list as long as nothing changes.
@@ -26,7 +29,13 @@ impl Finding {
         self.groups.lock().clone()
     }
 
+    /// Groups that do not fit into the room count as a failure.
     pub fn found(&self, new: Vec<TargetGroup>) {
+        let mut room = self.room;
+        let new = match new.into_iter().map(|group| room.admit(group)).collect::<Result<Vec<_>, _>>() {
+            Ok(new) => new,
+            Err(error) => return self.failed(&error.to_string()),
+        };
         let mut groups = self.groups.lock();
         if groups.as_deref() != Some(&new) {
             *groups = Some(Arc::new(new));

@@ -27,6 +27,8 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// One object of a watch.
 const LINE_BYTES_MAX: usize = 16 << 20;
+/// A large cluster has some hundred megabytes of objects.
+const LIST_BYTES_MAX: usize = 512 << 20;
 
 /// What all watches of one section share.
 struct Shared {
@@ -91,9 +93,12 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, finding: &Finding
         if shared.missing.load(Ordering::Relaxed) > 0 {
             continue;
         }
-        let (shared, attach) = (Arc::clone(&shared), config.attach_metadata.clone());
-        let Ok(groups) = tokio::task::spawn_blocking(move || shared.cluster.lock().groups(role, &attach)).await else { return };
-        finding.found(groups);
+        let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), finding.room);
+        let Ok(groups) = tokio::task::spawn_blocking(move || shared.cluster.lock().groups(role, &attach, room)).await else { return };
+        match groups {
+            Ok(groups) => finding.found(groups),
+            Err(error) => finding.failed(&error.to_string()),
+        }
     }
 }
 
@@ -147,7 +152,7 @@ impl Watch {
     /// Answers the version from which to watch.
     async fn list(&self) -> Result<String, String> {
         let url = self.url("resourceVersion=0");
-        let asking = tokio::time::timeout(LIST_TIMEOUT, self.shared.client.get_list(&url, None, HeaderMap::new()));
+        let asking = tokio::time::timeout(LIST_TIMEOUT, self.shared.client.get_list(&url, None, HeaderMap::new(), LIST_BYTES_MAX));
         let body = asking.await.map_err(|_| format!("no answer within {LIST_TIMEOUT:?}"))??;
         let (shared, kind, namespace) = (Arc::clone(&self.shared), self.kind, self.namespace.clone());
         let taking = tokio::task::spawn_blocking(move || shared.cluster.lock().replace(kind, namespace.as_deref(), &body));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::header::{HeaderMap, HeaderValue};
+use scraping::discovery::limits::Room;
 use scraping::discovery::{dns, target_list};
 use scraping::prometheus_config::ServiceDiscovery;
 use scraping::prometheus_config::kubernetes_sd::KubernetesSd;
@@ -20,7 +21,6 @@ use crate::web_client::answer::read_whole;
 const LOOK_TIMEOUT: Duration = Duration::from_secs(60);
 /// After a failure a section with a long interval is tried again this soon.
 const RETRY: Duration = Duration::from_secs(10);
-const HTTP_LIST_BYTES_MAX: usize = 256 << 20;
 
 /// One section of a job that finds targets. Equal ones share one finding.
 #[derive(Clone, Debug, PartialEq)]
@@ -73,7 +73,7 @@ impl Provider {
         let client = self.client();
         loop {
             let interval = self.refresh_interval();
-            let pause = match tokio::time::timeout(LOOK_TIMEOUT, self.look(&client)).await {
+            let pause = match tokio::time::timeout(LOOK_TIMEOUT, self.look(&client, finding.room)).await {
                 Ok(Ok(groups)) => {
                     finding.found(groups);
                     interval
@@ -116,20 +116,20 @@ impl Provider {
         }
     }
 
-    async fn look(&self, client: &WebClient) -> Result<Vec<TargetGroup>, String> {
+    async fn look(&self, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
         match self {
-            Provider::Http(config) => look_by_http(config, client).await,
+            Provider::Http(config) => look_by_http(config, client, room).await,
             Provider::Dns(config) => look_by_dns(config).await,
-            Provider::Consul(config) => consul::look(config, client).await,
-            Provider::Docker(config) => docker::containers(config, client).await,
-            Provider::DockerSwarm(config) => docker::swarm(config, client).await,
-            Provider::Ec2(config) => ec2::look(config, client).await,
+            Provider::Consul(config) => consul::look(config, client, room).await,
+            Provider::Docker(config) => docker::containers(config, client, room).await,
+            Provider::DockerSwarm(config) => docker::swarm(config, client, room).await,
+            Provider::Ec2(config) => ec2::look(config, client, room).await,
             Provider::File(_) | Provider::Kubernetes(_) => Ok(Vec::new()),
         }
     }
 }
 
-async fn look_by_http(config: &HttpSd, client: &WebClient) -> Result<Vec<TargetGroup>, String> {
+async fn look_by_http(config: &HttpSd, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
     let mut headers = HeaderMap::new();
     headers.insert("x-prometheus-refresh-interval-seconds", HeaderValue::from(config.refresh_interval.as_secs()));
     let response = client.get(&config.url.0, None, headers).await?;
@@ -138,8 +138,10 @@ async fn look_by_http(config: &HttpSd, client: &WebClient) -> Result<Vec<TargetG
     }
     let content_type = response.headers().get("content-type").and_then(|value| value.to_str().ok()).unwrap_or_default();
     target_list::check_content_type(content_type).map_err(|error| error.to_string())?;
-    let body = read_whole(response, HTTP_LIST_BYTES_MAX).await?;
-    target_list::read_answer(&config.url.redacted(), &body).map_err(|error| error.to_string())
+    let body = read_whole(response, room.answer_bytes_max()).await?;
+    let url = config.url.redacted();
+    let reading = tokio::task::spawn_blocking(move || target_list::read_answer(&url, &body, room));
+    reading.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
 async fn look_by_dns(config: &DnsSd) -> Result<Vec<TargetGroup>, String> {

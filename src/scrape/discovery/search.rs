@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use scraping::discovery::limits::Room;
 use scraping::target_group::TargetGroup;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::finding::Finding;
 use super::provider::Provider;
 use crate::scrape::metrics::ScrapeMetrics;
+
+/// Kubernetes lists every port of every pod with all its annotations, and relabelling chooses among them later.
+const KUBERNETES_FACTOR: usize = 8;
 
 /// Looks for targets, in a task of its own, until it is dropped.
 pub struct Search {
@@ -17,8 +21,10 @@ pub struct Search {
 }
 
 impl Search {
-    pub fn begin(provider: Provider, metrics: Arc<ScrapeMetrics>) -> Search {
-        let finding = Arc::new(Finding::new(provider.kind(), metrics));
+    /// `bytes_max` is the setting `scraping.discovery_bytes_max`.
+    pub fn begin(provider: Provider, metrics: Arc<ScrapeMetrics>, bytes_max: usize) -> Search {
+        let factor = if matches!(provider, Provider::Kubernetes(_)) { KUBERNETES_FACTOR } else { 1 };
+        let finding = Arc::new(Finding::new(provider.kind(), Room::new(bytes_max.saturating_mul(factor)), metrics));
         let task = AbortOnDropHandle::new(tokio::spawn(provider.clone().run(Arc::clone(&finding))));
         Search { provider, finding, _task: task }
     }

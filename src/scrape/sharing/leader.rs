@@ -40,14 +40,20 @@ pub fn peer(node: &Node, id: NodeId) -> Result<ScrapePeer, Status> {
 }
 
 /// Looks for targets while this node leads the meta group.
-pub async fn run(node: Arc<Node>, knowledge: Arc<Knowledge>, metrics: Arc<ScrapeMetrics>, stop: CancellationToken) {
+pub async fn run(
+    node: Arc<Node>,
+    knowledge: Arc<Knowledge>,
+    metrics: Arc<ScrapeMetrics>,
+    discovery_bytes_max: usize,
+    stop: CancellationToken,
+) {
     let mut leadership: Option<Leadership> = None;
     // Nodes count the time between two rounds, so a round that took longer must not delay the next one as well.
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
     while stop.run_until_cancelled(rounds.tick()).await.is_some() {
         if node.leads_meta() {
-            let current = leadership.get_or_insert_with(|| Leadership::new(&node, &knowledge, &metrics));
+            let current = leadership.get_or_insert_with(|| Leadership::new(&node, &knowledge, &metrics, discovery_bytes_max));
             if stop.run_until_cancelled(current.round()).await.is_none() {
                 return;
             }
@@ -61,6 +67,7 @@ struct Leadership {
     node: Arc<Node>,
     knowledge: Arc<Knowledge>,
     metrics: Arc<ScrapeMetrics>,
+    discovery_bytes_max: usize,
     sightings: Sightings,
     searches: Vec<Search>,
     jobs: Arc<Vec<Arc<Job>>>,
@@ -73,12 +80,13 @@ struct Leadership {
 }
 
 impl Leadership {
-    fn new(node: &Arc<Node>, knowledge: &Arc<Knowledge>, metrics: &Arc<ScrapeMetrics>) -> Leadership {
+    fn new(node: &Arc<Node>, knowledge: &Arc<Knowledge>, metrics: &Arc<ScrapeMetrics>, discovery_bytes_max: usize) -> Leadership {
         tracing::info!("this node leads, so it looks for targets from now on");
         Leadership {
             node: Arc::clone(node),
             knowledge: Arc::clone(knowledge),
             metrics: Arc::clone(metrics),
+            discovery_bytes_max,
             sightings: Sightings::inherited(&Workers::of(&node.meta(), SCRAPERS), Instant::now()),
             searches: Vec::new(),
             jobs: Arc::default(),
@@ -115,7 +123,7 @@ impl Leadership {
         self.searches.retain(|search| wanted.contains(search.provider()));
         for provider in wanted {
             if self.searches.iter().all(|search| *search.provider() != provider) {
-                self.searches.push(Search::begin(provider, Arc::clone(&self.metrics)));
+                self.searches.push(Search::begin(provider, Arc::clone(&self.metrics), self.discovery_bytes_max));
             }
         }
         self.jobs = jobs;

@@ -12,6 +12,7 @@ use scraping::scrape_target::ScrapeState;
 
 /// Keys that are not needed any more are kept until there are so many of them beside those that are.
 const UNUSED_MIN: usize = 256;
+const UNUSED_BYTES_MIN: usize = 1 << 20;
 
 /// See the module's story. Series are named by their places.
 #[derive(Debug, Default)]
@@ -19,6 +20,8 @@ pub struct SeriesKeys {
     /// Writes under way refer to it too.
     labels: Arc<KeptLabels>,
     places: Vec<Place>,
+    /// Bytes of the keys when the last unused ones went.
+    tidy_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +36,7 @@ impl SeriesKeys {
     pub fn new(target: &Labels) -> SeriesKeys {
         let mut common = Vec::new();
         target.iter().for_each(|(name, value)| push_pair(&mut common, name.as_bytes(), value.as_bytes()));
-        SeriesKeys { labels: Arc::new(KeptLabels { common, own: Vec::new(), seed: rand::random() }), places: Vec::new() }
+        SeriesKeys { labels: Arc::new(KeptLabels { common, own: Vec::new(), seed: rand::random() }), places: Vec::new(), tidy_bytes: 0 }
     }
 
     /// Keeps a series and names it.
@@ -62,7 +65,9 @@ impl SeriesKeys {
 
     /// Lets go of series that the target has no longer, if they are many. Names that were given before must not be used afterwards.
     pub fn tidy(&mut self, state: &mut ScrapeState<u32>) {
-        if self.places.len() <= 2 * state.series_count() + UNUSED_MIN {
+        // A few long keys can weigh more than all others, so their bytes count as well.
+        let is_swollen = self.labels.own.len() > 2 * self.tidy_bytes + UNUSED_BYTES_MIN;
+        if self.places.len() <= 2 * state.series_count() + UNUSED_MIN && !is_swollen {
             return;
         }
         let old = std::mem::take(self);
@@ -73,6 +78,7 @@ impl SeriesKeys {
             labels.own.extend_from_slice(&old.labels.own[place.start as usize..place.end as usize]);
             self.push(Place { start, end: labels.own.len() as u32, has_common: place.has_common })
         });
+        self.tidy_bytes = labels.own.len();
         self.labels = Arc::new(labels);
     }
 }

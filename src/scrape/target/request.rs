@@ -11,9 +11,13 @@ use scraping::exposition::protocol::format_of_answer;
 use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::{Failure, Target};
 
-use crate::ingest::budget::{OverBudget, Reservation};
+use crate::ingest::fair_budget::{Lease, NoRoom};
 use crate::web_client::WebClient;
 use crate::web_client::answer::{ReadFailure, read_counted};
+use crate::web_client::connections::is_redirected;
+
+/// See [`Packed::is_small`].
+const SMALL_BYTES: usize = 8 << 10;
 
 /// A job with what its requests need.
 pub struct Job {
@@ -26,13 +30,19 @@ pub struct Job {
 pub struct Packed {
     format: Format,
     is_gzip: bool,
+    is_redirected: bool,
     body: Bytes,
 }
 
 impl Packed {
-    /// Bytes that came.
-    pub fn len(&self) -> usize {
-        self.body.len()
+    /// Whether it is read in a moment. What gzip unpacks to is not known before.
+    pub fn is_small(&self) -> bool {
+        !self.is_gzip && self.body.len() <= SMALL_BYTES
+    }
+
+    /// See [`is_redirected`].
+    pub fn is_redirected(&self) -> bool {
+        self.is_redirected
     }
 }
 
@@ -41,8 +51,17 @@ impl Packed {
 pub enum NoAnswer {
     /// The target's fault, or that of the way to it.
     Failed(Failure),
-    /// This node has no room. That says nothing about the target.
-    NoRoom(OverBudget),
+    /// This node has no room for it.
+    NoRoom(NoRoom),
+}
+
+impl From<DecodeError> for NoAnswer {
+    fn from(error: DecodeError) -> NoAnswer {
+        NoAnswer::Failed(match error {
+            DecodeError::TooLarge { limit_bytes, .. } => Failure::BodyTooLarge { limit: limit_bytes as u64 + 1 },
+            error => Failure::Refused(error.to_string()),
+        })
+    }
 }
 
 impl From<Failure> for NoAnswer {
@@ -56,14 +75,14 @@ impl Job {
         Job { client: WebClient::new(&config.http_config), accept: config.accept_header(), config }
     }
 
-    /// Asks a target. Everything that is read is counted in `held`; `bytes_max` is this node's own bound.
-    pub async fn ask(&self, target: &Target, bytes_max: usize, held: &mut Reservation) -> Result<Packed, NoAnswer> {
-        let asking = tokio::time::timeout(target.timeout, self.exchange(target, bytes_max, held));
+    /// Asks a target. Everything that is read is counted in `held`.
+    pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<Packed, NoAnswer> {
+        let asking = tokio::time::timeout(target.timeout, self.exchange(target, held));
         let timed_out = |_| Failure::Request(format!("the target did not answer within {}", in_words(target.timeout)));
         asking.await.map_err(timed_out)?
     }
 
-    async fn exchange(&self, target: &Target, bytes_max: usize, held: &mut Reservation) -> Result<Packed, NoAnswer> {
+    async fn exchange(&self, target: &Target, held: &mut Lease) -> Result<Packed, NoAnswer> {
         let mut headers = HeaderMap::new();
         let accept = HeaderValue::from_str(&self.accept).map_err(|error| Failure::Request(error.to_string()))?;
         headers.insert(ACCEPT, accept);
@@ -76,42 +95,30 @@ impl Job {
             return Err(Failure::Status(response.status().as_u16()).into());
         }
         let header = |name| response.headers().get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-        let format = format_of_answer(header(CONTENT_TYPE), self.config.fallback_scrape_protocol).map_err(Failure::from)?;
+        let is_redirected = is_redirected(&response);
+        let format = format_of_answer(header(CONTENT_TYPE), self.config.fallback_scrape_protocol);
+        let format = format.map_err(|error| if is_redirected { Failure::AfterRedirect } else { error.into() })?;
         let is_gzip = header(CONTENT_ENCODING) == Some("gzip");
-        let limit = if is_gzip { bytes_max } else { self.unpacked_max(bytes_max) };
-        match read_counted(response, limit, held).await {
-            Ok(body) => Ok(Packed { format, is_gzip, body }),
-            Err(ReadFailure::TooLarge(limit)) => Err(self.too_large(limit).into()),
+        match read_counted(response, if is_gzip { usize::MAX } else { self.unpacked_max() }, held).await {
+            Ok(body) => Ok(Packed { format, is_gzip, is_redirected, body }),
+            Err(ReadFailure::TooLarge(_)) => Err(Failure::BodyTooLarge { limit: self.config.body_size_limit.0 }.into()),
             Err(ReadFailure::NoRoom(error)) => Err(NoAnswer::NoRoom(error)),
             Err(ReadFailure::Broken(cause)) => Err(Failure::Request(cause).into()),
         }
     }
 
-    /// The body as the target wrote it. Takes a moment for large ones.
-    pub fn unpack(&self, packed: Packed, bytes_max: usize, held: &mut Reservation) -> Result<(Format, Bytes), NoAnswer> {
+    /// The body as the target wrote it, counted in `held` while it grows. Takes a moment for large ones.
+    pub fn unpack(&self, packed: Packed, held: &mut Lease) -> Result<(Format, Bytes), NoAnswer> {
         if !packed.is_gzip {
             return Ok((packed.format, packed.body));
         }
-        let limit = self.unpacked_max(bytes_max);
-        let body = compression::decompress("gzip", packed.body, limit).map_err(|error| match error {
-            DecodeError::TooLarge { .. } | DecodeError::Bomb { .. } => self.too_large(limit),
-            error => Failure::Request(error.to_string()),
-        })?;
-        held.grow(body.len()).map_err(NoAnswer::NoRoom)?;
+        let body = compression::gunzip_counted(&packed.body, self.unpacked_max(), |bytes| held.grow(bytes).map_err(NoAnswer::NoRoom))?;
         Ok((packed.format, body))
     }
 
     /// Reaching `body_size_limit` fails already.
-    fn unpacked_max(&self, bytes_max: usize) -> usize {
-        let limit = usize::try_from(self.config.body_size_limit.0).unwrap_or(usize::MAX);
-        if limit == 0 { bytes_max } else { bytes_max.min(limit - 1) }
-    }
-
-    fn too_large(&self, limit: usize) -> Failure {
-        match self.config.body_size_limit.0 {
-            own if own > 0 && limit as u64 == own - 1 => Failure::BodyTooLarge { limit: own },
-            _ => Failure::Request(format!("the body has more than {limit} bytes (scraping.bytes_in_flight_max)")),
-        }
+    fn unpacked_max(&self) -> usize {
+        usize::try_from(self.config.body_size_limit.0).ok().and_then(|limit| limit.checked_sub(1)).unwrap_or(usize::MAX)
     }
 }
 
@@ -131,7 +138,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::ingest::budget::ByteBudget;
+    use crate::ingest::fair_budget::FairBudget;
 
     /// Asks a server that answers once with this body, packed; `settings` are those of the job.
     async fn ask(settings: &str, body: &str) -> Result<String, String> {
@@ -153,12 +160,12 @@ mod tests {
         let job = Job::new(ScrapeConfig::read_effective(&config, &Global::default(), &Context::default()).expect("a valid job"));
         let groups = [TargetGroup { targets: vec![TargetGroup::target(address)], ..TargetGroup::default() }];
         let target = targets_of(&job.config, &groups).active.remove(0);
-        let mut held = ByteBudget::new(1 << 20).reservation();
-        let answer = job.ask(&target, 1 << 20, &mut held).await.and_then(|packed| job.unpack(packed, 1 << 20, &mut held));
+        let mut held = FairBudget::new(1 << 20, "scraping.bytes_in_flight_max").share().lease();
+        let answer = job.ask(&target, &mut held).await.and_then(|packed| job.unpack(packed, &mut held));
         match answer {
             Ok((_, body)) => Ok(String::from_utf8_lossy(&body).into_owned()),
             Err(NoAnswer::Failed(failure)) => Err(failure.to_string()),
-            Err(NoAnswer::NoRoom(error)) => panic!("{error}"),
+            Err(NoAnswer::NoRoom(error)) => Err(error.to_string()),
         }
     }
 

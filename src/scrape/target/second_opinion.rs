@@ -17,7 +17,7 @@ use scraping::scrape_target::{Failure, Target};
 
 use super::contact::Contact;
 use super::request::{Job, NoAnswer, Packed};
-use crate::ingest::budget::{ByteBudget, Reservation};
+use crate::ingest::fair_budget::{FairBudget, Lease};
 
 /// Others are asked once a target has not answered for so long, well before its time is up: who is cut off shall lose its targets before their
 /// next moment.
@@ -31,9 +31,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub struct SecondOpinion {
     node: Arc<Node>,
     contact: Arc<Contact>,
-    budget: Arc<ByteBudget>,
-    /// Bounds a single answer.
-    body_bytes_max: usize,
+    budget: Arc<FairBudget>,
     /// When any target answered last.
     answered: Mutex<Option<Instant>>,
 }
@@ -44,12 +42,12 @@ pub fn is_silence(answer: &Result<Packed, NoAnswer>) -> bool {
 }
 
 impl SecondOpinion {
-    pub fn new(node: Arc<Node>, contact: Arc<Contact>, budget: Arc<ByteBudget>, body_bytes_max: usize) -> SecondOpinion {
-        SecondOpinion { node, contact, budget, body_bytes_max, answered: Mutex::default() }
+    pub fn new(node: Arc<Node>, contact: Arc<Contact>, budget: Arc<FairBudget>) -> SecondOpinion {
+        SecondOpinion { node, contact, budget, answered: Mutex::default() }
     }
 
     /// Asks a target as [`Job::ask`] does, and others about it while it is silent.
-    pub async fn ask(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, held: &mut Reservation) -> Result<Packed, NoAnswer> {
+    pub async fn ask(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, held: &mut Lease) -> Result<Packed, NoAnswer> {
         let began = Instant::now();
         let doubting = async {
             tokio::time::sleep(PATIENCE).await;
@@ -57,7 +55,7 @@ impl SecondOpinion {
             std::future::pending().await
         };
         let answer = tokio::select! {
-            answer = job.ask(target, self.body_bytes_max, held) => answer,
+            answer = job.ask(target, held) => answer,
             never = doubting => never,
         };
         if !is_silence(&answer) {
@@ -88,8 +86,8 @@ impl SecondOpinion {
 
     /// Whether a target answers this node quickly, in whatever way.
     pub async fn reaches(&self, job: &Job, target: &Target) -> bool {
-        let mut held = self.budget.reservation();
-        let asking = tokio::time::timeout(OTHERS_LIMIT, job.ask(target, self.body_bytes_max, &mut held));
+        let mut held = self.budget.share().lease();
+        let asking = tokio::time::timeout(OTHERS_LIMIT, job.ask(target, &mut held));
         asking.await.is_ok_and(|answer| !is_silence(&answer))
     }
 

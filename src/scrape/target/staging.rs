@@ -11,9 +11,46 @@ use storage::{Histogram, Metadata};
 
 use super::keys::SeriesKeys;
 
-/// Samples, exemplars, and what the target says about its metrics.
-pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> Result<SampleColumns, DecodeError> {
-    let mut columns = SampleColumns::new();
+/// The most that one write should weigh; see [`weight`].
+pub const WRITE_WEIGHT: usize = 4 << 20;
+
+/// How much work and memory columns mean for the writer, in bytes. Labels count less: they are spelled out for new series only.
+pub fn weight(columns: &SampleColumns) -> usize {
+    columns.bytes() + columns.spelled_kept_bytes() / 8
+}
+
+/// Columns of which each is small enough for one write.
+#[derive(Default)]
+struct Writes {
+    full: Vec<SampleColumns>,
+    open: SampleColumns,
+}
+
+impl Writes {
+    /// Where the next series or entry of metadata goes.
+    fn next(&mut self) -> &mut SampleColumns {
+        if weight(&self.open) >= WRITE_WEIGHT {
+            self.close();
+        }
+        &mut self.open
+    }
+
+    fn close(&mut self) {
+        if weight(&self.open) > 0 {
+            self.full.push(std::mem::take(&mut self.open));
+        }
+    }
+
+    fn finish(mut self) -> Vec<SampleColumns> {
+        self.close();
+        self.full
+    }
+}
+
+/// Samples, exemplars, and what the target says about its metrics. The scraper's own series come first and by themselves, so that `up` is
+/// written whatever becomes of the rest.
+pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> Result<Vec<SampleColumns>, DecodeError> {
+    let mut writes = Writes::default();
     let mut exemplars: HashMap<u32, Vec<&Exemplar>> = HashMap::new();
     for (series, exemplar) in &batch.exemplars {
         exemplars.entry(*series).or_default().push(exemplar);
@@ -26,31 +63,38 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
             columns.push_exemplar(&exemplar.stored(0));
         }
     };
-    for &(series, time_ms, value) in &batch.floats {
-        keys.begin(series, &mut columns)?;
-        columns.push_sample(time_ms, value);
-        take_exemplars(series, &mut columns);
+    let (exposed, own) = batch.floats.split_at(batch.floats.len() - batch.own_floats);
+    for floats in [own, exposed] {
+        writes.close();
+        for &(series, time_ms, value) in floats {
+            let columns = writes.next();
+            keys.begin(series, columns)?;
+            columns.push_sample(time_ms, value);
+            take_exemplars(series, columns);
+        }
     }
     for (series, time_ms, histogram) in &batch.histograms {
-        keys.begin(*series, &mut columns)?;
+        let columns = writes.next();
+        keys.begin(*series, columns)?;
         columns.push_histogram(*time_ms, histogram);
-        take_exemplars(*series, &mut columns);
+        take_exemplars(*series, columns);
     }
-    families.iter().for_each(|family| columns.push_metadata(family.clone()));
-    Ok(columns)
+    families.iter().for_each(|family| writes.next().push_metadata(family.clone()));
+    Ok(writes.finish())
 }
 
 /// Markers of the series that ended.
-pub fn stale_markers(batch: &Batch<u32>, keys: &SeriesKeys) -> Result<SampleColumns, DecodeError> {
-    let mut columns = SampleColumns::new();
+pub fn stale_markers(batch: &Batch<u32>, keys: &SeriesKeys) -> Result<Vec<SampleColumns>, DecodeError> {
+    let mut writes = Writes::default();
     for &(series, is_histogram) in &batch.stale {
-        keys.begin(series, &mut columns)?;
+        let columns = writes.next();
+        keys.begin(series, columns)?;
         match is_histogram {
             true => columns.push_histogram(batch.stale_at_ms, &Histogram::stale()),
             false => columns.push_sample(batch.stale_at_ms, f64::from_bits(STALE_MARKER_BITS)),
         }
     }
-    Ok(columns)
+    Ok(writes.finish())
 }
 
 #[cfg(test)]
@@ -68,17 +112,30 @@ mod tests {
         let exemplar = Exemplar { labels: [("trace_id", "t")].into_iter().collect(), value: 2.0, timestamp_ms: Some(5) };
         let batch = Batch {
             floats: vec![(a, 5, 1.5)],
+            own_floats: 0,
             histograms: vec![(h, 5, Histogram::stale())],
             exemplars: vec![(a, exemplar)],
             stale: vec![(h, true), (a, false)],
             stale_at_ms: 7,
         };
         let family = Metadata { metric: "a".to_owned(), metric_type: MetricType::Gauge, ..Metadata::default() };
-        let columns = samples(&batch, &keys, &[family]).expect("few");
+        let columns = samples(&batch, &keys, &[family]).expect("few").remove(0);
         assert_eq!((columns.series_count(), columns.sample_count(), columns.histogram_count()), (2, 2, 1));
         assert_eq!((columns.exemplars.len(), columns.exemplars[0].0, columns.metadata[0].metric_type), (1, 0, MetricType::Gauge));
-        let markers = stale_markers(&batch, &keys).expect("few");
+        let markers = stale_markers(&batch, &keys).expect("few").remove(0);
         assert_eq!((markers.timestamps.as_slice(), markers.histogram_count()), (&[7, 7][..], 1));
         assert_eq!(markers.values[1].to_bits(), STALE_MARKER_BITS);
+    }
+
+    #[test]
+    fn a_large_scrape_becomes_several_writes_with_up_first() {
+        let target: Labels = [("job", "j".repeat(10_000))].into_iter().collect();
+        let mut keys = SeriesKeys::new(&target);
+        let series = keys.add(&target, &target);
+        let batch = Batch { floats: (0..10_001).map(|time_ms| (series, time_ms, 1.0)).collect(), own_floats: 1, ..Batch::default() };
+        let writes = samples(&batch, &keys, &[]).expect("staged");
+        assert_eq!(writes[0].timestamps, [10_000]);
+        assert_eq!(writes.iter().map(SampleColumns::sample_count).sum::<usize>(), 10_001);
+        assert!(writes.iter().all(|columns| columns.spelled_kept_bytes() < 33 << 20), "100 MB of labels are not one write");
     }
 }

@@ -12,17 +12,15 @@ use tokio::sync::watch;
 use super::contact::Contact;
 use super::failure_log;
 use super::keys::SeriesKeys;
-use super::outbox::Outbox;
+use super::outbox::{Outbox, Parcel};
 use super::request::{Job, NoAnswer, Packed};
 use super::second_opinion::{SecondOpinion, is_silence};
 use super::staging;
 use crate::clock;
-use crate::ingest::budget::Reservation;
+use crate::ingest::fair_budget::{Lease, NoRoom, Share};
 use crate::scrape::metrics::ScrapeMetrics;
 use formats::columns::SampleColumns;
 
-/// Larger answers are unpacked and read on a thread that may take its time.
-const INLINE_BYTES: usize = 8 << 10;
 /// What targets say about their metrics is sent again after so many scrapes: a shard may have had no room for it.
 const METADATA_EVERY: u32 = 240;
 
@@ -38,8 +36,6 @@ pub struct Surroundings {
     pub opinion: Arc<SecondOpinion>,
     pub contact: Arc<Contact>,
     pub metrics: Arc<ScrapeMetrics>,
-    /// Bounds a single answer.
-    pub body_bytes_max: usize,
 }
 
 /// What a loop has to do. When nobody gives orders any more, the target has moved to another node, or this one stops: then the loop ends and
@@ -70,10 +66,12 @@ pub struct Outcome {
 /// One target of this node.
 pub struct TargetLoop {
     around: Arc<Surroundings>,
+    /// Of the memory of all scrapes.
+    share: Arc<Share>,
     outcome: Mutex<Option<Outcome>>,
     memory: Mutex<Memory>,
     /// Markers from moments at which this node had lost touch. They are due once it is back, and do no harm if others have gone on.
-    withheld: Mutex<Vec<SampleColumns>>,
+    withheld: Mutex<Vec<Vec<SampleColumns>>>,
 }
 
 /// What is kept from one scrape to the next.
@@ -89,8 +87,9 @@ struct Memory {
 /// What a scrape came to.
 struct Digest {
     report: Report,
-    samples: SampleColumns,
-    markers: SampleColumns,
+    parcel: Parcel,
+    /// Why it failed, if that was for want of memory.
+    no_room: Option<NoRoom>,
 }
 
 impl TargetLoop {
@@ -102,7 +101,13 @@ impl TargetLoop {
             metadata_sent: 0,
             scrapes_since: 0,
         };
-        TargetLoop { around, outcome: Mutex::default(), memory: Mutex::new(memory), withheld: Mutex::default() }
+        TargetLoop {
+            share: around.outbox.budget().share(),
+            around,
+            outcome: Mutex::default(),
+            memory: Mutex::new(memory),
+            withheld: Mutex::default(),
+        }
     }
 
     /// None before the first scrape.
@@ -174,7 +179,7 @@ impl TargetLoop {
             true => assignment.target.sample_time_ms(planned_ms, began_ms),
             false => planned_ms,
         };
-        let mut held = outbox.budget().reservation();
+        let mut held = self.share.lease();
         let answer = match assignment.over_limit {
             Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
             None => opinion.ask(&assignment.job, &assignment.target, &mut held).await,
@@ -191,6 +196,12 @@ impl TargetLoop {
         }
         let has_failed = failure.is_some();
         *self.outcome.lock() = Some(Outcome { failure, began_ms, duration: began.elapsed() });
+        if let Some(no_room) = digest.no_room {
+            outbox.lose(&no_room.to_string());
+            // When others or waiting samples have filled the memory, that says nothing about this target.
+            let is_at_fault = no_room.is_large() && !outbox.is_backed_up();
+            return self.tell(digest, true, was_in_touch && is_at_fault, orders);
+        }
         if !is_silent {
             return self.tell(digest, has_failed, was_in_touch, orders);
         }
@@ -206,32 +217,33 @@ impl TargetLoop {
     fn tell(&self, digest: Digest, has_failed: bool, is_sure: bool, orders: &watch::Receiver<Order>) {
         let Surroundings { outbox, contact, metrics, .. } = &*self.around;
         let may_tell_bad_news = is_sure && contact.is_fresh() && is_own(orders);
+        let mut parcel = digest.parcel;
         if may_tell_bad_news {
-            let mut markers = std::mem::take(&mut *self.withheld.lock());
-            markers.push(digest.markers);
-            return if has_failed { outbox.send_now(digest.samples, markers) } else { outbox.send(digest.samples, markers) };
+            parcel.markers.splice(..0, std::mem::take(&mut *self.withheld.lock()).into_iter().flatten());
+            return if has_failed { outbox.send_now(parcel) } else { outbox.send(parcel) };
         }
+        let markers = std::mem::take(&mut parcel.markers);
         if has_failed {
             metrics.bad_news_withheld.add(1);
         } else {
-            outbox.send(digest.samples, Vec::new());
+            outbox.send(parcel);
         }
         let mut withheld = self.withheld.lock();
-        if digest.markers.series_count() > 0 && withheld.len() < WITHHELD_MAX {
-            withheld.push(digest.markers);
+        if !markers.is_empty() && withheld.len() < WITHHELD_MAX {
+            withheld.push(markers);
         }
     }
 
-    /// The error is this node's own fault.
+    /// Large answers are read on a thread that may take its time. The error is this node's own fault.
     async fn digest_where_it_fits(
         self: &Arc<Self>,
         assignment: &Arc<Assignment>,
         time_ms: i64,
         began: Instant,
         answer: Result<Packed, NoAnswer>,
-        held: Reservation,
+        held: Lease,
     ) -> Result<Digest, String> {
-        if answer.as_ref().map_or(0, Packed::len) <= INLINE_BYTES {
+        if answer.as_ref().ok().is_none_or(Packed::is_small) {
             return self.digest(assignment, time_ms, began, answer, held);
         }
         let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));
@@ -246,14 +258,17 @@ impl TargetLoop {
         time_ms: i64,
         began: Instant,
         answer: Result<Packed, NoAnswer>,
-        mut held: Reservation,
+        mut held: Lease,
     ) -> Result<Digest, String> {
         let Assignment { job, target, .. } = assignment;
-        let unpacked = answer.and_then(|packed| job.unpack(packed, self.around.body_bytes_max, &mut held));
+        let is_redirected = answer.as_ref().is_ok_and(Packed::is_redirected);
+        let unpacked = answer.and_then(|packed| job.unpack(packed, &mut held));
+        let mut no_room = if let Err(NoAnswer::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
+        let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(no_room.insert(refusal)));
         let answer = match &unpacked {
-            Ok((format, body)) => Ok(Answer { format: *format, body }),
+            Ok((format, body)) => Ok(Answer { format: *format, body, reserve: &mut reserve }),
             Err(NoAnswer::Failed(failure)) => Err(failure.clone()),
-            Err(NoAnswer::NoRoom(error)) => return Err(error.to_string()),
+            Err(NoAnswer::NoRoom(refusal)) => Err(Failure::Refused(too_large(refusal))),
         };
         let mut memory = self.memory.lock();
         let Memory { state, keys, job: known_job, metadata_sent, scrapes_since } = &mut *memory;
@@ -264,7 +279,10 @@ impl TargetLoop {
         // The store takes late samples of any age that it keeps.
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed(), out_of_order_window: Duration::MAX };
         let mut batch = Batch::default();
-        let report = state.apply(&scrape, answer, &mut |labels: &Labels| keys.add(&target.labels, labels), &mut batch);
+        let mut report = state.apply(&scrape, answer, &mut |labels: &Labels| keys.add(&target.labels, labels), &mut batch);
+        if is_redirected {
+            report.failure = report.failure.map(Failure::without_quotes);
+        }
         *scrapes_since += 1;
         let is_told = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
         let metadata = if is_told { &[][..] } else { state.metadata() };
@@ -274,7 +292,7 @@ impl TargetLoop {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
-        Ok(Digest { report, samples, markers })
+        Ok(Digest { report, parcel: Parcel { samples, markers, held }, no_room })
     }
 
     /// The target has left its list. After two more moments and a tenth of an interval its series end, with the time of the first of them,
@@ -299,11 +317,15 @@ impl TargetLoop {
         let mut batch = Batch::default();
         state.end(first_ms, &mut batch);
         match staging::stale_markers(&batch, keys) {
-            Ok(markers) => self.around.outbox.send(SampleColumns::new(), vec![markers]),
+            Ok(markers) => self.around.outbox.send(Parcel { samples: Vec::new(), markers, held: self.share.lease() }),
             Err(error) => self.around.outbox.lose(&error.to_string()),
         }
         true
     }
+}
+
+fn too_large(refusal: &NoRoom) -> String {
+    format!("{refusal}; let the target expose less, drop series with metric_relabel_configs, or raise the setting")
 }
 
 /// Whether the last order still is to scrape, and somebody gives orders.

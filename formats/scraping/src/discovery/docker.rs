@@ -9,6 +9,7 @@ use crate::prometheus_config::service_discovery::DockerSd;
 use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
+use super::limits::Room;
 
 /// The labels of each network by its id; `prefix` is that of the kind of discovery.
 pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String, Labels>, DiscoveryError> {
@@ -25,13 +26,13 @@ pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String
 }
 
 /// All containers as one group.
-pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8]) -> Result<TargetGroup, DiscoveryError> {
+pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut room: Room) -> Result<TargetGroup, DiscoveryError> {
     let containers = parse_list(containers, "the list of containers")?;
     let networks = network_labels(networks, "__meta_docker_")?;
     let mut targets = Vec::new();
     for container in containers.iter().filter(|container| !list(container, "/Names").is_empty()) {
         for network in networks_of(container, &containers, config.match_first_network) {
-            targets.extend(targets_in(container, network, &networks, config));
+            for_each_target(container, network, &networks, config, |target| room.push(&mut targets, target))?;
         }
     }
     Ok(TargetGroup { source: "Docker".to_owned(), targets, ..TargetGroup::default() })
@@ -57,7 +58,13 @@ fn networks_of<'v>(container: &'v Value, all: &'v [Value], only_first: bool) -> 
 }
 
 /// One target for each TCP port, or one with the port of the configuration.
-fn targets_in(container: &Value, network: &Value, networks: &HashMap<String, Labels>, config: &DockerSd) -> Vec<Labels> {
+fn for_each_target(
+    container: &Value,
+    network: &Value,
+    networks: &HashMap<String, Labels>,
+    config: &DockerSd,
+    mut each: impl FnMut(Labels) -> Result<(), DiscoveryError>,
+) -> Result<(), DiscoveryError> {
     let ipv4 = text(network, "/IPAddress");
     let ip = if ipv4.is_empty() { text(network, "/GlobalIPv6Address") } else { ipv4 };
     let mode = text(container, "/HostConfig/NetworkMode");
@@ -74,7 +81,7 @@ fn targets_in(container: &Value, network: &Value, networks: &HashMap<String, Lab
         }
         meta
     };
-    let ports = list(container, "/Ports").iter().filter(|port| text(port, "/Type") == "tcp");
+    let mut ports = list(container, "/Ports").iter().filter(|port| text(port, "/Type") == "tcp").peekable();
     let with_port = |port: &Value| {
         let mut meta = common();
         let private = text(port, "/PrivatePort");
@@ -85,12 +92,11 @@ fn targets_in(container: &Value, network: &Value, networks: &HashMap<String, Lab
         meta.labels.set(ADDRESS, address(&ip, private));
         meta.labels
     };
-    let mut targets: Vec<Labels> = ports.map(with_port).collect();
-    if targets.is_empty() {
-        let mut meta = common();
-        let is_host = mode == "host";
-        meta.labels.set(ADDRESS, if is_host { config.host_networking_host.clone() } else { address(&ip, config.port) });
-        targets.push(meta.labels);
+    if ports.peek().is_some() {
+        return ports.map(with_port).try_for_each(each);
     }
-    targets
+    let mut meta = common();
+    let is_host = mode == "host";
+    meta.labels.set(ADDRESS, if is_host { config.host_networking_host.clone() } else { address(&ip, config.port) });
+    each(meta.labels)
 }

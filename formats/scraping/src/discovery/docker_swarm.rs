@@ -9,6 +9,7 @@ use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::docker::network_labels;
 use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
+use super::limits::Room;
 
 const PREFIX: &str = "__meta_dockerswarm_";
 const SOURCE: &str = "DockerSwarm";
@@ -83,7 +84,7 @@ fn tcp_ports(service: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Role `services`: each published port at each virtual address.
-pub fn services(port: u16, services: &[u8], networks: &[u8]) -> Result<TargetGroup, DiscoveryError> {
+pub fn services(port: u16, services: &[u8], networks: &[u8], mut room: Room) -> Result<TargetGroup, DiscoveryError> {
     let networks = network_labels(networks, PREFIX)?;
     let mut targets = Vec::new();
     for service in &parse_list(services, "the list of services")? {
@@ -98,7 +99,8 @@ pub fn services(port: u16, services: &[u8], networks: &[u8]) -> Result<TargetGro
             let ip = text(virtual_ip, "/Addr");
             let network = networks.get(&text(virtual_ip, "/NetworkID"));
             let fields = [("service_endpoint_port_name", "/Name"), ("service_endpoint_port_publish_mode", "/PublishMode")];
-            targets.extend(at_ports(&common.labels, network, without_length(&ip), tcp_ports(service), &fields, port));
+            at_ports(&common.labels, network, without_length(&ip), tcp_ports(service), &fields, port)
+                .try_for_each(|target| room.push(&mut targets, target))?;
         }
     }
     Ok(group(targets))
@@ -106,7 +108,14 @@ pub fn services(port: u16, services: &[u8], networks: &[u8]) -> Result<TargetGro
 
 /// Role `tasks`: each port that a task publishes at its node, and each port of its service at its own
 /// addresses.
-pub fn tasks(port: u16, tasks: &[u8], services: &[u8], nodes: &[u8], networks: &[u8]) -> Result<TargetGroup, DiscoveryError> {
+pub fn tasks(
+    port: u16,
+    tasks: &[u8],
+    services: &[u8],
+    nodes: &[u8],
+    networks: &[u8],
+    mut room: Room,
+) -> Result<TargetGroup, DiscoveryError> {
     let networks = network_labels(networks, PREFIX)?;
     let services = by_id(parse_list(services, "the list of services")?);
     let nodes = by_id(parse_list(nodes, "the list of nodes")?);
@@ -125,12 +134,15 @@ pub fn tasks(port: u16, tasks: &[u8], services: &[u8], nodes: &[u8], networks: &
         let mode = [("task_port_publish_mode", "/PublishMode")];
         let published = list(task, "/Status/PortStatus/Ports").iter().filter(|port| text(port, "/Protocol") == "tcp");
         let node_address = node.map(|node| text(node, "/Status/Addr")).unwrap_or_default();
-        targets.extend(published.map(|published| at_port(&common.labels, None, &node_address, published, &mode)));
+        for published in published {
+            room.push(&mut targets, at_port(&common.labels, None, &node_address, published, &mode))?;
+        }
         for attachment in list(task, "/NetworksAttachments") {
             let network = networks.get(&text(attachment, "/Network/ID"));
             for ip in list(attachment, "/Addresses").iter().filter_map(Value::as_str) {
                 let ports = service.into_iter().flat_map(tcp_ports);
-                targets.extend(at_ports(&common.labels, network, without_length(ip), ports, &mode, port));
+                at_ports(&common.labels, network, without_length(ip), ports, &mode, port)
+                    .try_for_each(|target| room.push(&mut targets, target))?;
             }
         }
     }
@@ -149,15 +161,15 @@ fn at_ports<'v>(
     ports: impl Iterator<Item = &'v Value>,
     fields: &[(&str, &str)],
     port: u16,
-) -> Vec<Labels> {
-    let mut targets: Vec<Labels> = ports.map(|port| at_port(common, network, ip, port, fields)).collect();
-    if targets.is_empty() {
+) -> impl Iterator<Item = Labels> {
+    let mut ports = ports.peekable();
+    let without_ports = ports.peek().is_none().then(|| {
         let mut meta = MetaLabels { prefix: PREFIX, labels: common.clone() };
         network.into_iter().for_each(|network| meta.add(network));
         meta.labels.set(ADDRESS, address(ip, port));
-        targets.push(meta.labels);
-    }
-    targets
+        meta.labels
+    });
+    ports.map(move |port| at_port(common, network, ip, port, fields)).chain(without_ports)
 }
 
 fn at_port(common: &Labels, network: Option<&Labels>, ip: &str, port: &Value, fields: &[(&str, &str)]) -> Labels {

@@ -6,6 +6,7 @@
 //! <https://prometheus.io/docs/prometheus/latest/configuration/configuration/>
 
 mod json;
+pub mod limits;
 pub mod target_list;
 pub mod dns;
 pub mod consul;

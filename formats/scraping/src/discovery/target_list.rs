@@ -8,26 +8,26 @@ use serde_json::Value;
 
 use crate::target_group::TargetGroup;
 
-use super::json::{DiscoveryError, parse};
+use super::json::{DiscoveryError, list, parse};
+use super::limits::Room;
 
-/// Reads a file; its ending says whether it is JSON or YAML.
-pub fn read_file(path: &str, text: &str) -> Result<Vec<TargetGroup>, DiscoveryError> {
-    let is_json = path.rsplit('.').next().is_some_and(|ending| ending.eq_ignore_ascii_case("json"));
-    let groups = if is_json {
-        from_json(text.as_bytes(), path)?
-    } else {
-        let wrong = |error: yaml::YamlError| DiscoveryError(format!("{path}: {error}"));
-        let tree = yaml::parse(text).map_err(wrong)?;
-        let elements = tree.elements().ok_or_else(|| wrong(tree.error("expected a list of groups; write - before each")))?;
-        elements.iter().map(TargetGroup::read).collect::<Result<_, _>>().map_err(wrong)?
-    };
-    Ok(named(groups, path, "__meta_filepath"))
+/// Reads a file; its ending says whether it is JSON or YAML. Errs also when its targets do not fit into `room`.
+pub fn read_file(path: &str, text: &str, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    const LABEL: &str = "__meta_filepath";
+    if path.rsplit('.').next().is_some_and(|ending| ending.eq_ignore_ascii_case("json")) {
+        return from_json(text.as_bytes(), path, LABEL, room);
+    }
+    let wrong = |error: yaml::YamlError| DiscoveryError(format!("{path}: {error}"));
+    let tree = yaml::parse(text).map_err(wrong)?;
+    let elements = tree.elements().ok_or_else(|| wrong(tree.error("expected a list of groups; write - before each")))?;
+    let group = |(number, element)| room.admit(named(TargetGroup::read(element).map_err(wrong)?, number, path, LABEL));
+    elements.iter().enumerate().map(group).collect()
 }
 
 /// Reads the answer of a server. Its `Content-Type` must be `application/json`, which [`check_content_type`]
-/// judges.
-pub fn read_answer(url: &str, body: &[u8]) -> Result<Vec<TargetGroup>, DiscoveryError> {
-    Ok(named(from_json(body, url)?, url, "__meta_url"))
+/// judges. Errs also when its targets do not fit into `room`.
+pub fn read_answer(url: &str, body: &[u8], room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    from_json(body, url, "__meta_url", room)
 }
 
 /// Refuses what is no JSON by its own words.
@@ -39,20 +39,20 @@ pub fn check_content_type(content_type: &str) -> Result<(), DiscoveryError> {
     Err(DiscoveryError(format!("the answer's Content-Type is {content_type:?}; a list of targets must be application/json")))
 }
 
-fn named(groups: Vec<TargetGroup>, place: &str, label: &str) -> Vec<TargetGroup> {
-    let name = |(number, mut group): (usize, TargetGroup)| {
-        group.source = format!("{place}:{number}");
-        group.labels.set(label, place);
-        group
-    };
-    groups.into_iter().enumerate().map(name).collect()
+fn named(mut group: TargetGroup, number: usize, place: &str, label: &str) -> TargetGroup {
+    group.source = format!("{place}:{number}");
+    group.labels.set(label, place);
+    group
 }
 
-fn from_json(body: &[u8], place: &str) -> Result<Vec<TargetGroup>, DiscoveryError> {
-    let list = parse(body, place)?;
-    let elements = list.as_array().ok_or_else(|| DiscoveryError(format!("{place} is not a list of groups")))?;
+fn from_json(body: &[u8], place: &str, label: &str, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    room.check_json(body)?;
+    let tree = parse(body, place)?;
+    let elements = tree.as_array().ok_or_else(|| DiscoveryError(format!("{place} is not a list of groups")))?;
     let group = |(number, element): (usize, &Value)| {
-        group(element).map_err(|message| DiscoveryError(format!("{place}: element {number}: {message}")))
+        room.check_targets(list(element, "/targets").len())?;
+        let group = group(element).map_err(|message| DiscoveryError(format!("{place}: element {number}: {message}")))?;
+        room.admit(named(group, number, place, label))
     };
     elements.iter().enumerate().map(group).collect()
 }

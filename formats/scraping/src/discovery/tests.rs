@@ -10,7 +10,12 @@ use crate::prometheus_config::service_discovery::DockerSd;
 use crate::target_group::ADDRESS;
 
 use super::kubernetes::{Change, Cluster, Kind};
+use super::limits::Room;
 use super::*;
+
+fn ample() -> Room {
+    Room::new(256 << 20)
+}
 
 /// Checks some labels of a target; the names lack their common beginning.
 fn expect(target: &Labels, prefix: &str, expected: &[(&str, &str)]) {
@@ -61,7 +66,7 @@ fn containers_have_a_target_for_each_tcp_port() {
          "NetworkSettings": {"Networks": {"z": {"IPAddress": "1.1.1.1", "NetworkID": "n2"}, "front": {"IPAddress": "10.0.0.2", "NetworkID": "n1"}}}},
         {"Id": "c2", "Names": ["/side"], "HostConfig": {"NetworkMode": "container:c1"}, "Ports": [], "NetworkSettings": {"Networks": {}}},
         {"Id": "c3", "Names": ["/host"], "HostConfig": {"NetworkMode": "host"}, "NetworkSettings": {"Networks": {"host": {"IPAddress": ""}}}}]"#;
-    let group = docker::group(&DockerSd::default(), containers, NETWORKS).unwrap();
+    let group = docker::group(&DockerSd::default(), containers, NETWORKS, ample()).unwrap();
     let expected = [
         (ADDRESS, "10.0.0.2:80"),
         ("container_name", "/web"),
@@ -88,14 +93,14 @@ fn a_swarm_has_nodes_services_and_tasks() {
     let services = br#"[{"ID": "s1", "Spec": {"Name": "web", "Mode": {"Replicated": {"Replicas": 2}}, "TaskTemplate": {"ContainerSpec": {"Image": "i"}}},
         "Endpoint": {"Ports": [{"Name": "http", "Protocol": "tcp", "PublishedPort": 8080, "PublishMode": "ingress"}],
         "VirtualIPs": [{"NetworkID": "n1", "Addr": "10.1.0.5/24"}]}}]"#;
-    let service = docker_swarm::services(80, services, NETWORKS).unwrap();
+    let service = docker_swarm::services(80, services, NETWORKS, ample()).unwrap();
     let expected =
         [(ADDRESS, "10.1.0.5:8080"), ("service_mode", "replicated"), ("service_endpoint_port_name", "http"), ("network_name", "front")];
     expect(&service.targets[0], "__meta_dockerswarm_", &expected);
     let tasks = br#"[{"ID": "t1", "ServiceID": "s1", "NodeID": "m1", "Slot": 2, "DesiredState": "running", "Status": {"State": "running",
         "ContainerStatus": {"ContainerID": "c"}, "PortStatus": {"Ports": [{"Protocol": "tcp", "PublishedPort": 90, "PublishMode": "host"}]}},
         "NetworksAttachments": [{"Network": {"ID": "n1"}, "Addresses": ["10.1.0.7/24"]}]}]"#;
-    let group = docker_swarm::tasks(80, tasks, services, nodes, NETWORKS).unwrap();
+    let group = docker_swarm::tasks(80, tasks, services, nodes, NETWORKS, ample()).unwrap();
     let addresses: Vec<&str> = group.targets.iter().map(|target| target.get(ADDRESS)).collect();
     assert_eq!(addresses, ["10.0.0.1:90", "10.1.0.7:8080"]);
     expect(&group.targets[1], "__meta_dockerswarm_", &[("task_slot", "2"), ("service_name", "web"), ("node_hostname", "h")]);
@@ -172,7 +177,7 @@ const META: &str = "__meta_kubernetes_";
 #[test]
 fn pods_have_a_target_for_each_port() {
     let attach = AttachMetadata { deployment: true, node: true, namespace: true, ..AttachMetadata::default() };
-    let group = cluster().groups(KubernetesRole::Pod, &attach).remove(0);
+    let group = cluster().groups(KubernetesRole::Pod, &attach, ample()).unwrap().remove(0);
     let of_group = [
         ("namespace", "shop"),
         ("pod_name", "cart-7f"),
@@ -195,13 +200,13 @@ fn pods_have_a_target_for_each_port() {
 #[test]
 fn endpoints_and_slices_bring_the_labels_of_their_pods_and_services() {
     let cluster = cluster();
-    let group = cluster.groups(KubernetesRole::Endpoints, &AttachMetadata::default()).remove(0);
+    let group = cluster.groups(KubernetesRole::Endpoints, &AttachMetadata::default(), ample()).unwrap().remove(0);
     expect(&group.labels, META, &[("endpoints_name", "cart"), ("service_label_tier", "web"), ("namespace", "shop")]);
     let addresses: Vec<&str> = group.targets.iter().map(|target| target.get(ADDRESS)).collect();
     assert_eq!(addresses, ["10.2.0.7:80", "10.2.0.8:80", "10.2.0.7:81"], "the last one is a port of the pod that no endpoint covers");
     expect(&group.targets[0], META, &[("endpoint_ready", "true"), ("pod_name", "cart-7f"), ("pod_container_port_name", "http")]);
     expect(&group.targets[1], META, &[("endpoint_ready", "false"), ("pod_name", "")]);
-    let group = cluster.groups(KubernetesRole::EndpointSlice, &AttachMetadata::default()).remove(0);
+    let group = cluster.groups(KubernetesRole::EndpointSlice, &AttachMetadata::default(), ample()).unwrap().remove(0);
     expect(&group.labels, META, &[("endpointslice_name", "cart-x"), ("endpointslice_address_type", "IPv4"), ("service_name", "cart")]);
     let of_first =
         [("endpointslice_port", "80"), ("endpointslice_endpoint_conditions_ready", "true"), ("endpointslice_endpoint_zone", "a")];
@@ -212,7 +217,7 @@ fn endpoints_and_slices_bring_the_labels_of_their_pods_and_services() {
 #[test]
 fn services_nodes_and_ingresses_are_targets_too() {
     let cluster = cluster();
-    let first = |role| cluster.groups(role, &AttachMetadata::default()).remove(0);
+    let first = |role| cluster.groups(role, &AttachMetadata::default(), ample()).unwrap().remove(0);
     let service = first(KubernetesRole::Service);
     expect(&service.targets[0], META, &[(ADDRESS, "cart.shop.svc:80"), ("service_cluster_ip", "10.9.0.1"), ("service_port_number", "80")]);
     let node = first(KubernetesRole::Node);
@@ -249,12 +254,12 @@ proptest! {
         for (kind, role) in [(Kind::Pod, KubernetesRole::Pod), (Kind::Service, KubernetesRole::Service), (Kind::Ingress, KubernetesRole::Ingress)] {
             let mut cluster = Cluster::default();
             if cluster.replace(kind, None, &list_of(&pod)).is_ok() {
-                cluster.groups(role, &AttachMetadata::default());
+                cluster.groups(role, &AttachMetadata::default(), ample()).unwrap();
             }
         }
         let _ = consul::group("a", "b", ",", format!("[{pod}]").as_bytes());
-        let _ = docker::group(&DockerSd::default(), format!("[{pod}]").as_bytes(), b"[]");
-        let _ = target_list::read_answer("u", pod.as_bytes());
+        let _ = docker::group(&DockerSd::default(), format!("[{pod}]").as_bytes(), b"[]", ample());
+        let _ = target_list::read_answer("u", pod.as_bytes(), ample());
         let _ = ec2::page("r", 1, &HashMap::new(), &pod);
     }
 }

@@ -8,6 +8,7 @@ use crate::labels::{Labels, METRIC_NAME};
 
 use super::feed::Attached;
 use super::number;
+use super::problem::EXEMPLARS_MAX;
 
 /// The numbers of one classic histogram.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -108,7 +109,8 @@ impl Collector {
             classic: Classic::default(),
             attached: Attached { timestamp_ms: attached.timestamp_ms, start_ms: attached.start_ms, exemplars: Vec::new() },
         });
-        current.attached.exemplars.extend(attached.exemplars.iter().cloned());
+        let room = EXEMPLARS_MAX.saturating_sub(current.attached.exemplars.len());
+        current.attached.exemplars.extend(attached.exemplars.iter().take(room).cloned());
         match part {
             Part::Bucket(bound) => current.classic.buckets.push((bound, value)),
             Part::Sum => current.classic.sum = value,

@@ -17,7 +17,7 @@ use crate::labels::{Labels, METRIC_NAME};
 use super::HistogramOptions;
 use super::feed::{Attached, Feed};
 use super::number;
-use super::problem::{Problem, ReadError};
+use super::problem::{FAMILIES_MAX, Problem, ReadError, check_entry};
 use super::sample::{Sink, Value};
 use super::series_memory::Context;
 use super::wire::{Field, Message};
@@ -37,7 +37,9 @@ pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) 
         number += 1;
         let header = reader.family(&mut rest).map_err(|problem| ReadError::in_family(number, problem))?;
         headers_hash = headers_hash.rotate_left(7) ^ header.hash();
-        headers.push(header);
+        if headers.len() < FAMILIES_MAX {
+            headers.push(header);
+        }
     }
     reader.feed.finish(headers_hash, || headers.iter().map(Header::metadata).collect());
     Ok(())
@@ -92,10 +94,11 @@ impl<S: Sink> Families<'_, S> {
                 _ => {}
             }
         }
+        check_entry(header.name.as_bytes())?;
         let mut fields = family;
         while let Some((number, field)) = fields.next()? {
             if number == 4 {
-                self.metric(&header, &Metric::read(field.bytes(), header.metric_type)?)?;
+                self.metric(&header, &Metric::read(check_entry(field.bytes())?, header.metric_type)?)?;
             }
         }
         Ok(header)

@@ -8,7 +8,7 @@ use super::problem::Problem;
 use super::sample::{Exemplar, Sample, Sink};
 use super::series_memory::{Context, Recall, SeriesMemory};
 
-/// Labels of new series may take so many times the bytes of the body that names them: a histogram with hundreds of buckets has its labels once, and
+/// Labels of all series may take so many times the bytes of the body that names them: a histogram with hundreds of buckets has its labels once, and
 /// each of its series has them all.
 const LABELS_FACTOR: usize = 64;
 /// Small bodies may have so many bytes of labels in any case.
@@ -18,7 +18,7 @@ pub struct Feed<'f, S: Sink> {
     pub recall: Recall<'f, S::Handle>,
     sink: &'f mut S,
     key: Vec<u8>,
-    /// How many bytes of labels new series may still have.
+    /// How many bytes of labels further series may still have.
     labels_left: usize,
 }
 
@@ -30,16 +30,21 @@ impl<'f, S: Sink> Feed<'f, S> {
 
     /// The handle of a series whose key is known, or a new one for the labels that `labels` then reads.
     pub fn series(&mut self, key: &[u8], context: Context, labels: impl FnOnce() -> Result<Labels, Problem>) -> Result<S::Handle, Problem> {
+        // Known series count too: their keys are put together and hashed at every scrape.
+        self.spend(key.len())?;
         let hash = self.recall.hash(key, context as u64);
         if let Some(handle) = self.recall.find(hash, key.len()) {
             return Ok(handle);
         }
         let labels = labels()?;
-        let bytes = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
-        self.labels_left = self.labels_left.checked_sub(bytes).ok_or(Problem::LabelsTooLarge)?;
         let handle = self.sink.meet(&labels).map_err(Problem::Refused)?;
         self.recall.add(hash, key.len(), handle);
         Ok(handle)
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), Problem> {
+        self.labels_left = self.labels_left.checked_sub(bytes).ok_or(Problem::LabelsTooLarge)?;
+        Ok(())
     }
 
     /// Shows the sink the text of a series. It may take it as it is.
@@ -59,6 +64,8 @@ impl<'f, S: Sink> Feed<'f, S> {
         }
         let handle = self.series(&key, Context::Composed, || Ok(labels.clone()));
         self.key = key;
+        // The exemplars of a histogram on one line come again with each of its buckets.
+        self.spend(sample.exemplars.iter().map(|exemplar| size_of::<Exemplar>() + exemplar.labels.bytes()).sum())?;
         self.sample(handle?, sample)
     }
 

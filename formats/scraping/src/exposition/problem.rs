@@ -4,6 +4,10 @@
 pub(super) const LABELS_MAX: usize = 1024;
 /// Exemplars of one line.
 pub(super) const EXEMPLARS_MAX: usize = 256;
+/// Bytes of the labels of one series, of a histogram on one line, and of one metric of protobuf. Reading them takes many times as much.
+pub(super) const ENTRY_BYTES_MAX: usize = 1 << 20;
+/// Metric families whose metadata are kept.
+pub(super) const FAMILIES_MAX: usize = 100_000;
 
 /// What is wrong, without the place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +24,8 @@ pub enum Problem {
     TwoLabels(String),
     #[error("a series or an exemplar has more than {LABELS_MAX} labels")]
     TooManyLabels,
+    #[error("one series or histogram has more than {ENTRY_BYTES_MAX} bytes; give it shorter labels or fewer buckets")]
+    EntryTooLarge,
     #[error("the labels of all series, spelled out, are far larger than the body")]
     LabelsTooLarge,
     #[error("more than {EXEMPLARS_MAX} exemplars on a line")]
@@ -76,6 +82,11 @@ impl ReadError {
     pub(super) fn in_family(number: usize, problem: Problem) -> Self {
         ReadError { place: number, is_text: false, problem }
     }
+}
+
+/// Errs beyond [`ENTRY_BYTES_MAX`].
+pub(super) fn check_entry(bytes: &[u8]) -> Result<&[u8], Problem> {
+    if bytes.len() > ENTRY_BYTES_MAX { Err(Problem::EntryTooLarge) } else { Ok(bytes) }
 }
 
 /// The first characters of a text that is no UTF-8 for sure, for a message.

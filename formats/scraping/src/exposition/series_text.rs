@@ -8,7 +8,7 @@ use memchr::{memchr, memchr2, memchr3};
 use crate::labels::{Labels, METRIC_NAME, is_classic_label_name, is_legacy_metric_name};
 
 use super::number;
-use super::problem::{LABELS_MAX, Problem};
+use super::problem::{LABELS_MAX, Problem, check_entry};
 use super::series_memory::Context;
 
 #[inline(always)]
@@ -64,7 +64,7 @@ pub fn quoted_end(bytes: &[u8], mut at: usize) -> Option<usize> {
 
 /// The labels of a whole series text; empty ones are among them.
 pub fn labels(text: &[u8], is_openmetrics: bool, context: Context) -> Result<Labels, Problem> {
-    let text = std::str::from_utf8(text).map_err(|_| Problem::NotUtf8)?;
+    let text = std::str::from_utf8(check_entry(text)?).map_err(|_| Problem::NotUtf8)?;
     let (name, braces) = match text.find('{') {
         Some(brace) => (text[..brace].trim_end_matches([' ', '\t']), Some(&text[brace + 1..])),
         None => (text, None),

@@ -19,7 +19,7 @@ use super::comments::{self, Keyword};
 use super::composite::{self, Composite};
 use super::feed::{Attached, Feed};
 use super::number;
-use super::problem::{EXEMPLARS_MAX, Problem, ReadError, excerpt};
+use super::problem::{ENTRY_BYTES_MAX, EXEMPLARS_MAX, FAMILIES_MAX, Problem, ReadError, check_entry, excerpt};
 use super::sample::{Exemplar, Sink, Value};
 use super::series_memory::Context;
 use super::series_text::{self, is_blank, skip_blanks};
@@ -97,7 +97,10 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             return Ok(true);
         }
         let Some((keyword, rest)) = comments::keyword(line) else { return Ok(false) };
-        self.comments.push((start as u32, end as u32));
+        // A family has up to three of them.
+        if self.comments.len() < 3 * FAMILIES_MAX {
+            self.comments.push((start as u32, end.min(start + ENTRY_BYTES_MAX) as u32));
+        }
         self.comments_hash = self.comments_hash.rotate_left(7) ^ xxh3_64(line);
         if keyword == Keyword::Type {
             self.end_histogram()?;
@@ -230,7 +233,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             return Err(Problem::BadExemplar);
         }
         let end = memchr(b'\n', &self.body[self.at..]).map_or(self.body.len(), |length| self.at + length);
-        let text = std::str::from_utf8(&self.body[self.at + 1..end]).map_err(|_| Problem::NotUtf8)?;
+        let text = std::str::from_utf8(check_entry(&self.body[self.at + 1..end])?).map_err(|_| Problem::NotUtf8)?;
         let (labels, length) = series_text::exemplar_labels(text)?;
         self.at += 1 + length;
         let value = self.value()?;
@@ -279,7 +282,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         let labels = series_text::labels(text, true, Context::Plain)?;
         let start = skip_blanks(self.body, self.at);
         let length = memchr(b'}', &self.body[start..]).ok_or(Problem::Unterminated)?;
-        let composite = composite::parse(&self.body[start + 1..start + length])?;
+        let composite = composite::parse(check_entry(&self.body[start + 1..start + length])?)?;
         self.at = start + length + 1;
         self.times_and_exemplars()?;
         match composite {

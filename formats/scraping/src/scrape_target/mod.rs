@@ -8,7 +8,7 @@
 //! for target in targets_of(&job, &groups).active {         // one task each, with a ScrapeState of its own
 //!     let planned_ms = target.next_scrape_ms(now_ms);      // wait, send the request, unpack
 //!     let format = format_of_answer(content_type, job.fallback_scrape_protocol)?;
-//!     state.apply(&scrape, Ok(Answer { format, body }), &mut |labels| store.name(labels), &mut batch);
+//!     state.apply(&scrape, Ok(Answer { format, body, reserve }), &mut |labels| store.name(labels), &mut batch);
 //!     store.write(&batch);
 //! }
 //! ```

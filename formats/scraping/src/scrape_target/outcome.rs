@@ -11,6 +11,8 @@ use crate::exposition::{Exemplar, ReadError};
 pub struct Batch<S> {
     /// Series, time in milliseconds since 1970, value.
     pub floats: Vec<(S, i64, f64)>,
+    /// So many at the end of `floats` are the scraper's own: `up` and the like.
+    pub own_floats: usize,
     pub histograms: Vec<(S, i64, Histogram)>,
     pub exemplars: Vec<(S, Exemplar)>,
     /// Series that ended, and whether they were histograms. Only to be written where the series has nothing
@@ -22,7 +24,7 @@ pub struct Batch<S> {
 
 impl<S> Default for Batch<S> {
     fn default() -> Self {
-        Batch { floats: Vec::new(), histograms: Vec::new(), exemplars: Vec::new(), stale: Vec::new(), stale_at_ms: 0 }
+        Batch { floats: Vec::new(), own_floats: 0, histograms: Vec::new(), exemplars: Vec::new(), stale: Vec::new(), stale_at_ms: 0 }
     }
 }
 
@@ -35,6 +37,7 @@ impl<S> Batch<S> {
 
     pub(super) fn clear_samples(&mut self) {
         self.floats.clear();
+        self.own_floats = 0;
         self.histograms.clear();
         self.exemplars.clear();
     }
@@ -50,6 +53,12 @@ pub enum Failure {
     Status(u16),
     #[error("the unpacked body has {limit} bytes or more, which is body_size_limit")]
     BodyTooLarge { limit: u64 },
+    /// The answer does not fit into the memory of the node, or cannot be unpacked: the words of the embedder.
+    #[error("{0}")]
+    Refused(String),
+    /// In place of a failure that would quote the answer, where a redirect has led to it.
+    #[error("the answer that a redirect led to cannot be used; scrape that address itself to see why")]
+    AfterRedirect,
     #[error(transparent)]
     Format(#[from] UnknownFormat),
     #[error("{0}")]
@@ -58,6 +67,16 @@ pub enum Failure {
     SampleLimit { samples: usize, limit: u64 },
     #[error("the job has {targets} targets, target_limit is {limit}: none of them is scraped")]
     TargetLimit { targets: usize, limit: u64 },
+}
+
+impl Failure {
+    /// The failure as readers may see it when a redirect has led to the answer.
+    pub fn without_quotes(self) -> Failure {
+        match self {
+            Failure::Format(_) | Failure::Body(_) => Failure::AfterRedirect,
+            other => other,
+        }
+    }
 }
 
 /// The numbers of a scrape, for the API and the server's own metrics.

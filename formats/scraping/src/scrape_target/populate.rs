@@ -8,7 +8,7 @@ use crate::duration;
 use crate::exposition::HistogramOptions;
 use crate::labels::Labels;
 use crate::prometheus_config::ScrapeConfig;
-use crate::relabel::relabel;
+use crate::relabel::{LabelsTooLarge, try_relabel};
 use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::target::Target;
@@ -36,6 +36,7 @@ pub enum TargetFailure {
     ZeroDuration(&'static str),
     TimeoutTooLong,
     BadSwitch(&'static str, String),
+    Relabelling(LabelsTooLarge),
 }
 
 impl std::error::Error for TargetFailure {}
@@ -53,6 +54,7 @@ impl fmt::Display for TargetFailure {
             TargetFailure::ZeroDuration(label) => write!(formatter, "{label} is 0"),
             TargetFailure::TimeoutTooLong => write!(formatter, "{TIMEOUT} is longer than {INTERVAL}; relabel both"),
             TargetFailure::BadSwitch(label, value) => write!(formatter, "{label} is {value:?}, which is neither true nor false"),
+            TargetFailure::Relabelling(error) => error.fmt(formatter),
         }
     }
 }
@@ -129,7 +131,7 @@ fn discovered_labels(job: &ScrapeConfig, group: &Labels, target: &Labels) -> Lab
 /// `None`: dropped by relabelling.
 fn populate(job: &ScrapeConfig, discovered: Labels) -> Result<Option<Target>, TargetFailure> {
     let mut labels = discovered.clone();
-    if !relabel(&job.relabel_configs, &mut labels) {
+    if !try_relabel(&job.relabel_configs, &mut labels).map_err(TargetFailure::Relabelling)? {
         return Ok(None);
     }
     let address = labels.get(ADDRESS).to_owned();

@@ -2,7 +2,7 @@
 
 use crate::labels::{Labels, METRIC_NAME};
 use crate::prometheus_config::ScrapeConfig;
-use crate::relabel::relabel;
+use crate::relabel::try_relabel;
 
 /// Joins the labels of the target with the exposed ones, applies `metric_relabel_configs`, and judges the
 /// result. `None`: the sample is dropped. An error fails the whole scrape.
@@ -19,7 +19,7 @@ pub fn stored_labels(job: &ScrapeConfig, target: &Labels, exposed: &Labels) -> R
         join(&mut labels, target);
     }
     labels.retain(|_, value| !value.is_empty());
-    if !relabel(&job.metric_relabel_configs, &mut labels) || labels.is_empty() {
+    if !try_relabel(&job.metric_relabel_configs, &mut labels).map_err(|error| error.to_string())? || labels.is_empty() {
         return Ok(None);
     }
     judge(job, &labels).map(|()| Some(labels))

@@ -36,13 +36,14 @@ impl<S: Copy> SeriesTable<S> {
     }
 
     /// The place of a series. 64 bits suffice within one target, see `SeriesMemory`.
-    pub fn place(&mut self, labels: &Labels, store: impl FnOnce(&Labels) -> S) -> u32 {
+    /// `store` names a new series; its error is passed on.
+    pub fn place<E>(&mut self, labels: &Labels, store: impl FnOnce(&Labels) -> Result<S, E>) -> Result<u32, E> {
         let hash = labels.stable_hash();
         let series = &self.series;
         if let Some(place) = self.by_hash.find(hash, |&place| series[place as usize].hash == hash) {
-            return *place;
+            return Ok(*place);
         }
-        let new = Series { hash, stored: store(labels), seen: 0, is_known: false, is_live: false, is_histogram: false, is_tracked: false };
+        let new = Series { hash, stored: store(labels)?, seen: 0, is_known: false, is_live: false, is_histogram: false, is_tracked: false };
         let place = match self.free.pop() {
             Some(place) => {
                 self.series[place as usize] = new;
@@ -55,7 +56,7 @@ impl<S: Copy> SeriesTable<S> {
         };
         let series = &self.series;
         self.by_hash.insert_unique(hash, place, |&place| series[place as usize].hash);
-        place
+        Ok(place)
     }
 
     #[inline]
@@ -108,6 +109,16 @@ impl<S: Copy> SeriesTable<S> {
             }
             is_known
         });
+        // A scrape that failed by its size must not leave its memory behind.
+        let end = self.series.iter().rposition(|series| series.is_known).map_or(0, |last| last + 1);
+        if end < self.series.len() / 2 {
+            self.series.truncate(end);
+            self.series.shrink_to_fit();
+            self.free.retain(|place| (*place as usize) < end);
+            self.free.shrink_to_fit();
+            let series = &self.series;
+            self.by_hash.shrink_to_fit(|&place| series[place as usize].hash);
+        }
     }
 
     /// Gives the store another name for every series.
@@ -116,6 +127,11 @@ impl<S: Copy> SeriesTable<S> {
             let series = &mut self.series[place as usize];
             series.stored = rename(series.stored);
         }
+    }
+
+    /// One more than the greatest place.
+    pub fn places(&self) -> usize {
+        self.series.len()
     }
 
     /// Series that are known.

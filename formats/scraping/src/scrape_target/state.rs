@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use storage::Metadata;
 use storage::exemplar::LABEL_CHARS_MAX;
+use storage::{Histogram, Metadata};
 
 use crate::exposition::{self, Format, Sample, SeriesMemory, Sink, Value};
 use crate::labels::{Labels, METRIC_NAME};
@@ -31,6 +31,17 @@ const OWN_SERIES: [&str; 8] = [
 /// The place of a series that relabelling drops.
 const DROPPED: u32 = u32::MAX;
 
+/// Memory of one sample until it is written: in the memory of the texts, in the batch, and in the embedder's own form.
+const SAMPLE_BYTES: usize = 72;
+/// Of one that relabelling drops.
+const DROPPED_BYTES: usize = 16;
+/// Of a new series, beside the text of its labels.
+const SERIES_BYTES: usize = 48;
+/// So much of the labels of a target counts as shared by its series. Longer ones count for each new series, which is stored with all of them.
+const SHARED_LABEL_BYTES: usize = 1 << 10;
+/// Memory is asked for in steps of this size; the first one is free.
+const RESERVED_BYTES: usize = 16 << 10;
+
 /// What is the same for every answer of one scrape.
 #[derive(Clone, Copy, Debug)]
 pub struct Scrape<'a> {
@@ -45,11 +56,12 @@ pub struct Scrape<'a> {
 }
 
 /// An answer with status 200.
-#[derive(Clone, Copy, Debug)]
 pub struct Answer<'a> {
     pub format: Format,
     /// Unpacked.
     pub body: &'a [u8],
+    /// Asked for the bytes of memory that samples and new series take, before they do. An error fails the scrape as [`Failure::Refused`].
+    pub reserve: &'a mut dyn FnMut(usize) -> Result<(), String>,
 }
 
 /// One per target. `S` is the store's own name for a series, given when its labels are first seen: 4 or 8
@@ -133,7 +145,7 @@ impl<S: Copy> ScrapeState<S> {
         };
         let is_empty = matches!(&answer, Ok(answer) if answer.body.is_empty());
         let report = match answer {
-            Ok(answer) => self.read(scrape, &answer, store, batch),
+            Ok(answer) => self.read(scrape, answer, store, batch),
             Err(failure) => Report { failure: Some(failure), ..Report::default() },
         };
         let mut end = |series: &Series<S>| {
@@ -151,6 +163,8 @@ impl<S: Copy> ScrapeState<S> {
         }
         if report.failure.is_some() {
             batch.clear_samples();
+            self.exposed_times.truncate(self.series.places());
+            self.exposed_times.shrink_to_fit();
         }
         self.add_own_series(scrape, &report, body_bytes, store, batch);
         report
@@ -169,19 +183,20 @@ impl<S: Copy> ScrapeState<S> {
         batch.stale.extend(self.own_series.drain(..).map(|stored| (stored, false)));
     }
 
-    fn read(&mut self, scrape: &Scrape<'_>, answer: &Answer<'_>, store: &mut dyn FnMut(&Labels) -> S, batch: &mut Batch<S>) -> Report {
+    fn read(&mut self, scrape: &Scrape<'_>, answer: Answer<'_>, store: &mut dyn FnMut(&Labels) -> S, batch: &mut Batch<S>) -> Report {
         let report = Report::default();
         let (series, exposed_times) = (&mut self.series, &mut self.exposed_times);
-        let mut reading = Reading { scrape, series, exposed_times, store, batch, report, number: self.scrape, metadata: None };
+        let memory = Memory { reserve: answer.reserve, left: RESERVED_BYTES, refusal: None };
+        let mut reading = Reading { scrape, series, exposed_times, store, batch, report, memory, number: self.scrape, metadata: None };
         let read = exposition::read(answer.format, answer.body, scrape.target.histograms, &mut self.texts, &mut reading);
-        let Reading { mut report, metadata, .. } = reading;
+        let Reading { mut report, metadata, memory, .. } = reading;
         if let Some(metadata) = metadata {
             self.metadata = metadata;
             self.metadata_version += 1;
         }
         let limit = scrape.job.sample_limit;
         if let Err(error) = read {
-            report.failure = Some(Failure::Body(error));
+            report.failure = Some(memory.refusal.map_or(Failure::Body(error), Failure::Refused));
         } else if limit > 0 && report.after_relabeling as u64 > limit {
             report.failure = Some(Failure::SampleLimit { samples: report.after_relabeling, limit });
         }
@@ -213,6 +228,7 @@ impl<S: Copy> ScrapeState<S> {
             self.own_series.push(store(&labels));
         }
         batch.floats.extend(self.own_series.iter().zip(values).take(count).map(|(stored, value)| (*stored, scrape.time_ms, value)));
+        batch.own_floats = count;
     }
 }
 
@@ -245,6 +261,40 @@ fn accept_time(scrape: &Scrape<'_>, newest: &mut i64, time_ms: i64, is_repeated:
     false
 }
 
+/// What the reading of one body may still take.
+struct Memory<'a> {
+    reserve: &'a mut dyn FnMut(usize) -> Result<(), String>,
+    /// Bytes that were granted and are not used yet.
+    left: usize,
+    refusal: Option<String>,
+}
+
+impl Memory<'_> {
+    #[inline]
+    fn take(&mut self, bytes: usize) -> Result<(), String> {
+        if bytes > self.left {
+            let more = bytes.max(RESERVED_BYTES);
+            (self.reserve)(more).inspect_err(|refusal| self.refusal = Some(refusal.clone()))?;
+            self.left += more;
+        }
+        self.left -= bytes;
+        Ok(())
+    }
+}
+
+fn new_series_bytes(labels: &Labels, target: &Labels) -> usize {
+    let text_bytes = |labels: &Labels| labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
+    let has_all = target.iter().all(|(name, value)| labels.get(name) == value);
+    let shared = if has_all { text_bytes(target).min(SHARED_LABEL_BYTES) } else { 0 };
+    SERIES_BYTES + text_bytes(labels).saturating_sub(shared)
+}
+
+/// In the batch, and once more encoded.
+fn histogram_bytes(histogram: &Histogram) -> usize {
+    let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
+    size_of::<Histogram>() + 2 * size_of::<f64>() * (histogram.bucket_count() + histogram.custom_values.len() + spans)
+}
+
 /// One body while it is read.
 struct Reading<'a, S> {
     scrape: &'a Scrape<'a>,
@@ -253,6 +303,7 @@ struct Reading<'a, S> {
     store: &'a mut dyn FnMut(&Labels) -> S,
     batch: &'a mut Batch<S>,
     report: Report,
+    memory: Memory<'a>,
     number: u32,
     metadata: Option<Vec<Metadata>>,
 }
@@ -271,12 +322,13 @@ impl<S: Copy> Sink for Reading<'_, S> {
             let name = format!("exported_{name}");
             labels.put(METRIC_NAME, name);
         }
-        Ok(self.series.place(&labels, &mut *self.store))
+        self.series.place(&labels, |labels| self.memory.take(new_series_bytes(labels, target)).map(|()| (self.store)(labels)))
     }
 
     fn sample(&mut self, place: u32, sample: &Sample<'_>) -> Result<(), String> {
         self.report.scraped += 1;
-        let Some(series) = self.series.get_mut(place) else { return Ok(()) };
+        let Some(series) = self.series.get_mut(place) else { return self.memory.take(DROPPED_BYTES) };
+        self.memory.take(SAMPLE_BYTES)?;
         self.report.after_relabeling += 1;
         let exposed_ms = sample.timestamp_ms.filter(|_| self.scrape.job.honor_timestamps);
         let time_ms = exposed_ms.unwrap_or(self.scrape.time_ms);
@@ -299,6 +351,7 @@ impl<S: Copy> Sink for Reading<'_, S> {
         match sample.value {
             Value::Float(value) => self.batch.floats.push((stored, time_ms, value)),
             Value::Histogram(histogram) => {
+                self.memory.take(histogram_bytes(histogram))?;
                 let mut histogram = histogram.clone();
                 let job = self.scrape.job;
                 let limit = usize::try_from(job.native_histogram_bucket_limit).unwrap_or(usize::MAX);
@@ -307,19 +360,20 @@ impl<S: Copy> Sink for Reading<'_, S> {
             }
         }
         if !sample.exemplars.is_empty() {
-            self.exemplars(stored, time_ms, sample);
+            self.exemplars(stored, time_ms, sample)?;
         }
         Ok(())
     }
 
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
-        self.metadata = families;
+        // They stay until the target says otherwise. The copy has no capacity beyond its texts.
+        self.metadata = families.map(|families| families.into_iter().map(|family| family.shortened().clone()).collect());
     }
 }
 
 impl<S: Copy> Reading<'_, S> {
     /// Without a time they get the sample's; on a histogram, whose exemplars are several, they need one.
-    fn exemplars(&mut self, stored: S, time_ms: i64, sample: &Sample<'_>) {
+    fn exemplars(&mut self, stored: S, time_ms: i64, sample: &Sample<'_>) -> Result<(), String> {
         for exemplar in sample.exemplars {
             let characters: usize = exemplar.labels.iter().map(|(name, value)| name.chars().count() + value.chars().count()).sum();
             let lacks_time = exemplar.timestamp_ms.is_none() && matches!(sample.value, Value::Histogram(_));
@@ -327,9 +381,11 @@ impl<S: Copy> Reading<'_, S> {
                 self.report.exemplars_refused += 1;
                 continue;
             }
+            self.memory.take(2 * (size_of_val(exemplar) + exemplar.labels.bytes()))?;
             let mut exemplar = exemplar.clone();
             exemplar.timestamp_ms.get_or_insert(time_ms);
             self.batch.exemplars.push((stored, exemplar));
         }
+        Ok(())
     }
 }

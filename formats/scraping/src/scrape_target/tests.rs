@@ -21,6 +21,7 @@ struct Bench {
     stored: Vec<Labels>,
     batch: Batch<u32>,
     now_ms: i64,
+    bytes_max: usize,
 }
 
 impl Bench {
@@ -29,7 +30,15 @@ impl Bench {
         let job = ScrapeConfig::read_effective(&config, &Global::default(), &Context::default()).unwrap();
         let groups = [TargetGroup { targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() }];
         let target = targets_of(&job, &groups).active.remove(0);
-        Bench { job, target, state: ScrapeState::new(7), stored: Vec::new(), batch: Batch::default(), now_ms: 1_000_000 }
+        Bench {
+            job,
+            target,
+            state: ScrapeState::new(7),
+            stored: Vec::new(),
+            batch: Batch::default(),
+            now_ms: 1_000_000,
+            bytes_max: usize::MAX,
+        }
     }
 
     fn apply(&mut self, answer: Result<&str, Failure>) -> Report {
@@ -37,7 +46,9 @@ impl Bench {
         let (job, target, time_ms) = (&self.job, &self.target, self.now_ms);
         let duration = Duration::from_millis(250);
         let scrape = Scrape { job, target, time_ms, duration, out_of_order_window: Duration::ZERO };
-        let answer = answer.map(|body| Answer { format: Format::Text, body: body.as_bytes() });
+        let mut left = self.bytes_max;
+        let reserve = &mut |bytes| left.checked_sub(bytes).map(|rest| left = rest).ok_or_else(|| "no room".to_owned());
+        let answer = answer.map(|body| Answer { format: Format::Text, body: body.as_bytes(), reserve });
         let stored = &mut self.stored;
         let mut store = |labels: &Labels| {
             stored.push(labels.clone());
@@ -206,5 +217,31 @@ proptest! {
             prop_assert_eq!(ended, live.difference(&now).cloned().collect::<BTreeSet<_>>());
             live = now;
         }
+    }
+}
+
+#[test]
+fn an_answer_without_room_fails_and_leaves_no_memory_behind() {
+    let mut bench = Bench { bytes_max: 1 << 20, ..Bench::new("") };
+    assert_eq!(bench.apply(Ok("kept 1\n")).failure, None);
+    let large: String = (0..100_000).map(|number| format!("m{number} 1 5\n")).collect();
+    assert_eq!(bench.apply(Ok(&large)).failure, Some(Failure::Refused("no room".to_owned())));
+    assert!(bench.samples().is_empty() && bench.batch.stale.len() == 1);
+    assert!(bench.state.heap_bytes() < 1000, "{} bytes", bench.state.heap_bytes());
+    assert_eq!(bench.apply(Ok("new 2\nkept 1\n")).failure, None);
+    assert_eq!(bench.samples(), [("new".to_owned(), 2.0), ("kept".to_owned(), 1.0)]);
+}
+
+#[test]
+fn relabelling_that_doubles_labels_fails_the_scrape() {
+    let doubling = [
+        "{source_labels: [a], target_label: a, replacement: $1$1}",
+        "{source_labels: [a, a], target_label: a, action: uppercase}",
+        "{action: labelmap, regex: '(a.*)', replacement: '${1}_NUMBER'}",
+    ];
+    for rule in doubling {
+        let rules: Vec<String> = (0..24).map(|number| rule.replace("NUMBER", &number.to_string())).collect();
+        let failure = Bench::new(&format!("metric_relabel_configs: [{}]", rules.join(","))).apply(Ok("m{a=\"b\"} 1\n")).failure;
+        assert!(failure.is_some_and(|failure| failure.to_string().contains("relabelling makes more")), "{rule}");
     }
 }

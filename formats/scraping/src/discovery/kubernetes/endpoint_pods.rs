@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::discovery::json::{MetaLabels, address, list, text};
+use crate::discovery::limits::Room;
 use crate::labels::Labels;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
 use crate::target_group::ADDRESS;
@@ -12,22 +13,30 @@ use crate::target_group::ADDRESS;
 use super::cluster::{Cluster, Kind, attached_labels, key, namespaced};
 use super::pod::{container_labels, containers, pod_labels};
 
+/// Memory for the targets of one object. Each has all annotations of its pod, and whoever may write an object can name one pod thousands of
+/// times. Targets beyond it are left out, and other objects keep theirs.
+const OBJECT_BYTES_MAX: usize = 128 << 20;
+
 /// The targets of one object, and the pods that were met on the way.
 pub struct EndpointPods<'c> {
     pub cluster: &'c Cluster,
     pub attach: &'c AttachMetadata,
     pub targets: Vec<Labels>,
+    room: Room,
     /// With the ports that are targets already.
     seen: BTreeMap<String, (&'c Value, Vec<String>)>,
 }
 
 impl<'c> EndpointPods<'c> {
     pub fn new(cluster: &'c Cluster, attach: &'c AttachMetadata) -> Self {
-        EndpointPods { cluster, attach, targets: Vec::new(), seen: BTreeMap::new() }
+        EndpointPods { cluster, attach, targets: Vec::new(), room: Room::new(OBJECT_BYTES_MAX), seen: BTreeMap::new() }
     }
 
     /// Adds the target of an endpoint. `reference` names the object behind it, `node` where it runs.
     pub fn add(&mut self, mut meta: MetaLabels<'_>, reference: Option<&Value>, node: &str, port: &str) {
+        if self.room.check_targets(1).is_err() {
+            return;
+        }
         let refers_to = |kind: &str| reference.filter(|reference| text(reference, "/kind") == kind);
         if self.attach.node {
             let name = refers_to("Node").filter(|_| node.is_empty()).map_or(node.to_owned(), |reference| text(reference, "/name"));
@@ -47,7 +56,7 @@ impl<'c> EndpointPods<'c> {
             }
             self.seen.entry(key(pod)).or_insert_with(|| (pod, Vec::new())).1.push(port.to_owned());
         }
-        self.targets.push(meta.labels);
+        self.room.push(&mut self.targets, meta.labels).ok();
     }
 
     /// All targets, with the ports of the pods that no endpoint covers.
@@ -63,7 +72,9 @@ impl<'c> EndpointPods<'c> {
                     let mut meta = container_labels(container, is_init, Some(port));
                     meta.add(&pod_labels(self.cluster, self.attach, pod));
                     meta.labels.set(ADDRESS, address(&ip, text(port, "/containerPort")));
-                    self.targets.push(meta.labels);
+                    if self.room.push(&mut self.targets, meta.labels).is_err() {
+                        return self.targets;
+                    }
                 }
             }
         }

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, text};
+use crate::discovery::json::{DiscoveryError, MetaLabels, text};
+use crate::discovery::limits::Room;
 use crate::prometheus_config::kubernetes_sd::{AttachMetadata, KubernetesRole};
 use crate::target_group::TargetGroup;
 
@@ -42,9 +43,9 @@ pub fn kinds_needed(role: KubernetesRole, attach: &AttachMetadata) -> Vec<Kind> 
 }
 
 impl Cluster {
-    /// One group for each object of the role.
-    pub fn groups(&self, role: KubernetesRole, attach: &AttachMetadata) -> Vec<TargetGroup> {
-        self.all(role.kind()).map(|object| self.group(role, attach, object)).collect()
+    /// One group for each object of the role. Errs when they do not fit into `room`.
+    pub fn groups(&self, role: KubernetesRole, attach: &AttachMetadata, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
+        self.all(role.kind()).map(|object| room.admit(self.group(role, attach, object))).collect()
     }
 
     /// The group of one object, which is `NAMESPACE/NAME`. Without targets if it is gone.

@@ -1,0 +1,72 @@
+//! Bounds for the memory that an answer of service discovery takes. Three bytes of JSON can mean a target of kilobytes.
+
+use crate::labels::Labels;
+use crate::target_group::{TARGET_BYTES, TargetGroup};
+
+use super::json::DiscoveryError;
+
+/// Memory of a parsed value of JSON with its place in a list, and of an object, beside their texts.
+const VALUE_BYTES: usize = 80;
+const OBJECT_BYTES: usize = 640;
+
+/// Bytes that may still be taken.
+#[derive(Clone, Copy, Debug)]
+pub struct Room {
+    bytes_max: usize,
+    taken: usize,
+}
+
+impl Room {
+    pub fn new(bytes_max: usize) -> Room {
+        Room { bytes_max, taken: 0 }
+    }
+
+    /// The longest answer that is worth reading, in bytes.
+    pub fn answer_bytes_max(self) -> usize {
+        self.bytes_max / 4
+    }
+
+    /// Errs when the tree of a JSON text would not fit. Takes nothing, for the tree goes when its targets are made.
+    pub fn check_json(mut self, text: &[u8]) -> Result<(), DiscoveryError> {
+        let (mut bytes, mut in_string, mut is_escaped) = (text.len(), false, false);
+        for byte in text {
+            match byte {
+                _ if is_escaped => is_escaped = false,
+                b'\\' => is_escaped = true,
+                b'"' => in_string = !in_string,
+                _ if in_string => {}
+                b'{' => bytes += OBJECT_BYTES,
+                b'[' => bytes += 2 * VALUE_BYTES,
+                b',' => bytes += VALUE_BYTES,
+                _ => {}
+            }
+        }
+        self.take(bytes)
+    }
+
+    /// Errs when so many targets would not fit. Takes nothing.
+    pub fn check_targets(mut self, count: usize) -> Result<(), DiscoveryError> {
+        self.take(count.saturating_mul(TARGET_BYTES))
+    }
+
+    /// Takes room for a target, and adds it to a list.
+    pub fn push(&mut self, targets: &mut Vec<Labels>, target: Labels) -> Result<(), DiscoveryError> {
+        self.take(TARGET_BYTES + target.bytes())?;
+        targets.push(target);
+        Ok(())
+    }
+
+    /// Takes room for a group, and hands it back.
+    pub fn admit(&mut self, group: TargetGroup) -> Result<TargetGroup, DiscoveryError> {
+        self.take(group.expanded_bytes()).map(|()| group)
+    }
+
+    fn take(&mut self, bytes: usize) -> Result<(), DiscoveryError> {
+        self.taken = self.taken.saturating_add(bytes);
+        if self.taken <= self.bytes_max {
+            return Ok(());
+        }
+        let advice = "list fewer targets or labels, split the section, or raise scraping.discovery_bytes_max";
+        Err(DiscoveryError(format!("the targets would take more than {} bytes of memory; {advice}", self.bytes_max)))
+    }
+}
