@@ -3,6 +3,7 @@
 //!
 //! The fuzz targets call these functions (`fuzz/targets`, run by `make fuzz`), and so does the test of kept inputs.
 
+use std::rc::Rc;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -189,12 +190,13 @@ pub fn stage(body: &[u8], decode: impl FnOnce(&[u8], &mut SampleColumns) -> Resu
             continue;
         }
         let defined = batch.define(&canonical);
+        let canonical: Rc<[u8]> = canonical.into();
         for (time, value) in columns.mixed(samples) {
             match value {
                 Staged::Float(value) => batch.push_defined(defined, time, value),
                 Staged::Histogram(encoded) => batch.push_defined_histogram(defined, time, encoded),
             }
-            staged.push((canonical.clone(), time, bits(value)));
+            staged.push((Rc::clone(&canonical), time, bits(value)));
         }
     }
     let replicated = read_again(&batch.encode());
@@ -208,17 +210,18 @@ fn bits(value: Staged) -> (u64, Option<Vec<u8>>) {
     }
 }
 
-type ReadSample = (Vec<u8>, i64, (u64, Option<Vec<u8>>));
+type ReadSample = (Rc<[u8]>, i64, (u64, Option<Vec<u8>>));
 
 fn read_again(batch: &[u8]) -> Vec<ReadSample> {
     let mut columns = storage::batch::Columns::default();
     let reader = BatchReader::parse(batch).expect("an own batch");
     reader.decode_into(&mut columns).expect("an own batch's columns");
+    let definitions: Vec<Rc<[u8]>> = reader.definitions().iter().map(|labels| Rc::from(&labels[..])).collect();
     let mut histograms = columns.histograms.iter();
     let samples = columns.targets.iter().zip(&columns.timestamps).zip(&columns.values);
     let read = |((target, time), value): ((&u32, &i64), &f64)| {
         let histogram = storage::histogram::is_marker(value.to_bits()).then(|| histograms.next().map(|encoded| encoded.to_vec())).flatten();
-        (reader.definitions()[*target as usize].to_vec(), *time, (value.to_bits(), histogram))
+        (Rc::clone(&definitions[*target as usize]), *time, (value.to_bits(), histogram))
     };
     samples.map(read).collect()
 }
