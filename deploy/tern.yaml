@@ -267,9 +267,12 @@ bulk_read:
 
 # ---- Scraping: what is scraped is said by prometheus_config and scrape ----
 scraping:
-  # What targets answer, and samples of them that wait for a shard without a leader, may take so much memory together. What does not fit is
-  # lost, and counted in tern_scrapes_lost_total.
+  # What targets answer, unpacked and parsed, and samples of them that wait for a shard without a leader, may take so much memory together.
+  # One target may take three quarters of it. A scrape that does not fit fails, and is counted in tern_scrapes_lost_total.
   bytes_in_flight_max: 256MiB
+  # The targets that one section of service discovery finds may take so much memory before relabelling: 2 KiB each, and their labels.
+  # Kubernetes, which lists everything, may take eight times as much. A larger list is refused, and the one before stays.
+  discovery_bytes_max: 256MiB
 
 # Labels that /federate and remote read add to series that lack them, so that many systems can be told apart:
 # NAME=VALUE,… Example: region=eu,replica=a
@@ -286,6 +289,9 @@ rules:
   query_offset: 0s
   # Queries of rules that this node evaluates at once, beside those of users; 0: half the cores.
   concurrency: 0
+  # The alerts and recorded series of all groups that this node evaluates may take so much memory. One group may take three quarters of it. A
+  # rule that does not fit shows an error, and its alerts stay as they were.
+  memory_bytes: 1GiB
 
 # ---- Alerts ----
 alerting:

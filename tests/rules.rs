@@ -377,3 +377,24 @@ async fn rules_outlive_files_that_are_not_there() -> TestResult {
     assert_eq!(rules["groups"], json!([]));
     cluster.finish()
 }
+
+#[tokio::test]
+async fn a_group_that_does_not_fit_fails_by_itself() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("rules.yml");
+    let large = r#"{alert: Large, expr: vector(1), annotations: {a: '{{ range 200 }}{{ printf "%10000s" "" }}{{ end }}'}}"#;
+    let groups =
+        format!("{{name: a, interval: 1s, rules: [{{alert: Always, expr: vector(1)}}]}}, {{name: b, interval: 1s, rules: [{large}]}}");
+    std::fs::write(&file, format!("groups: [{groups}]"))?;
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-files", &file.display().to_string(), "--rules-memory-bytes", "4MiB"]).await?;
+    let client = cluster.client(1);
+    wait::until("one rule to fire and one to be refused", LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?;
+        let rules = rules.data().map_err(|error| error.to_string())?;
+        let [small, large] = [0, 1].map(|group| &rules["groups"][group]["rules"][0]);
+        let is_refused = large["lastError"].as_str().is_some_and(|error| error.contains("rules.memory_bytes"));
+        if small["state"] == "firing" && is_refused { Ok(()) } else { Err(format!("{:.1000}", rules.to_string())) }
+    })
+    .await?;
+    cluster.finish()
+}

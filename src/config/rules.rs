@@ -14,6 +14,8 @@ pub struct RuleSettings {
     pub query_offset: Duration,
     /// Resolved: never zero.
     pub concurrency: usize,
+    /// For the alerts and recorded series of all groups that this node evaluates.
+    pub memory_bytes: usize,
     pub alertmanagers: Vec<AlertmanagerAddress>,
     /// The file with credentials and authorities for them.
     pub alertmanager_http_config: Option<PathBuf>,
@@ -38,6 +40,7 @@ impl RuleSettings {
             evaluation_interval: layers.read("rules.evaluation_interval", value::duration_above_zero)?,
             query_offset: layers.read("rules.query_offset", value::duration)?,
             concurrency: if concurrency == 0 { half_the_cores() } else { concurrency },
+            memory_bytes: layers.read("rules.memory_bytes", value::size_above_zero)?,
             alertmanagers: layers
                 .read("alerting.alertmanagers", |text| list(text).iter().map(|part| AlertmanagerAddress::parse(part)).collect())?,
             alertmanager_http_config: layers.read("alerting.http_config", value::optional_path)?,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use alerting::rules::GroupDefaults;
 use raft::{MetaState, Node};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -19,12 +19,13 @@ use super::metrics::{Reload, RuleMetrics};
 use super::owner;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
-use super::state::StoredState;
 use super::state_writer::StateWriter;
 use super::store::{EVALUATORS, RULES, RuleGroupId, STATES, StoreError};
+use super::views::{GroupView, Views};
 use super::{ConfiguredLabels, Tell};
 use crate::alertmanager::AlertManager;
 use crate::config::Settings;
+use crate::ingest::fair_budget::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
 use crate::query::runner::Runner;
@@ -44,6 +45,8 @@ pub struct RuleDriver {
     evaluator: Arc<Evaluator>,
     alertmanager: AlertManager,
     catalog: Arc<Catalog>,
+    /// Requests wait for it in turn, and hold no thread meanwhile.
+    views: Arc<Mutex<Views>>,
     metrics: Arc<RuleMetrics>,
 }
 
@@ -56,12 +59,6 @@ pub struct RuleParts {
     pub metrics: Arc<SelfMetrics>,
     pub configured_labels: ConfiguredLabels,
     pub tell: Tell,
-}
-
-/// A group with its newest state in the log.
-pub struct GroupView {
-    pub group: Arc<RuleGroup>,
-    pub stored: StoredState,
 }
 
 /// A group that this node looks after: the version of its rules, and the task. Of a deleted group there is no version.
@@ -105,6 +102,7 @@ impl RuleDriver {
             states: StateWriter::new(Arc::clone(&node)),
             node,
             places: Semaphore::new(rules.concurrency * GROUPS_A_QUERY),
+            memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             admission: Admission::new(rules.concurrency, settings.query.timeout, self_metrics),
             configured_labels,
             own_labels: external_labels.map(|label| (label.name.to_string(), label.value.to_string())).collect(),
@@ -112,7 +110,13 @@ impl RuleDriver {
             metrics: Arc::clone(&metrics),
             tell,
         };
-        Arc::new(RuleDriver { evaluator: Arc::new(evaluator), alertmanager, catalog: Arc::new(Catalog::new(defaults)), metrics })
+        Arc::new(RuleDriver {
+            evaluator: Arc::new(evaluator),
+            alertmanager,
+            catalog: Arc::new(Catalog::new(defaults)),
+            views: Arc::default(),
+            metrics,
+        })
     }
 
     /// How groups are read here.
@@ -209,6 +213,9 @@ impl RuleDriver {
                 self.assign(&meta, &groups, &mut tasks);
                 last = now;
             }
+            if let Ok(mut views) = self.views.try_lock() {
+                views.forget_unused();
+            }
             tokio::time::sleep(LOOK_INTERVAL).await;
             if let Ok(Err(_)) = tokio::time::timeout(LOOK_INTERVAL_MAX, changes.changed()).await {
                 return;
@@ -255,32 +262,12 @@ impl RuleDriver {
         }
     }
 
-    /// All groups with their states, as everything acknowledged before has made them, in the order of files and names.
-    pub async fn view(&self, timeout: Duration) -> Result<Vec<GroupView>, String> {
+    /// The groups that are wanted with their states, as everything acknowledged before has made them, in the order of files and names.
+    pub async fn view(&self, timeout: Duration, is_wanted: fn(&RuleGroup) -> bool) -> Result<Vec<GroupView>, String> {
         let node = &self.evaluator.node;
         node.meta_barrier(Instant::now() + timeout).await.map_err(|error| error.to_string())?;
+        let mut views = Arc::clone(&self.views).lock_owned().await;
         let (catalog, meta) = (Arc::clone(&self.catalog), node.meta());
-        let view = tokio::task::spawn_blocking(move || {
-            let mut views: Vec<GroupView> = catalog.groups(&meta).into_iter().map(|group| view_of(&catalog, &meta, group)).collect();
-            views.sort_by(|left, right| {
-                (&left.group.group.file, &left.group.group.name).cmp(&(&right.group.group.file, &right.group.group.name))
-            });
-            views
-        });
-        view.await.map_err(|error| error.to_string())
+        tokio::task::spawn_blocking(move || views.of(&catalog, &meta, is_wanted)).await.map_err(|error| error.to_string())
     }
-}
-
-fn view_of(catalog: &Catalog, meta: &MetaState, group: Arc<RuleGroup>) -> GroupView {
-    let entry = meta.kv.get(&format!("{STATES}{}", group.id.path()));
-    let mut stored = entry.and_then(|entry| StoredState::decode(&entry.value).ok()).unwrap_or_default();
-    if !stored.definition.is_empty() && stored.definition != group.text {
-        // The group was changed and not evaluated since.
-        stored.state = match catalog.group_of_state(&group.id, &stored.definition) {
-            Ok(before) => std::mem::take(&mut stored.state).take_over(&before, &group.group),
-            Err(_) => Default::default(),
-        };
-        stored.rule_seconds.clear();
-    }
-    GroupView { group, stored }
 }

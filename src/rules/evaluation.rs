@@ -13,12 +13,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::catalog::RuleGroup;
+use super::memory::{Allowance, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
 use super::state_writer::StateWriter;
 use super::{ConfiguredLabels, Tell};
 use crate::config::Consistency;
+use crate::ingest::fair_budget::FairBudget;
 use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
 use crate::query::conditions::Conditions;
@@ -34,6 +36,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Results up to so many samples are worked off where they came; more could hold up the thread's other tasks.
 const SAMPLES_IN_PLACE: usize = 200;
+/// Samples of a group's rules are written when they are so many, also before a later rule needs them.
+const UNWRITTEN_MAX: usize = 50_000;
 
 /// What evaluations work with; one a node.
 pub struct Evaluator {
@@ -42,6 +46,8 @@ pub struct Evaluator {
     pub samples: Arc<SampleWriter>,
     /// For groups under way.
     pub places: Semaphore,
+    /// For the states of all groups.
+    pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
     pub states: Arc<StateWriter>,
     /// For the queries among them; those of users have places of their own.
@@ -99,7 +105,7 @@ impl Evaluator {
     pub async fn evaluate(
         self: &Arc<Self>,
         group: &Arc<RuleGroup>,
-        state: &mut GroupState,
+        (state, memory): (&mut GroupState, &mut GroupMemory),
         (slot_ms, rules, since): (i64, Rules, &mut Instant),
         metrics: &GroupMetrics,
     ) -> Outcome {
@@ -109,11 +115,13 @@ impl Evaluator {
             if rules == Rules::Recording && rule.definition.is_alert() {
                 continue;
             }
-            if unwritten.may_be_read_by(rule) && !self.write_rules(&mut unwritten, state, &mut outcome, since).await {
+            if (unwritten.is_full() || unwritten.may_be_read_by(rule))
+                && !self.write_rules(&mut unwritten, state, &mut outcome, since).await
+            {
                 return outcome;
             }
             let start = Instant::now();
-            let is_available = self.evaluate_rule(group, index, state, (slot_ms, *since), (&mut outcome, &mut unwritten)).await;
+            let is_available = self.evaluate_rule(group, index, (state, memory), (slot_ms, *since), (&mut outcome, &mut unwritten)).await;
             let took = start.elapsed();
             outcome.rule_seconds.push(took.as_secs_f64());
             self.metrics.evaluation.observe(took);
@@ -147,7 +155,7 @@ impl Evaluator {
         self: &Arc<Self>,
         group: &Arc<RuleGroup>,
         index: usize,
-        state: &mut GroupState,
+        (state, memory): (&mut GroupState, &mut GroupMemory),
         (slot_ms, since): (i64, Instant),
         (outcome, unwritten): (&mut Outcome, &mut Unwritten),
     ) -> bool {
@@ -161,7 +169,10 @@ impl Evaluator {
         let is_settling = state.is_settling(slot_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
-        let mut step = self.step(group, index, before, result, (slot_ms, is_settling)).await;
+        let (mut step, allowance) = self.step((group, index), before, result, (slot_ms, is_settling), memory.allow(timeout)).await;
+        if let Some(allowance) = allowance.filter(|_| !step.has_failed) {
+            memory.keep(index, allowance);
+        }
         outcome.samples += step.samples.len();
         unwritten.add(index, rule, std::mem::take(&mut step.samples));
         outcome.has_news |= step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
@@ -195,35 +206,47 @@ impl Evaluator {
         outcome.is_complete
     }
 
-    /// Works off the result. Templates may ask queries of their own, for which a thread has to wait.
+    /// Works off the result, and hands the allowance back. Templates may take long and ask queries of their own, so they get a thread.
     async fn step(
         self: &Arc<Self>,
-        group: &Arc<RuleGroup>,
-        index: usize,
+        (group, index): (&Arc<RuleGroup>, usize),
         state: RuleState,
         result: Result<Value, String>,
         (slot_ms, is_settling): (i64, bool),
-    ) -> Step {
+        allowance: Allowance,
+    ) -> (Step, Option<Allowance>) {
         // Cannot fail: as above.
         let rule = &group.group.rules[index];
-        let is_small = !matches!(&result, Ok(Value::Vector(samples)) if samples.len() > SAMPLES_IN_PLACE);
+        let samples = match &result {
+            Ok(Value::Vector(samples)) => samples.len(),
+            Ok(_) => 1,
+            Err(_) => 0,
+        };
+        let is_small = samples + state.alerts.len() <= SAMPLES_IN_PLACE;
         let external_labels = self.external_labels();
-        if is_small && !may_query(rule) {
-            return rule.step(state, result, &self.slot(group, &external_labels, slot_ms, is_settling));
+        if is_small && (samples == 0 || !has_in_templates(rule, "{{")) {
+            let reserve = |bytes| allowance.reserve(bytes);
+            let step =
+                rule.step(state, result, &Slot { reserve: Some(&reserve), ..self.slot(group, &external_labels, slot_ms, is_settling) });
+            return (step, Some(allowance));
         }
         let kept = state.clone();
         let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
         let work = tokio::task::spawn_blocking(move || {
             let query = |text: &str| {
+                allowance.reserve(0)?;
                 let answer = Handle::current().block_on(evaluator.query_text(text, slot_ms));
                 answer.and_then(template_samples)
             };
-            let slot = Slot { query: Some(&query), ..evaluator.slot(&group, &external_labels, slot_ms, is_settling) };
-            group.group.rules[index].step(state, result, &slot)
+            let reserve = |bytes| allowance.reserve(bytes);
+            let slot =
+                Slot { query: Some(&query), reserve: Some(&reserve), ..evaluator.slot(&group, &external_labels, slot_ms, is_settling) };
+            let step = group.group.rules[index].step(state, result, &slot);
+            (step, Some(allowance))
         });
         work.await.unwrap_or_else(|error| {
             let error = Some(format!("a fault of this node: {error}"));
-            Step { state: RuleState { error, evaluated_ms: Some(slot_ms), ..kept }, ..Step::default() }
+            (Step { state: RuleState { error, evaluated_ms: Some(slot_ms), ..kept }, has_failed: true, ..Step::default() }, None)
         })
     }
 
@@ -241,17 +264,26 @@ impl Evaluator {
 
     /// Learns which series recording rules have written at the newest slot that was done, since the log does not hold them. Where the
     /// cluster does not answer they stay unknown, and those that are gone end by themselves after the lookback.
-    pub async fn recall_series(&self, group: &Group, state: &mut GroupState) {
+    pub async fn recall_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) {
         let Some(done_ms) = state.done_ms else { return };
         let (query_ms, since) = (done_ms - group.query_offset_ms, Instant::now());
         let external_labels = self.external_labels();
-        for (rule, state) in group.rules.iter().zip(&mut state.rules) {
+        for (index, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
             if !rule.has_forgotten_series(state) {
                 continue;
             }
             let result = self.query(&rule.definition.expr, &rule.expr, (query_ms, since), QUERY_TIMEOUT_MIN).await;
             let result = result.map_err(Fault::text);
-            rule.recall_series(state, result, &Slot::of(group, done_ms, &external_labels, &self.external_url));
+            let allowance = memory.allow(QUERY_TIMEOUT_MIN);
+            let reserve = |bytes| allowance.reserve(bytes);
+            rule.recall_series(
+                state,
+                result,
+                &Slot { reserve: Some(&reserve), ..Slot::of(group, done_ms, &external_labels, &self.external_url) },
+            );
+            if state.series.is_some() {
+                memory.keep(index, allowance);
+            }
         }
     }
 
@@ -346,13 +378,17 @@ impl Unwritten {
         }
     }
 
+    fn is_full(&self) -> bool {
+        self.rules.iter().map(|(_, samples)| samples.len()).sum::<usize>() >= UNWRITTEN_MAX
+    }
+
     fn may_be_read_by(&self, rule: &Rule) -> bool {
         let selects = |selector: &&VectorSelector, name: &str| {
             selector.matchers.iter().filter(|matcher| &*matcher.name == METRIC_NAME).all(|matcher| matcher.matches(name))
         };
         let selectors = rule.expr.selectors();
         !self.names.is_empty()
-            && (may_query(rule) || selectors.iter().any(|selector| self.names.iter().any(|name| selects(selector, name))))
+            && (has_in_templates(rule, "query") || selectors.iter().any(|selector| self.names.iter().any(|name| selects(selector, name))))
     }
 }
 
@@ -361,14 +397,14 @@ fn shown_values(state: &RuleState) -> Vec<u64> {
     state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
 }
 
-/// Whether a template of the rule may call the function `query`.
-fn may_query(rule: &Rule) -> bool {
+/// Whether a label or annotation of an alerting rule holds this text.
+fn has_in_templates(rule: &Rule, part: &str) -> bool {
     let definition = &rule.definition;
     let annotations = match &definition.kind {
         RuleKind::Alert { annotations, .. } => annotations,
         RuleKind::Record => return false,
     };
-    definition.labels.values().chain(annotations.values()).any(|text| text.contains("query"))
+    definition.labels.values().chain(annotations.values()).any(|text| text.contains(part))
 }
 
 #[cfg(test)]

@@ -11,9 +11,11 @@ pub mod store;
 pub mod native_rule;
 mod state;
 pub mod catalog;
+mod views;
 mod files;
 mod evaluators;
 mod metrics;
+mod memory;
 mod joint_queue;
 mod samples;
 mod shared_barrier;
@@ -27,10 +29,11 @@ use std::sync::Arc;
 
 use alerting::manager::alert::PostedAlert;
 use alerting::rules::Texts;
-pub use driver::{GroupView, RuleDriver, RuleParts};
+pub use driver::{RuleDriver, RuleParts};
 pub use editing::EditError;
 pub use files::{RuleSources, read as read_files};
 use futures::future::BoxFuture;
+pub use views::GroupView;
 
 /// The labels that Prometheus' configuration gives to all alerts, as they are now.
 pub type ConfiguredLabels = Arc<dyn Fn() -> Texts + Send + Sync>;

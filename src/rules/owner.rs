@@ -16,6 +16,7 @@ use raft::meta::kv::{Expect, KvChange, KvCondition};
 
 use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, Outcome, Rules};
+use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::state::StoredState;
 use super::store::{self, RuleGroupId, STATES, StoreError};
@@ -42,6 +43,7 @@ struct Owner {
     group: Arc<RuleGroup>,
     metrics: Arc<GroupMetrics>,
     stored: StoredState,
+    memory: GroupMemory,
     /// The state's key as it was written or read last.
     version: Option<u64>,
     written_ms: Option<i64>,
@@ -57,12 +59,14 @@ struct Owner {
 
 /// Evaluates a group until it is somebody else's, or the task is dropped.
 pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>) {
-    let (stored, version) = take_over(&evaluator, &catalog, &group).await;
+    let mut memory = GroupMemory::new(&evaluator.memory);
+    let (stored, version) = take_over(&evaluator, &catalog, &group, &mut memory).await;
     let mut owner = Owner {
         evaluator,
         group,
         metrics,
         stored,
+        memory,
         version,
         written_ms: None,
         has_unwritten_news: false,
@@ -75,14 +79,14 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
 
 /// The state that the log has. This node knows that it owns the group from an entry of the same log, so it has all that was written
 /// before.
-async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup) -> (StoredState, Option<u64>) {
+async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Option<u64>) {
     let (mut stored, version) = read(evaluator, &group.id);
     if stored.definition.is_empty() || stored.definition == group.text {
-        evaluator.recall_series(&group.group, &mut stored.state).await;
+        evaluator.recall_series(&group.group, &mut stored.state, memory).await;
     } else {
         match catalog.group_of_state(&group.id, &stored.definition) {
             Ok(before) => {
-                evaluator.recall_series(&before, &mut stored.state).await;
+                evaluator.recall_series(&before, &mut stored.state, &mut GroupMemory::new(&evaluator.memory)).await;
                 stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
             }
             Err(error) => {
@@ -158,7 +162,10 @@ impl Owner {
         // Slots that are made up for read all that is there now.
         let due = Instant::now().checked_sub(ago).filter(|_| ago < RECENT).unwrap_or_else(Instant::now);
         let mut since = due.max(self.wrote);
-        let outcome = self.evaluator.evaluate(&self.group, &mut self.stored.state, (slot_ms, rules, &mut since), &self.metrics).await;
+        let outcome = self
+            .evaluator
+            .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (slot_ms, rules, &mut since), &self.metrics)
+            .await;
         self.wrote = since;
         outcome
     }
@@ -185,8 +192,8 @@ impl Owner {
         while clock::now_ms() < next_ms
             && let Some(slot_ms) = self.owed.pop_front()
         {
-            let mut nothing = GroupState::default();
-            self.evaluator.evaluate(&self.group, &mut nothing, (slot_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
+            let nothing = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
+            self.evaluator.evaluate(&self.group, nothing, (slot_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
         }
     }
 
@@ -280,7 +287,8 @@ pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: 
     let (mut stored, version) = read(&evaluator, &id);
     match catalog.group_of_state(&id, &stored.definition) {
         Ok(group) => {
-            evaluator.recall_series(&group, &mut stored.state).await;
+            let mut memory = GroupMemory::new(&evaluator.memory);
+            evaluator.recall_series(&group, &mut stored.state, &mut memory).await;
             tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
             let now_ms = clock::now_ms();
             let alive = names_of_all(&evaluator, &catalog).await;

@@ -1,10 +1,12 @@
 //! What rules write: through the same way as every other write.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
+use futures::future::join_all;
 use promql::histogram::{CounterResetHint, FloatHistogram, Span};
 use promql::sample::SampleValue;
 use promql::value::Sample;
@@ -21,11 +23,13 @@ use crate::ingest::writer::{WriteRules, Writer};
 
 /// A slot that is evaluated again gives the same, and where it does not, the later evaluation knew more.
 const RULES: WriteRules = WriteRules { tolerance: Tolerance::LabelsAndBounds, conflicts: ConflictPolicy::LastWriteWins, has_pairs: false };
-/// What a sample with its labels takes, about: many are staged on a thread of their own.
-const SAMPLE_BYTES: usize = 200;
+/// What a staged sample takes beside its labels and buckets.
+const SAMPLE_BYTES: usize = 32;
 
-/// Samples of several groups that are written together.
-const TOGETHER_MAX: usize = 1000;
+/// Bytes of samples of several groups that are written together.
+const TOGETHER_BYTES: usize = 256 << 10;
+/// More bytes of one group are several writes: its series share their labels, and a write spells them out.
+const WRITE_BYTES: usize = 8 << 20;
 
 /// What cannot be stored is told as an error's text.
 type Written = Result<Option<String>, WriteFailure>;
@@ -37,8 +41,38 @@ pub struct SampleWriter {
 }
 
 struct Waiting {
-    samples: Arc<Vec<Sample>>,
+    part: Part,
     answer: oneshot::Sender<Written>,
+}
+
+/// Some samples of a list.
+#[derive(Clone)]
+struct Part {
+    all: Arc<Vec<Sample>>,
+    range: Range<usize>,
+    /// When they are staged.
+    bytes: usize,
+}
+
+impl Part {
+    /// From `start` on, as many as one write takes.
+    fn of(all: &Arc<Vec<Sample>>, start: usize) -> Part {
+        let mut part = Part { all: Arc::clone(all), range: start..start, bytes: 0 };
+        while let Some(sample) = all.get(part.range.end).filter(|_| part.bytes < WRITE_BYTES) {
+            part.bytes += staged_bytes(sample);
+            part.range.end += 1;
+        }
+        part
+    }
+
+    fn samples(&self) -> &[Sample] {
+        &self.all[self.range.clone()]
+    }
+}
+
+fn staged_bytes(sample: &Sample) -> usize {
+    let buckets = if let SampleValue::Histogram(histogram) = &sample.value { histogram.size_in_samples() * 16 } else { 0 };
+    SAMPLE_BYTES + buckets + sample.labels.iter().map(|label| label.name.len() + label.value.len() + 2).sum::<usize>()
 }
 
 impl SampleWriter {
@@ -48,12 +82,13 @@ impl SampleWriter {
 
     /// Returns when the samples are replicated, so that the next query sees them.
     pub async fn write(self: &Arc<Self>, samples: Arc<Vec<Sample>>) -> Written {
-        if samples.len() > TOGETHER_MAX {
+        let part = Part::of(&samples, 0);
+        if part.bytes > TOGETHER_BYTES {
             // Others would have to wait for them.
-            return write(&self.writer, vec![samples]).await;
+            return self.write_alone(part).await;
         }
         let (answer, written) = oneshot::channel();
-        if self.queue.enter(Waiting { samples, answer }) {
+        if self.queue.enter(Waiting { part, answer }) {
             tokio::spawn(Arc::clone(self).serve());
         }
         written.await.unwrap_or_else(|_| Err(WriteFailure::Unavailable("this node is stopping".to_owned())))
@@ -61,7 +96,7 @@ impl SampleWriter {
 
     async fn serve(self: Arc<Self>) {
         loop {
-            let together = self.queue.next(TOGETHER_MAX, |waiting| waiting.samples.len());
+            let together = self.queue.next(TOGETHER_BYTES, |waiting| waiting.part.bytes);
             if together.is_empty() {
                 return;
             }
@@ -69,26 +104,37 @@ impl SampleWriter {
         }
     }
 
+    /// Writes a list part by part, beginning with this one.
+    async fn write_alone(&self, mut part: Part) -> Written {
+        let mut refused = None;
+        while !part.range.is_empty() {
+            refused = refused.or(write(&self.writer, vec![part.clone()]).await?);
+            part = Part::of(&part.all, part.range.end);
+        }
+        Ok(refused)
+    }
+
     async fn write_together(&self, together: Vec<Waiting>) {
-        let written = write(&self.writer, together.iter().map(|waiting| Arc::clone(&waiting.samples)).collect()).await;
-        for Waiting { samples, answer } in together {
-            let written = match &written {
+        let written = &write(&self.writer, together.iter().map(|waiting| waiting.part.clone()).collect()).await;
+        let answers = together.into_iter().map(|Waiting { part, answer }| async move {
+            let written = match written {
                 Ok(None) => Ok(None),
                 Err(WriteFailure::Unavailable(error)) => Err(WriteFailure::Unavailable(error.clone())),
                 // Alone it is known whose fault it is. Writing the others again is harmless.
-                _ => write(&self.writer, vec![samples]).await,
+                _ => write(&self.writer, vec![part]).await,
             };
             // Who does not wait any more has lost its group.
             let _ = answer.send(written);
-        }
+        });
+        join_all(answers).await;
     }
 }
 
-async fn write(writer: &Arc<Writer>, samples: Vec<Arc<Vec<Sample>>>) -> Written {
-    let bytes = samples.iter().map(|samples| samples.len()).sum::<usize>() * SAMPLE_BYTES;
-    let broken = samples.iter().flat_map(|samples| samples.iter()).find_map(|sample| histogram(sample)?.err());
+async fn write(writer: &Arc<Writer>, parts: Vec<Part>) -> Written {
+    let bytes = parts.iter().map(|part| part.bytes).sum();
+    let broken = parts.iter().flat_map(Part::samples).find_map(|sample| histogram(sample)?.err());
     let stage = move |body: Bytes, columns: &mut SampleColumns| {
-        samples.iter().flat_map(|samples| samples.iter()).try_for_each(|sample| stage(sample, columns))?;
+        parts.iter().flat_map(Part::samples).try_for_each(|sample| stage(sample, columns))?;
         Ok(body)
     };
     let report = writer.write(Bytes::new(), Some(bytes), RULES, stage).await?;
@@ -171,5 +217,14 @@ mod tests {
         assert_eq!(labels, [("__name__", "a"), ("b", "c")]);
         assert!(is_stale(columns.values[0]) && columns.timestamps == [7, 7]);
         assert_eq!(columns.histogram_count(), 1);
+    }
+
+    #[test]
+    fn series_that_share_a_long_label_are_written_in_parts() {
+        let labels = promql::labels::Labels::from_pairs([("long", "a".repeat(10_000))]);
+        let all = Arc::new(vec![Sample { labels, time_ms: 0, value: SampleValue::Float(1.0) }; 1000]);
+        let first = Part::of(&all, 0);
+        assert!(first.bytes < WRITE_BYTES + 20_000 && first.range.end < 1000);
+        assert_eq!(Part::of(&all, first.range.end).range, first.range.end..1000);
     }
 }

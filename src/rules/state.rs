@@ -1,6 +1,6 @@
 //! The state of a group as the replicated store keeps it.
 
-use std::io::Read;
+use std::io::{BufWriter, Error, Read, Write};
 
 use alerting::rules::GroupState;
 use serde::{Deserialize, Serialize};
@@ -21,9 +21,30 @@ pub struct StoredState {
     pub rule_seconds: Vec<f64>,
 }
 
+/// Compresses up to [`BYTES_MAX`] bytes.
+struct Bounded {
+    encoder: zstd::Encoder<'static, Vec<u8>>,
+    left: u64,
+}
+
+impl Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        let too_large = || Error::other(format!("it has more than {BYTES_MAX} bytes before compression"));
+        self.left = self.left.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
+        self.encoder.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.encoder.flush()
+    }
+}
+
 impl StoredState {
+    /// Errs when it is too large to be read again.
     pub fn encode(&self) -> std::io::Result<Vec<u8>> {
-        zstd::encode_all(serde_json::to_vec(self)?.as_slice(), 1)
+        let mut out = BufWriter::new(Bounded { encoder: zstd::Encoder::new(Vec::new(), 1)?, left: BYTES_MAX });
+        serde_json::to_writer(&mut out, self)?;
+        out.into_inner().map_err(|error| error.into_error())?.encoder.finish()
     }
 
     /// The next owner tells the alert manager of everything once more: the one before may have died between its last write and its
@@ -66,5 +87,11 @@ mod tests {
         let read = StoredState::decode(&stored.encode().expect("plain")).expect("its own form");
         assert_eq!(read.state.rules[0].alerts, [Alert { sent_ms: None, ..alert }]);
         assert!(StoredState::decode(b"{}").is_err());
+    }
+
+    #[test]
+    fn what_could_not_be_read_again_is_not_written() {
+        let stored = StoredState { definition: "x".repeat(BYTES_MAX as usize), ..StoredState::default() };
+        assert!(stored.encode().is_err_and(|error| error.to_string().contains("before compression")));
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use raft::Node;
 use raft::meta::kv::{KvChange, KvCondition, VALUE_BYTES_MAX};
 use tokio::sync::oneshot;
@@ -54,11 +55,14 @@ impl StateWriter {
             if together.is_empty() {
                 return;
             }
-            self.write_together(together).await;
+            // What the store refuses together is tried state by state: only those that do not fit are refused.
+            let refused = self.write_together(together).await;
+            join_all(refused.into_iter().map(|waiting| self.write_together(vec![waiting]))).await;
         }
     }
 
-    async fn write_together(&self, mut waiting: Vec<Waiting>) {
+    /// Answers all, but for several that the store has refused together: those are handed back.
+    async fn write_together(&self, mut waiting: Vec<Waiting>) -> Vec<Waiting> {
         while !waiting.is_empty() {
             let mut conditions: Vec<KvCondition> = Vec::new();
             for condition in waiting.iter().flat_map(|waiting| &waiting.conditions) {
@@ -69,6 +73,9 @@ impl StateWriter {
             }
             let changes = waiting.iter().map(|waiting| KvChange::Put { key: waiting.key.clone(), value: waiting.value.clone() });
             let written = store::write(&self.node, conditions, changes.collect(), Instant::now() + TIMEOUT).await;
+            if matches!(written, Err(StoreError::Refused(_))) && waiting.len() > 1 {
+                break;
+            }
             let is_concerned = |waiting: &Waiting| match &written {
                 Err(StoreError::Conflict(key)) => waiting.conditions.iter().any(|condition| condition.key == *key),
                 _ => true,
@@ -81,5 +88,6 @@ impl StateWriter {
                 let _ = answer.send(written.clone());
             }
         }
+        waiting
     }
 }

@@ -24,6 +24,53 @@ const STATE_LABEL: &str = "alertstate";
 /// For how long the end of an alert is told again and again, so that no lost message keeps it open.
 const RESOLVED_RETENTION_MS: i64 = 15 * 60 * 1000;
 
+/// What the alerts of one rule may weigh: their labels, annotations and links. A larger state could not be read back from the store.
+const ALERTS_BYTES_MAX: usize = 64 << 20;
+/// What an alert weighs beside these texts, and each label or annotation beside its own.
+const ALERT_BYTES: usize = 128;
+const PAIR_BYTES: usize = 16;
+/// How many times its weight an alert takes in memory: in the state, in its series, encoded, and on its way to the alert manager.
+const ALERT_COPIES: usize = 4;
+
+/// Counts the alerts of one evaluation while they are made.
+struct Scale<'a> {
+    slot: &'a Slot<'a>,
+    /// What every alert weighs: it is sent with the link of its rule and with the external labels.
+    alert_bytes: usize,
+    bytes: usize,
+}
+
+impl<'a> Scale<'a> {
+    fn new(rule: &Rule, slot: &'a Slot<'a>) -> Scale<'a> {
+        let external: usize = slot.alert_labels.iter().map(|(name, text)| pair_bytes(name, text)).sum();
+        Scale { slot, alert_bytes: ALERT_BYTES + slot.external_url.len() + rule.link.len() + external, bytes: 0 }
+    }
+
+    fn add(&mut self, bytes: usize) -> Result<(), String> {
+        self.bytes += bytes;
+        if self.bytes > ALERTS_BYTES_MAX {
+            let advice = "let the expression give fewer series, or shorten labels and annotations";
+            return Err(format!("the alerts of this rule have more than {} MiB; {advice}", ALERTS_BYTES_MAX >> 20));
+        }
+        self.slot.take_memory(ALERT_COPIES * bytes)
+    }
+
+    /// One more alert with these labels.
+    fn add_alert(&mut self, labels: &Labels) -> Result<(), String> {
+        self.add(self.alert_bytes + labels.iter().map(|label| pair_bytes(&label.name, &label.value)).sum::<usize>())
+    }
+
+    /// An alert of the last evaluation that stays.
+    fn add_kept(&mut self, alert: &Alert) -> Result<(), String> {
+        self.add_alert(&alert.labels)?;
+        self.add(alert.annotations.iter().map(|(name, text)| pair_bytes(name, text)).sum())
+    }
+}
+
+fn pair_bytes(name: &str, text: &str) -> usize {
+    PAIR_BYTES + name.len() + text.len()
+}
+
 /// How long a rule waits before an alert fires, and before it ends.
 #[derive(Clone, Copy)]
 pub(super) struct HoldDurations {
@@ -38,7 +85,8 @@ struct Finding {
 }
 
 pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &Slot<'_>, holds: HoldDurations) -> Result<Step, String> {
-    let mut findings = findings(rule, vector, slot)?;
+    let mut scale = Scale::new(rule, slot);
+    let mut findings = findings(rule, vector, slot, &mut scale)?;
     let mut alerts = Vec::with_capacity(state.alerts.len().max(findings.len()));
     let mut kept = Vec::new();
     for old in &state.alerts {
@@ -50,8 +98,15 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
             Some(finding) => {
                 findings.insert(old.labels.clone(), finding);
             }
-            None if slot.is_settling && old.is_active() => kept.push(old.clone()),
-            None => alerts.extend(without_condition(old, slot.time_ms, holds)),
+            None if slot.is_settling && old.is_active() => {
+                scale.add_kept(old)?;
+                kept.push(old.clone());
+            }
+            None => {
+                let Some(alert) = without_condition(old, slot.time_ms, holds) else { continue };
+                scale.add_kept(&alert)?;
+                alerts.push(alert);
+            }
         }
     }
     let active = alerts.iter().filter(|alert| alert.is_active()).count() + kept.len();
@@ -72,7 +127,7 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
     let samples = samples(&state.alerts, &alerts, slot.query_time_ms());
     let transition = has_transition(&state.alerts, &alerts);
     let outgoing = outgoing(rule, &mut alerts, slot);
-    Ok(Step { state: RuleState { alerts, error, ..RuleState::default() }, transition, samples, alerts: outgoing })
+    Ok(Step { state: RuleState { alerts, error, ..RuleState::default() }, has_failed: false, transition, samples, alerts: outgoing })
 }
 
 /// What the alert manager is to be told now.
@@ -82,11 +137,13 @@ pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], slot: &Slot<'_>) -> Ve
 }
 
 /// The alerts that the query asks for, by labels.
-fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>) -> Result<BTreeMap<Labels, Finding>, String> {
+fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut Scale<'_>) -> Result<BTreeMap<Labels, Finding>, String> {
     let context = Context { query: slot.query, ..Context::new(slot.time_ms, slot.external_url) };
     let external_labels = Value::TextMap(LabelSet::new(slot.external_labels.iter().map(|(name, text)| (name.as_str(), text.as_str()))));
     let mut findings = BTreeMap::new();
     for sample in vector {
+        scale.add_alert(&sample.labels)?;
+        scale.add(pair_bytes(ALERT_NAME, &rule.definition.name))?;
         let value = match &sample.value {
             SampleValue::Float(value) => Value::Number(*value),
             SampleValue::Histogram(histogram) => histogram.to_string().into(),
@@ -97,13 +154,18 @@ fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>) -> Result<BTreeMa
             .with("ExternalURL", "ExternalURL", slot.external_url)
             .with("Value", "Value", value)
             .into();
+        let mut expanded = |name: &str, template| {
+            let text = expand(template, &data, &context);
+            scale.add(pair_bytes(name, &text)).map(|()| text)
+        };
         let mut labels = LabelsBuilder::from_labels(&sample.labels);
         labels.remove(METRIC_NAME);
         for (name, template) in &rule.labels {
-            labels.set(name.clone(), expand(template, &data, &context));
+            labels.set(name.clone(), expanded(name, template)?);
         }
         labels.set(ALERT_NAME, rule.definition.name.as_str());
-        let annotations = rule.annotations.iter().map(|(name, template)| (name.to_string(), expand(template, &data, &context))).collect();
+        let annotations = rule.annotations.iter().map(|(name, template)| Ok((name.to_string(), expanded(name, template)?)));
+        let annotations = annotations.collect::<Result<Texts, String>>()?;
         let finding = Finding { value: sample.value.float().unwrap_or_default(), annotations };
         if findings.insert(labels.build(), finding).is_some() {
             return Err("vector contains metrics with the same labelset after applying alert labels".to_owned());

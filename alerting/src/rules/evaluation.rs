@@ -10,6 +10,9 @@ use super::state::RuleState;
 use super::step::{OutgoingAlert, Slot, Step, vector};
 use super::{alerting, recording};
 
+/// So much of an error is kept in the state. It may quote the labels of series.
+const ERROR_BYTES_MAX: usize = 8 << 10;
+
 impl Rule {
     /// Evaluates the rule at a slot. `result` is the answer of [`Rule::expr`] at [`Slot::query_time_ms`], or
     /// why there is none: then nothing changes but the state's `error`.
@@ -21,7 +24,9 @@ impl Rule {
                 alerting::step(self, &state, vector, slot, holds)
             }
         });
-        let mut step = outcome.unwrap_or_else(|error| Step { state: RuleState { error: Some(error), ..state }, ..Step::default() });
+        let outcome = outcome.map_err(|error| error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
+        let mut step =
+            outcome.unwrap_or_else(|error| Step { state: RuleState { error: Some(error), ..state }, has_failed: true, ..Step::default() });
         step.state.evaluated_ms = Some(slot.time_ms);
         step
     }

@@ -11,6 +11,10 @@ use super::problem::{Problem, RulePlace};
 use super::templates;
 use crate::fields::{Fields, duration_ms};
 
+/// What the rules of a group may inherit from it, together, and what each label takes beside its text.
+const COMMON_BYTES_MAX: usize = 16 << 20;
+const LABEL_BYTES: usize = 256;
+
 /// What a rule file may hold.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadOptions {
@@ -111,6 +115,11 @@ impl Reader<'_> {
             if !self.is_label_name(label) {
                 self.problems.push(YamlError::new(*position, format!("invalid label name: {label}")).into());
             }
+        }
+        // Every rule gets a copy of the group's labels, and every problem one of its name.
+        let common_bytes: usize = labels.iter().map(|(label, (_, text))| LABEL_BYTES + label.len() + text.len()).sum();
+        if (name.len() + common_bytes).saturating_mul(rules.len()) > COMMON_BYTES_MAX {
+            return Err(node.error("the name and the labels of this group are too long for so many rules; shorten them or split the group"));
         }
         let mut definitions = Vec::with_capacity(rules.len());
         for (index, rule) in rules.iter().enumerate() {

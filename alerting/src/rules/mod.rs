@@ -50,5 +50,5 @@ pub use group::{Group, GroupDefaults, Rule};
 pub use problem::{Problem, RulePlace};
 pub use slots::{Due, Slots};
 pub use state::{Alert, AlertState, GroupState, RuleState};
-pub use step::{OutgoingAlert, Slot, Step, template_samples};
-pub use view::{alert_json, rule_json};
+pub use step::{OutgoingAlert, Reserve, Slot, Step, template_samples};
+pub use view::{alert_json, rule_json, rule_json_without_alerts};

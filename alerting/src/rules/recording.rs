@@ -1,6 +1,6 @@
 //! Recording rules: the result under another name, and ends for the series that are gone.
 
-use promql::labels::{Labels, LabelsBuilder, METRIC_NAME};
+use promql::labels::{Label, Labels, LabelsBuilder, METRIC_NAME};
 use promql::value::Sample;
 
 use super::group::Rule;
@@ -9,8 +9,13 @@ use super::step::{Slot, Step, stale_markers};
 
 pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &Slot<'_>) -> Result<Step, String> {
     let time_ms = slot.query_time_ms();
-    let samples: Vec<Sample> =
-        vector.into_iter().map(|sample| Sample { labels: renamed(rule, &sample.labels), time_ms, value: sample.value }).collect();
+    let own = rule.definition.labels.iter().map(|(name, text)| Label::new(name.as_str(), text.as_str()));
+    let given: Vec<Label> = [Label::new(METRIC_NAME, rule.definition.name.as_str())].into_iter().chain(own).collect();
+    let recorded = |sample: Sample| {
+        slot.take_memory(sample.labels.iter().chain(&given).map(label_bytes).sum())?;
+        Ok(Sample { labels: relabelled(&sample.labels, &given), time_ms, value: sample.value })
+    };
+    let samples = vector.into_iter().map(recorded).collect::<Result<Vec<Sample>, String>>()?;
     let mut series: Vec<Labels> = samples.iter().map(|sample| sample.labels.clone()).collect();
     series.sort();
     if series.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -24,11 +29,15 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
     Ok(Step { state: RuleState { series: Some(series), ..RuleState::default() }, samples, ..Step::default() })
 }
 
-fn renamed(rule: &Rule, labels: &Labels) -> Labels {
+/// Short texts are shared among series. Long ones count for each, which is written with all of them.
+fn label_bytes(label: &Label) -> usize {
+    size_of::<Label>().max(label.name.len() + label.value.len())
+}
+
+fn relabelled(labels: &Labels, given: &[Label]) -> Labels {
     let mut builder = LabelsBuilder::from_labels(labels);
-    builder.set(METRIC_NAME, rule.definition.name.as_str());
-    for (name, text) in &rule.definition.labels {
-        builder.set(name.as_str(), text.as_str());
+    for label in given {
+        builder.set(label.name.clone(), label.value.clone());
     }
     builder.build()
 }

@@ -32,7 +32,12 @@ pub struct Slot<'a> {
     pub is_settling: bool,
     /// For `query` in templates, at `time_ms`. The offset does not apply there.
     pub query: Option<&'a Query<'a>>,
+    /// Asked for the bytes of memory that the new state of the rule takes, while it is made. An error fails the evaluation.
+    pub reserve: Option<&'a Reserve<'a>>,
 }
+
+/// See [`Slot::reserve`].
+pub type Reserve<'a> = dyn Fn(usize) -> Result<(), String> + 'a;
 
 impl<'a> Slot<'a> {
     /// A slot of a group, with Prometheus' resend delay of a minute.
@@ -48,7 +53,12 @@ impl<'a> Slot<'a> {
             resend_delay_ms: 60_000,
             is_settling: false,
             query: None,
+            reserve: None,
         }
+    }
+
+    pub(super) fn take_memory(&self, bytes: usize) -> Result<(), String> {
+        self.reserve.map_or(Ok(()), |reserve| reserve(bytes))
     }
 
     /// The time at which the rule's query is run and of the samples that come of it.
@@ -62,6 +72,8 @@ impl<'a> Slot<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct Step {
     pub state: RuleState,
+    /// Whether the evaluation failed, and `state` is the one before with an error.
+    pub has_failed: bool,
     /// Whether an alert appeared, changed its state or went: then the state must reach the log before anybody
     /// is told.
     pub transition: bool,

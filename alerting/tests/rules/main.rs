@@ -10,6 +10,7 @@ mod unit_tests;
 mod world;
 mod scenarios;
 mod life;
+mod memory;
 mod restarts;
 
 use std::path::{Path, PathBuf};

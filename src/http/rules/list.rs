@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use alerting::rules::{Rule, alert_json, rule_json};
+use alerting::rules::{Alert, Rule, RuleState, alert_json, rule_json, rule_json_without_alerts};
 use axum::extract::State;
 use axum::response::Response;
 use formats::time_text::rfc3339;
@@ -48,14 +48,12 @@ pub async fn rules(State(app): State<Arc<App>>, read: Read, params: Params) -> R
 /// `rules`: positions of those that are shown.
 fn group_json(view: &GroupView, rules: &[usize], excludes_alerts: bool) -> Value {
     let group = &view.group.group;
+    let (unevaluated, json_of) = (RuleState::default(), if excludes_alerts { rule_json_without_alerts } else { rule_json });
     let rule = |index: &usize| {
-        let state = view.stored.state.rules.get(*index).cloned().unwrap_or_default();
+        let state = view.stored.state.rules.get(*index).unwrap_or(&unevaluated);
         let seconds = view.stored.rule_seconds.get(*index).copied().unwrap_or_default();
         // Cannot fail: `rules` are positions in this list.
-        let mut shown = rule_json(&group.rules[*index], &state, seconds);
-        if excludes_alerts && let Some(alerts) = shown.get_mut("alerts") {
-            *alerts = json!([]);
-        }
+        let mut shown = json_of(&group.rules[*index], state, seconds);
         shown::hide_address_in(&mut shown);
         shown
     };
@@ -186,11 +184,9 @@ fn group_limit(text: &str) -> Result<usize, Failure> {
 /// `GET /api/v1/alerts`: those that are pending or firing.
 pub async fn alerts(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {
     let groups = shown::groups(&app).await?;
-    let alerts = groups.into_iter().flat_map(|view| view.stored.state.rules).flat_map(|rule| rule.alerts);
-    let active: Vec<_> = alerts.filter(|alert| alert.is_active()).collect();
-    success(read, Remarks::default(), active.len() * VALUES_A_RULE, move |out| {
+    success(read, Remarks::default(), active_alerts(&groups).count() * VALUES_A_RULE, move |out| {
         out.write_all(b"{\"alerts\":[")?;
-        for (index, alert) in active.iter().enumerate() {
+        for (index, alert) in active_alerts(&groups).enumerate() {
             let mut alert = alert_json(alert);
             shown::hide_address_in(&mut alert);
             write!(out, "{}{alert}", if index > 0 { "," } else { "" })?;
@@ -198,6 +194,10 @@ pub async fn alerts(State(app): State<Arc<App>>, read: Read) -> Result<Response,
         out.write_all(b"]}")
     })
     .await
+}
+
+fn active_alerts(groups: &[GroupView]) -> impl Iterator<Item = &Alert> {
+    groups.iter().flat_map(|view| &view.stored.state.rules).flat_map(|rule| &rule.alerts).filter(|alert| alert.is_active())
 }
 
 /// `GET /api/v1/alertmanagers`: those elsewhere.

@@ -28,13 +28,13 @@ pub async fn create(State(app): State<Arc<App>>, body: Body) -> Result<Response,
 
 /// `GET /alerts/rules`
 pub async fn list(State(app): State<Arc<App>>) -> Result<Response, NativeFailure> {
-    let rules: Vec<Value> = shown::groups(&app).await?.iter().filter_map(rule_json).collect();
+    let rules: Vec<Value> = shown::native_groups(&app).await?.iter().filter_map(rule_json).collect();
     Ok(axum::Json(json!({"rules": rules})).into_response())
 }
 
 /// `GET /alerts/rules/{id}`
 pub async fn one(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, NativeFailure> {
-    let groups = shown::groups(&app).await?;
+    let groups = shown::native_groups(&app).await?;
     let found = groups.iter().filter(|view| view.group.id.name == id).find_map(rule_json);
     Ok(axum::Json(found.ok_or_else(|| failure(EditError::Missing))?).into_response())
 }

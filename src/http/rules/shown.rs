@@ -7,11 +7,21 @@ use serde_json::Value;
 use crate::http::App;
 use crate::http::failure::{Failure, Kind};
 use crate::rules::GroupView;
+use crate::rules::catalog::RuleGroup;
 use crate::rules::native_rule::{NOTIFY_LABEL, shown_address};
 
 /// All groups with their states.
 pub async fn groups(app: &App) -> Result<Vec<GroupView>, Failure> {
-    app.rules.view(app.settings.query.barrier_timeout).await.map_err(|error| Failure::new(Kind::Unavailable, error))
+    view(app, |_| true).await
+}
+
+/// Those of the native API alone.
+pub async fn native_groups(app: &App) -> Result<Vec<GroupView>, Failure> {
+    view(app, |group| group.native.is_some()).await
+}
+
+async fn view(app: &App, is_wanted: fn(&RuleGroup) -> bool) -> Result<Vec<GroupView>, Failure> {
+    app.rules.view(app.settings.query.barrier_timeout, is_wanted).await.map_err(|error| Failure::new(Kind::Unavailable, error))
 }
 
 /// Labels without the secret part of an address.

@@ -1,0 +1,54 @@
+//! A short rule cannot make a large state.
+
+use std::cell::Cell;
+
+use alerting::rules::{ReadOptions, RuleState, Slot, Step, read_group};
+use promql::labels::Labels;
+use promql::sample::SampleValue;
+use promql::value::{Sample, Value};
+
+use crate::world::groups;
+
+/// Evaluates a rule over so many series, and answers how many bytes it asked for.
+fn evaluate(rule: &str, state: RuleState, series: std::ops::Range<usize>, bytes_max: usize) -> (Step, usize) {
+    let group = groups(&format!("groups: [{{name: g, rules: [{rule}]}}]")).remove(0);
+    let sample =
+        |number: usize| Sample { labels: Labels::from_pairs([("n", number.to_string())]), time_ms: 0, value: SampleValue::Float(1.0) };
+    let (external_labels, taken) = (Default::default(), Cell::new(0));
+    let reserve = |bytes: usize| if taken.replace(taken.get() + bytes) > bytes_max { Err("no room".to_owned()) } else { Ok(()) };
+    let slot = Slot { reserve: Some(&reserve), ..Slot::of(&group, 0, &external_labels, "") };
+    (group.rules[0].step(state, Ok(Value::Vector(series.map(sample).collect())), &slot), taken.get())
+}
+
+#[test]
+fn what_a_rule_adds_to_every_series_is_asked_for() {
+    let long = "a".repeat(10_000);
+    for rule in [
+        r#"{alert: A, expr: m, annotations: {a: '{{ printf "%10000s" "" }}'}}"#.to_owned(),
+        format!("{{alert: A, expr: m, labels: {{a: {long}}}}}"),
+        format!("{{alert: {long}, expr: m}}"),
+        format!("{{alert: A, expr: {long}}}"),
+        format!("{{record: r, expr: m, labels: {{a: {long}}}}}"),
+    ] {
+        let (small, _) = evaluate(&rule, RuleState::default(), 0..3, 1 << 20);
+        assert_eq!(small.state.error, None, "{rule:.50}");
+        let (large, taken) = evaluate(&rule, small.state.clone(), 0..1000, 1 << 20);
+        assert!(large.has_failed && taken < 2 << 20, "{rule:.50}");
+        assert_eq!((large.state.error.as_deref(), large.state.alerts), (Some("no room"), small.state.alerts), "{rule:.50}");
+    }
+}
+
+#[test]
+fn alerts_that_are_over_count_while_they_are_kept() {
+    let rule = format!("{{alert: A, expr: m, annotations: {{a: {}}}}}", "a".repeat(100_000));
+    let (first, _) = evaluate(&rule, RuleState::default(), 0..400, usize::MAX);
+    assert_eq!(first.state.error, None);
+    let (second, _) = evaluate(&rule, first.state, 400..800, usize::MAX);
+    assert!(second.state.error.is_some_and(|error| error.contains("more than 64 MiB")));
+}
+
+#[test]
+fn long_labels_of_a_group_are_not_copied_for_thousands_of_rules() {
+    let group = format!("{{name: g, labels: {{a: {}}}, rules: [{}]}}", "a".repeat(100_000), "{record: r, expr: m},".repeat(1000));
+    assert!(read_group(&group, &ReadOptions::default()).is_err_and(|problems| problems[0].cause.contains("split the group")));
+}

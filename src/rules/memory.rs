@@ -1,0 +1,53 @@
+//! What the rules of one group hold of `rules.memory_bytes`, and what one evaluation may take.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::ingest::fair_budget::{FairBudget, Lease, Share};
+
+/// Alerts that come late on a busy node are better than none.
+const TIMEOUT_MIN: Duration = Duration::from_secs(60);
+
+/// The memory of one group's state.
+pub struct GroupMemory {
+    share: Arc<Share>,
+    /// By the position of the rule.
+    rules: HashMap<usize, Lease>,
+}
+
+/// The memory and the time of one evaluation of one rule.
+pub struct Allowance {
+    lease: RefCell<Lease>,
+    timeout: Duration,
+    began: Instant,
+}
+
+impl GroupMemory {
+    pub fn new(budget: &Arc<FairBudget>) -> GroupMemory {
+        GroupMemory { share: budget.share(), rules: HashMap::new() }
+    }
+
+    /// For an evaluation that begins now, and may take as long as `timeout`, or [`TIMEOUT_MIN`].
+    pub fn allow(&self, timeout: Duration) -> Allowance {
+        let timeout = timeout.max(TIMEOUT_MIN);
+        Allowance { lease: RefCell::new(self.share.lease()), timeout, began: Instant::now() }
+    }
+
+    /// Holds what an evaluation took in place of what the rule's state before it did.
+    pub fn keep(&mut self, rule: usize, allowance: Allowance) {
+        self.rules.insert(rule, allowance.lease.into_inner());
+    }
+}
+
+impl Allowance {
+    /// See [`alerting::rules::Slot::reserve`]. It is asked after every template, so it also ends an evaluation whose time is over.
+    pub fn reserve(&self, bytes: usize) -> Result<(), String> {
+        if self.began.elapsed() > self.timeout {
+            return Err(format!("labels and annotations took longer than {:?}; simplify their templates", self.timeout));
+        }
+        let grown = self.lease.borrow_mut().grow(bytes);
+        grown.map_err(|refusal| format!("{refusal}; let the rules of this group give fewer series, or raise the setting"))
+    }
+}

@@ -1,0 +1,69 @@
+//! Groups with their states, for the API. A state is decoded once for each of its versions, and all requests share it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raft::MetaState;
+use raft::meta::kv::KvEntry;
+
+use super::catalog::{Catalog, RuleGroup};
+use super::state::StoredState;
+use super::store::{RuleGroupId, STATES};
+
+/// A decoded state that nobody has asked for is kept so long.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
+
+/// A group with its newest state in the log.
+pub struct GroupView {
+    pub group: Arc<RuleGroup>,
+    pub stored: Arc<StoredState>,
+}
+
+/// The states that were asked for lately. One a node.
+#[derive(Default)]
+pub struct Views(HashMap<RuleGroupId, Decoded>);
+
+struct Decoded {
+    /// Of the group and of its state in the store.
+    versions: (u64, Option<u64>),
+    stored: Arc<StoredState>,
+    used: Instant,
+}
+
+impl Views {
+    /// The groups that are wanted, in the order of files and names. May take a while, so call it where a thread may block.
+    pub fn of(&mut self, catalog: &Catalog, meta: &MetaState, is_wanted: fn(&RuleGroup) -> bool) -> Vec<GroupView> {
+        let mut groups = catalog.groups(meta);
+        groups.retain(|group| is_wanted(group));
+        groups.sort_by(|left, right| (&left.group.file, &left.group.name).cmp(&(&right.group.file, &right.group.name)));
+        groups.into_iter().map(|group| GroupView { stored: self.state(catalog, meta, &group), group }).collect()
+    }
+
+    /// Lets go of the states that nobody has asked for lately.
+    pub fn forget_unused(&mut self) {
+        self.0.retain(|_, decoded| decoded.used.elapsed() < UNUSED_MAX);
+    }
+
+    fn state(&mut self, catalog: &Catalog, meta: &MetaState, group: &RuleGroup) -> Arc<StoredState> {
+        let entry = meta.kv.get(&format!("{STATES}{}", group.id.path()));
+        let versions = (group.version, entry.map(|entry| entry.version));
+        let known = self.0.remove(&group.id).filter(|known| known.versions == versions);
+        let stored = known.map_or_else(|| Arc::new(decode(catalog, group, entry.map(Arc::as_ref))), |known| known.stored);
+        self.0.insert(group.id.clone(), Decoded { versions, stored: Arc::clone(&stored), used: Instant::now() });
+        stored
+    }
+}
+
+fn decode(catalog: &Catalog, group: &RuleGroup, entry: Option<&KvEntry>) -> StoredState {
+    let mut stored = entry.and_then(|entry| StoredState::decode(&entry.value).ok()).unwrap_or_default();
+    if !stored.definition.is_empty() && stored.definition != group.text {
+        // The group was changed and not evaluated since.
+        stored.state = match catalog.group_of_state(&group.id, &stored.definition) {
+            Ok(before) => std::mem::take(&mut stored.state).take_over(&before, &group.group),
+            Err(_) => Default::default(),
+        };
+        stored.rule_seconds.clear();
+    }
+    stored
+}
