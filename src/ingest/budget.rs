@@ -33,13 +33,8 @@ impl ByteBudget {
         Arc::new(ByteBudget { shares: Mutex::new(Shares::new(bytes_max)) })
     }
 
-    /// An empty one for the node's own work; see [`Reservation::grow`].
-    pub fn reservation(self: &Arc<Self>) -> Reservation {
-        self.reservation_for(Client::Node)
-    }
-
-    /// An empty one that counts against the client's share.
-    pub fn reservation_for(self: &Arc<Self>, client: Client) -> Reservation {
+    /// An empty one that counts against the client's share; see [`Reservation::grow`].
+    pub fn reservation(self: &Arc<Self>, client: Client) -> Reservation {
         Reservation { budget: Arc::clone(self), client, bytes: 0 }
     }
 
@@ -79,8 +74,8 @@ mod tests {
     #[test]
     fn what_is_given_back_can_be_taken_again() {
         let budget = ByteBudget::new(100);
-        let mut one = budget.reservation();
-        let mut other = budget.reservation();
+        let mut one = budget.reservation(Client::Node);
+        let mut other = budget.reservation(Client::Node);
         one.grow(60).unwrap();
         other.grow(40).unwrap();
         assert_eq!(other.grow(1), Err(OverBudget(100)));
@@ -94,9 +89,9 @@ mod tests {
     #[test]
     fn a_request_that_is_alone_always_fits() {
         let budget = ByteBudget::new(100);
-        let mut large = budget.reservation();
+        let mut large = budget.reservation(Client::Node);
         large.grow(90).unwrap();
         large.grow(90).unwrap();
-        assert!(budget.reservation().grow(1).is_err());
+        assert!(budget.reservation(Client::Node).grow(1).is_err());
     }
 }

@@ -270,7 +270,7 @@ impl Writer {
         let needed = |columns: &SampleColumns| body_bytes + columns.bytes() + columns.series_count() * ROUTING_BYTES;
         let needed_at_first = needed(&columns);
         // Counted when it is there: not more requests are parsed at once than there are cores, and each has its own bounds.
-        let mut reservation = self.budget.reservation_for(client.clone());
+        let mut reservation = self.budget.reservation(client.clone());
         if let Err(error) = reservation.grow(needed_at_first) {
             self.keep(columns);
             return Err(error.into());

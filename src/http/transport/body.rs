@@ -130,7 +130,7 @@ impl FromRequest<Arc<App>> for Upload {
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Upload, Failure> {
         let client = request.extensions().get::<Client>().cloned();
         let client = client.ok_or_else(|| Failure::new(Kind::Internal, "this route is not behind the gate"))?;
-        let reservation = app.writer.budget().reservation_for(client.clone());
+        let reservation = app.writer.budget().reservation(client.clone());
         Ok(Upload { client, pieces: request.into_body().into_data_stream(), reservation, timeout: app.settings.web.read_timeout })
     }
 }
