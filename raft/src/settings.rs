@@ -52,7 +52,7 @@ pub struct Settings {
     pub seal_check_interval: Duration,
     /// Sealed log kept for followers that lag: as long as they find their place in it they need no snapshot.
     pub log_retain_bytes: u64,
-    /// The meta group writes its image after this many entries.
+    /// The meta group writes its image after this many entries, once they weigh half as much as its store.
     pub meta_seal_entries: u64,
 
     /// Connections that others may have to this node; further ones are closed at once.

@@ -116,7 +116,11 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             let bytes = (shard.head_bytes_min() / 4 * 5).clamp(settings.seal_bytes, 4 * settings.seal_bytes);
             shard.head_samples() >= settings.seal_samples || shard.head_bytes() >= bytes
         }
-        None => group.id == META_GROUP && behind_image(group, group.applied()) >= settings.meta_seal_entries,
+        // The image is the whole store. Small writes must not write a large one again and again.
+        None => {
+            let is_worth_it = || log_bytes >= context.meta.borrow().kv.bytes() as u64 / 2;
+            group.id == META_GROUP && behind_image(group, group.applied()) >= settings.meta_seal_entries && is_worth_it()
+        }
     }
 }
 

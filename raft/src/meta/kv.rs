@@ -6,8 +6,8 @@
 //!
 //! Keys are paths, `rules/group-7`, so that one listing of a prefix gives all of a kind.
 
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub const KEY_BYTES_MAX: usize = 512;
@@ -59,10 +59,10 @@ pub enum KvRefusal {
     TooLarge(String),
 }
 
-/// The store. Entries are shared, so that a copy of the state for readers is cheap.
+/// The store. Readers get a copy after every write; copies share the tree, so a write costs the same however many keys there are.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kv {
-    entries: BTreeMap<String, Arc<KvEntry>>,
+    entries: RedBlackTreeMapSync<String, Arc<KvEntry>>,
     /// Bytes of all keys and values.
     bytes: usize,
 }
@@ -81,7 +81,7 @@ impl Kv {
     }
 
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.size()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -145,12 +145,13 @@ impl Kv {
     fn put(&mut self, version: u64, key: String, value: Vec<u8>) {
         self.delete(&key);
         self.bytes += key.len() + value.len();
-        self.entries.insert(key, Arc::new(KvEntry { version, value }));
+        self.entries.insert_mut(key, Arc::new(KvEntry { version, value }));
     }
 
     fn delete(&mut self, key: &str) {
-        if let Some(old) = self.entries.remove(key) {
+        if let Some(old) = self.entries.get(key) {
             self.bytes -= key.len() + old.value.len();
+            self.entries.remove_mut(key);
         }
     }
 }
