@@ -1,16 +1,17 @@
 //! One Alertmanager elsewhere: `POST /api/v2/alerts`, in order, one request at a time.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
+use bytes::Bytes;
 use formats::time_text::rfc3339;
 use parking_lot::Mutex;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
+use super::queue::{Queue, Queued};
 use crate::rules::native_rule::NOTIFY_LABEL;
 use crate::self_metrics::{Counter, DurationHistogram};
 use crate::web_client::WebClient;
@@ -18,8 +19,8 @@ use crate::web_client::answer::read_whole;
 
 /// Alerts in one request.
 const BATCH_MAX: usize = 256;
-/// Alerts that wait for one Alertmanager; beyond that the oldest go.
-pub const QUEUE_MAX: usize = 10_000;
+/// A request takes no further alert from this size on.
+const BATCH_BYTES: usize = 4 << 20;
 /// After a failure. What waits is sent again, so that an end is told though the next evaluation is far away.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// What is read of an answer, for the log.
@@ -29,7 +30,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 10;
 #[derive(Default)]
 pub struct Alertmanager {
     pub url: String,
-    queue: Mutex<VecDeque<Arc<Value>>>,
+    queue: Mutex<Queue<Bytes>>,
     /// Rung when something was queued.
     bell: Notify,
     pub sent: Counter,
@@ -50,28 +51,19 @@ impl Alertmanager {
         Alertmanager { url, ..Alertmanager::default() }
     }
 
-    pub fn queue(&self, alerts: &[Arc<Value>]) {
-        let mut queue = self.queue.lock();
-        queue.extend(alerts.iter().cloned());
-        let over = queue.len().saturating_sub(QUEUE_MAX);
-        queue.drain(..over);
-        self.dropped.add(over as u64);
-        drop(queue);
+    pub fn queue(&self, alerts: impl IntoIterator<Item = Queued<Bytes>>) {
+        self.dropped.add(self.queue.lock().push(alerts) as u64);
         self.bell.notify_one();
     }
 
     pub fn waiting(&self) -> usize {
-        self.queue.lock().len()
+        self.queue.lock().iter().len()
     }
 
     /// Sends what is queued until it is aborted.
     pub async fn send_all(&self, client: &WebClient, timeout: Duration) {
         loop {
-            let batch: Vec<Arc<Value>> = {
-                let mut queue = self.queue.lock();
-                let count = queue.len().min(BATCH_MAX);
-                queue.drain(..count).collect()
-            };
+            let batch = self.next_batch();
             if batch.is_empty() {
                 self.bell.notified().await;
                 continue;
@@ -88,24 +80,26 @@ impl Alertmanager {
                 Err(Failure::Failed(error)) => {
                     self.errors.add(count);
                     tracing::warn!(url = self.url, error, "an Alertmanager does not take alerts; trying again");
-                    self.put_back(batch);
+                    // In front, for a later message about the same alert must arrive later.
+                    self.dropped.add(self.queue.lock().put_back(batch) as u64);
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }
         }
     }
 
-    /// In front, for a later message about the same alert must arrive later.
-    fn put_back(&self, batch: Vec<Arc<Value>>) {
-        let mut queue = self.queue.lock();
-        let room = QUEUE_MAX.saturating_sub(queue.len());
-        let over = batch.len().saturating_sub(room);
-        self.dropped.add(over as u64);
-        batch.into_iter().skip(over).rev().for_each(|alert| queue.push_front(alert));
+    fn next_batch(&self) -> Vec<Queued<Bytes>> {
+        let (mut count, mut bytes) = (0, 0);
+        self.queue.lock().take_while(|json| {
+            let has_room = count < BATCH_MAX && bytes < BATCH_BYTES;
+            (count, bytes) = (count + 1, bytes + json.len());
+            has_room
+        })
     }
 
-    async fn post(&self, client: &WebClient, alerts: &[Arc<Value>]) -> Result<(), Failure> {
-        let body = serde_json::to_vec(alerts).map_err(|error| Failure::Refused(error.to_string()))?;
+    async fn post(&self, client: &WebClient, alerts: &[Queued<Bytes>]) -> Result<(), Failure> {
+        let alerts: Vec<&[u8]> = alerts.iter().map(|queued| &queued.alert[..]).collect();
+        let body = [&b"["[..], &alerts.join(&b','), b"]"].concat();
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         let response = client.post(&self.url, headers, body).await.map_err(Failure::Failed)?;
         let status = response.status();
@@ -122,8 +116,13 @@ impl Alertmanager {
     }
 }
 
+/// An alert as JSON, ready for the queues.
+pub fn queued(alert: &PostedAlert) -> Queued<Bytes> {
+    Queued::new(alert, alert_json(alert).to_string().into_bytes().into_boxed_slice().into())
+}
+
 /// Without the label that is meant for the own alert manager alone.
-pub fn alert_json(alert: &PostedAlert) -> Value {
+fn alert_json(alert: &PostedAlert) -> Value {
     let labels: BTreeMap<&String, &String> = alert.labels.iter().filter(|(name, _)| *name != NOTIFY_LABEL).collect();
     let mut shown = json!({"labels": labels, "annotations": alert.annotations, "generatorURL": alert.generator_url});
     for (name, time_ms) in [("startsAt", alert.starts_ms), ("endsAt", alert.ends_ms)] {
@@ -137,24 +136,6 @@ pub fn alert_json(alert: &PostedAlert) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn numbers(alertmanager: &Alertmanager) -> Vec<i64> {
-        alertmanager.queue.lock().iter().filter_map(|alert| alert.as_i64()).collect()
-    }
-
-    #[test]
-    fn the_oldest_alerts_give_way_and_the_order_stays() {
-        let alertmanager = Alertmanager::new("http://127.0.0.1:1".to_owned());
-        let alerts = |range: std::ops::Range<i64>| range.map(|n| Arc::new(json!(n))).collect::<Vec<_>>();
-        let most = QUEUE_MAX as i64;
-        alertmanager.queue(&alerts(0..most + 5));
-        assert_eq!((numbers(&alertmanager)[0], alertmanager.dropped.get()), (5, 5));
-        let batch: Vec<_> = alertmanager.queue.lock().drain(..3).collect();
-        alertmanager.queue(&alerts(most + 5..most + 6));
-        alertmanager.put_back(batch);
-        assert_eq!(numbers(&alertmanager)[..3], [6, 7, 8], "one had no room any more");
-        assert_eq!((numbers(&alertmanager).len() as i64, alertmanager.dropped.get()), (most, 6));
-    }
 
     #[test]
     fn alerts_have_the_form_of_the_api() {

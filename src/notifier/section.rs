@@ -1,19 +1,20 @@
 //! A section that names Alertmanagers: those written there, and those that discovery finds for it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use alerting::manager::alert::PostedAlert;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use scraping::alertmanagers::alertmanager_urls;
 use scraping::labels::Labels;
 use scraping::prometheus_config::alerting::AlertmanagerConfig;
 use scraping::relabel::{Rule, relabel};
 use scraping::target_group::TargetGroup;
-use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::alertmanager::{Alertmanager, QUEUE_MAX, alert_json};
+use super::alertmanager::{Alertmanager, queued};
+use super::queue::{Queue, Queued};
 use crate::rules::native_rule::NOTIFY_LABEL;
 use crate::scrape::{Provider, Search, providers};
 use crate::web_client::WebClient;
@@ -33,7 +34,7 @@ struct Found {
     told: BTreeMap<String, Told>,
     dropped: BTreeSet<String>,
     /// Alerts from before every search had an answer. Who is found then is told of them too, else it would hear of an alert a minute late.
-    early: VecDeque<Arc<Value>>,
+    early: Queue<Bytes>,
 }
 
 /// An Alertmanager with the task that sends to it.
@@ -49,7 +50,7 @@ impl Section {
         let client = Arc::new(WebClient::new(&config.http_config));
         let section = Section { config, client, searches, found: Mutex::default() };
         let mut found = section.found.lock();
-        found.early = section.shown(recent).into();
+        found.early.push(section.shown(recent));
         section.tell_those(&mut found);
         drop(found);
         section
@@ -78,12 +79,12 @@ impl Section {
         for url in urls.active {
             if !found.told.contains_key(&url) {
                 let told = self.told(&url);
-                told.alertmanager.queue(found.early.make_contiguous());
+                told.alertmanager.queue(found.early.iter().cloned());
                 found.told.insert(url, told);
             }
         }
         if self.has_searched(found) {
-            found.early = VecDeque::new();
+            found.early = Queue::default();
         }
     }
 
@@ -99,22 +100,20 @@ impl Section {
     }
 
     /// Alerts as this section's Alertmanagers get them.
-    fn shown(&self, alerts: &[PostedAlert]) -> Vec<Arc<Value>> {
+    fn shown(&self, alerts: &[PostedAlert]) -> Vec<Queued<Bytes>> {
         let rules = &self.config.alert_relabel_configs;
         match rules.is_empty() {
-            true => alerts.iter().map(|alert| Arc::new(alert_json(alert))).collect(),
-            false => relabelled(alerts.to_vec(), rules).iter().map(|alert| Arc::new(alert_json(alert))).collect(),
+            true => alerts.iter().map(queued).collect(),
+            false => relabelled(alerts.to_vec(), rules).iter().map(queued).collect(),
         }
     }
 
     pub fn queue(&self, alerts: &[PostedAlert]) {
         let alerts = self.shown(alerts);
         let mut found = self.found.lock();
-        found.told.values().for_each(|told| told.alertmanager.queue(&alerts));
+        found.told.values().for_each(|told| told.alertmanager.queue(alerts.iter().cloned()));
         if !self.has_searched(&found) {
-            found.early.extend(alerts);
-            let over = found.early.len().saturating_sub(QUEUE_MAX);
-            found.early.drain(..over);
+            found.early.push(alerts);
         }
     }
 

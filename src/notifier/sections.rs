@@ -1,6 +1,6 @@
 //! All sections together, as the settings and the cluster's Prometheus configuration have them now.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,8 @@ use scraping::prometheus_config::{Config, HttpConfig, ServiceDiscovery};
 use scraping::target_group::TargetGroup;
 use tokio_util::sync::CancellationToken;
 
-use super::alertmanager::{Alertmanager, QUEUE_MAX};
+use super::alertmanager::Alertmanager;
+use super::queue::{QUEUE_MAX, Queue, Queued};
 use super::section::{Section, relabelled};
 use crate::config::{AlertmanagerAddress, RuleSettings};
 use crate::scrape::Scraper;
@@ -34,7 +35,7 @@ pub struct Notifier {
     sections: ArcSwap<Vec<Arc<Section>>>,
     /// What was told within [`REPEATED`], oldest first. A section that begins is told of it, else its Alertmanagers would hear of an alert only
     /// when that is repeated.
-    recent: Mutex<VecDeque<(Instant, PostedAlert)>>,
+    recent: Mutex<Queue<(Instant, PostedAlert)>>,
 }
 
 impl Notifier {
@@ -70,7 +71,8 @@ impl Notifier {
         let before = self.sections.load_full();
         // Nothing is queued meanwhile, or it would reach neither the old sections nor the new ones.
         let recent = self.recent.lock();
-        let told: Vec<PostedAlert> = recent.iter().filter(|(at, _)| at.elapsed() < REPEATED).map(|(_, alert)| alert.clone()).collect();
+        let told: Vec<PostedAlert> =
+            recent.iter().map(|queued| &queued.alert).filter(|(at, _)| at.elapsed() < REPEATED).map(|(_, alert)| alert.clone()).collect();
         // Signed requests are not made; the log says so when the configuration comes into force.
         let written = alerting.alertmanagers.into_iter().filter(|section| section.sigv4.is_none());
         let section = |config: AlertmanagerConfig| {
@@ -97,12 +99,8 @@ impl Notifier {
     pub fn queue(&self, alerts: &[PostedAlert]) {
         let mut recent = self.recent.lock();
         let now = Instant::now();
-        recent.extend(alerts.iter().map(|alert| (now, alert.clone())));
-        let over = recent.len().saturating_sub(QUEUE_MAX);
-        recent.drain(..over);
-        while recent.front().is_some_and(|(at, _)| now.duration_since(*at) >= REPEATED) {
-            recent.pop_front();
-        }
+        recent.take_while(|(at, _)| now.duration_since(*at) >= REPEATED);
+        recent.push(alerts.iter().map(|alert| Queued::new(alert, (now, alert.clone()))));
         self.sections.load().iter().for_each(|section| section.queue(alerts));
     }
 

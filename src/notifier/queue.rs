@@ -1,0 +1,129 @@
+//! A queue of alerts that is bounded in number and bytes. When it is full, the rule that fills most of it loses its oldest alerts.
+
+use std::collections::{BinaryHeap, HashMap, VecDeque};
+
+use alerting::manager::alert::PostedAlert;
+use alerting::manager::labels::{pairs_bytes, value};
+
+/// Alerts that wait for one Alertmanager.
+pub const QUEUE_MAX: usize = 10_000;
+/// An alert counts as at least this many bytes, so one bound holds for both: 40 MiB.
+const ALERT_BYTES_MIN: usize = 4 << 10;
+const BYTES_MAX: usize = QUEUE_MAX * ALERT_BYTES_MIN;
+
+/// An alert in some form, with what it counts as.
+#[derive(Clone)]
+pub struct Queued<T> {
+    pub alert: T,
+    /// A hash of its `alertname`.
+    rule: u64,
+    bytes: usize,
+}
+
+impl<T> Queued<T> {
+    pub fn new(posted: &PostedAlert, alert: T) -> Self {
+        let bytes = pairs_bytes(posted.labels.iter().chain(&posted.annotations)) + posted.generator_url.len();
+        Queued { alert, rule: xxhash_rust::xxh3::xxh3_64(value(&posted.labels, "alertname").as_bytes()), bytes: bytes.max(ALERT_BYTES_MIN) }
+    }
+}
+
+/// The oldest alert comes first.
+pub struct Queue<T> {
+    alerts: VecDeque<Queued<T>>,
+    bytes: usize,
+}
+
+impl<T> Default for Queue<T> {
+    fn default() -> Self {
+        Queue { alerts: VecDeque::new(), bytes: 0 }
+    }
+}
+
+impl<T> Queue<T> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Queued<T>> {
+        self.alerts.iter()
+    }
+
+    /// Adds alerts at the end. Answers how many were dropped.
+    pub fn push(&mut self, alerts: impl IntoIterator<Item = Queued<T>>) -> usize {
+        for queued in alerts {
+            self.bytes += queued.bytes;
+            self.alerts.push_back(queued);
+        }
+        self.trim()
+    }
+
+    /// Puts alerts that were taken in front again. Answers how many were dropped.
+    pub fn put_back(&mut self, alerts: Vec<Queued<T>>) -> usize {
+        for queued in alerts.into_iter().rev() {
+            self.bytes += queued.bytes;
+            self.alerts.push_front(queued);
+        }
+        self.trim()
+    }
+
+    /// Takes alerts from the front for as long as they are wanted.
+    pub fn take_while(&mut self, mut is_wanted: impl FnMut(&T) -> bool) -> Vec<Queued<T>> {
+        let count = self.alerts.iter().take_while(|queued| is_wanted(&queued.alert)).count();
+        let taken: Vec<_> = self.alerts.drain(..count).collect();
+        self.bytes -= taken.iter().map(|queued| queued.bytes).sum::<usize>();
+        taken
+    }
+
+    fn trim(&mut self) -> usize {
+        if self.bytes <= BYTES_MAX {
+            return 0;
+        }
+        let mut by_rule: HashMap<u64, (usize, VecDeque<usize>)> = HashMap::new();
+        for (position, queued) in self.alerts.iter().enumerate() {
+            let (bytes, positions) = by_rule.entry(queued.rule).or_default();
+            *bytes += queued.bytes;
+            positions.push_back(position);
+        }
+        let (mut largest, mut kept) = (by_rule.into_values().collect::<BinaryHeap<_>>(), vec![true; self.alerts.len()]);
+        while self.bytes > BYTES_MAX
+            && let Some((bytes, mut positions)) = largest.pop()
+            && let Some(oldest) = positions.pop_front()
+        {
+            kept[oldest] = false;
+            self.bytes -= self.alerts[oldest].bytes;
+            largest.push((bytes - self.alerts[oldest].bytes, positions));
+        }
+        let (before, mut kept) = (self.alerts.len(), kept.into_iter());
+        self.alerts.retain(|_| kept.next().unwrap_or(true));
+        before - self.alerts.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn alerts(name: &str, text_bytes: usize, numbers: std::ops::Range<usize>) -> Vec<Queued<usize>> {
+        let (labels, annotations) = ([("alertname".into(), name.into())].into(), [("text".into(), "x".repeat(text_bytes))].into());
+        let queued = Queued::new(&PostedAlert { labels, annotations, ..PostedAlert::default() }, 0);
+        numbers.map(|alert| Queued { alert, ..queued }).collect()
+    }
+
+    fn first(queue: &Queue<usize>) -> Vec<usize> {
+        queue.iter().take(3).map(|queued| queued.alert).collect()
+    }
+
+    #[test]
+    fn the_oldest_alerts_give_way_and_the_order_stays() {
+        let mut queue = Queue::default();
+        assert_eq!(queue.push(alerts("A", 0, 0..QUEUE_MAX + 5)), 5);
+        let batch = queue.take_while(|number| *number < 8);
+        assert_eq!(queue.push(alerts("A", 0, 0..1)), 0);
+        assert_eq!(queue.put_back(batch), 1);
+        assert_eq!((first(&queue), queue.iter().len()), (vec![6, 7, 8], QUEUE_MAX));
+    }
+
+    #[test]
+    fn a_rule_with_large_alerts_fills_it_by_bytes_and_pushes_out_no_other() {
+        let mut queue = Queue::default();
+        queue.push(alerts("Small", 0, 0..2));
+        assert_eq!(queue.push(alerts("Large", 1 << 20, 100..200)), 61);
+        assert_eq!(first(&queue), [0, 1, 161]);
+    }
+}
