@@ -7,20 +7,21 @@ use std::sync::Arc;
 
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::config::{Config, direct_name, is_address};
-use alerting::manager::notification::{Notification, NotificationId};
+use alerting::manager::documents::GROUP_UPDATES;
+use alerting::manager::notification::Notification;
 use alerting::manager::routing::NOTIFY_LABEL;
-use alerting::manager::{Manager, Outcome, Setup};
+use alerting::manager::{Batch, Manager, Outcome, Sender, Setup};
 use raft::meta::kv::{Kv, KvChange, VALUE_BYTES_MAX};
 
 use super::configuration::{Configuration, Document};
 use super::history::{History, Told, ToldResult};
 use super::metrics::ManagerMetrics;
 use super::secret_files::SecretFiles;
-use super::store::{CONFIG, DIRECT, HISTORY, STATE};
+use super::store::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
 
 /// Addresses that are receivers. Each takes a place in the routing tree.
 const DIRECT_MAX: usize = 1000;
-/// The history looks at all alerts at most this often, unless somebody is told.
+/// The history looks at all alerts at most this often.
 const OBSERVE_MS: i64 = 1000;
 
 /// What stays the same while a node leads.
@@ -65,7 +66,9 @@ impl Desk {
         let Configuration { config, templates, files, .. } = configuration;
         let setup =
             Setup { config: with_direct(&config, &direct), templates: Arc::new(templates), external_url: world.external_url.clone() };
+        let updates = format!("{ROOT}{GROUP_UPDATES}");
         let documents = kv.list(STATE).map(|(key, entry)| (&key[STATE.len()..], entry.value.as_slice()));
+        let documents = documents.chain(kv.list(&updates).map(|(key, entry)| (&key[ROOT.len()..], entry.value.as_slice())));
         let manager = Manager::load(setup.clone(), documents, now_ms).map_err(|error| error.to_string())?;
         let history = History::load(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())));
         Ok(Desk { manager, world, history, observed_ms: 0, config_version, config, setup, files, direct, direct_changed: false })
@@ -94,32 +97,30 @@ impl Desk {
         self.manager.reload(self.setup.clone(), now_ms);
     }
 
-    /// Takes alerts of the cluster's own rules, whose label `__notify__` may be an address. Answers why some were refused.
-    pub fn post(&mut self, mut alerts: Vec<PostedAlert>, now_ms: i64) -> Vec<String> {
+    /// Makes a batch of alerts of the cluster's own rules, whose label `__notify__` may be an address. Says which addresses can't be used.
+    pub fn batch_of_rules(&mut self, mut alerts: Vec<PostedAlert>, now_ms: i64) -> (Batch, Vec<String>) {
         let mut refusals = Vec::new();
-        let mut is_new = false;
+        let (mut is_new, mut names) = (false, BTreeMap::new());
         for alert in &mut alerts {
             let Some(address) = alert.labels.get(NOTIFY_LABEL).filter(|name| is_address(name) && self.config.receiver(name).is_none())
             else {
                 continue;
             };
-            match self.add_direct(&address.clone()) {
+            // Once for each address: a rule may have very many alerts.
+            let name = names.entry(address.clone()).or_insert_with(|| self.add_direct(address).map_err(|cause| refusals.push(cause)));
+            match name {
                 Ok((name, added)) => {
-                    is_new |= added;
-                    alert.labels.insert(NOTIFY_LABEL.to_string(), name);
+                    is_new |= *added;
+                    alert.labels.insert(NOTIFY_LABEL.to_string(), name.clone());
                 }
                 // The alert goes through the routing tree, for somebody has to hear of it.
-                Err(cause) => {
-                    alert.labels.remove(NOTIFY_LABEL);
-                    refusals.push(cause);
-                }
+                Err(()) => drop(alert.labels.remove(NOTIFY_LABEL)),
             }
         }
         if is_new {
             self.reload(now_ms);
         }
-        refusals.extend(self.manager.take(alerts, now_ms));
-        refusals
+        (Batch::new(Sender::RULES, alerts), refusals)
     }
 
     /// The receiver of an address, and whether it is new.
@@ -144,8 +145,9 @@ impl Desk {
     /// Makes the flushes that are due. What goes for its age follows `certain_ms`, a time that has surely come.
     pub fn tick(&mut self, now_ms: i64, certain_ms: i64) -> Vec<Notification> {
         let notifications = self.manager.tick(now_ms);
+        self.history.note_notified(&self.manager, &notifications, now_ms);
         self.world.metrics.add(self.manager.take_figures());
-        if !notifications.is_empty() || !(0..OBSERVE_MS).contains(&(now_ms - self.observed_ms)) {
+        if !(0..OBSERVE_MS).contains(&(now_ms - self.observed_ms)) {
             self.observed_ms = now_ms;
             self.history.observe(&self.manager, certain_ms.saturating_sub(self.world.history_ms), now_ms);
             self.manager.forget_silences(certain_ms);
@@ -154,7 +156,8 @@ impl Desk {
     }
 
     /// Notes how an attempt ended, for the next flush and for people.
-    pub fn note_outcome(&mut self, mut told: Told, notification: &Notified, outcome: Outcome, now_ms: i64) {
+    pub fn note_outcome(&mut self, notification: &Notification, outcome: Outcome, now_ms: i64) {
+        let mut told = entry_of(notification);
         (told.result, told.error) = match &outcome {
             Outcome::Done { .. } => (ToldResult::Delivered, String::new()),
             Outcome::Retry { cause, .. } => (ToldResult::Failed, cause.clone()),
@@ -174,7 +177,7 @@ impl Desk {
             changes.push(KvChange::Put { key: DIRECT.to_string(), value: serde_json::to_vec(&self.direct).unwrap_or_default() });
         }
         changes.extend(self.manager.changes().into_iter().map(|change| {
-            let key = format!("{STATE}{}", change.key);
+            let key = format!("{}{}", if change.key.starts_with(GROUP_UPDATES) { ROOT } else { STATE }, change.key);
             match change.value {
                 Some(value) => KvChange::Put { key, value },
                 None => KvChange::Delete { key },
@@ -202,20 +205,15 @@ fn fits(change: &KvChange) -> bool {
     fits
 }
 
-/// What remains of a notification while it is sent.
-pub struct Notified {
-    pub id: NotificationId,
-    pub kind: &'static str,
-}
-
-/// The entry of the history for a notification that is about to be sent.
-pub fn entry_of(notification: &Notification) -> Told {
+/// The entry of the history for a notification that was sent.
+fn entry_of(notification: &Notification) -> Told {
     let alerts =
         |firing: bool| notification.alerts.iter().filter(move |alert| alert.firing == firing).map(|alert| alert.fingerprint).collect();
     Told {
         at_ms: 0,
         firing: alerts(true),
         resolved: alerts(false),
+        is_difference: false,
         route: notification.group_key.clone(),
         receiver: notification.receiver.clone(),
         integration: notification.id.integration.clone(),
@@ -257,6 +255,14 @@ mod tests {
         Desk::load(world, &Kv::default(), 0).expect("an empty store")
     }
 
+    fn post(desk: &mut Desk, alerts: Vec<PostedAlert>, now_ms: i64) -> Vec<String> {
+        let (mut batch, refusals) = desk.batch_of_rules(alerts, now_ms);
+        while !batch.is_done() {
+            desk.manager.take_part(&mut batch, now_ms);
+        }
+        [refusals, batch.errors()].concat()
+    }
+
     fn alert(notify: &str) -> PostedAlert {
         let pairs = [("alertname", "Full"), (NOTIFY_LABEL, notify)];
         let labels = pairs.into_iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
@@ -266,7 +272,7 @@ mod tests {
     #[test]
     fn an_address_is_told_without_any_configuration_and_shown_to_nobody() {
         let mut desk = desk();
-        assert_eq!(desk.post(vec![alert("http://hooks.test/secret")], 1_000), Vec::<String>::new());
+        assert_eq!(post(&mut desk, vec![alert("http://hooks.test/secret")], 1_000), Vec::<String>::new());
         let stored = desk.changes();
         let stores = |name: &str| stored.iter().any(|change| matches!(change, KvChange::Put { key, .. } if key.starts_with(name)));
         assert!(stores(DIRECT) && stores(STATE));
@@ -277,7 +283,7 @@ mod tests {
         for shown in [&told[0].receiver, &told[0].group_key] {
             assert!(shown.contains("http://hooks.test/") && !shown.contains("secret"), "{shown}");
         }
-        assert_eq!(desk.post(vec![alert("http://hooks.test/secret")], 32_000), Vec::<String>::new());
+        assert_eq!(post(&mut desk, vec![alert("http://hooks.test/secret")], 32_000), Vec::<String>::new());
         assert_eq!(desk.direct.len(), 1);
     }
 
@@ -289,7 +295,7 @@ mod tests {
             alert.labels.insert("instance".to_string(), instance.to_string());
             alert
         };
-        assert_eq!(desk.post((0..100_000).map(of_instance).collect(), 1_000), Vec::<String>::new());
+        assert_eq!(post(&mut desk, (0..100_000).map(of_instance).collect(), 1_000), Vec::<String>::new());
         assert_eq!(desk.tick(31_000, 31_000)[0].alerts.len(), 100_000);
         let changes = desk.changes();
         let largest = changes.iter().map(|change| if let KvChange::Put { value, .. } = change { value.len() } else { 0 }).max();
@@ -297,9 +303,34 @@ mod tests {
     }
 
     #[test]
+    fn the_next_leader_finds_the_updates_of_a_large_group() {
+        let (mut desk, mut entries) = (desk(), serde_json::Map::new());
+        let of_instance = |instance: usize| {
+            let mut alert = alert("http://hooks.test/");
+            alert.labels.insert("instance".to_string(), instance.to_string());
+            alert
+        };
+        post(&mut desk, (0..1000).map(of_instance).collect(), 1_000);
+        for (now_ms, instance) in [(31_000, 1000), (331_000, 1001)] {
+            post(&mut desk, (0..=instance).map(of_instance).collect(), now_ms - 1);
+            let notification = desk.tick(now_ms, now_ms).remove(0);
+            desk.note_outcome(&notification, Outcome::Done { memory: BTreeMap::new() }, now_ms);
+            for change in desk.changes() {
+                let KvChange::Put { key, value } = change else { continue };
+                entries.insert(key, serde_json::json!({"version": 1, "value": format!("={}", String::from_utf8_lossy(&value))}));
+            }
+        }
+        assert!(entries.keys().any(|key| key.starts_with("tern/alertmanager/group-update/")));
+        let kv: Kv = serde_json::from_value(serde_json::json!({"entries": entries, "bytes": 0})).expect("a store");
+        let mut next = Desk::load(desk.world.clone(), &kv, 332_000).expect("readable");
+        post(&mut next, (0..=1001).map(of_instance).collect(), 500_000);
+        assert!(next.tick(631_000, 631_000).is_empty());
+    }
+
+    #[test]
     fn an_alert_whose_address_cannot_be_used_goes_through_the_tree() {
         let mut desk = desk();
-        let refusals = desk.post(vec![alert("me@example.org")], 1_000);
+        let refusals = post(&mut desk, vec![alert("me@example.org")], 1_000);
         assert!(refusals[0].contains("smtp_smarthost"), "{refusals:?}");
         assert_eq!(desk.manager.alerts().count(), 1);
     }

@@ -3,21 +3,24 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use alerting::manager::Sender as AlertSender;
 use alerting::manager::alert::PostedAlert;
-use alerting::manager::api::{self, Parameters, Reply, Server};
+use alerting::manager::api::{self, Change, Parameters, Reply, Server};
 use alerting::manager::config::is_address;
 use arc_swap::ArcSwapOption;
 use proto::alerting as wire;
 use proto::alerting::alerting_client::AlertingClient;
 use raft::meta::kv::KvChange;
 use raft::{META_GROUP, Node, PeerChannel, RateLimitedLog};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::configuration::{Document, hash};
 use super::desk::{World, stored};
 use super::history::{Episode, Question, episodes};
-use super::leadership::Leadership;
+use super::leadership::{Leadership, Line};
+use super::listings::{LISTINGS_MAX, Listings, is_listing};
 use super::metrics::{ManagerMetrics, Present};
 use super::reading::read_on_blocking_thread;
 use super::sender::Sender;
@@ -50,6 +53,9 @@ struct Shared {
     sender: Arc<Sender>,
     /// While this node runs the manager.
     leading: ArcSwapOption<Leadership>,
+    listings: Listings,
+    /// Lists that this node makes at once while it leads, for itself and for other nodes.
+    listers: Arc<Semaphore>,
     started_ms: i64,
     /// Bounds how often the log says that a leadership can't begin.
     troubled: RateLimitedLog,
@@ -69,7 +75,8 @@ impl AlertManager {
         let world = World { external_url, history_ms, metrics: Arc::new(ManagerMetrics::default()) };
         let sender = Arc::new(Sender::new(&settings));
         let (leading, started_ms, troubled) = (ArcSwapOption::empty(), clock::now_ms(), RateLimitedLog::default());
-        AlertManager(Arc::new(Shared { node, settings, world, sender, leading, started_ms, troubled }))
+        let (listings, listers) = (Listings::new(), Arc::new(Semaphore::new(LISTINGS_MAX)));
+        AlertManager(Arc::new(Shared { node, settings, world, sender, leading, listings, listers, started_ms, troubled }))
     }
 
     /// Runs the manager whenever this node leads the meta group.
@@ -111,13 +118,17 @@ impl AlertManager {
         if alerts.is_empty() {
             return Ok(());
         }
-        let request = wire::PostAlertsRequest { alerts: alerts.into_iter().map(to_wire).collect() };
+        let alerts = Arc::new(alerts);
         let refusals = self.at_leader(|leader| {
-            let request = request.clone();
+            let alerts = Arc::clone(&alerts);
             async move {
                 match leader {
-                    Leader::Here(leadership) => post_here(&leadership, request).await,
-                    Leader::There(mut client) => client.post_alerts(request).await.map(|reply| reply.into_inner()),
+                    Leader::Here(leadership) => post_here(&leadership, move || alerts.to_vec()).await,
+                    Leader::There(mut client) => {
+                        let request = move || wire::PostAlertsRequest { alerts: alerts.iter().cloned().map(to_wire).collect() };
+                        let request = read_on_blocking_thread(false, request).await.map_err(Status::internal)?;
+                        client.post_alerts(request).await.map(|reply| reply.into_inner())
+                    }
                 }
             }
         });
@@ -125,8 +136,18 @@ impl AlertManager {
         if refusals.is_empty() { Ok(()) } else { Err(refusals.join("; ")) }
     }
 
-    /// Makes one call of Alertmanager's API. Errs when no node runs the manager.
+    /// Makes one call of Alertmanager's API. Errs when no node runs the manager. Equal lists that are asked for together share their bytes.
     pub async fn call(&self, call: wire::ApiCall) -> Result<wire::ApiAnswer, String> {
+        if call.method != "GET" || !is_listing(&call.path) {
+            return self.call_leader(call).await;
+        }
+        let listing = self.0.listings.get(format!("{}?{}", call.path, call.query), self.call_leader(call));
+        // It may wait for its turn as long as for a leader.
+        let answer = tokio::time::timeout(2 * PATIENCE, listing).await;
+        answer.unwrap_or_else(|_| Err("too many lists of alerts are asked for; try again later".to_string()))
+    }
+
+    async fn call_leader(&self, call: wire::ApiCall) -> Result<wire::ApiAnswer, String> {
         let answer = self.at_leader(|leader| {
             let call = call.clone();
             async move {
@@ -181,7 +202,7 @@ impl AlertManager {
     /// What another node asks of this one.
     pub async fn post_for_peer(&self, request: wire::PostAlertsRequest) -> Result<wire::PostAlertsReply, Status> {
         let leadership = self.here().ok_or_else(not_here)?;
-        post_here(&leadership, request).await
+        post_here(&leadership, move || request.alerts.into_iter().map(from_wire).collect()).await
     }
 
     pub async fn call_for_peer(&self, call: wire::ApiCall) -> Result<wire::ApiAnswer, Status> {
@@ -190,24 +211,22 @@ impl AlertManager {
     }
 
     async fn call_here(&self, leadership: &Leadership, call: wire::ApiCall) -> Result<wire::ApiAnswer, Status> {
-        let wire::ApiCall { method, path, query, content_type, body, random } = call;
-        let reply = if method == "GET" {
-            let parameters =
-                read_on_blocking_thread(!query.is_empty(), move || Parameters::parse(&query)).await.map_err(Status::internal)?;
-            let server = self.describe();
-            leadership.read(|desk, now_ms| api::read(&desk.manager, &server, &path, &parameters, now_ms)).await
-        } else {
-            let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
-            // Silences hold patterns, and a large list of alerts takes many times its size while it is read.
-            let is_heavy = path == "/silences" || body.len() > SMALL_BYTES;
-            let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body }.read();
-            match read_on_blocking_thread(is_heavy, read).await.map_err(Status::internal)? {
-                Ok(change) => leadership.work(|desk, now_ms| api::write(&mut desk.manager, change, random, now_ms)).await,
-                Err(refusal) => Ok(refusal),
-            }
+        let reply = if call.method == "GET" { self.read_here(leadership, call).await } else { write_here(leadership, call).await };
+        let Reply { status, body, allow } = reply?;
+        Ok(wire::ApiAnswer { status: status.into(), body: body.map(Into::into), allow: allow.map(str::to_string) })
+    }
+
+    async fn read_here(&self, leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
+        let wire::ApiCall { path, query, .. } = call;
+        let parameters = read_on_blocking_thread(!query.is_empty(), move || Parameters::parse(&query)).await.map_err(Status::internal)?;
+        let place = if is_listing(&path) { Arc::clone(&self.0.listers).acquire_owned().await.ok() } else { None };
+        let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
+        let read = move || {
+            // Until the work ends, not until its client has gone.
+            let _place = place;
+            api::read(&snapshot, &server, &path, &parameters, now_ms)
         };
-        let Reply { status, body, allow } = reply.map_err(|_| not_here())?;
-        Ok(wire::ApiAnswer { status: status.into(), body: body.map(|body| body.to_string().into()), allow: allow.map(str::to_string) })
+        read_on_blocking_thread(false, read).await.map_err(Status::internal)
     }
 
     fn describe(&self) -> Server {
@@ -296,9 +315,8 @@ impl AlertManager {
     pub async fn history(&self, question: Question) -> Result<Vec<Episode>, String> {
         barrier(&self.0.node).await.map_err(|error| error.to_string())?;
         let kv = Arc::clone(&self.0.node.meta().kv);
-        let reading =
-            tokio::task::spawn_blocking(move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &question));
-        reading.await.map_err(|error| error.to_string())
+        let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &question);
+        read_on_blocking_thread(true, read).await?
     }
 
     /// `living`: how many nodes answer, as the cluster has last agreed.
@@ -320,10 +338,35 @@ fn change(key: String, value: Option<Vec<u8>>) -> KvChange {
     }
 }
 
-async fn post_here(leadership: &Leadership, request: wire::PostAlertsRequest) -> Result<wire::PostAlertsReply, Status> {
-    let alerts = request.alerts.into_iter().map(from_wire).collect();
-    let refusals = leadership.work(|desk, now_ms| desk.post(alerts, now_ms)).await.map_err(|_| not_here())?;
-    Ok(wire::PostAlertsReply { refusals })
+async fn write_here(leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
+    let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
+    let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
+    // Silences hold patterns, and a large list of alerts takes many times its size while it is read.
+    let is_heavy = path == "/silences" || body.len() > SMALL_BYTES;
+    let sender = AlertSender::client(&sender);
+    let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
+    let mut change = match read_on_blocking_thread(is_heavy, read).await.map_err(Status::internal)? {
+        Ok(change) => change,
+        Err(refusal) => return Ok(refusal),
+    };
+    let line = if matches!(change, Change::Alerts(_)) { Line::Clients } else { Line::Silences };
+    let write = leadership.work_in_parts(line, move |desk, now_ms| api::write(&mut desk.manager, &mut change, random, now_ms));
+    write.await.map_err(|_| not_here())
+}
+
+/// Takes alerts of the cluster's own rules. `alerts` makes them on a thread that may block.
+async fn post_here(
+    leadership: &Leadership,
+    alerts: impl FnOnce() -> Vec<PostedAlert> + Send + 'static,
+) -> Result<wire::PostAlertsReply, Status> {
+    let mut alerts = read_on_blocking_thread(false, alerts).await.map_err(Status::internal)?;
+    let mut begun = None;
+    let post = leadership.work_in_parts(Line::Rules, move |desk, now_ms| {
+        let (batch, refusals) = begun.get_or_insert_with(|| desk.batch_of_rules(std::mem::take(&mut alerts), now_ms));
+        desk.manager.take_part(batch, now_ms);
+        batch.is_done().then(|| [std::mem::take(refusals), batch.errors()].concat())
+    });
+    Ok(wire::PostAlertsReply { refusals: post.await.map_err(|_| not_here())? })
 }
 
 fn not_here() -> Status {

@@ -3,19 +3,22 @@
 //! Whoever changes something waits until that is committed. Changes that come while a write is under way share the next one. Notifications
 //! go out once their intents are committed and this node still leads; what became of them is committed too. After any failed write this
 //! leadership is over, for another node may have begun one; a new one starts from the store.
+//!
+//! Work at the desk runs on threads that may block, one short piece at a time. Callers stand in [`Line`]s, and only the first of each line
+//! waits for the desk, so a flush waits for a few pieces however many call. Readers only take a snapshot there.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::notification::Notification;
-use alerting::manager::{AlertCounts, Outcome};
+use alerting::manager::{AlertCounts, Outcome, Snapshot};
 use parking_lot::Mutex;
 use raft::Node;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex as FairMutex, Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::desk::{Desk, Notified, World, entry_of};
+use super::desk::{Desk, World};
 use super::secret_files::SecretFiles;
 use super::sender::Sender;
 use super::store::{Epoch, EpochError, barrier};
@@ -31,13 +34,29 @@ const FAREWELL: Duration = Duration::from_secs(2);
 #[error("this node does not run the alert manager any more")]
 pub struct Over;
 
+/// Who works at the desk.
+#[derive(Clone, Copy)]
+pub enum Line {
+    Flushes,
+    Commits,
+    Outcomes,
+    Rules,
+    Clients,
+    /// New silences are matched against all alerts, so they must not hold up the alerts of clients.
+    Silences,
+    Readers,
+}
+
 pub struct Leadership {
     node: Arc<Node>,
     epoch: Epoch,
-    desk: Mutex<Counted>,
+    desk: Arc<FairMutex<Counted>>,
+    lines: [FairMutex<()>; Line::Readers as usize + 1],
+    /// For metrics; at most [`LOOK_INTERVAL`] old.
+    counts: Mutex<AlertCounts>,
     world: World,
     /// There may be something to commit.
-    changed: Notify,
+    changed: Arc<Notify>,
     /// How many changes are committed.
     committed: watch::Sender<u64>,
     over: CancellationToken,
@@ -58,9 +77,10 @@ impl Leadership {
         let (meta, own) = (node.meta(), world.clone());
         let loading = tokio::task::spawn_blocking(move || Desk::load(own, &meta.kv, clock::now_ms()));
         let desk = loading.await.map_err(|error| EpochError::Unknown(error.to_string()))?.map_err(EpochError::Unknown)?;
-        let desk = Mutex::new(Counted { desk, changes: 0 });
-        let (changed, committed, over) = (Notify::new(), watch::Sender::new(0), CancellationToken::new());
-        Ok(Arc::new(Leadership { node, epoch, desk, world, changed, committed, over, sending: TaskTracker::new() }))
+        let desk = Arc::new(FairMutex::new(Counted { desk, changes: 0 }));
+        let (lines, counts) = Default::default();
+        let (changed, committed, over) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
+        Ok(Arc::new(Leadership { node, epoch, desk, lines, counts, world, changed, committed, over, sending: TaskTracker::new() }))
     }
 
     /// Returns when another node leads, a write has failed, or `stop` asks for it.
@@ -70,6 +90,7 @@ impl Leadership {
         tokio::select! {
             () = &mut committing => {}
             () = self.flush_groups(&sender) => {}
+            () = self.count_alerts() => {}
             () = self.until_replaced() => {}
             () = stop.cancelled() => {
                 // The next leader repeats whatever has no outcome.
@@ -89,43 +110,98 @@ impl Leadership {
     }
 
     /// Does something at the desk and returns its answer once everything that this knew is committed.
-    pub async fn work<T>(&self, work: impl FnOnce(&mut Desk, i64) -> T) -> Result<T, Over> {
-        if self.is_over() {
-            return Err(Over);
-        }
-        let (answer, own) = {
-            let mut counted = self.desk.lock();
-            let now_ms = clock::now_ms();
-            counted.desk.follow_config(&self.node.meta().kv, now_ms);
-            let answer = work(&mut counted.desk, now_ms);
-            counted.changes += 1;
-            (answer, counted.changes)
-        };
-        self.changed.notify_one();
-        let mut committed = self.committed.subscribe();
-        tokio::select! {
-            waited = committed.wait_for(|committed| *committed >= own) => waited.map(|_| answer).map_err(|_| Over),
-            () = self.over.cancelled() => Err(Over),
+    pub async fn work<T: Send + 'static>(&self, line: Line, work: impl FnOnce(&mut Desk, i64) -> T + Send + 'static) -> Result<T, Over> {
+        let (answer, own) = self.change(line, work).await?;
+        self.until_committed(own).await.map(|()| answer)
+    }
+
+    /// The same for work in parts: `part` is called until it has an answer, and others work between two calls. A part begins when all but
+    /// the one before it are committed, so that a flush never waits for much to be written.
+    pub async fn work_in_parts<T: Send + 'static>(
+        &self,
+        line: Line,
+        mut part: impl FnMut(&mut Desk, i64) -> Option<T> + Send + 'static,
+    ) -> Result<T, Over> {
+        let mut before = 0;
+        loop {
+            let ((answer, rest), own) = self.change(line, move |desk, now_ms| (part(desk, now_ms), part)).await?;
+            if let Some(answer) = answer {
+                return self.until_committed(own).await.map(|()| answer);
+            }
+            self.until_committed(std::mem::replace(&mut before, own)).await?;
+            part = rest;
         }
     }
 
-    /// The same for what changes nothing: afterwards it is certain that no other node has led in the meantime.
-    pub async fn read<T>(&self, read: impl FnOnce(&mut Desk, i64) -> T) -> Result<T, Over> {
-        let answer = self.work(read).await?;
+    /// The state and its time. Afterwards it is certain that it is committed, and that no other node has led in the meantime.
+    pub async fn snapshot(&self) -> Result<(Snapshot, i64), Over> {
+        let answer = self.work(Line::Readers, |desk, now_ms| (desk.manager.snapshot(), now_ms)).await?;
         barrier(&self.node).await.map_err(|_| Over)?;
         if self.node.leads_meta() && !self.is_over() { Ok(answer) } else { Err(Over) }
     }
 
     pub fn counts(&self) -> AlertCounts {
-        self.desk.lock().desk.manager.counts(clock::now_ms())
+        *self.counts.lock()
+    }
+
+    /// Answers with the number of the change, which is not committed yet.
+    async fn change<T: Send + 'static>(
+        &self,
+        line: Line,
+        work: impl FnOnce(&mut Desk, i64) -> T + Send + 'static,
+    ) -> Result<(T, u64), Over> {
+        let (node, changed) = (Arc::clone(&self.node), Arc::clone(&self.changed));
+        let change = move |counted: &mut Counted| {
+            let now_ms = clock::now_ms();
+            counted.desk.follow_config(&node.meta().kv, now_ms);
+            let answer = work(&mut counted.desk, now_ms);
+            counted.changes += 1;
+            // Here, for the caller may have gone.
+            changed.notify_one();
+            (answer, counted.changes)
+        };
+        self.at_desk(line, change).await
+    }
+
+    async fn at_desk<T: Send + 'static>(&self, line: Line, work: impl FnOnce(&mut Counted) -> T + Send + 'static) -> Result<T, Over> {
+        let _first = self.lines[line as usize].lock().await;
+        let mut counted = Arc::clone(&self.desk).lock_owned().await;
+        if self.is_over() {
+            return Err(Over);
+        }
+        let over = self.over.clone();
+        let working = tokio::task::spawn_blocking(move || {
+            // After a panic the desk may be half changed, and nothing of it must be committed.
+            let on_panic = over.drop_guard();
+            let answer = work(&mut counted);
+            on_panic.disarm();
+            answer
+        });
+        working.await.map_err(|_| Over)
+    }
+
+    async fn until_committed(&self, change: u64) -> Result<(), Over> {
+        let mut committed = self.committed.subscribe();
+        tokio::select! {
+            waited = committed.wait_for(|committed| *committed >= change) => waited.map(drop).map_err(|_| Over),
+            () = self.over.cancelled() => Err(Over),
+        }
+    }
+
+    async fn count_alerts(&self) {
+        while let Ok(snapshot) = self.at_desk(Line::Readers, |counted| counted.desk.manager.snapshot()).await {
+            if let Ok(counts) = tokio::task::spawn_blocking(move || snapshot.counts(clock::now_ms())).await {
+                *self.counts.lock() = counts;
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
     }
 
     async fn commit_changes(&self) {
         loop {
             self.changed.notified().await;
-            let (changes, count) = {
-                let mut counted = self.desk.lock();
-                (counted.desk.changes(), counted.changes)
+            let Ok((changes, count)) = self.at_desk(Line::Commits, |counted| (counted.desk.changes(), counted.changes)).await else {
+                return;
             };
             if let Err(error) = self.epoch.write(changes).await {
                 self.world.metrics.commits_failed.add(1);
@@ -139,12 +215,13 @@ impl Leadership {
     async fn flush_groups(self: &Arc<Self>, sender: &Arc<Sender>) {
         let mut meta = self.node.watch_meta();
         loop {
-            let wait_ms = self.desk.lock().desk.manager.next_wakeup().saturating_sub(clock::now_ms());
+            let Ok(wakeup_ms) = self.at_desk(Line::Flushes, |counted| counted.desk.manager.next_wakeup()).await else { return };
+            let wait_ms = wakeup_ms.saturating_sub(clock::now_ms());
             let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(LOOK_INTERVAL);
             // Whatever is committed may bring the next flush forward.
             let _ = tokio::time::timeout(wait, meta.changed()).await;
             let Ok((notifications, files)) =
-                self.work(|desk, now_ms| (desk.tick(now_ms, clock::earliest_now_ms()), desk.files.clone())).await
+                self.work(Line::Flushes, |desk, now_ms| (desk.tick(now_ms, clock::earliest_now_ms()), desk.files.clone())).await
             else {
                 return;
             };
@@ -155,16 +232,14 @@ impl Leadership {
     }
 
     async fn notify(self: Arc<Self>, sender: Arc<Sender>, notification: Notification, files: SecretFiles) {
-        let (told, kind) = (entry_of(&notification), notification.settings.kind());
-        let notified = Notified { id: notification.id.clone(), kind };
-        let start = Instant::now();
-        let sent = self.over.run_until_cancelled(sender.send(notification, files, || self.may_send())).await;
+        let (notification, start) = (Arc::new(notification), Instant::now());
+        let sent = self.over.run_until_cancelled(sender.send(Arc::clone(&notification), files, || self.may_send())).await;
         let Some(outcome) = sent else { return };
         // Without a majority for a moment, this node may go on to lead.
         let outcome = outcome.unwrap_or_else(|| Outcome::Retry { cause: "no majority of the cluster answers".to_string(), after_ms: None });
-        self.report(&notified, &told.receiver, start.elapsed(), &outcome);
+        self.report(&notification, start.elapsed(), &outcome);
         // When this leadership is over, the next one sends it again with the same key.
-        let _ = self.work(|desk, now_ms| desk.note_outcome(told, &notified, outcome, now_ms)).await;
+        let _ = self.work(Line::Outcomes, move |desk, now_ms| desk.note_outcome(&notification, outcome, now_ms)).await;
     }
 
     /// Without a majority another node may be sending already.
@@ -172,7 +247,7 @@ impl Leadership {
         !self.is_over() && self.node.leads_meta() && self.node.hears_majority()
     }
 
-    fn report(&self, notified: &Notified, receiver: &str, duration: Duration, outcome: &Outcome) {
+    fn report(&self, notification: &Notification, duration: Duration, outcome: &Outcome) {
         let (reason, cause) = match outcome {
             Outcome::Done { .. } => (None, ""),
             Outcome::Retry { cause, .. } if cause.contains("status code 5") => (Some("serverError"), cause.as_str()),
@@ -180,9 +255,14 @@ impl Leadership {
             Outcome::Refused { cause } => (Some("clientError"), cause.as_str()),
         };
         if reason.is_some() {
-            tracing::warn!(receiver, integration = notified.id.integration, cause, "a notification did not arrive");
+            tracing::warn!(
+                receiver = notification.receiver,
+                integration = notification.id.integration,
+                cause,
+                "a notification did not arrive"
+            );
         }
-        self.world.metrics.notified(notified.kind, duration, reason);
+        self.world.metrics.notified(notification.settings.kind(), duration, reason);
     }
 
     async fn until_replaced(&self) {

@@ -20,6 +20,7 @@ mod configuration;
 mod history;
 mod desk;
 mod leadership;
+mod listings;
 mod handle;
 mod peer_service;
 mod check;

@@ -26,7 +26,7 @@ pub async fn read_matchers(texts: Vec<String>) -> Result<Vec<AlertMatcher>, Stri
     }
     let read = move || {
         let mut patterns = PatternBudget::default();
-        texts.iter().map(|text| patterns.take(parse_matcher(text)?)).collect()
+        texts.iter().map(|text| patterns.compile(text, || parse_matcher(text))).collect()
     };
     read_on_blocking_thread(true, read).await?
 }

@@ -1,6 +1,7 @@
 //! Sends one notification: asks the receiver for its next step, makes it, and comes back with the answer until there is an outcome.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use alerting::manager::Outcome;
@@ -11,7 +12,7 @@ use alerting::manager::receivers::exchange::{Answer, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::step;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::destinations::Destinations;
 use super::mail_client;
@@ -23,12 +24,22 @@ use crate::config::AlertmanagerSettings;
 /// Tokens that services do not hand out at will, kept for as long as they hold.
 const TOKENS_MAX: usize = 64;
 
-/// Sends notifications, a bounded number at once.
+/// Memory for the notifications that are being sent, in KiB.
+const MEMORY_KIB_MAX: u32 = 256 << 10;
+/// Notifications up to this size, in KiB, are bounded by their number and do not wait for large ones.
+const SMALL_KIB: u32 = 512;
+
+/// Sends notifications: a bounded number at once, in bounded memory.
 pub struct Sender {
     clients: WebClients,
     destinations: Destinations,
     timeout: Duration,
     places: Semaphore,
+    /// By receiver. Only the first of each line waits for a place, so receivers take turns however many groups one of them has.
+    lines: Mutex<HashMap<String, Weak<Semaphore>>>,
+    memory_kib: Semaphore,
+    /// Half of the places: large notifications to a slow receiver leave the others to small ones.
+    large_places: Semaphore,
     tokens: Mutex<Vec<Token>>,
 }
 
@@ -46,14 +57,21 @@ impl Sender {
             destinations,
             timeout: settings.timeout,
             places: Semaphore::new(settings.concurrency),
+            memory_kib: Semaphore::new(MEMORY_KIB_MAX as usize),
+            large_places: Semaphore::new(settings.concurrency.div_ceil(2)),
+            lines: Mutex::default(),
             tokens: Mutex::default(),
         }
     }
 
     /// Sends a notification. `may_send` is asked before every request; when it says no there is no outcome, for another node takes over.
-    pub async fn send(&self, notification: Notification, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
-        let _place = self.places.acquire().await.ok()?;
-        let notification = Arc::new(notification);
+    pub async fn send(&self, notification: Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
+        let kib = u32::try_from(notification.rendering_bytes() >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
+        let _large = match kib > SMALL_KIB {
+            true => Some((self.large_places.acquire().await.ok()?, self.memory_kib.acquire_many(kib).await.ok()?)),
+            false => None,
+        };
+        let _place = self.place(&notification.receiver).await?;
         let mut answers: Vec<Answer> = Vec::new();
         loop {
             let next = next_step(&notification, &answers, &files).await;
@@ -73,6 +91,20 @@ impl Sender {
                 Step::End(outcome) => return Some(outcome),
             });
         }
+    }
+
+    async fn place(&self, receiver: &str) -> Option<SemaphorePermit<'_>> {
+        let line = {
+            let mut lines = self.lines.lock();
+            lines.get(receiver).and_then(Weak::upgrade).unwrap_or_else(|| {
+                let line = Arc::new(Semaphore::new(1));
+                lines.retain(|_, line| line.strong_count() > 0);
+                lines.insert(receiver.to_owned(), Arc::downgrade(&line));
+                line
+            })
+        };
+        let _first = line.acquire().await.ok()?;
+        self.places.acquire().await.ok()
     }
 
     async fn request(&self, notification: &Notification, is_first: bool, files: &SecretFiles, request: Request, left: Duration) -> Answer {
@@ -130,4 +162,23 @@ async fn next_step(notification: &Arc<Notification>, answers: &[Answer], files: 
     let rendered = tokio::task::spawn_blocking(move || step(&notification, &answers, &|file| files.read_text(file)));
     // A template that makes us panic would do so again.
     rendered.await.unwrap_or_else(|error| Step::End(Outcome::Refused { cause: error.to_string() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_receiver_with_many_groups_takes_turns_with_others() {
+        let (timeout, history) = (Duration::ZERO, Duration::ZERO);
+        let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
+        let order = Mutex::new(Vec::new());
+        let send = async |receiver: &'static str| {
+            let _place = sender.place(receiver).await;
+            order.lock().push(receiver);
+            tokio::task::yield_now().await;
+        };
+        futures::future::join_all(["flood"; 20].into_iter().chain(["real"]).map(|receiver| send(receiver))).await;
+        assert_eq!(order.lock().iter().position(|receiver| *receiver == "real"), Some(2));
+    }
 }

@@ -14,6 +14,8 @@ use crate::meta_store::{self, StoreError};
 
 /// Alerts, silences, groups: the documents of `alerting::manager`.
 pub const STATE: &str = "tern/alertmanager/state/";
+/// Its updates of large groups have keys that begin so. Earlier versions refuse to run when they find them below [`STATE`].
+pub const ROOT: &str = "tern/alertmanager/";
 /// Pieces of the history.
 pub const HISTORY: &str = "tern/alertmanager/history/";
 /// The configuration that holds, see [`super::configuration::Document`].
@@ -28,7 +30,7 @@ const EPOCH: &str = "tern/alertmanager/epoch";
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// More than this is written in several transactions. Nodes have a bound on what is under way.
 const TRANSACTION_BYTES: usize = 4 << 20;
-const TRANSACTION_CHANGES: usize = 1000;
+const TRANSACTION_CHANGES: usize = 4000;
 
 /// Why nothing, or not everything, was written.
 #[derive(Debug, thiserror::Error)]

@@ -9,11 +9,11 @@ pub const ENDS_WITH_ALERT: &str = "ends_with_alert";
 impl Manager {
     /// Ends the silences whose alerts are over.
     pub(super) fn end_acknowledgements(&mut self, now_ms: i64) {
-        let named = self.silences.values().filter(|silence| silence.ends_ms > now_ms).filter_map(|silence| {
+        let named = self.current.silences.indexed().filter(|silence| silence.ends_ms > now_ms).filter_map(|silence| {
             let fingerprint = u64::from_str_radix(silence.annotations.get(ENDS_WITH_ALERT)?, 16).ok()?;
             Some((silence.id.clone(), fingerprint))
         });
-        let is_over = |fingerprint: &u64| self.alerts.get(fingerprint).is_none_or(|record| record.alert.is_resolved(now_ms));
+        let is_over = |fingerprint: &u64| self.current.alerts.get(fingerprint).is_none_or(|record| record.alert.is_resolved(now_ms));
         let over: Vec<String> = named.filter(|(_, fingerprint)| is_over(fingerprint)).map(|(id, _)| id).collect();
         for id in over {
             // Cannot fail: the silence is there.

@@ -2,7 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::labels::LabelSet;
+use super::labels::{LabelSet, json_bytes, pairs_bytes};
+
+/// The longest alert, in bytes of its labels, annotations and link.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+/// What an alert takes besides its texts, in the store and in memory, about.
+const ALERT_BYTES: usize = 256;
+/// The end of an annotation that was shortened.
+const SHORTENED: &str = "… (shortened)";
 
 /// An alert as it is sent here. Times are Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +44,8 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// Checks an alert and sets the times it lacks. The errors are those of Alertmanager's API.
+    /// Checks an alert and sets the times it lacks. Annotations are shortened so that it has 64 KiB of text at most. The errors are
+    /// those of Alertmanager's API, and that its labels alone are too long.
     pub fn receive(mut posted: PostedAlert, resolve_timeout_ms: i64, now_ms: i64) -> Result<Self, String> {
         posted.labels.retain(|_, value| !value.is_empty());
         let starts_ms = posted.starts_ms.or(posted.ends_ms).unwrap_or(now_ms);
@@ -53,6 +61,7 @@ impl Alert {
                 return Err(format!("invalid {name}: invalid name \"\""));
             }
         }
+        shorten(&mut posted)?;
         Ok(Alert {
             labels: posted.labels,
             annotations: posted.annotations,
@@ -70,6 +79,18 @@ impl Alert {
     pub fn is_older_than(&self, other: &Alert, now_ms: i64) -> bool {
         let times = self.evaluated_ms.zip(other.evaluated_ms);
         times.is_some_and(|(own_ms, other_ms)| own_ms < other_ms && other_ms <= now_ms)
+    }
+
+    /// What it takes in the store and in memory, about.
+    pub fn bytes(&self) -> usize {
+        ALERT_BYTES + pairs_bytes(self.labels.iter().chain(&self.annotations)) + json_bytes(&self.generator_url)
+    }
+
+    /// Whether it says the same as an older version of the same alert, except that its end may be later.
+    pub fn only_extends(&self, older: &Alert) -> bool {
+        self.ends_ms >= older.ends_ms
+            && (self.starts_ms, self.is_timeout) == (older.starts_ms, older.is_timeout)
+            && (&self.annotations, &self.generator_url) == (&older.annotations, &older.generator_url)
     }
 
     pub fn is_resolved(&self, now_ms: i64) -> bool {
@@ -91,6 +112,33 @@ impl Alert {
         let is_timeout = if ends_ms == newer.ends_ms { newer.is_timeout } else { self.is_timeout };
         Alert { starts_ms: newer.starts_ms.min(self.starts_ms), ends_ms, is_timeout, ..newer }
     }
+}
+
+/// Cuts the longest annotations to the same length, so that the alert fits. A link that was cut leads nowhere, so a long one is left out.
+fn shorten(alert: &mut PostedAlert) -> Result<(), String> {
+    let labels = alert.labels.iter().map(|(name, value)| name.len() + value.len());
+    let fixed: usize = labels.chain(alert.annotations.keys().map(String::len)).map(|bytes| bytes + 6).sum();
+    let mut lengths: Vec<usize> = alert.annotations.values().map(String::len).collect();
+    if fixed + lengths.iter().sum::<usize>() + alert.generator_url.len() <= TEXT_BYTES_MAX {
+        return Ok(());
+    }
+    let too_large = || format!("the labels of the alert are larger than {TEXT_BYTES_MAX} bytes; move long texts to annotations");
+    let mut left = TEXT_BYTES_MAX.checked_sub(fixed).ok_or_else(too_large)?;
+    if alert.generator_url.len() > left / 2 {
+        alert.generator_url = String::new();
+    }
+    left -= alert.generator_url.len();
+    lengths.sort_unstable_by(|one, other| other.cmp(one));
+    while let Some(length) = lengths.last().copied().filter(|length| *length <= left / lengths.len()) {
+        left -= length;
+        lengths.pop();
+    }
+    let Some(length_max) = left.checked_div(lengths.len()) else { return Ok(()) };
+    for text in alert.annotations.values_mut().filter(|text| text.len() > length_max) {
+        let kept = |room: usize| (0..=room).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+        *text = length_max.checked_sub(SHORTENED.len()).map(|room| [kept(room), SHORTENED].concat()).unwrap_or_default();
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -140,6 +188,18 @@ mod tests {
         assert!(!said(Some(30)).is_older_than(&said(Some(30)), 40));
         assert!(!said(Some(20)).is_older_than(&said(Some(50)), 40), "that clock was ahead");
         assert!(!said(None).is_older_than(&said(Some(30)), 40) && !said(Some(20)).is_older_than(&said(None), 40));
+    }
+
+    #[test]
+    fn long_annotations_are_shortened_and_short_ones_stay() {
+        let annotations =
+            LabelSet::from([("a".into(), "ä".repeat(50_000)), ("b".into(), "b".repeat(70_000)), ("c".into(), "short".into())]);
+        let posted = PostedAlert { labels: alert(0, 0, false).labels, annotations, ..PostedAlert::default() };
+        let texts = Alert::receive(posted.clone(), 300, 1000).unwrap().annotations;
+        assert!(texts["a"].ends_with(SHORTENED) && texts["b"].ends_with(SHORTENED) && texts["c"] == "short");
+        assert!((TEXT_BYTES_MAX - 100..TEXT_BYTES_MAX).contains(&texts.values().map(String::len).sum()));
+        let labels = posted.annotations.clone();
+        assert!(Alert::receive(PostedAlert { labels, ..posted }, 300, 1000).is_err_and(|error| error.contains("to annotations")));
     }
 
     #[test]

@@ -6,10 +6,9 @@ use super::alert::Alert;
 use super::documents::Key;
 use super::group::{AlertGroupId, Group};
 use super::hash::{hex, sha256};
-use super::labels::notification_order;
-use super::notification::{Notification, NotificationId, NotifiedAlert, World};
-use super::silence::RETENTION_MS;
-use super::state::{Manager, RESOLVED_KEPT_MS, UPKEEP_MS};
+use super::notification::{Notification, NotificationId, World, notified_alerts};
+use super::silence::Slots;
+use super::state::{Manager, RESOLVED_KEPT_MS, UPKEEP_MS, View};
 use super::told::{Fingerprints, Intent, Reason, Told, Visible};
 
 const FIRST_PAUSE_MS: f64 = 500.0;
@@ -37,50 +36,39 @@ impl Manager {
         if now_ms >= self.upkeep_ms + UPKEEP_MS || now_ms < self.upkeep_ms {
             self.upkeep(now_ms);
         }
-        let due = self.groups.iter().filter(|(_, group)| group.due_ms <= now_ms).map(|(id, _)| id.clone());
+        self.go_on_matching();
+        let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
+        let due = self.groups.iter().filter(|(_, group)| group.due_ms <= now_ms && !waits(group)).map(|(id, _)| id.clone());
+        let active = self.current.silences.active(now_ms);
         for id in due.collect::<Vec<_>>() {
-            self.flush(&id, now_ms);
+            self.flush(&id, &active, now_ms);
         }
         self.start_attempts(now_ms)
-    }
-
-    /// Removes silences that ended long before `certain_ms`. People made them and nobody makes them again, so that must be a time that has
-    /// surely come: a clock may be ahead.
-    pub fn forget_silences(&mut self, certain_ms: i64) {
-        let over = self.silences.values().filter(|silence| silence.ends_ms + RETENTION_MS <= certain_ms).map(|silence| silence.id.clone());
-        for id in over.collect::<Vec<_>>() {
-            self.silences.remove(&id);
-            self.changed.insert(Key::Silence(id));
-        }
     }
 
     /// Removes alerts that are over for long, and notes that somebody leads.
     fn upkeep(&mut self, now_ms: i64) {
         self.upkeep_ms = now_ms;
-        if !self.alerts.is_empty() {
+        if !self.current.alerts.is_empty() {
             self.changed.insert(Key::Clock);
         }
         let in_groups: HashSet<u64> = self.groups.values().flat_map(|group| group.members.union(&group.former)).copied().collect();
         let is_over = |alert: &Alert| alert.ends_ms.max(alert.updated_ms) + RESOLVED_KEPT_MS <= now_ms;
-        let over = self.alerts.iter().filter(|(fingerprint, record)| is_over(&record.alert) && !in_groups.contains(fingerprint));
+        let over = self.current.alerts.iter().filter(|(fingerprint, record)| is_over(&record.alert) && !in_groups.contains(fingerprint));
         let over: Vec<u64> = over.map(|(fingerprint, _)| *fingerprint).collect();
         for fingerprint in over {
-            if let Some(record) = self.alerts.remove(&fingerprint) {
-                self.inhibition.remove(fingerprint, &record.alert.labels);
-                self.changed.insert(Key::of_alert(fingerprint));
-            }
+            self.remove_alert(fingerprint);
         }
+        self.follow_silences(now_ms);
         for group in self.groups.values_mut() {
-            group.follow_clock_back(group.node.map(|index| self.tree.nodes()[index].group_wait_ms), now_ms);
+            group.follow_clock_back(group.node.map(|index| self.current.tree.nodes()[index].group_wait_ms), now_ms);
         }
     }
 
-    fn flush(&mut self, id: &str, now_ms: i64) {
+    fn flush(&mut self, id: &str, active: &Slots, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
-        let (visible, muted_ends) = self.view(&group, now_ms);
-        if visible.firing.len() + visible.resolved.len() < group.members.len() {
-            self.count_suppressed(&group, now_ms);
-        }
+        let View { visible, muted_ends, suppressed } = self.view(&group, active, now_ms);
+        self.figures.add(suppressed);
         let mut changed = false;
         if !group.is_sending() {
             changed |= std::mem::take(&mut group.failed);
@@ -134,17 +122,18 @@ impl Manager {
     fn settle(&mut self, id: &str, now_ms: i64) {
         let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_sending() && !group.failed) else { return };
         let wants_ends: BTreeSet<String> = {
-            let receiver = self.setup.config.receiver(&group.route.receiver);
+            let receiver = self.current.setup.config.receiver(&group.route.receiver);
             let integrations = receiver.map_or(&[][..], |receiver| &receiver.integrations);
             integrations.iter().filter(|integration| integration.settings.send_resolved()).map(|integration| integration.name()).collect()
         };
         let flushed_ms = group.flushed_ms.unwrap_or(now_ms);
         for fingerprint in group.members.union(&group.former).copied().collect::<Vec<_>>() {
-            let record = self.alerts.get_mut(&fingerprint);
+            let record = self.current.alerts.get(&fingerprint);
             // An end after the last flush has not been looked at yet.
-            let is_seen = record.as_ref().is_none_or(|record| record.alert.is_resolved(flushed_ms) && record.changed_ms <= flushed_ms);
-            let is_awaited = group.told.iter().any(|(name, told)| wants_ends.contains(name) && told.awaits_end(fingerprint));
-            if !is_seen || is_awaited {
+            let is_seen = record.is_none_or(|record| record.alert.is_resolved(flushed_ms) && record.changed_ms <= flushed_ms);
+            let is_awaited = || group.told.iter().any(|(name, told)| wants_ends.contains(name) && told.awaits_end(fingerprint));
+            // Of an alert that was dropped for lack of room no end can be told.
+            if !is_seen || (record.is_some() && is_awaited()) {
                 continue;
             }
             group.members.remove(&fingerprint);
@@ -154,9 +143,9 @@ impl Manager {
                     self.changed.insert(Key::Group(id.to_owned()));
                 }
             }
-            if let Some(record) = record {
+            if let Some(record) = self.current.record_mut(fingerprint) {
                 record.left.push(id.to_owned());
-                self.changed.insert(Key::of_alert(fingerprint));
+                self.changed.insert(Key::Alert(fingerprint));
             }
         }
         if group.is_empty() {
@@ -177,21 +166,27 @@ impl Manager {
                 }
             }
         }
-        started.into_iter().filter_map(|(id, name)| self.notification(&id, &name, now_ms)).collect()
+        let made = started.into_iter().filter_map(|(id, name)| self.notification(&id, &name, now_ms));
+        let (empty, notifications): (Vec<_>, Vec<_>) = made.partition(|notification| notification.alerts.is_empty());
+        for notification in empty {
+            self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
+        }
+        notifications
     }
 
     fn notification(&self, id: &str, name: &str, now_ms: i64) -> Option<Notification> {
         let group = self.groups.get(id)?;
         let told = group.told.get(name)?;
         let intent = told.intent.as_ref()?;
-        let receiver = self.setup.config.receiver(&group.route.receiver)?;
+        let receiver = self.current.setup.config.receiver(&group.route.receiver)?;
         let settings = &receiver.integration(name)?.settings;
         let resolved = if settings.send_resolved() { &intent.resolved.0 } else { &BTreeSet::new() };
         let members =
             intent.firing.0.iter().map(|fingerprint| (fingerprint, true)).chain(resolved.iter().map(|fingerprint| (fingerprint, false)));
-        let known = members.filter_map(|(fingerprint, firing)| Some(NotifiedAlert::new(&self.alerts.get(fingerprint)?.alert, firing)));
-        let mut alerts: Vec<NotifiedAlert> = known.collect();
-        alerts.sort_by(|left, right| notification_order(&left.alert.labels, &right.alert.labels));
+        let known = members.filter_map(|(fingerprint, firing)| {
+            self.current.alerts.get(fingerprint).map(|record| (*fingerprint, &record.alert, record.bytes, firing))
+        });
+        let (alerts, left_out) = notified_alerts(known.collect());
         Some(Notification {
             id: NotificationId { group: id.to_owned(), integration: name.to_owned(), key: intent.key.clone() },
             receiver: receiver.name.clone(),
@@ -199,12 +194,13 @@ impl Manager {
             reason: intent.reason,
             group_key: group.key(),
             group_labels: group.labels.clone(),
-            route_labels: group.node.map(|index| self.tree.nodes()[index].labels.clone()).unwrap_or_default(),
+            route_labels: group.node.map(|index| self.current.tree.nodes()[index].labels.clone()).unwrap_or_default(),
             alerts,
+            left_out,
             attempt: intent.attempts,
             deadline_ms: intent.deadline_ms,
             memory: told.memory.clone(),
-            world: World { templates: self.setup.templates.clone(), external_url: self.setup.external_url.clone(), now_ms },
+            world: World { templates: self.current.setup.templates.clone(), external_url: self.current.setup.external_url.clone(), now_ms },
         })
     }
 
@@ -214,7 +210,7 @@ impl Manager {
         let Some(told) = group.told.get_mut(&id.integration) else { return };
         let Some(intent) = told.intent.as_mut().filter(|intent| intent.key == id.key) else { return };
         self.changed.insert(Key::Group(id.group.clone()));
-        let receiver = self.setup.config.receiver(&group.route.receiver);
+        let receiver = self.current.setup.config.receiver(&group.route.receiver);
         let integration = receiver.and_then(|receiver| receiver.integration(&id.integration));
         let send_resolved = integration.is_none_or(|integration| integration.settings.send_resolved());
         match outcome {
@@ -248,7 +244,7 @@ impl Manager {
     /// The flush that an integration missed while it was still busy with the one before.
     fn flush_one(&mut self, id: &AlertGroupId, name: &str, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
-        let (visible, _) = self.view(&group, now_ms);
+        let visible = self.view(&group, &self.current.silences.active(now_ms), now_ms).visible;
         let send_resolved = self.integrations(&group).find(|(known, _)| known == name).map(|(_, send_resolved)| send_resolved);
         if let (Some(mut told), Some(send_resolved)) = (group.told.remove(name), send_resolved) {
             self.decide(&group, (id, name), &mut told, &visible, send_resolved, now_ms);

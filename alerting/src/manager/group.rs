@@ -27,6 +27,11 @@ pub struct Group {
     pub failed: bool,
     /// By the names of integrations, such as `webhook[0]`.
     pub told: BTreeMap<String, Told>,
+    /// Only of use in documents: their number in the group's log, and for an update that of the whole document which it follows.
+    #[serde(default)]
+    pub sequence: u64,
+    #[serde(default)]
+    pub sequence_first: u64,
     #[serde(skip)]
     pub members: BTreeSet<u64>,
     /// Alerts that a reload has led elsewhere. Only their ends are still told here, to who was told that they fire.
@@ -66,11 +71,19 @@ impl Group {
             flushed_ms: None,
             failed: false,
             told: BTreeMap::new(),
+            sequence: 0,
+            sequence_first: 0,
             members: BTreeSet::new(),
             former: BTreeSet::new(),
             due_ms: phase_ms,
             node: None,
         }
+    }
+
+    /// A copy of what documents hold.
+    pub fn stored_part(&self) -> Group {
+        let (route, labels, told) = (self.route.clone(), self.labels.clone(), self.told.clone());
+        Group { route, labels, told, members: BTreeSet::new(), former: BTreeSet::new(), ..*self }
     }
 
     /// The first flush after a time.
@@ -134,7 +147,21 @@ mod tests {
         let route = RouteName { key: "{}".to_owned(), receiver: "a".to_owned(), ordinal: 0 };
         let (labels, told, members, former) = (LabelSet::new(), BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let (flushed_ms, failed, due_ms, node) = (Some(phase_ms), false, 0, None);
-        Group { route, labels, phase_ms, group_interval_ms, flushed_ms, failed, told, members, former, due_ms, node }
+        Group {
+            route,
+            labels,
+            phase_ms,
+            group_interval_ms,
+            flushed_ms,
+            failed,
+            told,
+            sequence: 0,
+            sequence_first: 0,
+            members,
+            former,
+            due_ms,
+            node,
+        }
     }
 
     proptest! {

@@ -1,4 +1,4 @@
-//! SHA-256: the names of groups and notifications, and signatures of requests. The one door to the library that computes it.
+//! Hashes. SHA-256 names groups and notifications and signs requests; this is the one door to the library that computes it.
 
 use ring::digest::{SHA256, digest};
 use ring::hmac;
@@ -16,5 +16,13 @@ pub fn hmac_sha256(key: &[u8], text: &[u8]) -> Vec<u8> {
 
 /// Bytes as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+/// FNV-1a (64 bit) over texts, each followed by the byte 0xFF.
+pub fn fnv<'a>(texts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0000_0100_0000_01b3;
+    let add = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
+    texts.into_iter().fold(OFFSET, |hash, text| add(text.iter().fold(hash, add), &0xff))
 }

@@ -1,70 +1,65 @@
 //! Inhibition: alerts that mute others while they fire.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Included};
 
 use super::config::route::InhibitRule;
+use super::hash::fnv;
 use super::labels::{LabelSet, value};
 use super::matcher::all_match;
 
-/// The sources of every rule by the values of its `equal` labels.
+/// What an alert is to one rule. It follows from the labels, so it is computed once.
+#[derive(Clone, Copy, Debug)]
+pub struct Role {
+    /// The number of the rule, and a hash of the values of its `equal` labels.
+    scope: (usize, u64),
+    is_source: bool,
+    is_target: bool,
+}
+
+/// The roles of an alert. It is a source of the rules whose source matchers it fulfils, silenced or not, routed or not.
+pub fn roles(rules: &[InhibitRule], labels: &LabelSet) -> Vec<Role> {
+    let role = |(number, rule): (usize, &InhibitRule)| {
+        let (is_source, is_target) = (all_match(&rule.source_matchers, labels), all_match(&rule.target_matchers, labels));
+        // A label that is missing on both sides is equal.
+        let equal = rule.equal.iter().map(|name| value(labels, name).as_bytes());
+        (is_source || is_target).then(|| Role { scope: (number, fnv(equal)), is_source, is_target })
+    };
+    rules.iter().enumerate().filter_map(role).collect()
+}
+
+/// The sources of all rules.
 ///
 /// All sources are kept. Alertmanager since 0.29 remembers one per combination of values, so that a source which may
 /// not mute a target hides another which does (its issue 5162).
 #[derive(Clone, Debug, Default)]
 pub struct Inhibition {
-    rules: Vec<Rule>,
-}
-
-#[derive(Clone, Debug)]
-struct Rule {
-    rule: InhibitRule,
-    sources: HashMap<Vec<String>, BTreeSet<u64>>,
-}
-
-impl Rule {
-    /// A label that is missing on both sides is equal.
-    fn equal_values(&self, labels: &LabelSet) -> Vec<String> {
-        self.rule.equal.iter().map(|name| value(labels, name).to_owned()).collect()
-    }
+    /// Scope, whether the source is a target too, its end, its fingerprint. So those that fire are one range.
+    sources: BTreeSet<((usize, u64), bool, i64, u64)>,
 }
 
 impl Inhibition {
-    pub fn new(rules: &[InhibitRule]) -> Self {
-        Inhibition { rules: rules.iter().map(|rule| Rule { rule: rule.clone(), sources: HashMap::new() }).collect() }
+    pub fn insert(&mut self, fingerprint: u64, roles: &[Role], ends_ms: i64) {
+        self.sources.extend(roles.iter().filter(|role| role.is_source).map(|role| (role.scope, role.is_target, ends_ms, fingerprint)));
     }
 
-    /// Notes an alert. It is a source of the rules whose source matchers it fulfils, silenced or not, routed or not.
-    pub fn insert(&mut self, fingerprint: u64, labels: &LabelSet) {
-        for rule in self.rules.iter_mut().filter(|rule| all_match(&rule.rule.source_matchers, labels)) {
-            let values = rule.equal_values(labels);
-            rule.sources.entry(values).or_default().insert(fingerprint);
+    /// `ends_ms` is the end with which the alert was inserted.
+    pub fn remove(&mut self, fingerprint: u64, roles: &[Role], ends_ms: i64) {
+        for role in roles.iter().filter(|role| role.is_source) {
+            self.sources.remove(&(role.scope, role.is_target, ends_ms, fingerprint));
         }
     }
 
-    pub fn remove(&mut self, fingerprint: u64, labels: &LabelSet) {
-        for rule in &mut self.rules {
-            let values = rule.equal_values(labels);
-            if let Some(sources) = rule.sources.get_mut(&values) {
-                sources.remove(&fingerprint);
-                if sources.is_empty() {
-                    rule.sources.remove(&values);
-                }
-            }
-        }
-    }
-
-    /// The alerts that mute this one. `firing` answers for a fingerprint the labels of the alert if it fires.
+    /// The alerts that fire at a time and mute one with these roles; one that does so by two rules comes twice.
     ///
     /// An alert that matches both sides of a rule is not muted by another one that does, nor by itself.
-    pub fn inhibited_by<'a>(&self, labels: &LabelSet, firing: impl Fn(u64) -> Option<&'a LabelSet>) -> Vec<u64> {
-        let mut found = BTreeSet::new();
-        for rule in self.rules.iter().filter(|rule| all_match(&rule.rule.target_matchers, labels)) {
-            let Some(sources) = rule.sources.get(&rule.equal_values(labels)) else { continue };
-            let is_source = all_match(&rule.rule.source_matchers, labels);
-            let mutes = |source: &LabelSet| !is_source || !all_match(&rule.rule.target_matchers, source);
-            found.extend(sources.iter().copied().filter(|source| firing(*source).is_some_and(mutes)));
-        }
-        found.into_iter().collect()
+    pub fn inhibited_by<'a>(&'a self, roles: &'a [Role], at_ms: i64) -> impl Iterator<Item = u64> + 'a {
+        let firing = move |scope, is_target| {
+            self.sources.range((Excluded((scope, is_target, at_ms, u64::MAX)), Included((scope, is_target, i64::MAX, u64::MAX))))
+        };
+        let of_role =
+            move |role: &Role| firing(role.scope, false).chain((!role.is_source).then(|| firing(role.scope, true)).into_iter().flatten());
+        roles.iter().filter(|role| role.is_target).flat_map(of_role).map(|(_, _, _, fingerprint)| *fingerprint)
     }
 }
 
@@ -75,25 +70,23 @@ mod tests {
 
     #[test]
     fn a_source_that_may_not_mute_hides_no_other() {
-        let rule = InhibitRule {
+        let rules = [InhibitRule {
             source_matchers: parse_matchers("s=1").unwrap(),
             target_matchers: parse_matchers("t=1").unwrap(),
             equal: vec!["zone".to_owned()],
             ..InhibitRule::default()
-        };
-        let set =
-            |pairs: &[(&str, &str)]| pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect::<LabelSet>();
-        let (both, source, other) = (set(&[("s", "1"), ("t", "1")]), set(&[("s", "1")]), set(&[("s", "1"), ("zone", "b")]));
-        let alerts = [(1, &both), (2, &source), (3, &other)];
-        let mut inhibition = Inhibition::new(&[rule]);
-        alerts.iter().for_each(|(fingerprint, labels)| inhibition.insert(*fingerprint, labels));
-        let firing = |fingerprint: u64| alerts.iter().find(|(known, _)| *known == fingerprint).map(|(_, labels)| *labels);
+        }];
+        let of = |pairs: &[(&str, &str)]| roles(&rules, &pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect());
+        let (both, source, other) = (of(&[("s", "1"), ("t", "1")]), of(&[("s", "1")]), of(&[("s", "1"), ("zone", "b")]));
+        let mut inhibition = Inhibition::default();
+        [(1, &both), (2, &source), (3, &other)].iter().for_each(|(fingerprint, roles)| inhibition.insert(*fingerprint, roles, 100));
+        let sources = |inhibition: &Inhibition, roles: &[Role], at_ms| inhibition.inhibited_by(roles, at_ms).collect::<Vec<_>>();
 
-        assert_eq!(inhibition.inhibited_by(&both, firing), [2], "not by itself, but by the one that is only a source");
-        assert_eq!(inhibition.inhibited_by(&set(&[("t", "1")]), firing), [1, 2]);
-        assert_eq!(inhibition.inhibited_by(&source, firing), [0; 0]);
-        inhibition.remove(2, &source);
-        assert_eq!(inhibition.inhibited_by(&both, firing), [0; 0]);
-        assert_eq!(inhibition.inhibited_by(&set(&[("t", "1")]), |_| None), [0; 0], "resolved sources mute nobody");
+        assert_eq!(sources(&inhibition, &both, 99), [2], "not by itself, but by the one that is only a source");
+        assert_eq!(sources(&inhibition, &of(&[("t", "1")]), 99), [2, 1]);
+        assert_eq!(sources(&inhibition, &source, 99), [0; 0]);
+        assert_eq!(sources(&inhibition, &of(&[("t", "1")]), 100), [0; 0], "resolved sources mute nobody");
+        inhibition.remove(2, &source, 100);
+        assert_eq!(sources(&inhibition, &both, 99), [0; 0]);
     }
 }

@@ -1,17 +1,26 @@
 //! Label sets of alerts: their identity and their order.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
+
+use super::hash::fnv;
 
 /// Labels or annotations by name. An absent label and an empty one mean the same.
 pub type LabelSet = BTreeMap<String, String>;
 
 /// FNV-1a (64 bit) over `name 0xFF value 0xFF` in the order of the names, as Prometheus' `model.LabelSet.Fingerprint`.
 pub fn fingerprint(labels: &LabelSet) -> u64 {
-    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0000_0100_0000_01b3;
-    let parts = labels.iter().flat_map(|(name, value)| [name.as_bytes(), &[0xff], value.as_bytes(), &[0xff]]);
-    parts.flatten().fold(OFFSET, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
+    fnv(labels.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]))
+}
+
+/// Bytes of a text as JSON writes it, at most.
+pub fn json_bytes(text: &str) -> usize {
+    let escaped = |byte: u8| if byte < 0x20 { 5 } else { usize::from(byte == b'"' || byte == b'\\') };
+    text.len() + text.bytes().map(escaped).sum::<usize>()
+}
+
+/// What labels or annotations take in the store and in memory, about.
+pub fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> usize {
+    pairs.into_iter().map(|(name, value)| json_bytes(name) + json_bytes(value) + 32).sum()
 }
 
 /// The value of a label; "" when it is absent.
@@ -19,25 +28,11 @@ pub fn value<'a>(labels: &'a LabelSet, name: &str) -> &'a str {
     labels.get(name).map_or("", String::as_str)
 }
 
-/// The order of alerts in a notification: by `job`, then `instance`, then the number of labels, then the labels.
-pub fn notification_order(left: &LabelSet, right: &LabelSet) -> Ordering {
-    for name in ["job", "instance"] {
-        let order = match (left.get(name), right.get(name)) {
-            (None, None) => Ordering::Equal,
-            (None, Some(_)) => Ordering::Greater,
-            (Some(_), None) => Ordering::Less,
-            (Some(left), Some(right)) => left.cmp(right),
-        };
-        if order != Ordering::Equal {
-            return order;
-        }
-    }
-    label_order(left, right)
-}
-
-/// The order of Prometheus' `model.LabelSet.Before`: fewer labels first, then the first name or value that differs.
-pub fn label_order(left: &LabelSet, right: &LabelSet) -> Ordering {
-    left.len().cmp(&right.len()).then_with(|| left.iter().cmp(right.iter()))
+/// Sorts alerts as in a notification: by `job`, then `instance`, then as Prometheus' `model.LabelSet.Before`: fewer labels first, then
+/// the first name or value that differs.
+pub fn notification_order(labels: &LabelSet) -> impl Ord + '_ {
+    let (job, instance) = (labels.get("job"), labels.get("instance"));
+    (job.is_none(), job, instance.is_none(), instance, labels.len(), labels)
 }
 
 /// `alertname="B", job="x"` in braces, as Prometheus prints a label set. It is the second half of a group's key.
@@ -64,9 +59,9 @@ mod tests {
     #[test]
     fn alerts_stand_by_job_and_instance_first() {
         let (with_job, without) = (set(&[("job", "z"), ("a", "9"), ("b", "9")]), set(&[("a", "1")]));
-        assert_eq!(notification_order(&with_job, &without), Ordering::Less);
-        assert_eq!(notification_order(&set(&[("b", "1")]), &set(&[("a", "1"), ("b", "1")])), Ordering::Less);
-        assert_eq!(notification_order(&set(&[("i", "a")]), &set(&[("i", "b")])), Ordering::Less);
+        assert!(notification_order(&with_job) < notification_order(&without));
+        assert!(notification_order(&set(&[("b", "1")])) < notification_order(&set(&[("a", "1"), ("b", "1")])));
+        assert!(notification_order(&set(&[("i", "a")])) < notification_order(&set(&[("i", "b")])));
     }
 
     #[test]

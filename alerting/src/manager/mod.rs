@@ -3,7 +3,7 @@
 //! The walk of an alert: [`Manager::take`] merges it with what is known and lets it into the groups of its routes.
 //! When a group is due, [`Manager::tick`] leaves out what is muted, decides for every integration whether there is
 //! news, and opens an intent. The driver commits [`Manager::changes`], lets [`receivers::step`] make the requests,
-//! and reports the [`Outcome`].
+//! and reports the [`Outcome`]. Readers work on a [`Snapshot`].
 //!
 //! ```
 //! use std::sync::Arc;
@@ -39,8 +39,9 @@
 //!
 //! Deliberately not here: the clock, the network, the store, files with secrets. Whoever drives the manager has them.
 
-pub mod labels;
 mod hash;
+pub mod labels;
+mod room;
 pub mod matcher;
 pub mod time_interval;
 pub mod config;
@@ -53,7 +54,9 @@ pub mod group;
 pub mod notification;
 pub mod documents;
 mod default_templates;
+mod snapshot;
 mod state;
+mod silencing;
 mod intake;
 pub mod acknowledgement;
 mod flush;
@@ -62,4 +65,7 @@ pub mod api;
 
 pub use default_templates::default_templates;
 pub use flush::Outcome;
-pub use state::{AlertCounts, Figures, Manager, Setup};
+pub use intake::Batch;
+pub use room::Sender;
+pub use snapshot::{AlertCounts, Setup, Snapshot};
+pub use state::{Figures, Manager};

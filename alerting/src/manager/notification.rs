@@ -9,9 +9,14 @@ use super::alert::Alert;
 use super::config::integration::Settings;
 use super::group::AlertGroupId;
 use super::hash::{hex, sha256};
-use super::labels::{LabelSet, fingerprint, value};
-use super::routing::shown;
+use super::labels::{LabelSet, notification_order, value};
+use super::routing::{NOTIFY_LABEL, shown};
 use super::told::Reason;
+
+/// The alerts of one notification have this many [`Alert::bytes`] at most: about 60 000 usual ones.
+const ALERTS_BYTES_MAX: usize = 32 << 20;
+/// Rendering holds the alerts as data of templates, as text, and as the body of a request.
+const COPIES: usize = 3;
 
 /// Names one notification: its group, the integration within the receiver, and the key that every attempt carries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,6 +41,8 @@ pub struct Notification {
     pub route_labels: LabelSet,
     /// In the order of [`super::labels::notification_order`].
     pub alerts: Vec<NotifiedAlert>,
+    /// How many more alerts it is about, which are too large to be shown.
+    pub left_out: usize,
     /// From 1.
     pub attempt: u32,
     /// Answers that come later than this are of no use.
@@ -49,7 +56,9 @@ pub struct Notification {
 #[derive(Clone, Debug, PartialEq)]
 pub struct NotifiedAlert {
     /// Without the label that only names its receiver.
-    pub alert: Alert,
+    pub alert: Arc<Alert>,
+    /// See [`Alert::bytes`].
+    pub bytes: usize,
     /// By which the manager knows it.
     pub fingerprint: u64,
     pub firing: bool,
@@ -74,12 +83,14 @@ impl Notification {
         // Stable, so that both halves keep their order.
         alerts.sort_by_key(|alert| !alert.firing);
         alerts.truncate(count);
-        if let Some(last) = alerts.last_mut() {
-            let missing = self.alerts.len() - count;
-            let text = format!("{missing} more alerts of this group are not shown here: the text would be too long");
-            last.alert.annotations.insert(LEFT_OUT.to_owned(), text);
-        }
-        Notification { alerts, ..self.clone() }
+        let left_out = self.left_out + self.alerts.len() - alerts.len();
+        note_left_out(&mut alerts, left_out);
+        Notification { alerts, left_out, ..self.clone() }
+    }
+
+    /// Bytes of memory that making and sending its requests takes, about. Ask a budget for them before [`super::receivers::step`].
+    pub fn rendering_bytes(&self) -> usize {
+        COPIES * self.alerts.iter().map(|alert| alert.bytes).sum::<usize>()
     }
 
     pub fn is_firing(&self) -> bool {
@@ -152,12 +163,39 @@ impl World {
     }
 }
 
-impl NotifiedAlert {
-    pub fn new(alert: &Alert, firing: bool) -> Self {
-        let fingerprint = fingerprint(&alert.labels);
-        NotifiedAlert { alert: Alert { labels: shown(&alert.labels), ..alert.clone() }, fingerprint, firing }
+/// The alerts of a notification in their order, and how many are left out. Each is given with its fingerprint, its bytes, and whether it
+/// fires. If they are too large together, the largest are left out, resolved ones before those that fire.
+pub(super) fn notified_alerts(mut alerts: Vec<(u64, &Arc<Alert>, usize, bool)>) -> (Vec<NotifiedAlert>, usize) {
+    let count = alerts.len();
+    let mut bytes: usize = alerts.iter().map(|(_, _, bytes, _)| bytes).sum();
+    if bytes > ALERTS_BYTES_MAX {
+        alerts.sort_by_key(|(_, _, bytes, firing)| (!firing, *bytes));
+        while let Some((_, _, last_bytes, _)) = alerts.pop_if(|_| bytes > ALERTS_BYTES_MAX) {
+            bytes -= last_bytes;
+        }
     }
+    alerts.sort_by_cached_key(|&(_, alert, _, _)| notification_order(&alert.labels));
+    let notified = |(fingerprint, alert, bytes, firing): (u64, &Arc<Alert>, usize, bool)| {
+        let alert = match alert.labels.contains_key(NOTIFY_LABEL) {
+            true => Arc::new(Alert { labels: shown(&alert.labels), ..Alert::clone(alert) }),
+            false => Arc::clone(alert),
+        };
+        NotifiedAlert { alert, bytes, fingerprint, firing }
+    };
+    let mut alerts: Vec<NotifiedAlert> = alerts.into_iter().map(notified).collect();
+    let left_out = count - alerts.len();
+    note_left_out(&mut alerts, left_out);
+    (alerts, left_out)
+}
 
+fn note_left_out(alerts: &mut [NotifiedAlert], count: usize) {
+    if let Some(last) = alerts.last_mut().filter(|_| count > 0) {
+        let text = format!("{count} more alerts of this group are not shown here: the text would be too long");
+        Arc::make_mut(&mut last.alert).annotations.insert(LEFT_OUT.to_owned(), text);
+    }
+}
+
+impl NotifiedAlert {
     /// As clients know it: 16 hexadecimal digits.
     pub fn fingerprint_text(&self) -> String {
         format!("{:016x}", self.fingerprint)

@@ -109,8 +109,13 @@ impl RoutingTree {
 
     /// The nodes that an alert reaches, in the order of the tree; at least one.
     pub fn route(&self, labels: &LabelSet) -> Vec<&Node> {
+        self.route_indices(labels).into_iter().map(|index| &self.nodes[index]).collect()
+    }
+
+    /// The same as positions in [`RoutingTree::nodes`].
+    pub fn route_indices(&self, labels: &LabelSet) -> Vec<usize> {
         if let Some(index) = labels.get(NOTIFY_LABEL).and_then(|receiver| self.direct.get(receiver)) {
-            return vec![&self.nodes[*index]];
+            return vec![*index];
         }
         let mut found = Vec::new();
         self.descend(0, labels, &mut found);
@@ -118,7 +123,7 @@ impl RoutingTree {
     }
 
     /// Depth first; the first child that matches ends the search unless it continues. Answers whether the node matches.
-    fn descend<'a>(&'a self, index: usize, labels: &LabelSet, found: &mut Vec<&'a Node>) -> bool {
+    fn descend(&self, index: usize, labels: &LabelSet, found: &mut Vec<usize>) -> bool {
         let node = &self.nodes[index];
         if !all_match(&node.matchers, labels) {
             return false;
@@ -130,7 +135,7 @@ impl RoutingTree {
             }
         }
         if found.len() == before {
-            found.push(node);
+            found.push(index);
         }
         true
     }
@@ -146,12 +151,15 @@ pub fn shown(labels: &LabelSet) -> LabelSet {
 impl Node {
     /// The labels that an alert shares with its group. A label that it lacks is not among them.
     pub fn group_labels(&self, labels: &LabelSet) -> LabelSet {
-        match &self.group_by {
-            GroupBy::All => shown(labels),
-            GroupBy::Labels(names) => {
-                names.iter().filter_map(|name| labels.get_key_value(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
-            }
-        }
+        self.group_pairs(labels).map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
+    /// The same without a copy, in the order of the names.
+    pub fn group_pairs<'a>(&'a self, labels: &'a LabelSet) -> impl Iterator<Item = (&'a String, &'a String)> {
+        labels.iter().filter(|(name, _)| match &self.group_by {
+            GroupBy::All => *name != NOTIFY_LABEL,
+            GroupBy::Labels(names) => names.contains(name),
+        })
     }
 
     /// What clients know the group by: `{}/{team="db"}:{alertname="B"}`. Its SHA-256 names incidents at PagerDuty and others.

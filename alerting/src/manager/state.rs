@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::template::Templates;
-
 use super::alert::Alert;
 use super::config::Config;
-use super::documents::{AlertRecord, Change, DocumentError, Key, fingerprints_of, load};
+use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, alert_change, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
-use super::inhibition::Inhibition;
-use super::labels::{LabelSet, fingerprint};
 use super::notification::NotificationId;
+use super::room::Room;
 use super::routing::RoutingTree;
-use super::silence::{Silence, SilenceState};
+use super::silence::{SILENCES_BYTES_MAX, Slots};
+use super::snapshot::{Setup, Snapshot};
 use super::told::Visible;
 
+/// The room for all alerts, in bytes: about 130 000 usual ones. The store is for more than them.
+const ALERTS_BYTES_MAX: usize = 96 << 20;
 /// How long an alert is kept after its end, in milliseconds. Prometheus repeats an end for 15 minutes, which is then no news.
 pub(super) const RESOLVED_KEPT_MS: i64 = 20 * 60_000;
 /// How often the state is looked through for what can go, and how old the document `clock` may become, in milliseconds.
@@ -23,29 +23,23 @@ pub(super) const UPKEEP_MS: i64 = 30_000;
 /// More overdue groups than this are not flushed in the same instant.
 const OVERDUE_AT_ONCE: usize = 100;
 
-/// What the manager is told at its start and at each reload.
-#[derive(Clone)]
-pub struct Setup {
-    pub config: Arc<Config>,
-    /// The default templates with those of the configuration's files, see [`super::default_templates`].
-    pub templates: Arc<Templates>,
-    /// Where people reach this server, without a slash at the end. Links in notifications begin so.
-    pub external_url: Arc<str>,
-}
-
 /// The alert manager: a state that changes only by its methods, each of which is given the time (Unix milliseconds).
 ///
 /// One leader drives it. After every call that can change something it commits [`Manager::changes`] before anybody is
 /// answered or told; when that fails, it drops the manager, for another leader may be at work, and loads it again
 /// once it leads.
 pub struct Manager {
-    pub(super) setup: Setup,
-    pub(super) tree: RoutingTree,
-    pub(super) alerts: BTreeMap<u64, AlertRecord>,
-    pub(super) inhibition: Inhibition,
-    pub(super) silences: BTreeMap<String, Silence>,
+    pub(super) current: Snapshot,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
+    pub(super) alert_room: Room<u64>,
+    pub(super) silence_room: Room<String>,
+    /// Alerts whose silences a new leader has yet to find, the next one last, and until when flushes wait for them.
+    pub(super) unmatched: Vec<u64>,
+    pub(super) matching_deadline_ms: i64,
+    pub(super) steps: u64,
     pub(super) changed: BTreeSet<Key>,
+    group_logs: BTreeMap<AlertGroupId, GroupLog>,
+    repairs: Vec<Change>,
     pub(super) upkeep_ms: i64,
     pub(super) figures: Figures,
 }
@@ -53,16 +47,17 @@ pub struct Manager {
 impl Manager {
     /// An empty manager.
     pub fn new(setup: Setup, now_ms: i64) -> Self {
-        let (tree, inhibition) = (RoutingTree::new(&setup.config), Inhibition::new(&setup.config.inhibit_rules));
-        let (alerts, silences, groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Manager {
-            setup,
-            tree,
-            alerts,
-            inhibition,
-            silences,
-            groups,
+            current: Snapshot::new(setup),
+            groups: BTreeMap::new(),
+            alert_room: Room::new(ALERTS_BYTES_MAX),
+            silence_room: Room::new(SILENCES_BYTES_MAX),
+            unmatched: Vec::new(),
+            matching_deadline_ms: now_ms,
+            steps: 0,
             changed: BTreeSet::new(),
+            group_logs: BTreeMap::new(),
+            repairs: Vec::new(),
             upkeep_ms: now_ms,
             figures: Figures::default(),
         }
@@ -77,8 +72,8 @@ impl Manager {
         let loaded = load(documents)?;
         let mut manager = Manager::new(setup, now_ms);
         let away_ms = loaded.clock_ms.map_or(0, |clock_ms| now_ms - clock_ms - UPKEEP_MS).max(0);
-        manager.silences = loaded.silences;
-        manager.groups = loaded.groups;
+        loaded.silences.into_iter().for_each(|silence| Arc::make_mut(&mut manager.current.silences).put(silence));
+        (manager.groups, manager.group_logs, manager.repairs) = (loaded.groups, loaded.group_logs, loaded.repairs);
         for group in manager.groups.values_mut() {
             group.due_ms = i64::MAX;
             let patience_ms = group.patience_ms();
@@ -87,40 +82,56 @@ impl Manager {
                 intent.deadline_ms = intent.deadline_ms.max(now_ms + patience_ms);
             }
         }
-        for mut record in loaded.alerts {
-            let fingerprint = fingerprint(&record.alert.labels);
-            record.stored_ends_ms = record.alert.ends_ms;
+        for (fingerprint, mut record) in loaded.alerts {
             // What was over when we heard of it last is over.
             let was_firing = record.alert.ends_ms > record.alert.updated_ms;
             if away_ms > 0 && was_firing && record.alert.ends_ms > now_ms - away_ms {
-                record.alert.ends_ms += away_ms;
-                manager.changed.insert(Key::of_alert(fingerprint));
+                Arc::make_mut(&mut record.alert).ends_ms += away_ms;
+                manager.changed.insert(Key::Alert(fingerprint));
             }
-            manager.alerts.insert(fingerprint, record);
+            manager.current.alerts.insert(fingerprint, Arc::new(record));
         }
         // Noted at once: the next leader may come before the first upkeep, and would take our time for one without any.
-        if !manager.alerts.is_empty() {
+        if !manager.current.alerts.is_empty() {
             manager.changed.insert(Key::Clock);
         }
         manager.regroup(now_ms);
+        // Whether a flush is overdue depends on the silences of its time.
+        let since_ms = manager.groups.values().map(|group| group.last_flush(now_ms)).min().unwrap_or(now_ms);
+        manager.index_silences(since_ms, now_ms);
         manager.find_overdue(now_ms);
         Ok(manager)
     }
 
     /// Takes another configuration. Alerts, silences, the rhythm of groups and what was told stay.
     pub fn reload(&mut self, setup: Setup, now_ms: i64) {
-        self.tree = RoutingTree::new(&setup.config);
-        self.setup = setup;
+        self.current.tree = Arc::new(RoutingTree::new(&setup.config));
+        self.current.setup = setup;
         self.regroup(now_ms);
     }
 
     pub fn config(&self) -> &Config {
-        &self.setup.config
+        &self.current.setup.config
     }
 
     /// Every alert that is kept, by its fingerprint.
     pub fn alerts(&self) -> impl Iterator<Item = (u64, &Alert)> {
-        self.alerts.iter().map(|(fingerprint, record)| (*fingerprint, &record.alert))
+        self.current.alerts.iter().map(|(fingerprint, record)| (*fingerprint, &*record.alert))
+    }
+
+    /// The alert with a fingerprint.
+    pub fn alert(&self, fingerprint: u64) -> Option<&Alert> {
+        self.current.alerts.get(&fingerprint).map(|record| &*record.alert)
+    }
+
+    /// What readers work on. It copies one pointer for each alert.
+    pub fn snapshot(&self) -> Snapshot {
+        self.current.clone()
+    }
+
+    /// The work that taking alerts and matching them has cost so far, in the steps of [`super::matcher::Work`].
+    pub fn steps(&self) -> u64 {
+        self.steps
     }
 
     /// When an integration hears of a group again if nothing changes until then; `None`: never.
@@ -144,26 +155,31 @@ impl Manager {
 
     /// What the store has to write since the last call.
     pub fn changes(&mut self) -> Vec<Change> {
-        let keys = std::mem::take(&mut self.changed);
-        keys.into_iter().map(|key| Change { key: key.text(), value: self.document(&key) }).collect()
-    }
-
-    fn document(&mut self, key: &Key) -> Option<Vec<u8>> {
-        // Invariant: maps with text as keys can always be written as JSON.
-        match key {
-            Key::Alerts(bucket) => {
-                let mut records: Vec<_> = self.alerts.range_mut(fingerprints_of(*bucket)).map(|(_, record)| record).collect();
-                records.iter_mut().for_each(|record| record.stored_ends_ms = record.alert.ends_ms);
-                if records.is_empty() { None } else { serde_json::to_vec(&records).ok() }
+        let mut changes = std::mem::take(&mut self.repairs);
+        for key in std::mem::take(&mut self.changed) {
+            // Invariant: maps with text as keys can always be written as JSON.
+            match key {
+                Key::Alert(fingerprint) => {
+                    let mut record = self.current.record_mut(fingerprint);
+                    record.iter_mut().for_each(|record| record.stored_ends_ms = record.alert.ends_ms);
+                    changes.push(alert_change(fingerprint, record.as_deref()));
+                }
+                Key::Silence(id) => {
+                    let value = self.current.silences.get(&id).and_then(|silence| serde_json::to_vec(silence).ok());
+                    changes.push(Change { key: format!("silence/{id}"), value });
+                }
+                Key::Group(id) => write_group(&mut self.group_logs, &id, self.groups.get(&id), &mut changes),
+                Key::Clock => changes.push(Change { key: "clock".to_owned(), value: serde_json::to_vec(&self.upkeep_ms).ok() }),
             }
-            Key::Silence(id) => self.silences.get(id).and_then(|silence| serde_json::to_vec(silence).ok()),
-            Key::Group(id) => self.groups.get(id).and_then(|group| serde_json::to_vec(group).ok()),
-            Key::Clock => serde_json::to_vec(&self.upkeep_ms).ok(),
         }
+        changes
     }
 
     /// When [`Manager::tick`] has to be called next.
     pub fn next_wakeup(&self) -> i64 {
+        if !self.unmatched.is_empty() {
+            return i64::MIN;
+        }
         let attempts = self.groups.values().flat_map(|group| group.told.values()).filter_map(|told| told.intent.as_ref());
         let attempts = attempts.filter(|intent| !intent.in_flight).map(|intent| intent.next_attempt_ms);
         let flushes = self.groups.values().map(|group| group.due_ms);
@@ -172,47 +188,70 @@ impl Manager {
 
     /// Puts every alert into the groups of the present routes.
     fn regroup(&mut self, now_ms: i64) {
-        self.inhibition = Inhibition::new(&self.setup.config.inhibit_rules);
         let nodes: BTreeMap<RouteName, usize> =
-            self.tree.nodes().iter().enumerate().map(|(index, node)| (RouteName::of(node), index)).collect();
+            self.current.tree.nodes().iter().enumerate().map(|(index, node)| (RouteName::of(node), index)).collect();
         for group in self.groups.values_mut() {
             group.members.clear();
             group.former.clear();
             group.node = nodes.get(&group.route).copied();
-            let node = group.node.map(|index| &self.tree.nodes()[index]);
+            let node = group.node.map(|index| &self.current.tree.nodes()[index]);
             if let Some(node) = node {
                 group.group_interval_ms = node.group_interval_ms;
             }
             group.follow_clock_back(node.map(|node| node.group_wait_ms), now_ms);
             // Nobody is left who could report how these ended.
-            let receiver = self.setup.config.receiver(&group.route.receiver);
+            let receiver = self.current.setup.config.receiver(&group.route.receiver);
             let is_known = |name: &str| receiver.is_some_and(|receiver| receiver.integration(name).is_some());
             for (_, told) in group.told.iter_mut().filter(|(name, _)| !is_known(name)) {
                 told.intent = None;
             }
         }
-        for fingerprint in self.alerts.keys().copied().collect::<Vec<_>>() {
+        self.current.inhibition = Arc::default();
+        for (fingerprint, record) in std::mem::take(&mut self.current.alerts) {
+            let mut record = Arc::unwrap_or_clone(record);
+            record.route(&self.current.tree, &self.current.setup.config, &self.groups);
+            self.alert_room.set(fingerprint, record.claim());
+            self.put_alert(fingerprint, record);
             self.join_groups(fingerprint, now_ms);
         }
         self.retire_groups();
     }
 
+    /// Keeps an alert, new or changed, for which there is room.
+    pub(super) fn put_alert(&mut self, fingerprint: u64, record: AlertRecord) {
+        if !record.roles.is_empty() {
+            let inhibition = Arc::make_mut(&mut self.current.inhibition);
+            if let Some(old) = self.current.alerts.get(&fingerprint) {
+                inhibition.remove(fingerprint, &old.roles, old.alert.ends_ms);
+            }
+            inhibition.insert(fingerprint, &record.roles, record.alert.ends_ms);
+        }
+        self.current.alerts.insert(fingerprint, Arc::new(record));
+    }
+
+    /// Forgets an alert. Groups that still have it let it go at their next flush.
+    pub(super) fn remove_alert(&mut self, fingerprint: u64) {
+        let Some(record) = self.current.alerts.remove(&fingerprint) else { return };
+        Arc::make_mut(&mut self.current.inhibition).remove(fingerprint, &record.roles, record.alert.ends_ms);
+        self.alert_room.remove(&fingerprint);
+        self.changed.insert(Key::Alert(fingerprint));
+    }
+
     /// Lets an alert into the groups of its routes, but for those that have told its end.
     pub(super) fn join_groups(&mut self, fingerprint: u64, now_ms: i64) {
-        let Some(record) = self.alerts.get(&fingerprint) else { return };
-        self.inhibition.insert(fingerprint, &record.alert.labels);
-        for node in self.tree.route(&record.alert.labels) {
+        let Some(record) = self.current.alerts.get(&fingerprint) else { return };
+        for index in &record.routes {
+            let node = &self.current.tree.nodes()[*index];
             let (route, labels) = (RouteName::of(node), node.group_labels(&record.alert.labels));
             let id = group_id(&route, &labels);
             if record.left.contains(&id) {
                 continue;
             }
-            let index = self.tree.nodes().iter().position(|other| std::ptr::eq(other, node));
             let group = self.groups.entry(id.clone()).or_insert_with(|| {
                 self.changed.insert(Key::Group(id.clone()));
                 Group::open(node, labels, record.alert.starts_ms, now_ms)
             });
-            group.node = index;
+            group.node = Some(*index);
             group.members.insert(fingerprint);
             // When the clock was set back, news waits for one interval at most.
             group.due_ms = group.due_ms.min(group.flush_after(now_ms));
@@ -226,11 +265,11 @@ impl Manager {
         for (id, group) in &mut self.groups {
             let told: BTreeSet<u64> = group.told.values().flat_map(|told| told.firing.0.union(&told.owed.0)).copied().collect();
             for fingerprint in told.difference(&group.members) {
-                if self.alerts.get(fingerprint).is_some_and(|record| !record.left.contains(id)) {
+                if self.current.alerts.get(fingerprint).is_some_and(|record| !record.left.contains(id)) {
                     group.former.insert(*fingerprint);
                 }
             }
-            if group.is_empty() || self.setup.config.receiver(&group.route.receiver).is_none() {
+            if group.is_empty() || self.current.setup.config.receiver(&group.route.receiver).is_none() {
                 removed.push(id.clone());
             }
         }
@@ -245,7 +284,8 @@ impl Manager {
     fn find_overdue(&mut self, now_ms: i64) {
         let is_overdue = |group: &Group| {
             let last_ms = group.last_flush(now_ms);
-            last_ms >= group.phase_ms && group.flushed_ms.is_none_or(|flushed_ms| flushed_ms < last_ms) && self.had_news(group, last_ms)
+            let is_unwritten = last_ms >= group.phase_ms && group.flushed_ms.is_none_or(|flushed_ms| flushed_ms < last_ms);
+            is_unwritten && (self.has_unmatched(group) || self.had_news(group, last_ms))
         };
         let overdue: Vec<AlertGroupId> = self.groups.iter().filter(|(_, group)| is_overdue(group)).map(|(id, _)| id.clone()).collect();
         let step_ms = if overdue.len() > OVERDUE_AT_ONCE { 1000.0 / overdue.len() as f64 } else { 0.0 };
@@ -260,8 +300,8 @@ impl Manager {
 
     /// Whether a flush at `then_ms` would have had something to tell. What changed later does not count.
     fn had_news(&self, group: &Group, then_ms: i64) -> bool {
-        let (mut view, _) = self.view(group, then_ms);
-        let is_later = |fingerprint: &u64| self.alerts.get(fingerprint).is_some_and(|record| record.changed_ms > then_ms);
+        let mut view = self.view(group, &self.current.silences.active(then_ms), then_ms).visible;
+        let is_later = |fingerprint: &u64| self.current.alerts.get(fingerprint).is_some_and(|record| record.changed_ms > then_ms);
         view.firing.retain(|fingerprint| !is_later(fingerprint));
         view.resolved.retain(|fingerprint| !is_later(fingerprint));
         self.integrations(group).any(|(name, send_resolved)| {
@@ -270,103 +310,61 @@ impl Manager {
         })
     }
 
+    /// Whether the silences of some member are not known yet.
+    pub(super) fn has_unmatched(&self, group: &Group) -> bool {
+        let is_unmatched = |fingerprint| self.current.alerts.get(fingerprint).is_some_and(|record| record.silences.is_none());
+        !self.unmatched.is_empty() && group.members.iter().chain(&group.former).any(is_unmatched)
+    }
+
     /// The integrations that a group tells, by name, and whether they want to know ends.
     pub(super) fn integrations(&self, group: &Group) -> impl Iterator<Item = (String, bool)> + use<> {
-        let receiver = self.setup.config.receiver(&group.route.receiver);
+        let receiver = self.current.setup.config.receiver(&group.route.receiver);
         let integrations = receiver.map_or(&[][..], |receiver| &receiver.integrations);
         integrations.iter().map(|integration| (integration.name(), integration.settings.send_resolved())).collect::<Vec<_>>().into_iter()
     }
 
     pub(super) fn repeat_interval_ms(&self, group: &Group) -> i64 {
-        group.node.map_or(i64::MAX, |index| self.tree.nodes()[index].repeat_interval_ms)
+        group.node.map_or(i64::MAX, |index| self.current.tree.nodes()[index].repeat_interval_ms)
     }
 
-    /// The members of a group that are not muted at a time, and the muted ones that are over.
-    pub(super) fn view(&self, group: &Group, at_ms: i64) -> (Visible, Vec<u64>) {
-        let all_muted = group.node.is_some_and(|index| !self.muted_by(index, at_ms).is_empty());
-        let (mut visible, mut muted_ends) = (Visible::default(), Vec::new());
-        let former =
-            group.former.iter().filter(|fingerprint| self.alerts.get(fingerprint).is_some_and(|record| record.alert.is_resolved(at_ms)));
+    /// What a flush at a time sees of a group; `active` are the silences of that time. An alert whose silences are not known yet is muted.
+    pub(super) fn view(&self, group: &Group, active: &Slots, at_ms: i64) -> View {
+        let current = &self.current;
+        let muting_node = group.node.filter(|index| !current.muted_by(*index, at_ms).is_empty()).map(|index| &current.tree.nodes()[index]);
+        let mut view = View::default();
+        let former = group
+            .former
+            .iter()
+            .filter(|fingerprint| self.current.alerts.get(fingerprint).is_some_and(|record| record.alert.is_resolved(at_ms)));
         for fingerprint in group.members.iter().chain(former) {
-            let Some(record) = self.alerts.get(fingerprint) else { continue };
-            let (labels, is_resolved) = (&record.alert.labels, record.alert.is_resolved(at_ms));
-            let muted = all_muted || !self.inhibited_by(labels, at_ms).is_empty() || self.is_silenced(labels, at_ms);
-            match (muted, is_resolved) {
-                (false, false) => drop(visible.firing.insert(*fingerprint)),
-                (false, true) => drop(visible.resolved.insert(*fingerprint)),
-                (true, true) => muted_ends.push(*fingerprint),
+            let Some(record) = self.current.alerts.get(fingerprint) else { continue };
+            let reason = match muting_node {
+                Some(node) if node.active_time_intervals.is_empty() => Some(&mut view.suppressed.muted),
+                Some(_) => Some(&mut view.suppressed.inactive),
+                None if current.is_inhibited(record, at_ms) => Some(&mut view.suppressed.inhibited),
+                None => current.silenced_by(record, active).next().map(|_| &mut view.suppressed.silenced),
+            };
+            let is_muted = reason.is_some() || record.silences.is_none();
+            reason.into_iter().for_each(|count| *count += 1);
+            match (is_muted, record.alert.is_resolved(at_ms)) {
+                (false, false) => drop(view.visible.firing.insert(*fingerprint)),
+                (false, true) => drop(view.visible.resolved.insert(*fingerprint)),
+                (true, true) => view.muted_ends.push(*fingerprint),
                 (true, false) => {}
             }
         }
-        (visible, muted_ends)
+        view
     }
+}
 
-    /// The time intervals that mute a route now: those it must be outside of, or those it must be inside of while
-    /// none of them holds.
-    pub(super) fn muted_by(&self, node: usize, at_ms: i64) -> Vec<String> {
-        let node = &self.tree.nodes()[node];
-        let holds = |name: &&String| {
-            self.setup.config.time_intervals.get(*name).is_some_and(|intervals| intervals.iter().any(|interval| interval.holds(at_ms)))
-        };
-        if !node.active_time_intervals.is_empty() && !node.active_time_intervals.iter().any(|name| holds(&name)) {
-            return node.active_time_intervals.clone();
-        }
-        node.mute_time_intervals.iter().filter(holds).cloned().collect()
-    }
-
-    /// The firing alerts that inhibit one with these labels.
-    pub(super) fn inhibited_by(&self, labels: &LabelSet, at_ms: i64) -> Vec<u64> {
-        let firing = |fingerprint: u64| {
-            let record = self.alerts.get(&fingerprint)?;
-            (!record.alert.is_resolved(at_ms)).then_some(&record.alert.labels)
-        };
-        self.inhibition.inhibited_by(labels, firing)
-    }
-
-    /// Counts what a flush leaves out.
-    pub(super) fn count_suppressed(&mut self, group: &Group, at_ms: i64) {
-        let node = group.node.map(|index| &self.tree.nodes()[index]);
-        let outside = node.is_some_and(|node| !node.active_time_intervals.is_empty());
-        let mut found = Figures::default();
-        if group.node.is_some_and(|index| !self.muted_by(index, at_ms).is_empty()) {
-            let count = group.members.len() as u64;
-            *(if outside { &mut found.inactive } else { &mut found.muted }) = count;
-        } else {
-            for record in group.members.iter().filter_map(|fingerprint| self.alerts.get(fingerprint)) {
-                let labels = &record.alert.labels;
-                if !self.inhibited_by(labels, at_ms).is_empty() {
-                    found.inhibited += 1;
-                } else if self.is_silenced(labels, at_ms) {
-                    found.silenced += 1;
-                }
-            }
-        }
-        self.figures.add(found);
-    }
-
-    fn is_silenced(&self, labels: &LabelSet, at_ms: i64) -> bool {
-        self.silences.values().any(|silence| silence.mutes(labels, at_ms))
-    }
-
-    /// The active silences of an alert.
-    pub(super) fn silenced_by(&self, labels: &LabelSet, at_ms: i64) -> Vec<String> {
-        self.silences.values().filter(|silence| silence.mutes(labels, at_ms)).map(|silence| silence.id.clone()).collect()
-    }
-
-    /// Counts for metrics: alerts that fire and are active, alerts that are muted, and silences by state.
-    pub fn counts(&self, now_ms: i64) -> AlertCounts {
-        let firing = self.alerts.values().filter(|record| !record.alert.is_resolved(now_ms));
-        let is_muted = |labels: &LabelSet| self.is_silenced(labels, now_ms) || !self.inhibited_by(labels, now_ms).is_empty();
-        let (suppressed, active): (Vec<_>, Vec<_>) = firing.partition(|record| is_muted(&record.alert.labels));
-        let silences = |state| self.silences.values().filter(|silence| silence.state(now_ms) == state).count();
-        AlertCounts {
-            alerts_active: active.len(),
-            alerts_suppressed: suppressed.len(),
-            silences_active: silences(SilenceState::Active),
-            silences_pending: silences(SilenceState::Pending),
-            silences_expired: silences(SilenceState::Expired),
-        }
-    }
+/// What a flush sees of a group.
+#[derive(Default)]
+pub(super) struct View {
+    pub visible: Visible,
+    /// Muted alerts that are over.
+    pub muted_ends: Vec<u64>,
+    /// How many alerts are left out, by reason.
+    pub suppressed: Figures,
 }
 
 /// What the counters of a manager grow by.
@@ -382,6 +380,9 @@ pub struct Figures {
     pub inhibited: u64,
     pub inactive: u64,
     pub muted: u64,
+    /// Dropped from the largest share to make room for a smaller one.
+    pub alerts_dropped: u64,
+    pub silences_dropped: u64,
 }
 
 impl Figures {
@@ -393,15 +394,7 @@ impl Figures {
         self.inhibited += more.inhibited;
         self.inactive += more.inactive;
         self.muted += more.muted;
+        self.alerts_dropped += more.alerts_dropped;
+        self.silences_dropped += more.silences_dropped;
     }
-}
-
-/// What the gauges `alertmanager_alerts` and `alertmanager_silences` show.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AlertCounts {
-    pub alerts_active: usize,
-    pub alerts_suppressed: usize,
-    pub silences_active: usize,
-    pub silences_pending: usize,
-    pub silences_expired: usize,
 }

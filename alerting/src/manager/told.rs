@@ -163,6 +163,12 @@ impl Told {
         }
     }
 
+    /// All sets of alerts: four, and two more while there is an intent.
+    pub fn sets_mut(&mut self) -> impl Iterator<Item = &mut Fingerprints> {
+        let of_intent = self.intent.iter_mut().flat_map(|intent| [&mut intent.firing, &mut intent.resolved]);
+        [&mut self.firing, &mut self.resolved, &mut self.owed, &mut self.ended].into_iter().chain(of_intent)
+    }
+
     /// Forgets an alert of which nothing is kept any more.
     pub fn forget(&mut self, fingerprint: u64) -> bool {
         let mut changed = false;

@@ -9,6 +9,8 @@ mod configuration;
 mod scenarios;
 mod muting;
 mod receivers;
+mod bounds;
+mod storage;
 
 use std::path::PathBuf;
 

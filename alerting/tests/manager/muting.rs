@@ -49,6 +49,7 @@ fn annotated(world: &mut World, second: f64, matchers: &str, seconds: i64, annot
         created_by: String::new(),
         comment: String::new(),
         annotations,
+        sender: Default::default(),
     };
     let id = world.manager.silence(silence, random, now_ms).unwrap();
     world.commit();
@@ -92,7 +93,7 @@ fn an_acknowledgement_ends_with_its_alert() {
     let named = format!("{:016x}", fingerprint(&labels("A")));
     annotated(&mut world, 2.5, "alertname=A", 3600, LabelSet::from([(ENDS_WITH_ALERT.to_owned(), named)]));
     at(&mut world, 3.2);
-    assert_eq!(world.manager.silences(world.now_ms)[0].0, SilenceState::Active);
+    assert_eq!(world.manager.snapshot().silences(world.now_ms)[0].0, SilenceState::Active);
     post(&mut world, 3.5, "A", true);
     post(&mut world, 5.5, "A", false);
     at(&mut world, 9.0);
@@ -205,6 +206,17 @@ fn a_group_that_began_while_the_clock_was_ahead_waits_no_longer_than_others() {
         at(&mut world, 55.0);
         assert_eq!(told(&world), ["51.5 A"], "{fails_over}");
     }
+}
+
+#[test]
+fn a_silence_that_expired_while_the_clock_was_ahead_mutes_again() {
+    let mut world = World::new(HOURLY);
+    silence(&mut world, 1.0, "alertname=A", 60);
+    post(&mut world, 100.0, "A", false);
+    world.now_ms -= 90_000;
+    world.happen();
+    at(&mut world, 50.0);
+    assert_eq!(told(&world), [""; 0]);
 }
 
 #[test]

@@ -47,7 +47,9 @@ fn a_mail_about_very_many_alerts_is_about_some_of_them() {
     let first = notification.alerts.remove(0);
     let alert = |number: usize| {
         let mut alert = first.clone();
-        alert.alert.labels.extend((0..12).map(|label| (format!("label_{label}"), format!("value {number} of {label}"))));
+        std::sync::Arc::make_mut(&mut alert.alert)
+            .labels
+            .extend((0..12).map(|label| (format!("label_{label}"), format!("value {number} of {label}"))));
         alert.firing = number % 100 == 7;
         alert
     };

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use alerting::manager::api::{Parameters, Server, Write, read, write};
 use serde_json::Value;
 
 use crate::scenario_file::{self, Ids, Received, Scenario, millis, posted_alerts};
@@ -68,20 +67,13 @@ impl Run {
             return;
         } else {
             let path = self.ids.filled(step["get"].as_str().unwrap());
-            let (path, query) = path.split_once('?').unwrap_or((&path, ""));
-            let (path, parameters) = (path.strip_prefix("/api/v2").unwrap(), Parameters::parse(query));
-            let reply = read(&self.world.manager, &Server::default(), path, &parameters, self.world.now_ms);
-            (reply.status, reply.body.unwrap_or_default())
+            self.world.get(path.strip_prefix("/api/v2").unwrap())
         };
         self.ids.check_answer(step, status, &body).unwrap_or_else(|problem| panic!("{problem}"));
     }
 
     fn write(&mut self, method: &str, path: &str, body: &Value) -> (u16, Value) {
-        let (body, random) = (body.to_string(), self.world.random());
-        let call = Write { method, path, content_type: Some("application/json"), body: body.as_bytes() };
-        let reply = call.read().map_or_else(|refusal| refusal, |change| write(&mut self.world.manager, change, random, self.world.now_ms));
-        self.world.commit();
-        (reply.status, reply.body.unwrap_or_default())
+        self.world.call("scenario", method, path, body)
     }
 }
 

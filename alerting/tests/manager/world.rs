@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use alerting::manager::api::{Parameters, Reply, Server, Write, read, write};
 use alerting::manager::config::Config;
 use alerting::manager::notification::{Notification, NotificationId};
 use alerting::manager::receivers::exchange::{Answer, HttpAnswer, Request, Step};
 use alerting::manager::receivers::step;
-use alerting::manager::{Manager, Outcome, Setup, default_templates};
+use alerting::manager::{Manager, Outcome, Sender, Setup, default_templates};
+use serde_json::Value;
 
 use crate::scenario_file::{Received, Trouble};
 
@@ -25,7 +27,9 @@ pub struct World {
     /// Answers under way: when they arrive, and to which notification.
     answers: Vec<(i64, NotificationId, Outcome)>,
     setup: Setup,
-    silences: u8,
+    silences: u32,
+    /// Bytes of all keys and values that were committed.
+    pub written: usize,
 }
 
 /// The setup of a configuration in which `${sink}/NAME` is the address of a receiver.
@@ -35,22 +39,44 @@ pub fn setup(config: &str) -> Setup {
     Setup { config: Arc::new(config), templates, external_url: "http://tern.test".into() }
 }
 
+fn status_and_body(reply: Reply) -> (u16, Value) {
+    (reply.status, reply.body.map_or(Value::Null, |body| serde_json::from_slice(&body).unwrap()))
+}
+
 impl World {
     pub fn new(config: &str) -> Self {
         let setup = setup(config);
         let (troubles, store) = (BTreeMap::new(), BTreeMap::new());
         let manager = Manager::new(setup.clone(), START_MS);
-        World { now_ms: START_MS, manager, store, troubles, received: Vec::new(), answers: Vec::new(), setup, silences: 0 }
+        World { now_ms: START_MS, manager, store, troubles, received: Vec::new(), answers: Vec::new(), setup, silences: 0, written: 0 }
     }
 
     pub fn random(&mut self) -> [u8; 16] {
         self.silences += 1;
-        [self.silences; 16]
+        (u128::from(self.silences) << 96).to_be_bytes()
+    }
+
+    /// Changes something by the API and commits it. Answers status and body.
+    pub fn call(&mut self, sender: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
+        let (body, random) = (body.to_string(), self.random());
+        let call = Write { method, path, content_type: Some("application/json"), body: body.as_bytes(), sender: Sender::client(sender) };
+        let reply = call.read().map(|mut change| {
+            std::iter::repeat_with(|| write(&mut self.manager, &mut change, random, self.now_ms)).flatten().next().unwrap()
+        });
+        self.commit();
+        status_and_body(reply.unwrap_or_else(|refusal| refusal))
+    }
+
+    /// A GET of a path below `/api/v2`, with its query.
+    pub fn get(&self, path: &str) -> (u16, Value) {
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        status_and_body(read(&self.manager.snapshot(), &Server::default(), path, &Parameters::parse(query), self.now_ms))
     }
 
     pub fn commit(&mut self) {
         for change in self.manager.changes() {
             assert!(change.value.as_ref().is_none_or(|value| value.len() < 1 << 20));
+            self.written += change.key.len() + change.value.as_ref().map_or(0, Vec::len);
             match change.value {
                 Some(value) => drop(self.store.insert(change.key, value)),
                 None => drop(self.store.remove(&change.key)),

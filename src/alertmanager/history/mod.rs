@@ -1,103 +1,100 @@
 //! The history: every episode of an alert, and who was told about it with what result.
 //!
-//! The leader notes events: an alert begins, it ends, somebody is told. They are kept in pieces of the store that are named by the time at
-//! which they begin, so a write costs one small document, and what is old goes by its name. Whoever asks puts episodes together again.
+//! The leader notes events: an alert begins, it ends, somebody is told. A write costs what its new events weigh, and what is old goes by its
+//! name ([`event`]). Whoever asks puts episodes together again ([`episodes`]).
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+mod event;
+mod episodes;
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use alerting::manager::Manager;
-use alerting::manager::labels::LabelSet;
-use alerting::manager::matcher::{AlertMatcher, all_match};
+use alerting::manager::alert::Alert;
+use alerting::manager::labels::pairs_bytes;
+use alerting::manager::notification::Notification;
 use alerting::manager::routing::shown;
 use alerting::manager::told::Fingerprints;
 use raft::meta::kv::KvChange;
-use serde::{Deserialize, Serialize};
 
-use super::store::HISTORY;
+pub use self::episodes::{Episode, Question, episodes};
+pub use self::event::{Told, ToldResult};
+
+use self::event::{Addressee, Event, ToldAlerts, documents, part_key, piece_key};
 
 /// A piece is closed from this size on.
 const PIECE_BYTES: usize = 32 << 10;
-/// The oldest pieces go first.
-const PIECES_MAX: usize = 512;
+/// All pieces together; the oldest go first.
+const BYTES_MAX: usize = 16 << 20;
 /// Alerts of one notification that are remembered.
 const ALERTS_MAX: usize = 20_000;
+/// Bytes of a group's key that are remembered.
+const ROUTE_BYTES_MAX: usize = 1 << 10;
 /// Old pieces that go at once. Alerts that still fire are noted anew, so this must come to an end.
 const FORGOTTEN_AT_ONCE: usize = 10;
-/// The newest notifications of an episode that are shown.
-const NOTIFICATIONS_MAX: usize = 1000;
-
-/// Something that happened. Times are Unix milliseconds.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "event", rename_all = "snake_case")]
-pub enum Event {
-    Began { at_ms: i64, alert: u64, labels: LabelSet },
-    Ended { at_ms: i64, alert: u64 },
-    Told(Told),
-}
-
-/// An attempt to notify, or several in a row that failed alike.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Told {
-    pub at_ms: i64,
-    pub firing: Fingerprints,
-    pub resolved: Fingerprints,
-    /// The key of the group: the matchers that led there, and its labels.
-    pub route: String,
-    pub receiver: String,
-    /// Such as `webhook[0]`.
-    pub integration: String,
-    pub reason: String,
-    /// The idempotency key.
-    pub key: String,
-    pub attempts: u32,
-    pub result: ToldResult,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub error: String,
-    /// When this integration hears of the group again.
-    pub next_ms: Option<i64>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ToldResult {
-    Delivered,
-    /// It is tried again.
-    Failed,
-    /// It is not tried again before the next flush.
-    Refused,
-}
+/// Bytes of events that one look at the alerts notes, about; the next one goes on.
+const OBSERVED_BYTES_MAX: usize = 2 << 20;
+/// A notification about more alerts than this is noted as a difference to the one before.
+const FEW_ALERTS: usize = 32;
+/// Differences can't be read once the full list before them is forgotten. So that is written again after this time, or these bytes.
+const FULL_LIST_MS: i64 = 86_400_000;
+const FULL_LIST_BYTES: usize = BYTES_MAX / 8;
 
 /// What the leader has of the history: the piece that is being written, and which alerts fire.
 #[derive(Default)]
 pub struct History {
-    /// When each piece begins; the last one is open.
-    pieces: Vec<i64>,
-    events: Vec<Event>,
-    bytes: usize,
+    /// When each closed piece begins, and its bytes.
+    pieces: VecDeque<(i64, usize)>,
+    open: Option<OpenPiece>,
     /// Alerts that fire, with the piece that knows their labels.
     firing: BTreeMap<u64, i64>,
-    changed: bool,
-    /// Pieces that became full since the last write, and those that are too old.
-    closed: Vec<(i64, Vec<Event>)>,
-    removed: Vec<i64>,
+    /// The last notifications of large groups.
+    told: HashMap<Addressee, LastTold>,
+    /// Bytes of all events that this leader has noted.
+    noted_bytes: usize,
+    changes: Vec<KvChange>,
+}
+
+#[derive(Default)]
+struct OpenPiece {
+    begins_ms: i64,
+    events: Vec<Event>,
+    /// Of its parts, written or not.
+    bytes: usize,
+    parts: usize,
+    /// The events of the next part, as JSON.
+    unwritten: Vec<Vec<u8>>,
+}
+
+struct LastTold {
+    alerts: ToldAlerts,
+    /// The time and [`History::noted_bytes`] when its alerts were last listed in full.
+    listed: (i64, usize),
 }
 
 impl History {
     /// Goes on where another leader ended. A piece that can't be read is left alone.
-    pub fn load<'a>(pieces: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> History {
+    pub fn load<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> History {
         let mut history = History::default();
-        for (key, value) in pieces {
-            let Some(begins_ms) = begin_of(key) else { continue };
-            history.events = read(key, value);
-            history.bytes = value.len();
-            history.pieces.push(begins_ms);
-            for event in &history.events {
+        for document in documents(stored) {
+            let (begins_ms, events) = (document.begins_ms, document.events());
+            for event in &events {
                 match event {
                     Event::Began { alert, .. } => drop(history.firing.insert(*alert, begins_ms)),
                     Event::Ended { alert, .. } => drop(history.firing.remove(alert)),
                     Event::Told(_) => {}
                 }
+            }
+            if history.open.as_ref().is_some_and(|open| open.begins_ms != begins_ms) {
+                history.close();
+            }
+            if document.is_obsolete {
+                history.changes.push(KvChange::Delete { key: document.key.to_owned() });
+            } else if document.is_part {
+                let open = history.open.get_or_insert_with(|| OpenPiece { begins_ms, ..OpenPiece::default() });
+                (open.bytes, open.parts) = (open.bytes + document.value.len(), open.parts + 1);
+                open.events.extend(events);
+            } else {
+                history.pieces.push_back((begins_ms, document.value.len()));
             }
         }
         history
@@ -105,43 +102,69 @@ impl History {
 
     /// Notes which alerts have begun and ended since the last call, and forgets what happened before `oldest_ms`.
     pub fn observe(&mut self, manager: &Manager, oldest_ms: i64, now_ms: i64) {
-        let mut over = self.firing.clone();
+        let (mut begun, mut ended) = (Vec::new(), Vec::new());
+        let mut known = self.firing.keys().copied().peekable();
         for (fingerprint, alert) in manager.alerts() {
-            if alert.is_resolved(now_ms) {
-                if over.remove(&fingerprint).is_some() {
-                    self.end(fingerprint, alert.ends_ms);
-                }
-            } else if over.remove(&fingerprint).is_none() {
-                self.begin(fingerprint, alert.starts_ms, &alert.labels, now_ms);
+            while let Some(gone) = known.next_if(|known| *known < fingerprint) {
+                ended.push((gone, now_ms));
+            }
+            match (known.next_if_eq(&fingerprint).is_some(), alert.is_resolved(now_ms)) {
+                (true, true) => ended.push((fingerprint, alert.ends_ms)),
+                (false, false) => begun.push((fingerprint, alert)),
+                _ => {}
             }
         }
-        for fingerprint in over.into_keys() {
-            self.end(fingerprint, now_ms);
+        ended.extend(known.map(|gone| (gone, now_ms)));
+        for (alert, at_ms) in ended {
+            self.firing.remove(&alert);
+            self.add(Event::Ended { at_ms, alert }, now_ms);
+        }
+        // Small alerts first: a flood of large ones must not hold them up.
+        begun.sort_by_cached_key(|(_, alert)| alert.labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>());
+        let until = self.noted_bytes + OBSERVED_BYTES_MAX;
+        for (fingerprint, alert) in begun {
+            if self.noted_bytes < until {
+                self.begin(fingerprint, alert, now_ms);
+            }
         }
         self.forget(manager, oldest_ms, now_ms);
     }
 
-    fn begin(&mut self, alert: u64, at_ms: i64, labels: &LabelSet, now_ms: i64) {
-        let piece = self.add(Event::Began { at_ms, alert, labels: shown(labels) }, now_ms);
-        self.firing.insert(alert, piece);
+    fn begin(&mut self, fingerprint: u64, alert: &Alert, now_ms: i64) {
+        let piece = self.add(Event::Began { at_ms: alert.starts_ms, alert: fingerprint, labels: shown(&alert.labels) }, now_ms);
+        self.firing.insert(fingerprint, piece);
     }
 
-    fn end(&mut self, alert: u64, at_ms: i64) {
-        self.firing.remove(&alert);
-        self.add(Event::Ended { at_ms, alert }, at_ms);
-    }
-
-    pub fn told(&mut self, mut told: Told) {
-        for alerts in [&mut told.firing, &mut told.resolved] {
-            if let Some(first) = alerts.0.iter().nth(ALERTS_MAX).copied() {
-                alerts.0.split_off(&first);
+    /// Notes the beginnings of alerts that are about to be told, if no look has reached them yet.
+    pub fn note_notified(&mut self, manager: &Manager, notifications: &[Notification], now_ms: i64) {
+        for notified in notifications.iter().flat_map(|notification| &notification.alerts) {
+            if notified.firing
+                && !self.firing.contains_key(&notified.fingerprint)
+                && let Some(alert) = manager.alert(notified.fingerprint).filter(|alert| !alert.is_resolved(now_ms))
+            {
+                self.begin(notified.fingerprint, alert, now_ms);
             }
         }
-        let same = |event: &&mut Event| matches!(event, Event::Told(known) if known.key == told.key && known.result == ToldResult::Failed);
-        if let Some(Event::Told(known)) = self.events.iter_mut().rev().find(same) {
-            *known = told;
-            self.changed = true;
-            return;
+    }
+
+    /// Notes an attempt to notify.
+    pub fn told(&mut self, mut told: Told) {
+        told.route.truncate((0..=ROUTE_BYTES_MAX).rev().find(|end| told.route.is_char_boundary(*end)).unwrap_or(0));
+        let mut alerts = told.take_alerts();
+        for alerts in &mut alerts {
+            if let Some(first) = alerts.iter().nth(ALERTS_MAX).copied() {
+                alerts.split_off(&first);
+            }
+        }
+        let count = |alerts: &ToldAlerts| alerts[0].len() + alerts[1].len();
+        let before = self.told.remove(&told.addressee());
+        let difference = before.map(|before| ([&alerts[0] ^ &before.alerts[0], &alerts[1] ^ &before.alerts[1]], before.listed));
+        let difference = difference.filter(|(difference, _)| count(difference) < count(&alerts));
+        told.is_difference = difference.is_some();
+        let ([firing, resolved], listed) = difference.unwrap_or_else(|| (alerts.clone(), (told.at_ms, self.noted_bytes)));
+        (told.firing, told.resolved) = (Fingerprints(firing), Fingerprints(resolved));
+        if count(&alerts) > FEW_ALERTS {
+            self.told.insert(told.addressee(), LastTold { alerts, listed });
         }
         let now_ms = told.at_ms;
         self.add(Event::Told(told), now_ms);
@@ -149,133 +172,92 @@ impl History {
 
     /// Adds an event and answers the piece that has it.
     fn add(&mut self, event: Event, now_ms: i64) -> i64 {
-        let last = self.pieces.last().copied();
-        let piece = match last.filter(|_| self.bytes < PIECE_BYTES) {
-            Some(piece) => piece,
-            None => {
-                if let Some(full) = last.filter(|_| self.changed) {
-                    self.closed.push((full, std::mem::take(&mut self.events)));
-                }
-                // Pieces have names of their own, also when the clock was set back.
-                let begins_ms = last.map_or(now_ms, |last| now_ms.max(last + 1));
-                self.pieces.push(begins_ms);
-                (self.events, self.bytes) = (Vec::new(), 0);
-                begins_ms
-            }
-        };
-        self.bytes += serde_json::to_vec(&event).map_or(0, |bytes| bytes.len());
-        self.events.push(event);
-        self.changed = true;
-        piece
+        if self.open.as_ref().is_some_and(|open| open.bytes >= PIECE_BYTES) {
+            self.close();
+        }
+        // Pieces have names of their own, also when the clock was set back.
+        let begins_ms = self.pieces.back().map_or(now_ms, |(last_ms, _)| now_ms.max(last_ms + 1));
+        let open = self.open.get_or_insert_with(|| OpenPiece { begins_ms, ..OpenPiece::default() });
+        // Invariant: maps with text as keys can always be written as JSON.
+        let json = serde_json::to_vec(&event).unwrap_or_default();
+        (open.bytes, self.noted_bytes) = (open.bytes + json.len(), self.noted_bytes + json.len());
+        open.unwritten.push(json);
+        open.push(event);
+        open.begins_ms
+    }
+
+    /// Writes the open piece as a whole, and then removes its parts.
+    fn close(&mut self) {
+        let Some(open) = self.open.take() else { return };
+        let value = serde_json::to_vec(&open.events).unwrap_or_default();
+        self.pieces.push_back((open.begins_ms, value.len()));
+        self.changes.push(KvChange::Put { key: piece_key(open.begins_ms), value });
+        self.changes.extend((0..open.parts).map(|number| KvChange::Delete { key: part_key(open.begins_ms, number) }));
     }
 
     fn forget(&mut self, manager: &Manager, oldest_ms: i64, now_ms: i64) {
-        let is_old = |pieces: &[i64]| pieces.len() > PIECES_MAX || pieces.get(1).is_some_and(|next| *next < oldest_ms);
-        for _ in 0..FORGOTTEN_AT_ONCE {
-            if !is_old(&self.pieces) {
-                return;
+        let noted_bytes = self.noted_bytes;
+        self.told.retain(|_, last| now_ms - last.listed.0 < FULL_LIST_MS && noted_bytes - last.listed.1 < FULL_LIST_BYTES);
+        let mut bytes: usize = self.pieces.iter().map(|(_, bytes)| bytes).sum();
+        let mut forgotten = Vec::new();
+        while let Some((piece, piece_bytes)) = self.pieces.front().copied() {
+            let next_ms = self.pieces.get(1).map(|(next_ms, _)| *next_ms).or(self.open.as_ref().map(|open| open.begins_ms));
+            let is_old = next_ms.is_some_and(|next_ms| next_ms < oldest_ms) && forgotten.len() < FORGOTTEN_AT_ONCE;
+            if bytes <= BYTES_MAX && !is_old {
+                break;
             }
-            let piece = self.pieces.remove(0);
-            self.removed.push(piece);
-            // What still fires begins in a newer piece from now on.
-            let firing: Vec<u64> = self.firing.iter().filter(|(_, begun)| **begun == piece).map(|(alert, _)| *alert).collect();
-            for (fingerprint, alert) in manager.alerts().filter(|(fingerprint, _)| firing.binary_search(fingerprint).is_ok()) {
-                self.begin(fingerprint, alert.starts_ms, &alert.labels, now_ms);
+            bytes -= piece_bytes;
+            self.pieces.pop_front();
+            self.changes.push(KvChange::Delete { key: piece_key(piece) });
+            forgotten.push(piece);
+        }
+        let Some(newest_forgotten) = forgotten.last().copied() else { return };
+        // What still fires begins in a newer piece from now on, unless it is so much that it would push itself out again and again.
+        let firing = || manager.alerts().filter(|(_, alert)| !alert.is_resolved(now_ms));
+        if firing().map(|(_, alert)| pairs_bytes(&alert.labels) + 64).sum::<usize>() <= BYTES_MAX / 2 {
+            for (fingerprint, alert) in firing() {
+                if self.firing.get(&fingerprint).is_some_and(|piece| *piece <= newest_forgotten) {
+                    self.begin(fingerprint, alert, now_ms);
+                }
             }
         }
     }
 
     /// What the store has to write since the last call.
     pub fn changes(&mut self) -> Vec<KvChange> {
-        let key = |begins_ms: i64| format!("{HISTORY}{begins_ms:016x}");
-        // Invariant: maps with text as keys can always be written as JSON.
-        let put = |piece, events: &Vec<Event>| KvChange::Put { key: key(piece), value: serde_json::to_vec(events).unwrap_or_default() };
-        let mut changes: Vec<KvChange> = self.closed.drain(..).map(|(piece, events)| put(piece, &events)).collect();
-        if let Some(piece) = self.pieces.last().filter(|_| std::mem::take(&mut self.changed)) {
-            changes.push(put(*piece, &self.events));
+        if let Some(open) = self.open.as_mut().filter(|open| !open.unwritten.is_empty()) {
+            let value = [&b"["[..], &std::mem::take(&mut open.unwritten).join(&b','), b"]"].concat();
+            self.changes.push(KvChange::Put { key: part_key(open.begins_ms, open.parts), value });
+            open.parts += 1;
         }
-        changes.extend(self.removed.drain(..).map(|piece| KvChange::Delete { key: key(piece) }));
-        changes
+        std::mem::take(&mut self.changes)
     }
 }
 
-fn begin_of(key: &str) -> Option<i64> {
-    i64::from_str_radix(key.strip_prefix(HISTORY)?, 16).ok()
-}
-
-fn read(key: &str, value: &[u8]) -> Vec<Event> {
-    serde_json::from_slice(value).unwrap_or_else(|error| {
-        tracing::warn!(key, %error, "a piece of the history of alerts can't be read");
-        Vec::new()
-    })
-}
-
-/// One time that an alert fired.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Episode {
-    pub alert: u64,
-    pub labels: LabelSet,
-    pub began_ms: i64,
-    pub ended_ms: Option<i64>,
-    /// Whether each told that it fires, in order of time.
-    pub notifications: Vec<(bool, Arc<Told>)>,
-}
-
-/// Which episodes are asked for.
-#[derive(Clone, Debug)]
-pub struct Question {
-    /// Those that overlap this time, both ends included.
-    pub start_ms: i64,
-    pub end_ms: i64,
-    pub matchers: Vec<AlertMatcher>,
-    pub limit: usize,
-}
-
-/// Puts episodes together from pieces in their order; the newest episode comes first.
-pub fn episodes<'a>(pieces: impl IntoIterator<Item = (&'a str, &'a [u8])>, question: &Question) -> Vec<Episode> {
-    let mut found: Vec<Episode> = Vec::new();
-    // The last episode of each alert that is asked for.
-    let mut latest: BTreeMap<u64, usize> = BTreeMap::new();
-    for event in pieces.into_iter().flat_map(|(key, value)| read(key, value)) {
-        match event {
-            Event::Began { at_ms, alert, labels } => {
-                // One that fires for longer than the history goes back is noted again.
-                let goes_on = latest.get(&alert).is_some_and(|index| found[*index].ended_ms.is_none());
-                if !goes_on && all_match(&question.matchers, &labels) {
-                    latest.insert(alert, found.len());
-                    found.push(Episode { alert, labels, began_ms: at_ms, ended_ms: None, notifications: Vec::new() });
-                }
-            }
-            Event::Ended { at_ms, alert } => {
-                if let Some(index) = latest.get(&alert) {
-                    // Whoever sends the end may say that it was before the beginning.
-                    found[*index].ended_ms = Some(at_ms.max(found[*index].began_ms));
-                }
-            }
-            Event::Told(told) => {
-                let alerts = told.firing.0.iter().map(|alert| (*alert, true)).chain(told.resolved.0.iter().map(|alert| (*alert, false)));
-                let brief = Arc::new(Told { firing: Fingerprints::default(), resolved: Fingerprints::default(), ..told.clone() });
-                for (alert, firing) in alerts {
-                    if let Some(index) = latest.get(&alert) {
-                        let notifications = &mut found[*index].notifications;
-                        if notifications.len() >= NOTIFICATIONS_MAX {
-                            notifications.remove(0);
-                        }
-                        notifications.push((firing, Arc::clone(&brief)));
-                    }
-                }
-            }
-        }
+impl OpenPiece {
+    /// A further attempt takes the place of one that failed. It is about the same alerts.
+    fn push(&mut self, event: Event) {
+        let Event::Told(told) = event else { return self.events.push(event) };
+        let last = self.events.iter_mut().rev().find_map(|event| match event {
+            Event::Told(known) if known.route == told.route && known.addressee() == told.addressee() => Some(known),
+            _ => None,
+        });
+        let is_same = |known: &Told| match told.is_difference {
+            true => told.firing.0.is_empty() && told.resolved.0.is_empty(),
+            false => !known.is_difference && (&known.firing, &known.resolved) == (&told.firing, &told.resolved),
+        };
+        let Some(known) = last.filter(|known| known.is_retried_by(&told) && is_same(known)) else {
+            return self.events.push(Event::Told(told));
+        };
+        let [firing, resolved] = known.take_alerts().map(Fingerprints);
+        *known = Told { firing, resolved, is_difference: known.is_difference, ..told };
     }
-    found.retain(|episode| episode.began_ms <= question.end_ms && episode.ended_ms.is_none_or(|ended_ms| ended_ms >= question.start_ms));
-    found.sort_by_key(|episode| std::cmp::Reverse(episode.began_ms));
-    found.truncate(question.limit);
-    found
 }
 
 #[cfg(test)]
 mod tests {
     use alerting::manager::alert::PostedAlert;
+    use alerting::manager::labels::LabelSet;
     use alerting::manager::{Setup, default_templates};
 
     use super::super::configuration::Configuration;
@@ -303,6 +285,7 @@ mod tests {
             at_ms,
             firing,
             resolved,
+            is_difference: false,
             route,
             receiver,
             integration,
@@ -315,19 +298,22 @@ mod tests {
         }
     }
 
-    /// What the store has after a commit.
-    fn commit(history: &mut History, store: &mut BTreeMap<String, Vec<u8>>) {
-        for change in history.changes() {
+    /// Changes the store as a commit does, and answers the bytes of the values.
+    fn commit(history: &mut History, store: &mut BTreeMap<String, Vec<u8>>) -> usize {
+        let changes = history.changes();
+        let bytes = changes.iter().map(|change| if let KvChange::Put { value, .. } = change { value.len() } else { 0 }).sum();
+        for change in changes {
             match change {
                 KvChange::Put { key, value } => drop(store.insert(key, value)),
                 KvChange::Delete { key } => drop(store.remove(&key)),
             }
         }
+        bytes
     }
 
     fn list(store: &BTreeMap<String, Vec<u8>>) -> Vec<Episode> {
         let question = Question { start_ms: 0, end_ms: i64::MAX, matchers: Vec::new(), limit: 1000 };
-        episodes(store.iter().map(|(key, value)| (key.as_str(), value.as_slice())), &question)
+        episodes(store.iter().map(|(key, value)| (key.as_str(), value.as_slice())), &question).expect("no matchers")
     }
 
     #[test]
@@ -354,6 +340,42 @@ mod tests {
     }
 
     #[test]
+    fn one_more_alert_of_a_large_group_costs_what_it_weighs() {
+        let (mut manager, mut store, mut history) = (manager(), BTreeMap::new(), History::default());
+        (0..2000).for_each(|number| post(&mut manager, &format!("A{number}"), DAY_MS, 1_000));
+        let mut written = Vec::new();
+        for round in 0..200 {
+            let now_ms = 2_000 + round;
+            post(&mut manager, &format!("B{round}"), DAY_MS, now_ms);
+            history.observe(&manager, 0, now_ms);
+            for result in [ToldResult::Failed, ToldResult::Delivered] {
+                let firing = manager.alerts().map(|(fingerprint, _)| fingerprint).collect();
+                history.told(Told { firing, key: round.to_string(), ..told(0, now_ms, result) });
+                written.push(commit(&mut history, &mut store));
+            }
+        }
+        let bytes_per_alert = written[2..].iter().sum::<usize>() / 199;
+        assert!(bytes_per_alert < 1500, "{bytes_per_alert}");
+        let found = list(&store);
+        let counts: Vec<usize> = found.iter().take(5).map(|episode| episode.notifications.len()).collect();
+        assert_eq!(counts, [1, 2, 3, 4, 5]);
+        assert!(found.iter().flat_map(|episode| &episode.notifications).all(|(_, told)| told.result == ToldResult::Delivered));
+    }
+
+    #[test]
+    fn alerts_that_outweigh_the_history_are_not_written_again_and_again() {
+        let (mut manager, mut store, mut history) = (manager(), BTreeMap::new(), History::default());
+        (0..400).for_each(|number| post(&mut manager, &format!("{number}{}", "x".repeat(50_000)), DAY_MS, 1_000));
+        let mut look = |second: i64| {
+            history.observe(&manager, 0, second * 1000);
+            commit(&mut history, &mut store)
+        };
+        let written: Vec<usize> = (1..15).map(&mut look).collect();
+        assert_eq!(written.last(), Some(&0), "{written:?}");
+        assert!(store.values().map(Vec::len).sum::<usize>() < BYTES_MAX + 100_000);
+    }
+
+    #[test]
     fn old_pieces_go_and_what_fires_stays_known() {
         let (mut manager, mut store, mut history) = (manager(), BTreeMap::new(), History::default());
         post(&mut manager, "A", i64::MAX / 2, 1_000);
@@ -366,7 +388,7 @@ mod tests {
             }
         }
         assert!(store.values().all(|piece| piece.len() < PIECE_BYTES + 1000));
-        let oldest = begin_of(store.keys().next().expect("some")).expect("a time");
+        let oldest = documents(store.keys().map(|key| (key.as_str(), &[][..]))).next().expect("some").begins_ms;
         assert!(oldest >= 5 * DAY_MS, "{oldest}");
         let found = list(&store);
         assert_eq!((found.len(), found[0].began_ms), (1, 1_000));

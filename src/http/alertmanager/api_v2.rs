@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Extension, Path, RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use proto::alerting::{ApiAnswer, ApiCall};
 use serde_json::json;
 
+use crate::auth::Identity;
 use crate::http::App;
 use crate::http::failure::add_retry_after;
 use crate::http::transport::body;
+use crate::http::transport::client::ClientAddress;
 
 /// Prometheus sends 256 alerts at once.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -23,14 +25,23 @@ pub async fn read(State(app): State<Arc<App>>, Path(path): Path<String>, RawQuer
 }
 
 /// Every other method.
-pub async fn write(State(app): State<Arc<App>>, Path(path): Path<String>, method: Method, headers: HeaderMap, body: Body) -> Response {
+pub async fn write(
+    State(app): State<Arc<App>>,
+    Path(path): Path<String>,
+    client: ClientAddress,
+    identity: Option<Extension<Identity>>,
+    method: Method,
+    headers: HeaderMap,
+    body: Body,
+) -> Response {
     let body = match body::read(body, BODY_BYTES_MAX, app.settings.web.read_timeout).await {
         Ok(body) => body,
         Err(error) => return refusal(StatusCode::BAD_REQUEST, &format!("read the body, of at most {BODY_BYTES_MAX} bytes: {error}")),
     };
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).map(str::to_string);
     let random = rand::random::<[u8; 16]>().to_vec().into();
-    let call = ApiCall { method: method.to_string(), path: format!("/{path}"), query: String::new(), content_type, body, random };
+    let sender = format!("{:?} {:?}", identity.map(|identity| identity.0.name), client.0.map(|address| address.ip()));
+    let call = ApiCall { method: method.to_string(), path: format!("/{path}"), query: String::new(), content_type, body, random, sender };
     answer(&app, call).await
 }
 

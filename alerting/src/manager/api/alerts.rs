@@ -1,146 +1,192 @@
 //! `/alerts` and `/alerts/groups`.
 
-use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::manager::alert::{Alert, PostedAlert};
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+
+use crate::manager::alert::PostedAlert;
 use crate::manager::config::integration::Settings;
-use crate::manager::group::Group;
-use crate::manager::labels::{LabelSet, fingerprint, label_order, notification_order};
-use crate::manager::matcher::{AlertMatcher, all_match};
-use crate::manager::notification::{Notification, NotificationId, NotifiedAlert, World};
-use crate::manager::routing::shown;
+use crate::manager::documents::AlertRecord;
+use crate::manager::intake::Batch;
+use crate::manager::labels::{LabelSet, notification_order};
+use crate::manager::matcher::all_match_within;
+use crate::manager::notification::{Notification, NotificationId, World, notified_alerts};
+use crate::manager::routing::{NOTIFY_LABEL, Node};
+use crate::manager::silence::Slots;
+use crate::manager::snapshot::Snapshot;
 use crate::manager::state::Manager;
 use crate::manager::told::Reason;
 
-use super::reply::{Parameters, Reply};
+use super::reply::{Parameters, Reply, filter_work};
 use super::schema::{Object, parse, time_text};
 
-/// What mutes an alert now.
-struct Muting {
-    silenced_by: Vec<String>,
-    inhibited_by: Vec<String>,
+/// Silences, and inhibiting alerts, that are named for one alert. Thousands may mute each of thousands.
+const MUTING_MAX: usize = 20;
+
+/// A snapshot at the time of a call.
+struct Listing<'a> {
+    snapshot: &'a Snapshot,
+    active: Slots,
+    now_ms: i64,
+    /// For each node of the routing tree, whether its receiver is asked for.
+    wanted_nodes: Vec<bool>,
 }
 
-/// The parameters that both calls have.
-struct Filter<'p> {
-    matchers: &'p [AlertMatcher],
-    active: bool,
-    silenced: bool,
-    inhibited: bool,
+/// An alert as it is listed.
+#[derive(Clone, Copy)]
+struct Shown<'a> {
+    listing: &'a Listing<'a>,
+    fingerprint: u64,
+    record: &'a AlertRecord,
+    /// The time intervals that mute the group in which it is listed.
+    muted_by: &'a [String],
 }
 
-impl<'p> Filter<'p> {
-    fn read(parameters: &'p Parameters) -> Result<Self, Reply> {
-        let flag = |name| parameters.flag(name);
-        Ok(Filter { matchers: parameters.filter()?, active: flag("active"), silenced: flag("silenced"), inhibited: flag("inhibited") })
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Status<'a> {
+    inhibited_by: BTreeSet<String>,
+    muted_by: &'a [String],
+    silenced_by: BTreeSet<&'a str>,
+    state: &'static str,
+}
+
+#[derive(Serialize)]
+struct Receiver<'a> {
+    name: &'a str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ShownGroup<'a> {
+    alerts: Vec<Shown<'a>>,
+    labels: Pairs<'a>,
+    receiver: Receiver<'a>,
+    route_labels: LabelSet,
+}
+
+/// Labels in the order of their names.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Pairs<'a>(Vec<(&'a String, &'a String)>);
+
+impl Serialize for Pairs<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().copied())
+    }
+}
+
+impl<'a> Listing<'a> {
+    fn new(snapshot: &'a Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Self, Reply> {
+        // A wrong filter is reported before a wrong receiver.
+        parameters.filter()?;
+        let wanted = parameters.receivers()?;
+        let receivers = snapshot.setup.config.receivers.iter().filter(|receiver| wanted.takes(&receiver.name, &receiver.labels));
+        let receivers: BTreeSet<&String> = receivers.map(|receiver| &receiver.name).collect();
+        let wanted_nodes = snapshot.tree.nodes().iter().map(|node| receivers.contains(&node.receiver)).collect();
+        Ok(Listing { snapshot, active: snapshot.silences.active(now_ms), now_ms, wanted_nodes })
     }
 
-    /// What mutes the alert, if the alert is asked for.
-    fn take(&self, manager: &Manager, alert: &Alert, now_ms: i64) -> Option<Muting> {
-        if alert.is_resolved(now_ms) || !all_match(self.matchers, &alert.labels) {
-            return None;
+    /// The alerts that fire and are asked for, by fingerprint.
+    fn alerts(&self, parameters: &Parameters) -> Result<Vec<Shown<'_>>, Reply> {
+        let [active, silenced, inhibited] = ["active", "silenced", "inhibited"].map(|name| parameters.flag(name));
+        let (matchers, mut work, mut found) = (parameters.filter()?, filter_work(), Vec::new());
+        for (fingerprint, record) in self.snapshot.alerts.iter().filter(|(_, record)| !record.alert.is_resolved(self.now_ms)) {
+            let is_silenced = self.snapshot.silenced_by(record, &self.active).next().is_some();
+            let is_inhibited = self.snapshot.is_inhibited(record, self.now_ms);
+            let wanted = (active || is_silenced || is_inhibited) && (silenced || !is_silenced) && (inhibited || !is_inhibited);
+            let is_routed = record.routes.iter().any(|node| self.wanted_nodes[*node]);
+            if wanted && is_routed && all_match_within(matchers, &record.alert.labels, &mut work)? {
+                found.push(Shown { listing: self, fingerprint: *fingerprint, record, muted_by: &[] });
+            }
         }
-        let inhibited_by = manager.inhibited_by(&alert.labels, now_ms);
-        let muting = Muting {
-            silenced_by: manager.silenced_by(&alert.labels, now_ms),
-            inhibited_by: inhibited_by.iter().map(|fingerprint| format!("{fingerprint:016x}")).collect(),
-        };
-        let is_active = muting.silenced_by.is_empty() && muting.inhibited_by.is_empty();
-        let wanted = (self.active || !is_active)
-            && (self.silenced || muting.silenced_by.is_empty())
-            && (self.inhibited || muting.inhibited_by.is_empty());
-        wanted.then_some(muting)
+        Ok(found)
     }
 }
 
-fn alert_json(alert: &Alert, muting: &Muting, muted_by: &[String], receivers: &[&str]) -> Value {
-    let is_active = muting.silenced_by.is_empty() && muting.inhibited_by.is_empty() && muted_by.is_empty();
-    json!({
-        "labels": shown(&alert.labels),
-        "annotations": alert.annotations,
-        "startsAt": time_text(alert.starts_ms),
-        "endsAt": time_text(alert.ends_ms),
-        "updatedAt": time_text(alert.updated_ms),
-        "generatorURL": alert.generator_url,
-        "fingerprint": format!("{:016x}", fingerprint(&alert.labels)),
-        "receivers": receivers.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
-        "status": {
-            "state": if is_active { "active" } else { "suppressed" },
-            "silencedBy": muting.silenced_by,
-            "inhibitedBy": muting.inhibited_by,
-            "mutedBy": muted_by,
-        },
-    })
+impl Shown<'_> {
+    fn status(&self) -> Status<'_> {
+        let Listing { snapshot, active, now_ms, .. } = self.listing;
+        let sources = snapshot.inhibition.inhibited_by(&self.record.roles, *now_ms).take(MUTING_MAX);
+        let inhibited_by: BTreeSet<_> = sources.map(|fingerprint| format!("{fingerprint:016x}")).collect();
+        let silenced_by: BTreeSet<_> = snapshot.silenced_by(self.record, active).take(MUTING_MAX).map(|silence| &*silence.id).collect();
+        let is_muted = !(silenced_by.is_empty() && inhibited_by.is_empty() && self.muted_by.is_empty());
+        let state = match (is_muted, &self.record.silences) {
+            (true, _) => "suppressed",
+            (false, Some(_)) => "active",
+            (false, None) => "unprocessed",
+        };
+        Status { inhibited_by, muted_by: self.muted_by, silenced_by, state }
+    }
+}
+
+impl Serialize for Shown<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (alert, nodes) = (&self.record.alert, self.listing.snapshot.tree.nodes());
+        let receivers: Vec<_> = self.record.routes.iter().map(|node| Receiver { name: &nodes[*node].receiver }).collect();
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("annotations", &alert.annotations)?;
+        map.serialize_entry("endsAt", &time_text(alert.ends_ms))?;
+        map.serialize_entry("fingerprint", &format_args!("{:016x}", self.fingerprint))?;
+        map.serialize_entry("generatorURL", &alert.generator_url)?;
+        map.serialize_entry("labels", &Pairs(alert.labels.iter().filter(|(name, _)| *name != NOTIFY_LABEL).collect()))?;
+        map.serialize_entry("receivers", &receivers)?;
+        map.serialize_entry("startsAt", &time_text(alert.starts_ms))?;
+        map.serialize_entry("status", &self.status())?;
+        map.serialize_entry("updatedAt", &time_text(alert.updated_ms))?;
+        map.end()
+    }
 }
 
 /// `GET /alerts`: all that fire, by fingerprint.
-pub fn list(manager: &Manager, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
-    let (filter, wanted) = (Filter::read(parameters)?, parameters.receivers()?);
-    let nobody = LabelSet::new();
-    let mut found = Vec::new();
-    for record in manager.alerts.values() {
-        let receivers: Vec<&str> = manager.tree.route(&record.alert.labels).into_iter().map(|node| node.receiver.as_str()).collect();
-        let labels = |name: &str| manager.config().receiver(name).map_or(&nobody, |receiver| &receiver.labels);
-        if !receivers.iter().any(|name| wanted.takes(name, labels(name))) {
-            continue;
-        }
-        if let Some(muting) = filter.take(manager, &record.alert, now_ms) {
-            found.push(alert_json(&record.alert, &muting, &[], &receivers));
-        }
-    }
-    Ok(Reply::ok(found.into()))
+pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
+    let listing = Listing::new(snapshot, parameters, now_ms)?;
+    Ok(Reply::ok(&listing.alerts(parameters)?))
 }
 
-/// `GET /alerts/groups`: one element per group and receiver, by labels.
-pub fn groups(manager: &Manager, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
-    let (filter, wanted, with_muted) = (Filter::read(parameters)?, parameters.receivers()?, parameters.flag("muted"));
-    let nobody = LabelSet::new();
-    let mut groups: Vec<&Group> = manager.groups.values().collect();
-    groups.sort_by(|left, right| label_order(&left.labels, &right.labels).then_with(|| left.route.cmp(&right.route)));
-    let mut found = Vec::new();
-    for group in groups {
-        let receiver = group.route.receiver.as_str();
-        let labels = manager.config().receiver(receiver).map_or(&nobody, |receiver| &receiver.labels);
-        let muted_by = group.node.map(|node| manager.muted_by(node, now_ms)).unwrap_or_default();
-        if !wanted.takes(receiver, labels) || (!with_muted && !muted_by.is_empty()) {
-            continue;
+/// `GET /alerts/groups`: one element per group and receiver, by labels. An alert that fires is in the group of each of its routes.
+pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
+    let (listing, with_muted, nodes) = (Listing::new(snapshot, parameters, now_ms)?, parameters.flag("muted"), snapshot.tree.nodes());
+    let muted_by: Vec<Vec<String>> = (0..nodes.len()).map(|node| snapshot.muted_by(node, now_ms)).collect();
+    let is_wanted = |index: &usize| listing.wanted_nodes[*index] && (with_muted || muted_by[*index].is_empty());
+    let mut groups: BTreeMap<_, Vec<Shown>> = BTreeMap::new();
+    for alert in listing.alerts(parameters)? {
+        let record = alert.record;
+        for index in record.routes.iter().copied().filter(is_wanted) {
+            let node = &nodes[index];
+            let labels = Pairs(node.group_pairs(&record.alert.labels).collect());
+            let order = (labels.0.len(), labels, (&node.key, &node.receiver, node.ordinal), index);
+            groups.entry(order).or_default().push(Shown { muted_by: &muted_by[index], ..alert });
         }
-        let members = group.members.iter().filter_map(|fingerprint| manager.alerts.get(fingerprint)).map(|record| &record.alert);
-        let mut members: Vec<(&Alert, Muting)> = members.filter_map(|alert| Some((alert, filter.take(manager, alert, now_ms)?))).collect();
-        if members.is_empty() {
-            continue;
-        }
-        members.sort_by(|(left, _), (right, _)| notification_order(&left.labels, &right.labels));
-        let alert = |(alert, muting): &(&Alert, Muting)| {
-            let receivers: Vec<&str> = manager.tree.route(&alert.labels).into_iter().map(|node| node.receiver.as_str()).collect();
-            alert_json(alert, muting, &muted_by, &receivers)
-        };
-        found.push(json!({
-            "labels": group.labels,
-            "routeLabels": route_labels(manager, group, members.iter().map(|(alert, _)| *alert), now_ms),
-            "receiver": {"name": receiver},
-            "alerts": members.iter().map(alert).collect::<Vec<_>>(),
-        }));
     }
-    Ok(Reply::ok(found.into()))
+    let mut found = Vec::new();
+    for ((_, labels, _, index), mut alerts) in groups {
+        alerts.sort_by_cached_key(|&Shown { record, .. }| notification_order(&record.alert.labels));
+        let route_labels = route_labels(&listing, &nodes[index], &labels, &alerts);
+        found.push(ShownGroup { alerts, labels, receiver: Receiver { name: &nodes[index].receiver }, route_labels });
+    }
+    Ok(Reply::ok(&found))
 }
 
 /// The labels of the group's route, rendered as a notification would have them.
-fn route_labels<'a>(manager: &Manager, group: &Group, alerts: impl Iterator<Item = &'a Alert>, now_ms: i64) -> LabelSet {
-    let route_labels = group.node.map(|index| manager.tree.nodes()[index].labels.clone()).unwrap_or_default();
-    if !route_labels.values().any(|text| text.contains("{{")) {
-        return route_labels;
+fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]) -> LabelSet {
+    if !node.labels.values().any(|text| text.contains("{{")) {
+        return node.labels.clone();
     }
-    let setup = &manager.setup;
+    let (setup, now_ms) = (&listing.snapshot.setup, listing.now_ms);
+    let group_labels = labels.0.iter().map(|&(name, value)| (name.clone(), value.clone())).collect();
+    let (alerts, left_out) =
+        notified_alerts(alerts.iter().map(|shown| (shown.fingerprint, &shown.record.alert, shown.record.bytes, true)).collect());
     let notification = Notification {
         id: NotificationId { group: String::new(), integration: String::new(), key: String::new() },
-        receiver: group.route.receiver.clone(),
+        receiver: node.receiver.clone(),
         settings: Settings::Webhook(Box::default()),
         reason: Reason::FirstNotification,
-        group_key: group.key(),
-        group_labels: group.labels.clone(),
-        route_labels,
-        alerts: alerts.map(|alert| NotifiedAlert::new(alert, true)).collect(),
+        group_key: node.group_key(&group_labels),
+        group_labels,
+        route_labels: node.labels.clone(),
+        alerts,
+        left_out,
         attempt: 0,
         deadline_ms: now_ms,
         memory: Default::default(),
@@ -174,8 +220,9 @@ pub fn read(body: &[u8]) -> Result<Vec<PostedAlert>, Reply> {
     Ok(posted)
 }
 
-/// `POST /alerts`. The good alerts are taken though others are refused.
-pub fn post(manager: &mut Manager, posted: Vec<PostedAlert>, now_ms: i64) -> Result<Reply, Reply> {
-    let errors = manager.take(posted, now_ms);
-    if errors.is_empty() { Ok(Reply::empty(200)) } else { Err(Reply::refusal(400, errors.join("\n"))) }
+/// `POST /alerts`, one part of it; the last one has the reply. The good alerts are taken though others are refused.
+pub fn post(manager: &mut Manager, batch: &mut Batch, now_ms: i64) -> Option<Reply> {
+    manager.take_part(batch, now_ms);
+    let errors = batch.is_done().then(|| batch.errors())?;
+    Some(if errors.is_empty() { Reply::empty(200) } else { Reply::refusal(400, errors.join("\n")) })
 }

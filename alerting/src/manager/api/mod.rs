@@ -1,8 +1,8 @@
 //! Alertmanager's API version 2 as functions of the state: amtool, Grafana and Prometheus servers use it.
 //!
 //! A call is read first, into [`Parameters`] or a [`Change`]: that needs no state and may take long, for calls hold patterns and
-//! thousands of alerts. Then `read` or `write` give the `Reply`. Before a write is answered, `Manager::changes` are committed,
-//! also when the reply is a refusal: of a request with good and bad alerts the good ones are taken.
+//! thousands of alerts. Then `read` gives the `Reply` from a snapshot, or `write` from the manager. Before a write is answered,
+//! `Manager::changes` are committed, also when the reply is a refusal: of a request with good and bad alerts the good ones are taken.
 
 mod reply;
 mod schema;
@@ -11,11 +11,13 @@ mod silences;
 
 use serde_json::{Value, json};
 
-pub use self::reply::{Parameters, Reply};
+pub use self::reply::{Parameters, Reply, TOO_MUCH_WORK, filter_work};
 
 use self::schema::time_text;
-use super::alert::PostedAlert;
+use super::intake::Batch;
+use super::room::Sender;
 use super::silence::Silence;
+use super::snapshot::Snapshot;
 use super::state::Manager;
 
 /// amtool compares major and minor with its own and warns if they differ.
@@ -42,26 +44,28 @@ pub struct Write<'a> {
     pub path: &'a str,
     pub content_type: Option<&'a str>,
     pub body: &'a [u8],
+    /// Whose room the alerts or the silence take.
+    pub sender: Sender,
 }
 
 /// What a call changes.
 pub enum Change {
-    Alerts(Vec<PostedAlert>),
+    Alerts(Batch),
     Silence(Box<Silence>),
     /// The id of a silence.
     EndSilence(String),
 }
 
 /// Answers a GET. `parameters` stand behind the question mark.
-pub fn read(manager: &Manager, server: &Server, path: &str, parameters: &Parameters, now_ms: i64) -> Reply {
+pub fn read(snapshot: &Snapshot, server: &Server, path: &str, parameters: &Parameters, now_ms: i64) -> Reply {
     let reply = match path {
-        "/alerts" => alerts::list(manager, parameters, now_ms),
-        "/alerts/groups" => alerts::groups(manager, parameters, now_ms),
-        "/silences" => silences::list(manager, parameters, now_ms),
-        "/receivers" => receivers(manager, parameters),
-        "/status" => Ok(Reply::ok(status(manager, server))),
+        "/alerts" => alerts::list(snapshot, parameters, now_ms),
+        "/alerts/groups" => alerts::groups(snapshot, parameters, now_ms),
+        "/silences" => silences::list(snapshot, parameters, now_ms),
+        "/receivers" => receivers(snapshot, parameters),
+        "/status" => Ok(Reply::ok(&status(snapshot, server))),
         _ => match path.strip_prefix("/silence/") {
-            Some(id) => silences::get(manager, id, now_ms),
+            Some(id) => silences::get(snapshot, id, now_ms),
             None => Err(unknown(path)),
         },
     };
@@ -72,9 +76,11 @@ impl Write<'_> {
     /// Reads the call; the error is the answer.
     pub fn read(&self) -> Result<Change, Reply> {
         match (self.method, self.path) {
-            ("POST", "/alerts") => check_type(self).and_then(|()| alerts::read(self.body)).map(Change::Alerts),
+            ("POST", "/alerts") => {
+                check_type(self).and_then(|()| alerts::read(self.body)).map(|alerts| Change::Alerts(Batch::new(self.sender, alerts)))
+            }
             ("POST", "/silences") => {
-                check_type(self).and_then(|()| silences::read(self.body)).map(|silence| Change::Silence(silence.into()))
+                check_type(self).and_then(|()| silences::read(self.body, self.sender)).map(|silence| Change::Silence(silence.into()))
             }
             ("DELETE", path) if path.starts_with("/silence/") => Ok(Change::EndSilence(path["/silence/".len()..].to_owned())),
             _ => Err(not_allowed(self)),
@@ -82,14 +88,15 @@ impl Write<'_> {
     }
 }
 
-/// Makes a change. `random` is for the id of a new silence.
-pub fn write(manager: &mut Manager, change: Change, random: [u8; 16], now_ms: i64) -> Reply {
+/// Makes a change, or the next part of a large one: then there is no reply yet, and it is to be called again. `random` is for the id of a
+/// new silence.
+pub fn write(manager: &mut Manager, change: &mut Change, random: [u8; 16], now_ms: i64) -> Option<Reply> {
     let reply = match change {
-        Change::Alerts(posted) => alerts::post(manager, posted, now_ms),
-        Change::Silence(silence) => silences::post(manager, *silence, random, now_ms),
-        Change::EndSilence(id) => silences::delete(manager, &id, now_ms),
+        Change::Alerts(batch) => return alerts::post(manager, batch, now_ms),
+        Change::Silence(silence) => silences::post(manager, Silence::clone(silence), random, now_ms),
+        Change::EndSilence(id) => silences::delete(manager, id, now_ms),
     };
-    reply.unwrap_or_else(|refusal| refusal)
+    Some(reply.unwrap_or_else(|refusal| refusal))
 }
 
 fn check_type(call: &Write) -> Result<(), Reply> {
@@ -115,13 +122,13 @@ fn not_allowed(call: &Write) -> Reply {
     Reply { allow: Some(allow), ..Reply::malformed(405, 405, message) }
 }
 
-fn receivers(manager: &Manager, parameters: &Parameters) -> Result<Reply, Reply> {
+fn receivers(snapshot: &Snapshot, parameters: &Parameters) -> Result<Reply, Reply> {
     let wanted = parameters.receivers()?;
-    let receivers = manager.config().receivers.iter().filter(|receiver| wanted.takes(&receiver.name, &receiver.labels));
-    Ok(Reply::ok(receivers.map(|receiver| json!({"name": receiver.name, "labels": receiver.labels})).collect::<Vec<_>>().into()))
+    let receivers = snapshot.setup.config.receivers.iter().filter(|receiver| wanted.takes(&receiver.name, &receiver.labels));
+    Ok(Reply::ok(&receivers.map(|receiver| json!({"name": receiver.name, "labels": receiver.labels})).collect::<Vec<_>>()))
 }
 
-fn status(manager: &Manager, server: &Server) -> Value {
+fn status(snapshot: &Snapshot, server: &Server) -> Value {
     json!({
         "cluster": {
             "name": server.name,
@@ -136,7 +143,7 @@ fn status(manager: &Manager, server: &Server) -> Value {
             "buildDate": "",
             "goVersion": "",
         },
-        "config": {"original": manager.config().print()},
+        "config": {"original": snapshot.setup.config.print()},
         "uptime": time_text(server.started_ms),
     })
 }

@@ -1,25 +1,35 @@
 //! Answers of the API, and how its parameters are read.
 
 use percent_encoding::percent_decode_str;
-use promql::regex::AnchoredRegex;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use crate::manager::labels::LabelSet;
-use crate::manager::matcher::{AlertMatcher, PatternBudget, all_match, parse_matcher};
+use crate::manager::matcher::{AlertMatcher, Operator, PatternBudget, TooMuchWork, Work, all_match, parse_matcher};
+
+/// The largest answer. A full manager lists its alerts in less, unless each is in several groups.
+const BODY_BYTES_MAX: usize = 160 << 20;
+/// Steps that the filters of one call may take.
+const FILTER_STEPS_MAX: usize = 200_000_000;
 
 /// What an HTTP handler answers. Every answer of this API has the header `Cache-Control: no-store`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reply {
     pub status: u16,
     /// JSON; `None` is an empty body.
-    pub body: Option<Value>,
+    pub body: Option<Vec<u8>>,
     /// For the header `Allow`.
     pub allow: Option<&'static str>,
 }
 
 impl Reply {
-    pub fn ok(body: Value) -> Self {
-        Reply { status: 200, body: Some(body), allow: None }
+    /// Writes the body straight to bytes. One of more than 160 MiB becomes a refusal.
+    pub fn ok(body: &impl Serialize) -> Self {
+        let mut bytes = BoundedBytes(Vec::new());
+        match serde_json::to_writer(&mut bytes, body) {
+            Ok(()) => Reply { status: 200, body: Some(bytes.0), allow: None },
+            Err(_) => Reply::refusal(400, format!("the answer is larger than {} MiB; ask for less with a filter", BODY_BYTES_MAX >> 20)),
+        }
     }
 
     pub fn empty(status: u16) -> Self {
@@ -28,12 +38,42 @@ impl Reply {
 
     /// A refusal by the rules of the alert manager: the body is a text.
     pub fn refusal(status: u16, message: impl Into<String>) -> Self {
-        Reply { status, body: Some(message.into().into()), allow: None }
+        Reply { status, body: Some(json!(message.into()).to_string().into()), allow: None }
     }
 
     /// A refusal by the form of a request: the body has a code and a message.
     pub fn malformed(status: u16, code: u16, message: impl Into<String>) -> Self {
-        Reply { status, body: Some(json!({"code": code, "message": message.into()})), allow: None }
+        Reply { status, body: Some(json!({"code": code, "message": message.into()}).to_string().into()), allow: None }
+    }
+}
+
+impl From<TooMuchWork> for Reply {
+    fn from(_: TooMuchWork) -> Reply {
+        Reply::refusal(400, TOO_MUCH_WORK)
+    }
+}
+
+/// What to say when filters need more than [`filter_work`].
+pub const TOO_MUCH_WORK: &str = "matching the filters takes too long; add a filter with =, or use fewer or simpler regular expressions";
+
+/// The work that the filters of one call may take.
+pub fn filter_work() -> Work {
+    Work::new(FILTER_STEPS_MAX)
+}
+
+struct BoundedBytes(Vec<u8>);
+
+impl std::io::Write for BoundedBytes {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        if self.0.len() + bytes.len() > BODY_BYTES_MAX {
+            return Err(std::io::ErrorKind::OutOfMemory.into());
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
     }
 }
 
@@ -42,7 +82,7 @@ pub struct Parameters {
     pairs: Pairs,
     filter: Result<Vec<AlertMatcher>, String>,
     /// By name.
-    receiver: Result<Option<AnchoredRegex>, String>,
+    receiver: Result<Option<AlertMatcher>, String>,
     /// By label.
     receiver_matchers: Result<Vec<AlertMatcher>, String>,
 }
@@ -70,11 +110,11 @@ impl Parameters {
         let mut patterns = PatternBudget::default();
         let mut matchers = |name| {
             let texts = pairs.all(name).filter(|text| !text.is_empty());
-            texts.map(|text| patterns.take(parse_matcher(text)?)).collect()
+            texts.map(|text| patterns.compile(text, || parse_matcher(text))).collect()
         };
         let (filter, receiver_matchers) = (matchers("filter"), matchers("receiver_matchers"));
         let receiver = pairs.all("receiver").last().filter(|pattern| !pattern.is_empty());
-        let receiver = receiver.map(AnchoredRegex::new).transpose().map_err(|error| error.to_string());
+        let receiver = receiver.map(|text| patterns.compile(text, || AlertMatcher::new("", Operator::Regex, text))).transpose();
         Parameters { pairs, filter, receiver, receiver_matchers }
     }
 
@@ -99,13 +139,13 @@ impl Parameters {
 }
 
 pub struct ReceiverFilter<'p> {
-    name: Option<&'p AnchoredRegex>,
+    name: Option<&'p AlertMatcher>,
     matchers: &'p [AlertMatcher],
 }
 
 impl ReceiverFilter<'_> {
     pub fn takes(&self, name: &str, labels: &LabelSet) -> bool {
-        self.name.is_none_or(|pattern| pattern.is_match(name)) && all_match(self.matchers, labels)
+        self.name.is_none_or(|pattern| pattern.matches(name)) && all_match(self.matchers, labels)
     }
 }
 
@@ -122,6 +162,6 @@ mod tests {
         assert!(parameters.receivers().unwrap().takes("any", &LabelSet::new()), "an empty receiver is as absent");
         let parameters = Parameters::parse("receiver=(");
         let error = parameters.receivers().err().unwrap();
-        assert!(error.body.unwrap().as_str().unwrap().starts_with("failed to parse receiver param: "));
+        assert!(error.body.unwrap().starts_with(b"\"failed to parse receiver param: "));
     }
 }

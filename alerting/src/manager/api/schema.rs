@@ -18,11 +18,14 @@ const TOO_FEW: u16 = 612;
 
 /// Objects in one body: each takes some hundred bytes of memory, even an empty one.
 const OBJECTS_MAX: usize = 300_000;
+/// Values in one body: each takes at least 32 bytes of memory.
+const VALUES_MAX: usize = 2_000_000;
 
 /// Reads a body as JSON. `name` is what the schema calls it.
 pub fn parse(name: &str, body: &[u8]) -> Result<Value, Reply> {
-    if body.iter().filter(|byte| **byte == b'{').count() > OBJECTS_MAX {
-        return Err(wrong_type(name, &format!("it has more than {OBJECTS_MAX} objects; send fewer at a time")));
+    let count = |wanted: &[u8; 2]| body.iter().filter(|byte| **byte == wanted[0] || **byte == wanted[1]).count();
+    if count(b"{{") > OBJECTS_MAX || count(b",[") > VALUES_MAX {
+        return Err(wrong_type(name, &format!("it has more than {OBJECTS_MAX} objects or {VALUES_MAX} values; send fewer at a time")));
     }
     serde_json::from_slice(body).map_err(|error| wrong_type(name, &error.to_string()))
 }

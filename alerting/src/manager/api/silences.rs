@@ -1,13 +1,25 @@
 //! `/silences` and `/silence/ID`.
 
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::manager::matcher::{AlertMatcher, Operator, PatternBudget};
-use crate::manager::silence::{Silence, SilenceError, SilenceState, is_uuid};
+use crate::manager::room::Sender;
+use crate::manager::silence::{Silence, SilenceError, is_uuid};
+use crate::manager::snapshot::Snapshot;
 use crate::manager::state::Manager;
 
-use super::reply::{Parameters, Reply};
+use super::reply::{Parameters, Reply, filter_work};
 use super::schema::{Object, parse, time_text};
+
+/// A silence at a time. A list of these is turned into JSON one by one.
+struct Shown<'a>(&'a Silence, i64);
+
+impl Serialize for Shown<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        silence_json(self.0, self.1).serialize(serializer)
+    }
+}
 
 fn silence_json(silence: &Silence, now_ms: i64) -> Value {
     let mut json = json!({
@@ -27,13 +39,16 @@ fn silence_json(silence: &Silence, now_ms: i64) -> Value {
 }
 
 /// `GET /silences`. Every matcher of the filter must equal one of the silence's own.
-pub fn list(manager: &Manager, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
-    let filter = parameters.filter()?;
-    let is_wanted = |state: SilenceState, silence: &Silence| {
-        parameters.flag(state.name()) && filter.iter().all(|matcher| silence.matchers.contains(matcher))
-    };
-    let silences = manager.silences(now_ms).into_iter().filter(|(state, silence)| is_wanted(*state, silence));
-    Ok(Reply::ok(silences.map(|(_, silence)| silence_json(silence, now_ms)).collect::<Vec<_>>().into()))
+pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
+    let (filter, mut work, mut found) = (parameters.filter()?, filter_work(), Vec::new());
+    let states = ["active", "pending", "expired"].map(|name| parameters.flag(name).then_some(name));
+    for (_, silence) in snapshot.silences(now_ms).into_iter().filter(|(state, _)| states.contains(&Some(state.name()))) {
+        work.spend(filter.len() * silence.matchers.len())?;
+        if filter.iter().all(|matcher| silence.matchers.contains(matcher)) {
+            found.push(Shown(silence, now_ms));
+        }
+    }
+    Ok(Reply::ok(&found))
 }
 
 /// An id that is no UUID is refused before anybody looks for it.
@@ -42,10 +57,10 @@ fn check_id(id: &str) -> Result<(), Reply> {
 }
 
 /// `GET /silence/ID`.
-pub fn get(manager: &Manager, id: &str, now_ms: i64) -> Result<Reply, Reply> {
+pub fn get(snapshot: &Snapshot, id: &str, now_ms: i64) -> Result<Reply, Reply> {
     check_id(id)?;
-    let silence = manager.silences.get(id).ok_or_else(|| Reply::empty(404))?;
-    Ok(Reply::ok(silence_json(silence, now_ms)))
+    let silence = snapshot.silences.get(id).ok_or_else(|| Reply::empty(404))?;
+    Ok(Reply::ok(&Shown(silence, now_ms)))
 }
 
 /// `DELETE /silence/ID`.
@@ -56,7 +71,7 @@ pub fn delete(manager: &mut Manager, id: &str, now_ms: i64) -> Result<Reply, Rep
 }
 
 /// The body of `POST /silences`.
-pub fn read(body: &[u8]) -> Result<Silence, Reply> {
+pub fn read(body: &[u8], sender: Sender) -> Result<Silence, Reply> {
     let body = parse("silence", body)?;
     let given = Object::new("silence", String::new(), &body)?;
     let (mut matchers, mut patterns) = (Vec::new(), PatternBudget::default());
@@ -66,7 +81,7 @@ pub fn read(body: &[u8]) -> Result<Silence, Reply> {
         let refuse = |error: String| {
             Reply::refusal(400, format!("invalid silence: invalid label matcher: invalid regular expression {value:?}: {error}"))
         };
-        matchers.push(AlertMatcher::new(name, operator, value).and_then(|matcher| patterns.take(matcher)).map_err(refuse)?);
+        matchers.push(patterns.compile(if is_regex { value } else { "" }, || AlertMatcher::new(name, operator, value)).map_err(refuse)?);
     }
     Ok(Silence {
         id: given.text("id")?.unwrap_or_default().to_owned(),
@@ -77,14 +92,15 @@ pub fn read(body: &[u8]) -> Result<Silence, Reply> {
         created_by: given.required_text("createdBy")?.to_owned(),
         comment: given.required_text("comment")?.to_owned(),
         annotations: given.texts("annotations")?.unwrap_or_default(),
+        sender,
     })
 }
 
 /// `POST /silences`.
 pub fn post(manager: &mut Manager, silence: Silence, random: [u8; 16], now_ms: i64) -> Result<Reply, Reply> {
     match manager.silence(silence, random, now_ms) {
-        Ok(id) => Ok(Reply::ok(json!({"silenceID": id}))),
+        Ok(id) => Ok(Reply::ok(&json!({"silenceID": id}))),
         Err(error @ SilenceError::Unknown) => Err(Reply::refusal(404, error.to_string())),
-        Err(SilenceError::Refused(message)) => Err(Reply::refusal(400, message)),
+        Err(error) => Err(Reply::refusal(400, error.to_string())),
     }
 }

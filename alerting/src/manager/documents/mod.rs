@@ -1,44 +1,41 @@
-//! The state as keyed documents for a replicated store: few keys, values below 1 MiB, and only what has changed.
+//! The state as keyed documents for a replicated store: values below 1 MiB, and only what has changed.
+//!
+//! `alert/FINGERPRINT`, `silence/ID`, `group/ID`, `group-update/ID/NUMBER` and `clock`. Earlier versions kept alerts in 256 lists,
+//! `alert/XX`; these are split when they are read. An alert is still stored as a list of one, so that those versions can read it.
+
+mod group_log;
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::alert::Alert;
-use super::group::{AlertGroupId, Group};
-use super::silence::Silence;
+pub(super) use self::group_log::{GroupLog, write_group};
 
-/// What a document holds. Its text is the key in the store.
+use super::alert::Alert;
+use super::config::Config;
+use super::group::{AlertGroupId, Group, RouteName, group_id};
+use super::inhibition::{Role, roles};
+use super::labels::{fingerprint, pairs_bytes, value};
+use super::room::{Claim, Sender};
+use super::routing::{Node, RoutingTree};
+use super::silence::{Silence, Slots};
+
+/// How the keys of updates of groups begin.
+pub const GROUP_UPDATES: &str = "group-update/";
+/// What an alert takes in each of its groups besides their labels, in bytes, about.
+const MEMBER_BYTES: usize = 128;
+/// The same for a group, and for each of its integrations.
+const GROUP_BYTES: usize = 320;
+
+/// What has changed. The order is that of writing: alerts come before the groups that tell them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Key {
-    /// Alerts whose fingerprints begin with this byte.
-    Alerts(u8),
+pub(super) enum Key {
+    Alert(u64),
     Silence(String),
     Group(AlertGroupId),
     /// When a leader was last at work.
     Clock,
-}
-
-impl Key {
-    pub fn of_alert(fingerprint: u64) -> Key {
-        Key::Alerts(fingerprint.to_be_bytes()[0])
-    }
-
-    pub fn text(&self) -> String {
-        match self {
-            Key::Alerts(bucket) => format!("alert/{bucket:02x}"),
-            Key::Silence(id) => format!("silence/{id}"),
-            Key::Group(id) => format!("group/{id}"),
-            Key::Clock => "clock".to_owned(),
-        }
-    }
-}
-
-/// The fingerprints whose alerts share a document.
-pub fn fingerprints_of(bucket: u8) -> RangeInclusive<u64> {
-    let first = u64::from(bucket) << 56;
-    first..=first | (u64::MAX >> 8)
 }
 
 /// A document that the store has to write, or to remove when there is no value.
@@ -50,26 +47,80 @@ pub struct Change {
 
 /// An alert with what the manager knows about it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct AlertRecord {
+pub(super) struct AlertRecord {
     #[serde(flatten)]
-    pub alert: Alert,
+    pub alert: Arc<Alert>,
     /// When an update last let it fire or end.
     pub changed_ms: i64,
     /// Groups that have told its end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<AlertGroupId>,
+    /// Who sent it last.
+    #[serde(default)]
+    pub sender: Sender,
     /// The end that the store knows.
     #[serde(skip)]
     pub stored_ends_ms: i64,
+    /// [`Alert::bytes`], and what its groups take for it.
+    #[serde(skip)]
+    pub bytes: usize,
+    #[serde(skip)]
+    pub group_bytes: usize,
+    /// The nodes of the routing tree that it reaches.
+    #[serde(skip)]
+    pub routes: Vec<usize>,
+    #[serde(skip)]
+    pub roles: Vec<Role>,
+    /// The silences that match it; `None` until a new leader has found them.
+    #[serde(skip)]
+    pub silences: Option<Slots>,
+}
+
+impl AlertRecord {
+    pub fn new(alert: Alert, sender: Sender, now_ms: i64) -> AlertRecord {
+        let (bytes, stored_ends_ms, alert) = (alert.bytes(), alert.ends_ms, Arc::new(alert));
+        let (left, routes, roles) = (Vec::new(), Vec::new(), Vec::new());
+        AlertRecord { alert, changed_ms: now_ms, left, sender, stored_ends_ms, bytes, group_bytes: 0, routes, roles, silences: None }
+    }
+
+    /// Notes what follows from its labels and a configuration. An alert that is the first of a group is charged for its document.
+    pub fn route(&mut self, tree: &RoutingTree, config: &Config, groups: &BTreeMap<AlertGroupId, Group>) {
+        let labels = &self.alert.labels;
+        self.routes = tree.route_indices(labels);
+        self.roles = roles(&config.inhibit_rules, labels);
+        let bytes_in = |node: &Node| {
+            let id = group_id(&RouteName::of(node), &node.group_labels(labels));
+            if groups.get(&id).is_some_and(|group| !group.is_empty()) {
+                return MEMBER_BYTES + pairs_bytes(node.group_pairs(labels));
+            }
+            let integrations = config.receiver(&node.receiver).map_or(0, |receiver| receiver.integrations.len());
+            MEMBER_BYTES + pairs_bytes(node.group_pairs(labels)) + node.key.len() + GROUP_BYTES * (1 + integrations)
+        };
+        self.group_bytes = self.routes.iter().map(|index| bytes_in(&tree.nodes()[*index])).sum();
+    }
+
+    pub fn claim(&self) -> Claim {
+        let alert = &self.alert;
+        Claim::new(self.sender, value(&alert.labels, "alertname"), self.bytes + self.group_bytes, alert.updated_ms, alert.ends_ms)
+    }
+}
+
+/// The document of an alert, or its removal.
+pub(super) fn alert_change(fingerprint: u64, record: Option<&AlertRecord>) -> Change {
+    // Invariant: maps with text as keys can always be written as JSON.
+    Change { key: format!("alert/{fingerprint:016x}"), value: record.and_then(|record| serde_json::to_vec(&[record]).ok()) }
 }
 
 /// Documents that were read.
 #[derive(Default)]
-pub struct Loaded {
-    pub alerts: Vec<AlertRecord>,
-    pub silences: BTreeMap<String, Silence>,
+pub(super) struct Loaded {
+    pub alerts: BTreeMap<u64, AlertRecord>,
+    pub silences: Vec<Silence>,
     pub groups: BTreeMap<AlertGroupId, Group>,
+    pub group_logs: BTreeMap<AlertGroupId, GroupLog>,
     pub clock_ms: Option<i64>,
+    /// Splits lists of alerts and removes updates that follow no group. To be written before anything else.
+    pub repairs: Vec<Change>,
 }
 
 /// A document that can't be read. Remove it from the store to go on without it.
@@ -80,39 +131,69 @@ pub struct DocumentError {
     pub cause: String,
 }
 
-/// Reads documents by their keys.
-pub fn load<'a>(documents: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Result<Loaded, DocumentError> {
+/// Reads documents by their keys, in any order.
+pub(super) fn load<'a>(documents: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Result<Loaded, DocumentError> {
+    let mut documents: Vec<_> = documents.into_iter().collect();
+    // Updates follow their groups, and a list of alerts follows the single ones, which may be newer.
+    documents.sort_by_key(|(key, _)| (key.starts_with(GROUP_UPDATES) || is_list_of_alerts(key), *key));
     let mut loaded = Loaded::default();
     for (key, value) in documents {
-        load_one(&mut loaded, key, value).map_err(|cause| DocumentError { key: key.to_owned(), cause })?;
+        loaded.add(key, value).map_err(|cause| DocumentError { key: key.to_owned(), cause })?;
     }
     Ok(loaded)
 }
 
-fn load_one(loaded: &mut Loaded, key: &str, value: &[u8]) -> Result<(), String> {
-    fn read<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, String> {
-        serde_json::from_slice(value).map_err(|error| error.to_string())
+fn is_list_of_alerts(key: &str) -> bool {
+    key.strip_prefix("alert/").is_some_and(|name| name.len() == 2)
+}
+
+impl Loaded {
+    fn add(&mut self, key: &str, value: &[u8]) -> Result<(), String> {
+        fn read<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, String> {
+            serde_json::from_slice(value).map_err(|error| error.to_string())
+        }
+        match key.split_once('/') {
+            Some(("alert", _)) => self.add_alerts(key, read(value)?),
+            Some(("silence", _)) => self.silences.push(read(value)?),
+            Some(("group", id)) => {
+                let mut group = read(value)?;
+                self.group_logs.extend(GroupLog::begin(&mut group, value.len()).map(|log| (id.to_owned(), log)));
+                self.groups.insert(id.to_owned(), group);
+            }
+            Some(("group-update", name)) => {
+                let (id, update) = (name.split('/').next().unwrap_or_default(), read(value)?);
+                let known = self.group_logs.get_mut(id).zip(self.groups.get_mut(id));
+                if !known.is_some_and(|(log, group)| log.replay(group, update, value.len())) {
+                    self.repairs.push(Change { key: key.to_owned(), value: None });
+                }
+            }
+            None if key == "clock" => self.clock_ms = Some(read(value)?),
+            _ => return Err("its key is unknown; a newer version may have written it".to_owned()),
+        }
+        Ok(())
     }
-    match key.split_once('/') {
-        Some(("alert", _)) => loaded.alerts.extend(read::<Vec<AlertRecord>>(value)?),
-        Some(("silence", id)) => drop(loaded.silences.insert(id.to_owned(), read(value)?)),
-        Some(("group", id)) => drop(loaded.groups.insert(id.to_owned(), read(value)?)),
-        None if key == "clock" => loaded.clock_ms = Some(read(value)?),
-        _ => return Err("its key is unknown; a newer version may have written it".to_owned()),
+
+    fn add_alerts(&mut self, key: &str, records: Vec<AlertRecord>) {
+        for mut record in records {
+            let fingerprint = fingerprint(&record.alert.labels);
+            if self.alerts.get(&fingerprint).is_some_and(|known| known.alert.updated_ms > record.alert.updated_ms) {
+                continue;
+            }
+            (record.stored_ends_ms, record.bytes) = (record.alert.ends_ms, record.alert.bytes());
+            if is_list_of_alerts(key) {
+                self.repairs.push(alert_change(fingerprint, Some(&record)));
+            }
+            self.alerts.insert(fingerprint, record);
+        }
+        if is_list_of_alerts(key) {
+            self.repairs.push(Change { key: key.to_owned(), value: None });
+        }
     }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn alerts_are_spread_over_all_buckets() {
-        assert_eq!(Key::of_alert(0).text(), "alert/00");
-        assert_eq!(Key::of_alert(u64::MAX).text(), "alert/ff");
-        assert_eq!(Key::of_alert(0x7f00_0000_0000_0001).text(), "alert/7f");
-    }
 
     #[test]
     fn broken_documents_are_named() {

@@ -6,15 +6,23 @@
 
 mod classic;
 mod utf8;
+mod work;
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::sync::Arc;
 
 use promql::quote::quote;
 use promql::regex::AnchoredRegex;
 use serde::{Deserialize, Serialize};
 
+pub use self::work::{PREFIX_BYTES_MAX, TooMuchWork, Work};
+
+use self::work::{Pattern, compile_bytes};
 use super::labels::{LabelSet, value};
+
+/// What it costs to look at one label, in the steps of [`Work`].
+const MATCHER_STEPS: usize = 16;
 
 /// How a matcher compares. The order is that in which Alertmanager sorts equal names and values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +71,7 @@ pub struct AlertMatcher {
     pub name: String,
     pub operator: Operator,
     pub value: String,
-    regex: Option<AnchoredRegex>,
+    pattern: Option<Arc<Pattern>>,
 }
 
 /// A matcher as the API and the store spell it.
@@ -113,25 +121,54 @@ impl AlertMatcher {
     pub fn new(name: impl Into<String>, operator: Operator, value: impl Into<String>) -> Result<Self, String> {
         let (name, value) = (name.into(), value.into());
         let regex = operator.is_regex().then(|| AnchoredRegex::new(&value)).transpose().map_err(|error| error.to_string())?;
-        Ok(Self { name, operator, value, regex })
+        Ok(Self { name, operator, value, pattern: regex.map(|regex| Arc::new(Pattern::new(regex))) })
     }
 
     /// A matcher for one exact value.
     pub fn equal(name: impl Into<String>, value: impl Into<String>) -> Self {
-        Self { name: name.into(), operator: Operator::Equal, value: value.into(), regex: None }
+        Self { name: name.into(), operator: Operator::Equal, value: value.into(), pattern: None }
     }
 
     pub fn matches(&self, value: &str) -> bool {
-        let hit = match &self.regex {
-            Some(regex) => regex.is_match(value),
+        let hit = match &self.pattern {
+            Some(pattern) => value.as_bytes().starts_with(&pattern.prefix) && pattern.regex.is_match(value),
             None => self.value == value,
         };
         hit == self.operator.is_equal()
     }
 
-    /// Bytes of memory that its regular expression takes; 0 without one.
+    /// Bytes of memory that its regular expression takes, with an equivalent of the time to compile it; 0 without one.
     pub fn pattern_bytes(&self) -> usize {
-        self.regex.as_ref().map_or(0, AnchoredRegex::memory_bytes)
+        self.pattern.as_ref().map_or(0, |pattern| pattern.regex.memory_bytes() + compile_bytes(&self.value))
+    }
+
+    /// Steps that its regular expression takes for a byte of a value; 0 without one.
+    pub fn steps_per_byte(&self) -> usize {
+        self.pattern.as_ref().map_or(0, |pattern| pattern.steps_per_byte)
+    }
+
+    /// Steps that it takes whatever the value is.
+    pub fn fixed_steps(&self) -> usize {
+        MATCHER_STEPS + (self.name.len() + self.value.len()) / 16
+    }
+
+    /// Bytes with which every value that it matches begins; [`PREFIX_BYTES_MAX`] at most.
+    pub fn prefix(&self) -> &[u8] {
+        match (&self.pattern, self.operator.is_equal()) {
+            (_, false) => &[],
+            (Some(pattern), true) => &pattern.prefix,
+            (None, true) => &self.value.as_bytes()[..self.value.len().min(PREFIX_BYTES_MAX)],
+        }
+    }
+
+    /// Bytes that every value contains which its regular expression matches; [`PREFIX_BYTES_MAX`] at most.
+    pub fn infix(&self) -> &[u8] {
+        self.pattern.as_ref().filter(|_| self.operator.is_equal()).map_or(&[], |pattern| &pattern.infix)
+    }
+
+    fn steps(&self, value: &str) -> usize {
+        let runs = self.pattern.as_ref().is_some_and(|pattern| value.as_bytes().starts_with(&pattern.prefix));
+        self.fixed_steps().saturating_add(if runs { value.len().saturating_mul(self.steps_per_byte()) } else { 0 })
     }
 
     /// The order in which matchers stand in group keys: by name, then value, then operator.
@@ -154,6 +191,20 @@ impl fmt::Display for AlertMatcher {
 /// Whether every matcher holds. No matchers match everything.
 pub fn all_match(matchers: &[AlertMatcher], labels: &LabelSet) -> bool {
     matchers.iter().all(|matcher| matcher.matches(value(labels, &matcher.name)))
+}
+
+/// [`all_match`] for matchers of clients. Errs before a matcher would take more steps than are left. Those without a pattern come first.
+pub fn all_match_within(matchers: &[AlertMatcher], labels: &LabelSet, work: &mut Work) -> Result<bool, TooMuchWork> {
+    work.spend(matchers.len())?;
+    let with_pattern = |wanted: bool| matchers.iter().filter(move |matcher| matcher.pattern.is_some() == wanted);
+    for matcher in with_pattern(false).chain(with_pattern(true)) {
+        let value = value(labels, &matcher.name);
+        work.spend(matcher.steps(value))?;
+        if !matcher.matches(value) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// `{a="b",c=~"d"}`, as it stands in group keys.
@@ -192,14 +243,20 @@ fn choose(utf8: Result<Vec<PlainMatcher>, String>, classic: Result<Vec<PlainMatc
 pub struct PatternBudget(usize);
 
 impl PatternBudget {
-    /// Counts a matcher; refuses it when there are too many or too large ones.
-    pub fn take(&mut self, matcher: AlertMatcher) -> Result<AlertMatcher, String> {
-        self.0 += matcher.pattern_bytes();
-        if self.0 > REQUEST_PATTERN_BYTES_MAX {
-            let most = REQUEST_PATTERN_BYTES_MAX >> 20;
-            return Err(format!("the regular expressions of this request take more than {most} MiB of memory; use fewer or simpler ones"));
-        }
+    /// Makes the matcher that has this text and counts it; refuses it when there are too many or too large ones.
+    pub fn compile(&mut self, text: &str, make: impl FnOnce() -> Result<AlertMatcher, String>) -> Result<AlertMatcher, String> {
+        self.spend(compile_bytes(text))?;
+        let matcher = make()?;
+        self.spend(matcher.pattern.as_ref().map_or(0, |pattern| pattern.regex.memory_bytes()))?;
         Ok(matcher)
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), String> {
+        self.0 += bytes;
+        if self.0 > REQUEST_PATTERN_BYTES_MAX {
+            return Err("the regular expressions of this request take too much memory or time; use fewer or simpler ones".to_owned());
+        }
+        Ok(())
     }
 }
 
@@ -250,9 +307,14 @@ mod tests {
     fn many_large_patterns_are_refused_and_many_usual_ones_are_not() {
         let take_all = |text: &str| {
             let mut budget = PatternBudget::default();
-            (0..500).try_for_each(|_| budget.take(parse_matcher(text)?).map(drop))
+            (0..500).try_for_each(|_| budget.compile(text, || parse_matcher(text)).map(drop))
         };
         assert!(take_all("a=~.{1000}x").is_err_and(|error| error.contains("fewer or simpler")));
+        let slow = format!("a=~(?i){}", "[ -\u{10ffff}]{0}".repeat(1000));
+        assert!(
+            PatternBudget::default().compile(&slow, || Err("compiled".to_owned())).is_err_and(|error| error.contains("fewer or simpler"))
+        );
+        assert_eq!(take_all("instance=~(?i)[a-z]+-db"), Ok(()));
         assert_eq!(take_all("instance=~host-(1|2|3)"), Ok(()));
     }
 

@@ -1,5 +1,6 @@
 //! The texts of a notification: templates of the configuration, rendered over the group.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
@@ -20,15 +21,15 @@ pub type ReadFile<'a> = &'a dyn Fn(&str) -> Result<String, String>;
 pub struct Texts<'a> {
     pub notification: &'a Notification,
     pub route_labels: LabelSet,
-    data: Value,
+    /// A copy of all alerts, made when a template needs it.
+    data: OnceCell<Value>,
     read_file: ReadFile<'a>,
 }
 
 impl<'a> Texts<'a> {
     pub fn new(notification: &'a Notification, read_file: ReadFile<'a>) -> Self {
         let route_labels = notification.rendered_route_labels();
-        let data = notification.data(&route_labels);
-        Texts { notification, route_labels, data, read_file }
+        Texts { notification, route_labels, data: OnceCell::new(), read_file }
     }
 
     /// Renders a template. One that fails ends the notification, for another attempt would fail as well.
@@ -45,10 +46,8 @@ impl<'a> Texts<'a> {
         if !template.contains("{{") {
             return Ok(template.to_owned());
         }
-        let world = &self.notification.world;
-        world
-            .expand(self.notification.settings.kind(), template, &self.data, escaping)
-            .map_err(|error| refused(format!("template: {error}")))
+        let (world, data) = (&self.notification.world, self.data.get_or_init(|| self.notification.data(&self.route_labels)));
+        world.expand(self.notification.settings.kind(), template, data, escaping).map_err(|error| refused(format!("template: {error}")))
     }
 
     pub fn texts(&self, templates: &[String]) -> Result<Vec<String>, Outcome> {

@@ -1,5 +1,6 @@
 //! Webhooks, and incident.io, which takes the same body.
 
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::manager::config::services::{IncidentIo, Webhook};
@@ -23,11 +24,11 @@ pub fn step(webhook: &Webhook, texts: &Texts, answers: &[Answer]) -> Result<Step
         return Err(refused("webhook URL is empty after templating"));
     }
     let url = Url::new(url.trim()).map_err(|cause| refused(format!("webhook URL: {cause}")))?;
-    let body = match &webhook.payload {
-        Some(payload) => texts.value(payload)?,
-        None => message(texts, "4", webhook.max_alerts),
+    let request = match &webhook.payload {
+        Some(payload) => Request::json("POST", url.as_str(), &texts.value(payload)?),
+        None => post(url.as_str(), message(texts, "4", webhook.max_alerts)),
     };
-    Ok(Step::Request(Request::json("POST", url.as_str(), &body).with_timeout(webhook.timeout.0)))
+    Ok(Step::Request(request.with_timeout(webhook.timeout.0)))
 }
 
 pub fn step_incidentio(incidentio: &IncidentIo, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
@@ -36,11 +37,11 @@ pub fn step_incidentio(incidentio: &IncidentIo, texts: &Texts, answers: &[Answer
     }
     let url = texts.secret(incidentio.url.as_ref().map_or("", Url::as_str), &incidentio.url_file)?;
     let mut body = message(texts, "1", incidentio.max_alerts);
-    if body.to_string().len() > INCIDENTIO_BYTES_MAX {
+    if body.len() > INCIDENTIO_BYTES_MAX {
         // One alert suffices to open the incident.
         body = message(texts, "1", 1);
     }
-    let mut request = Request::json("POST", url, &body).with_timeout(incidentio.timeout.0);
+    let mut request = post(&url, body).with_timeout(incidentio.timeout.0);
     let token = texts.secret(&incidentio.alert_source_token.0, &incidentio.alert_source_token_file)?;
     if !token.is_empty() {
         request = request.with_header("Authorization", format!("Bearer {token}"));
@@ -48,17 +49,33 @@ pub fn step_incidentio(incidentio: &IncidentIo, texts: &Texts, answers: &[Answer
     Ok(Step::Request(request))
 }
 
+fn post(url: &str, body: Vec<u8>) -> Request {
+    Request { body, ..Request::json("POST", url, &Value::Null) }
+}
+
+/// A body whose alerts are turned into JSON one at a time: a tree of all would take ten times their size.
+#[derive(Serialize)]
+struct Message<'a> {
+    #[serde(serialize_with = "alerts")]
+    alerts: &'a [NotifiedAlert],
+    #[serde(flatten)]
+    rest: Value,
+}
+
+fn alerts<S: Serializer>(alerts: &&[NotifiedAlert], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(alerts.iter().map(alert))
+}
+
 /// The body that Alertmanager's users know, with at most `max_alerts` alerts unless that is 0.
-fn message(texts: &Texts, version: &str, max_alerts: usize) -> Value {
+fn message(texts: &Texts, version: &str, max_alerts: usize) -> Vec<u8> {
     let notification = texts.notification;
     let shown = if max_alerts == 0 { notification.alerts.len() } else { max_alerts.min(notification.alerts.len()) };
-    let truncated = notification.alerts.len() - shown;
+    let truncated = notification.left_out + notification.alerts.len() - shown;
     let mut visible = notification.clone();
     visible.alerts.truncate(shown);
-    json!({
+    let rest = json!({
         "receiver": notification.escaped_receiver(),
         "status": visible.status(),
-        "alerts": visible.alerts.iter().map(alert).collect::<Vec<_>>(),
         "notification_reason": notification.reason.text(),
         "groupLabels": notification.group_labels,
         "commonLabels": visible.common_labels(),
@@ -68,7 +85,9 @@ fn message(texts: &Texts, version: &str, max_alerts: usize) -> Value {
         "version": version,
         "groupKey": notification.group_key,
         "truncatedAlerts": truncated,
-    })
+    });
+    // Invariant: maps with text as keys can always be written as JSON.
+    serde_json::to_vec(&Message { alerts: &visible.alerts, rest }).unwrap_or_default()
 }
 
 fn alert(notified: &NotifiedAlert) -> Value {

@@ -1,9 +1,14 @@
 //! Silences: who made them, what they match, when they hold.
 
+mod index;
+
 use serde::{Deserialize, Serialize};
 
-use super::labels::LabelSet;
-use super::matcher::{AlertMatcher, all_match};
+pub use self::index::{Silences, Slots};
+
+use super::labels::{LabelSet, json_bytes, pairs_bytes};
+use super::matcher::AlertMatcher;
+use super::room::{Claim, Sender};
 
 /// How long a silence is shown after its end, in milliseconds.
 pub const RETENTION_MS: i64 = 120 * 3_600_000;
@@ -13,6 +18,17 @@ const SILENCE_BYTES_MAX: usize = 256 << 10;
 const MATCHERS_MAX: usize = 100;
 /// What the store needs for a matcher besides its texts, about.
 const MATCHER_BYTES: usize = 64;
+
+/// The room for all silences, in bytes of memory. Each bound below fills it alone; a silence takes its largest part of any of them.
+pub(super) const SILENCES_BYTES_MAX: usize = 64 << 20;
+const SILENCES_MAX: usize = 100_000;
+/// Bytes in the store.
+const TEXT_BYTES_MAX: usize = 16 << 20;
+/// Silences that are not over. An alert keeps one bit for each.
+const UNEXPIRED_MAX: usize = 10_000;
+/// Steps that the silences which are not over take for an alert, and for each byte of its longest label.
+const FIXED_STEPS_MAX: usize = 1 << 20;
+const STEPS_PER_BYTE_MAX: usize = 8192;
 
 /// A silence. Its state follows from its times.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -28,6 +44,9 @@ pub struct Silence {
     pub comment: String,
     #[serde(default, skip_serializing_if = "LabelSet::is_empty")]
     pub annotations: LabelSet,
+    /// Whose room it takes.
+    #[serde(default)]
+    pub sender: Sender,
 }
 
 /// The order is that in which the API lists them.
@@ -57,14 +76,15 @@ pub enum SilenceError {
     /// The silence itself is wrong; the text says how.
     #[error("{0}")]
     Refused(String),
+    /// Its patterns and the labels of the present alerts are too long together.
+    #[error("matching this silence against all alerts takes too long; add a matcher with =, or use fewer or simpler regular expressions")]
+    TooMuchWork,
+    /// The room for silences is full, and this sender holds as much of it as anybody.
+    #[error("no room for more silences of this sender; expire some, or use shorter comments and fewer or simpler regular expressions")]
+    NoRoom,
 }
 
 impl Silence {
-    /// Bytes of memory that its patterns take.
-    pub fn pattern_bytes(&self) -> usize {
-        self.matchers.iter().map(AlertMatcher::pattern_bytes).sum()
-    }
-
     pub fn state(&self, now_ms: i64) -> SilenceState {
         match (now_ms < self.starts_ms, now_ms < self.ends_ms) {
             (true, _) => SilenceState::Pending,
@@ -73,15 +93,22 @@ impl Silence {
         }
     }
 
-    pub fn mutes(&self, labels: &LabelSet, now_ms: i64) -> bool {
-        self.state(now_ms) == SilenceState::Active && all_match(&self.matchers, labels)
+    /// What it takes of [`SILENCES_BYTES_MAX`] at a time.
+    pub(super) fn bytes(&self, now_ms: i64) -> usize {
+        let sum = |of: fn(&AlertMatcher) -> usize| self.matchers.iter().map(of).fold(0, usize::saturating_add);
+        let part = |amount: usize, most: usize| amount.saturating_mul(SILENCES_BYTES_MAX / most);
+        let matchers = sum(|matcher| json_bytes(&matcher.name) + json_bytes(&matcher.value) + MATCHER_BYTES);
+        let text = matchers + pairs_bytes(&self.annotations) + json_bytes(&self.comment) + json_bytes(&self.created_by);
+        let kept = sum(AlertMatcher::pattern_bytes).max(part(text, TEXT_BYTES_MAX)).max(part(1, SILENCES_MAX));
+        if self.ends_ms <= now_ms {
+            return kept;
+        }
+        let steps = part(sum(AlertMatcher::fixed_steps), FIXED_STEPS_MAX).max(part(sum(AlertMatcher::steps_per_byte), STEPS_PER_BYTE_MAX));
+        kept.max(steps).max(part(1, UNEXPIRED_MAX))
     }
 
-    /// Bytes of all its texts.
-    pub fn text_bytes(&self) -> usize {
-        let matchers: usize = self.matchers.iter().map(|matcher| matcher.name.len() + matcher.value.len() + MATCHER_BYTES).sum();
-        let annotations: usize = self.annotations.iter().map(|(name, value)| name.len() + value.len()).sum();
-        matchers + annotations + self.comment.len() + self.created_by.len()
+    pub(super) fn claim(&self, now_ms: i64) -> Claim {
+        Claim::new(self.sender, &self.created_by, self.bytes(now_ms), self.updated_ms, self.ends_ms)
     }
 
     /// The checks of Alertmanager, in its words.
@@ -104,6 +131,9 @@ impl Silence {
         }
         if self.matchers.iter().all(|matcher| matcher.matches("")) {
             return refuse("invalid silence: at least one matcher must not match the empty string");
+        }
+        if self.bytes(now_ms) > SILENCES_BYTES_MAX / 4 {
+            return refuse("invalid silence: its regular expressions take too much time or memory; use fewer or simpler ones");
         }
         // JSON writes some letters as six.
         if serde_json::to_vec(self).map_or(usize::MAX, |text| text.len()) > SILENCE_BYTES_MAX {
@@ -158,7 +188,17 @@ mod tests {
     fn silence(matchers: &str, starts_ms: i64, ends_ms: i64) -> Silence {
         let matchers = parse_matchers(matchers).unwrap();
         let (created_by, comment) = (String::new(), String::new());
-        Silence { id: String::new(), matchers, starts_ms, ends_ms, updated_ms: 0, created_by, comment, annotations: LabelSet::new() }
+        Silence {
+            id: String::new(),
+            matchers,
+            starts_ms,
+            ends_ms,
+            updated_ms: 0,
+            created_by,
+            comment,
+            annotations: LabelSet::new(),
+            sender: Sender::default(),
+        }
     }
 
     #[test]

@@ -1,0 +1,157 @@
+//! What matching costs. Patterns and label values both come from clients, and the time is their product, so it is counted before it is spent.
+//!
+//! The unit is a step: about what a simple pattern needs for one byte, a few nanoseconds.
+
+use promql::regex::AnchoredRegex;
+use regex_syntax::hir::{Hir, HirKind};
+
+/// The longest prefix that is kept of a pattern or a value, in bytes.
+pub const PREFIX_BYTES_MAX: usize = 64;
+/// A repetition with at most this many rounds does not count as a loop.
+const SHORT_REPETITION: u32 = 8;
+
+/// The steps that are left for one task.
+pub struct Work {
+    steps_left: usize,
+}
+
+/// The task needs more steps than it may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TooMuchWork;
+
+impl Work {
+    pub fn new(steps_max: usize) -> Work {
+        Work { steps_left: steps_max }
+    }
+
+    /// Counts steps that are about to be taken. Errs, and counts nothing, when fewer are left.
+    pub fn spend(&mut self, steps: usize) -> Result<(), TooMuchWork> {
+        self.steps_left = self.steps_left.checked_sub(steps).ok_or(TooMuchWork)?;
+        Ok(())
+    }
+
+    pub fn steps_left(&self) -> usize {
+        self.steps_left
+    }
+}
+
+/// A regular expression with what is known about it without running it.
+#[derive(Debug)]
+pub(super) struct Pattern {
+    pub regex: AnchoredRegex,
+    /// Every value that matches begins with these bytes.
+    pub prefix: Vec<u8>,
+    /// Every value that matches contains these bytes.
+    pub infix: Vec<u8>,
+    /// An estimate of the worst case; 1 for usual patterns.
+    pub steps_per_byte: usize,
+}
+
+impl Pattern {
+    pub fn new(regex: AnchoredRegex) -> Pattern {
+        let tree = regex.tree().unwrap_or_else(Hir::empty);
+        let prefix = prefix(&tree).iter().copied().take(PREFIX_BYTES_MAX).collect();
+        let infix = infix(&tree).iter().copied().take(PREFIX_BYTES_MAX).collect();
+        // With n positions that can be active together, the automaton has up to 2^n states. When they outgrow its cache, the library
+        // follows every position for every byte.
+        let positions = half_positions(&tree, &mut false) / 2;
+        let states = 1 << positions.saturating_sub(6).min(20);
+        let for_size = regex.pattern().len() / 512 + regex.memory_bytes() / (128 << 10);
+        Pattern { prefix, infix, steps_per_byte: positions.saturating_mul(8).clamp(1, states) + for_size, regex }
+    }
+}
+
+/// What compiling a pattern costs beyond its memory, from its text alone. It is given as the bytes of a compiled pattern that take as long,
+/// about 30 a microsecond, so that one bound holds for both. Stored silences are compiled again by every new leader.
+pub fn compile_bytes(text: &str) -> usize {
+    let tables = text.matches("\\p").count() + text.matches("\\P").count();
+    let sets_case_flag = |flags: &str| flags.chars().take_while(|flag| "imsU-".contains(*flag)).any(|flag| flag == 'i');
+    if !text.split("(?").skip(1).any(sets_case_flag) {
+        return text.len() * 8 + tables * (2 << 10);
+    }
+    // Ignoring case visits every character of a class, and a range can have a million.
+    let wide_ranges =
+        text.split('-').skip(1).filter(|rest| rest.starts_with(|end: char| end > '\u{7ff}') || rest.starts_with("\\x")).count();
+    let complements = ["\\D", "\\S", "\\W", "[:^"].iter().map(|class| text.matches(class).count()).sum::<usize>();
+    text.len() * 32 + (tables + wide_ranges + complements) * (256 << 10)
+}
+
+fn prefix(tree: &Hir) -> &[u8] {
+    match tree.kind() {
+        HirKind::Literal(literal) => &literal.0,
+        HirKind::Capture(group) => prefix(&group.sub),
+        HirKind::Concat(parts) => parts.iter().find(|part| !matches!(part.kind(), HirKind::Look(_))).map_or(&[], prefix),
+        _ => &[],
+    }
+}
+
+fn infix(tree: &Hir) -> &[u8] {
+    match tree.kind() {
+        HirKind::Literal(literal) => &literal.0,
+        HirKind::Capture(group) => infix(&group.sub),
+        HirKind::Concat(parts) => parts.iter().map(infix).max_by_key(|literal| literal.len()).unwrap_or_default(),
+        _ => &[],
+    }
+}
+
+/// Counts, in halves, the positions in and after the first loop at which a pattern takes more than one text. Those before that loop are
+/// passed once however long the value is, and literals add states but do not multiply them. A loop stays active once it is, and counts half.
+fn half_positions(tree: &Hir, after_loop: &mut bool) -> usize {
+    match tree.kind() {
+        HirKind::Empty | HirKind::Look(_) | HirKind::Literal(_) => 0,
+        HirKind::Class(_) => 2 * usize::from(*after_loop),
+        HirKind::Capture(group) => half_positions(&group.sub, after_loop),
+        HirKind::Concat(parts) => parts.iter().map(|part| half_positions(part, after_loop)).fold(0, usize::saturating_add),
+        HirKind::Repetition(repetition) => {
+            *after_loop |= repetition.max.is_none_or(|max| max > SHORT_REPETITION);
+            let rounds = repetition.max.unwrap_or(repetition.min).max(1) as usize;
+            if repetition.max.is_none() && rounds == 1 && matches!(repetition.sub.kind(), HirKind::Class(_)) {
+                return 1;
+            }
+            let of_round = half_positions(&repetition.sub, after_loop).max(usize::from(*after_loop));
+            of_round.saturating_mul(rounds)
+        }
+        HirKind::Alternation(branches) => {
+            let before = *after_loop;
+            let of_branch = |branch| {
+                let mut in_branch = before;
+                let count = half_positions(branch, &mut in_branch);
+                *after_loop |= in_branch;
+                // Branches such as `a.*|b.*` exclude each other by their first bytes.
+                if !before && !prefix(branch).is_empty() && count == 1 { 0 } else { count }
+            };
+            branches.iter().map(of_branch).fold(2 * usize::from(before), usize::saturating_add)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pattern(text: &str) -> Pattern {
+        Pattern::new(AnchoredRegex::new(text).unwrap())
+    }
+
+    #[test]
+    fn usual_patterns_are_cheap_and_those_with_many_states_are_not() {
+        for usual in
+            ["node-7.*", ".*disk.*", "a.*|b.*|c.*|d.*|e.*|f.*|g.*|h.*", r"10\.\d{1,3}\.\d{1,3}\.\d{1,3}:9100", "a.example|b.example"]
+        {
+            assert_eq!(pattern(usual).steps_per_byte, 1, "{usual}");
+        }
+        let words: Vec<String> = ('a'..='z').map(|letter| format!("{letter}word")).collect();
+        assert_eq!(pattern(&format!(".*({}).*", words.join("|"))).steps_per_byte, 1);
+        assert!(pattern(&format!(".*{}.*", words[..8].join(".*|.*"))).steps_per_byte < 8);
+        for costly in [".*a(ab|ba|aa){20}", ".*a.{14}", "[ab]*a[ab]{20}x", ".{0,100}a.{20}", "(.*a){30}"] {
+            assert!(pattern(costly).steps_per_byte > 100, "{costly}");
+        }
+    }
+
+    #[test]
+    fn the_prefix_is_what_every_match_begins_with() {
+        for (text, prefix) in [("node-7.*", "node-7"), ("^(ab)c*", "ab"), ("ab?", "a"), ("ab|cd", ""), ("(?i)ab", ""), (".*a", "")] {
+            assert_eq!(pattern(text).prefix, prefix.as_bytes(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Bounded room that senders share. While there is room, everybody may use it. When it is full, whoever holds the most is refused, and gives
+//! way to those who hold less.
+//!
+//! Shares form a tree of four levels: the cluster's own rules or the API; the sender; how far away the end is; the name of the alert or
+//! the author of the silence. So a flood competes first with itself, and never takes more than an equal part from its neighbours.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::hash::fnv;
+
+const LEVELS: usize = 4;
+/// What lasts up to an hour, a day, a month, and longer is in different shares.
+const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
+
+/// Who sent an alert or a silence. The default stands for documents of versions that did not note it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Sender(u64);
+
+impl Sender {
+    /// The cluster's own rules.
+    pub const RULES: Sender = Sender(1);
+
+    /// A client of the API, by any text that tells it from others. Only a hash is kept.
+    pub fn client(name: &str) -> Sender {
+        Sender(fnv([name.as_bytes()]) | 2)
+    }
+}
+
+/// A path from the root of the tree to a leaf.
+type Share = [u64; LEVELS];
+/// A node of the tree: its depth, and its path filled with zeros.
+type Node = (usize, Share);
+
+/// What one alert or silence takes, and on whose account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    share: Share,
+    bytes: usize,
+    ends_ms: i64,
+}
+
+impl Claim {
+    pub fn new(sender: Sender, name: &str, bytes: usize, updated_ms: i64, ends_ms: i64) -> Claim {
+        let duration = DURATIONS_MS.iter().filter(|duration_ms| ends_ms.saturating_sub(updated_ms) > **duration_ms).count();
+        Claim { share: [u64::from(sender == Sender::RULES), sender.0, duration as u64, fnv([name.as_bytes()])], bytes, ends_ms }
+    }
+}
+
+/// There is no room, and nobody holds more than the one who asks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Full;
+
+/// The accounts of one kind of item. Invariant: the last three maps follow from `claims`.
+pub struct Room<Id> {
+    bytes_max: usize,
+    claims: BTreeMap<Id, Claim>,
+    bytes: BTreeMap<Node, usize>,
+    /// Parent, bytes of a child, the child.
+    by_size: BTreeSet<(Node, usize, u64)>,
+    by_end: BTreeMap<Share, BTreeSet<(i64, Id)>>,
+}
+
+impl<Id: Clone + Ord> Room<Id> {
+    pub fn new(bytes_max: usize) -> Self {
+        Room { bytes_max, claims: BTreeMap::new(), bytes: BTreeMap::new(), by_size: BTreeSet::new(), by_end: BTreeMap::new() }
+    }
+
+    /// Whether an item, new or changed, fits without another one going. One that does not grow always fits.
+    pub fn fits(&self, id: &Id, claim: Claim) -> bool {
+        let before = self.claims.get(id).map_or(0, |before| before.bytes);
+        claim.bytes <= before || self.bytes_of(node(claim.share, 0)) - before + claim.bytes <= self.bytes_max
+    }
+
+    /// Admits an item, new or changed, and answers the items that the caller must drop for it. After an error nothing has changed.
+    pub fn admit(&mut self, id: Id, claim: Claim, now_ms: i64) -> Result<Vec<Id>, Full> {
+        let mut dropped = Vec::new();
+        while !self.fits(&id, claim) {
+            let Some(victim) = self.victim(claim, now_ms) else {
+                dropped.into_iter().for_each(|(victim, claim)| self.set(victim, claim));
+                return Err(Full);
+            };
+            dropped.extend(self.remove(&victim).map(|claim| (victim, claim)));
+        }
+        let dropped = dropped.into_iter().map(|(victim, _)| victim).filter(|victim| *victim != id).collect();
+        self.set(id, claim);
+        Ok(dropped)
+    }
+
+    /// Notes an item whether it fits or not.
+    pub fn set(&mut self, id: Id, claim: Claim) {
+        let before = self.claims.insert(id.clone(), claim);
+        if let Some(before) = before {
+            self.forget_end(id.clone(), before);
+        }
+        self.by_end.entry(claim.share).or_default().insert((claim.ends_ms, id));
+        if before.is_some_and(|before| (before.share, before.bytes) == (claim.share, claim.bytes)) {
+            return;
+        }
+        if let Some(before) = before {
+            self.count(before.share, |bytes| bytes - before.bytes);
+        }
+        self.count(claim.share, |bytes| bytes + claim.bytes);
+    }
+
+    pub fn remove(&mut self, id: &Id) -> Option<Claim> {
+        let claim = self.claims.remove(id)?;
+        self.forget_end(id.clone(), claim);
+        self.count(claim.share, |bytes| bytes - claim.bytes);
+        Some(claim)
+    }
+
+    /// The item that goes for a claim. It is in the largest share of the first level at which that is larger than the claim's own.
+    fn victim(&self, claim: Claim, now_ms: i64) -> Option<Id> {
+        let (mut share, mut is_own) = (claim.share, true);
+        for depth in 0..LEVELS {
+            let parent = node(share, depth);
+            let (_, bytes, largest) = *self.by_size.range((parent, 0, 0)..=(parent, usize::MAX, u64::MAX)).next_back()?;
+            if !is_own || bytes > self.bytes_of(node(share, depth + 1)) + claim.bytes {
+                (share[depth], is_own) = (largest, false);
+            }
+        }
+        let items = self.by_end.get(&share)?;
+        let over = items.first().filter(|(ends_ms, _)| *ends_ms <= now_ms);
+        over.or(items.last().filter(|_| !is_own)).map(|(_, id)| id.clone())
+    }
+
+    fn bytes_of(&self, node: Node) -> usize {
+        self.bytes.get(&node).copied().unwrap_or(0)
+    }
+
+    fn count(&mut self, share: Share, change: impl Fn(usize) -> usize) {
+        for depth in 0..=LEVELS {
+            let own = node(share, depth);
+            let before = self.bytes.remove(&own).unwrap_or(0);
+            let entry = |bytes| depth.checked_sub(1).map(|above| (node(share, above), bytes, share[above]));
+            if let Some(entry) = entry(before) {
+                self.by_size.remove(&entry);
+            }
+            if let after @ 1.. = change(before) {
+                self.bytes.insert(own, after);
+                self.by_size.extend(entry(after));
+            }
+        }
+    }
+
+    fn forget_end(&mut self, id: Id, claim: Claim) {
+        let Some(items) = self.by_end.get_mut(&claim.share) else { return };
+        items.remove(&(claim.ends_ms, id));
+        if items.is_empty() {
+            self.by_end.remove(&claim.share);
+        }
+    }
+}
+
+fn node(mut share: Share, depth: usize) -> Node {
+    share[depth..].fill(0);
+    (depth, share)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Offers items of 10 bytes and answers how many were admitted.
+    fn offer(room: &mut Room<u32>, ids: std::ops::Range<u32>, sender: impl Fn(u32) -> Sender) -> usize {
+        ids.filter(|id| room.admit(*id, Claim::new(sender(*id), "a", 10, 0, 1000), 0).is_ok()).count()
+    }
+
+    #[test]
+    fn two_floods_end_with_half_each_and_a_small_sender_loses_nothing() {
+        let mut room = Room::new(1020);
+        assert_eq!(offer(&mut room, 0..2, |_| Sender::client("small")), 2);
+        assert_eq!(offer(&mut room, 1000..2000, |_| Sender::client("first")), 100);
+        assert_eq!(offer(&mut room, 2000..3000, |_| Sender::client("second")), 50);
+        assert_eq!(offer(&mut room, 1500..2000, |_| Sender::client("first")), 0);
+        assert_eq!((room.claims.range(..2).count(), room.claims.len()), (2, 102));
+    }
+
+    #[test]
+    fn the_rules_keep_half_against_any_number_of_clients() {
+        let mut room = Room::new(1000);
+        assert_eq!(offer(&mut room, 0..100, |id| Sender::client(&id.to_string())), 100);
+        assert_eq!(offer(&mut room, 1000..2000, |_| Sender::RULES), 50);
+        offer(&mut room, 2000..3000, |id| Sender::client(&id.to_string()));
+        assert_eq!(room.claims.range(1000..2000).count(), 50);
+    }
+
+    #[test]
+    fn a_refusal_drops_nothing_and_an_empty_room_keeps_nothing() {
+        let mut room = Room::new(100);
+        offer(&mut room, 0..10, |_| Sender::client("a"));
+        assert_eq!(room.admit(77, Claim::new(Sender::client("b"), "a", 80, 0, 1000), 0), Err(Full));
+        assert_eq!((0..10).filter_map(|id| room.remove(&id)).count(), 10);
+        assert!(room.bytes.is_empty() && room.by_size.is_empty() && room.by_end.is_empty());
+    }
+}

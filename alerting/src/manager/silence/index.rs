@@ -1,0 +1,170 @@
+//! All silences, and an index that finds those which can match an alert.
+//!
+//! A silence that is not over has a slot, a small number. An alert remembers the slots of the silences that match it, so matchers run once
+//! for each pair. Every silence has a matcher that needs its label to be present; it is indexed by that label and the prefix that the
+//! matcher asks for, or, for a pattern such as `.*disk.*`, by three bytes that the value must contain.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use super::{Silence, SilenceState};
+use crate::manager::labels::LabelSet;
+use crate::manager::matcher::{AlertMatcher, PREFIX_BYTES_MAX, TooMuchWork, Work, all_match_within};
+
+const TRIGRAM_BYTES: usize = 3;
+/// What it costs to look one trigram up, in the steps of [`Work`].
+const TRIGRAM_STEPS: usize = 16;
+
+/// Slots of silences, one bit each.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Slots(Vec<u64>);
+
+impl Slots {
+    pub fn contains(&self, slot: usize) -> bool {
+        self.0.get(slot / 64).is_some_and(|word| word & (1 << (slot % 64)) != 0)
+    }
+
+    pub fn toggle(&mut self, slot: usize) {
+        self.0.resize(self.0.len().max(slot / 64 + 1), 0);
+        self.0[slot / 64] ^= 1 << (slot % 64);
+    }
+
+    /// The slots that are in both sets, in order.
+    pub fn common<'a>(&'a self, other: &'a Slots) -> impl Iterator<Item = usize> + 'a {
+        let words = self.0.iter().zip(&other.0).map(|(own, other)| own & other).enumerate().filter(|(_, word)| *word != 0);
+        words.flat_map(|(index, word)| (0..64).filter(move |bit| word & (1 << bit) != 0).map(move |bit| index * 64 + bit))
+    }
+}
+
+/// Invariant: `by_id`, `slots` and `by_label` agree about which silence has which slot. An alert may still have the bit of a free slot.
+#[derive(Clone, Default)]
+pub struct Silences {
+    by_id: BTreeMap<String, (Arc<Silence>, Option<usize>)>,
+    slots: Vec<Option<Indexed>>,
+    /// Slots by the name of a label, the [`Part`] of its value, and the bytes there.
+    by_label: HashMap<String, [BTreeMap<Vec<u8>, BTreeSet<usize>>; 2]>,
+}
+
+#[derive(Clone, Copy)]
+enum Part {
+    Prefix,
+    Trigram,
+}
+
+/// What a silence is found by.
+#[derive(Clone)]
+struct IndexKey {
+    name: String,
+    part: Part,
+    bytes: Vec<u8>,
+}
+
+#[derive(Clone)]
+struct Indexed {
+    silence: Arc<Silence>,
+    key: IndexKey,
+}
+
+impl Silences {
+    pub fn get(&self, id: &str) -> Option<&Silence> {
+        self.by_id.get(id).map(|(silence, _)| &**silence)
+    }
+
+    /// All silences, by id.
+    pub fn all(&self) -> impl Iterator<Item = &Silence> {
+        self.by_id.values().map(|(silence, _)| &**silence)
+    }
+
+    /// Those with a slot.
+    pub fn indexed(&self) -> impl Iterator<Item = &Silence> {
+        self.slots.iter().flatten().map(|indexed| &*indexed.silence)
+    }
+
+    pub fn is_indexed(&self, id: &str) -> bool {
+        self.by_id.get(id).is_some_and(|(_, slot)| slot.is_some())
+    }
+
+    pub fn in_slot(&self, slot: usize) -> Option<&Silence> {
+        self.slots.get(slot)?.as_ref().map(|indexed| &*indexed.silence)
+    }
+
+    /// The silences that mute at a time.
+    pub fn active(&self, at_ms: i64) -> Slots {
+        let mut active = Slots::default();
+        let is_active = |slot: &usize| self.in_slot(*slot).is_some_and(|silence| silence.state(at_ms) == SilenceState::Active);
+        (0..self.slots.len()).filter(is_active).for_each(|slot| active.toggle(slot));
+        active
+    }
+
+    /// Adds the silences that match these labels to `found`. After an error it has those that were reached.
+    pub fn find(&self, labels: &LabelSet, found: &mut Slots, work: &mut Work) -> Result<(), TooMuchWork> {
+        for (name, value) in labels {
+            let Some([by_prefix, by_trigram]) = self.by_label.get(name) else { continue };
+            let value = value.as_bytes();
+            let mut trigrams = BTreeMap::new();
+            if !by_trigram.is_empty() {
+                work.spend(value.len() * TRIGRAM_STEPS)?;
+                trigrams.extend(value.windows(TRIGRAM_BYTES).filter_map(|trigram| by_trigram.get_key_value(trigram)));
+            }
+            let prefixes = (0..=value.len().min(PREFIX_BYTES_MAX)).filter_map(|length| by_prefix.get(&value[..length]));
+            for slot in prefixes.chain(trigrams.into_values()).flatten() {
+                let Some(silence) = self.in_slot(*slot) else { continue };
+                if all_match_within(&silence.matchers, labels, work)? {
+                    found.toggle(*slot);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a silence without a slot, or replaces one. It keeps the slot if the matchers are the same.
+    pub fn put(&mut self, silence: Silence) {
+        if self.get(&silence.id).is_some_and(|old| old.matchers != silence.matchers) {
+            self.unindex(&silence.id);
+        }
+        let (slot, silence) = (self.by_id.get(&silence.id).and_then(|(_, slot)| *slot), Arc::new(silence));
+        if let Some(indexed) = slot.and_then(|slot| self.slots[slot].as_mut()) {
+            indexed.silence = Arc::clone(&silence);
+        }
+        self.by_id.insert(silence.id.clone(), (silence, slot));
+    }
+
+    pub fn remove(&mut self, id: &str) {
+        self.unindex(id);
+        self.by_id.remove(id);
+    }
+
+    /// Gives a silence that has none a slot. The caller must then set or clear that bit in every alert.
+    pub fn index(&mut self, id: &str) -> Option<usize> {
+        let silence = Arc::clone(&self.by_id.get(id).filter(|(_, slot)| slot.is_none())?.0);
+        let neighbours = |key: &IndexKey| self.by_label.get(&key.name)?[key.part as usize].get(&key.bytes).map(BTreeSet::len);
+        let keys = silence.matchers.iter().filter(|matcher| !matcher.matches("")).flat_map(keys_of);
+        let key = keys.min_by_key(|key| (key.bytes.is_empty(), neighbours(key)))?;
+        let slot = self.slots.iter().position(Option::is_none).unwrap_or(self.slots.len());
+        self.by_label.entry(key.name.clone()).or_default()[key.part as usize].entry(key.bytes.clone()).or_default().insert(slot);
+        self.slots.resize(self.slots.len().max(slot + 1), None);
+        self.slots[slot] = Some(Indexed { silence, key });
+        self.by_id.get_mut(id)?.1 = Some(slot);
+        Some(slot)
+    }
+
+    /// Frees the slot of a silence.
+    pub fn unindex(&mut self, id: &str) {
+        let Some(slot) = self.by_id.get_mut(id).and_then(|(_, slot)| slot.take()) else { return };
+        let Some(Indexed { key, .. }) = self.slots[slot].take() else { return };
+        let Some(parts) = self.by_label.get_mut(&key.name) else { return };
+        if parts[key.part as usize].get_mut(&key.bytes).is_some_and(|slots| slots.remove(&slot) && slots.is_empty()) {
+            parts[key.part as usize].remove(&key.bytes);
+        }
+        if parts.iter().all(BTreeMap::is_empty) {
+            self.by_label.remove(&key.name);
+        }
+    }
+}
+
+/// The keys of which any one finds all values that a matcher matches. An empty prefix finds every value.
+fn keys_of(matcher: &AlertMatcher) -> impl Iterator<Item = IndexKey> {
+    let key = |part, bytes: &[u8]| IndexKey { name: matcher.name.clone(), part, bytes: bytes.to_vec() };
+    let trigrams = matcher.infix().windows(TRIGRAM_BYTES).filter(|_| matcher.prefix().is_empty());
+    std::iter::once(key(Part::Prefix, matcher.prefix())).chain(trigrams.map(move |trigram| key(Part::Trigram, trigram)))
+}

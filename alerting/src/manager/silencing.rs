@@ -1,0 +1,195 @@
+//! Silences come and go, and every alert knows which of them match it.
+//!
+//! A new silence is matched against all alerts, and a new alert against the index of silences; either is refused if that takes too many
+//! steps. Matches are not stored. A new leader computes them again, and if that takes long it goes on in parts between flushes.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::documents::Key;
+use super::labels::LabelSet;
+use super::matcher::{TooMuchWork, Work, all_match_within};
+use super::silence::{RETENTION_MS, SILENCES_BYTES_MAX, Silence, SilenceError, SilenceState, Slots, uuid};
+use super::state::Manager;
+
+/// Steps for one new alert. However full the room of silences is, they suffice for label values of 900 bytes.
+const ALERT_STEPS_MAX: usize = 10_000_000;
+/// Steps for one new silence against all alerts.
+const SILENCE_STEPS_MAX: usize = 100_000_000;
+/// Steps with which a new leader matches alerts before its first flush, and between two later ones.
+const LOAD_STEPS: usize = 100_000_000;
+const TICK_STEPS: usize = 20_000_000;
+/// How long a flush waits for its alerts to be matched, in milliseconds. Then it goes on without them.
+const MATCHING_WAIT_MS: i64 = 5_000;
+
+impl Manager {
+    /// Creates a silence, or changes the one whose id is given. Answers the id under which it is kept.
+    ///
+    /// `random` makes the id of a new one. A change of the past is none: it ends the old silence and makes a new one.
+    /// Errs when the silence is invalid, when matching it would take too long, or when its sender has filled the room for silences.
+    pub fn silence(&mut self, mut silence: Silence, random: [u8; 16], now_ms: i64) -> Result<String, SilenceError> {
+        silence.check(now_ms)?;
+        silence.updated_ms = now_ms;
+        let old = self.current.silences.get(&silence.id);
+        if !silence.id.is_empty() && old.is_none() {
+            return Err(SilenceError::Unknown);
+        }
+        let mut replaced = None;
+        if old.is_none_or(|old| !old.can_become(&silence, now_ms)) {
+            replaced = Some(std::mem::replace(&mut silence.id, uuid(random)));
+            silence.starts_ms = silence.starts_ms.max(now_ms);
+        }
+        let id = silence.id.clone();
+        let is_matched = replaced.is_none() && self.current.silences.is_indexed(&id);
+        let matching = if is_matched { Vec::new() } else { self.alerts_matching(&silence)? };
+        self.admit_silence(&silence, now_ms)?;
+        if let Some(replaced) = replaced {
+            // There is none if the silence is new.
+            let _ = self.expire_silence(&replaced, now_ms);
+        }
+        self.changed.insert(Key::Silence(id.clone()));
+        let silences = Arc::make_mut(&mut self.current.silences);
+        silences.put(silence);
+        if let Some(slot) = silences.index(&id) {
+            self.note_matches(slot, &matching);
+        }
+        Ok(id)
+    }
+
+    /// The fingerprints, in order, of the alerts that a silence matches.
+    fn alerts_matching(&self, silence: &Silence) -> Result<Vec<u64>, SilenceError> {
+        let (mut matching, mut work) = (Vec::new(), Work::new(SILENCE_STEPS_MAX));
+        for (fingerprint, record) in &self.current.alerts {
+            if all_match_within(&silence.matchers, &record.alert.labels, &mut work).map_err(|TooMuchWork| SilenceError::TooMuchWork)? {
+                matching.push(*fingerprint);
+            }
+        }
+        Ok(matching)
+    }
+
+    fn note_matches(&mut self, slot: usize, matching: &[u64]) {
+        for (fingerprint, record) in &mut self.current.alerts {
+            let matches = matching.binary_search(fingerprint).is_ok();
+            if record.silences.as_ref().is_some_and(|slots| slots.contains(slot) != matches) {
+                Arc::make_mut(record).silences.iter_mut().for_each(|slots| slots.toggle(slot));
+            }
+        }
+    }
+
+    /// Makes room for a silence. Expired silences go first, the oldest before others.
+    fn admit_silence(&mut self, silence: &Silence, now_ms: i64) -> Result<(), SilenceError> {
+        let claim = silence.claim(now_ms);
+        if !self.silence_room.fits(&silence.id, claim) {
+            let expired = self.current.silences.all().filter(|other| other.ends_ms <= now_ms);
+            let mut expired: Vec<_> = expired.map(|other| Reverse((other.ends_ms, other.id.clone()))).collect();
+            expired.sort_unstable();
+            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !self.silence_room.fits(&silence.id, claim)) {
+                self.remove_silence(id);
+            }
+        }
+        for id in self.silence_room.admit(silence.id.clone(), claim, now_ms).map_err(|_| SilenceError::NoRoom)? {
+            self.figures.silences_dropped += 1;
+            self.remove_silence(id);
+        }
+        Ok(())
+    }
+
+    fn remove_silence(&mut self, id: String) {
+        Arc::make_mut(&mut self.current.silences).remove(&id);
+        self.silence_room.remove(&id);
+        self.changed.insert(Key::Silence(id));
+    }
+
+    /// Ends a silence now. Ending one that is over changes nothing.
+    pub fn expire_silence(&mut self, id: &str, now_ms: i64) -> Result<(), SilenceError> {
+        let mut silence = self.current.silences.get(id).ok_or(SilenceError::Unknown)?.clone();
+        if silence.expire(now_ms) {
+            self.silence_room.set(id.to_owned(), silence.claim(now_ms));
+            let silences = Arc::make_mut(&mut self.current.silences);
+            silences.put(silence);
+            silences.unindex(id);
+            self.changed.insert(Key::Silence(id.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Removes silences that ended long before `certain_ms`. People made them and nobody makes them again, so that must be a time that has
+    /// surely come: a clock may be ahead.
+    pub fn forget_silences(&mut self, certain_ms: i64) {
+        let over = self.current.silences.all().filter(|silence| silence.ends_ms + RETENTION_MS <= certain_ms);
+        for id in over.map(|silence| silence.id.clone()).collect::<Vec<_>>() {
+            self.remove_silence(id);
+        }
+    }
+
+    /// Takes silences that have expired out of the index. If the clock was set back, some are in force again.
+    pub(super) fn follow_silences(&mut self, now_ms: i64) {
+        let silences = &self.current.silences;
+        if silences.all().any(|silence| silence.ends_ms > now_ms && !silences.is_indexed(&silence.id)) {
+            self.index_silences(now_ms, now_ms);
+        }
+        let expired = self.current.silences.indexed().filter(|silence| silence.state(now_ms) == SilenceState::Expired);
+        for (id, claim) in expired.map(|silence| (silence.id.clone(), silence.claim(now_ms))).collect::<Vec<_>>() {
+            Arc::make_mut(&mut self.current.silences).unindex(&id);
+            self.silence_room.set(id, claim);
+        }
+    }
+
+    /// Indexes the silences that are not over, and as many of those that ended after `since_ms` as are cheap, and begins to match all
+    /// alerts anew.
+    pub(super) fn index_silences(&mut self, since_ms: i64, now_ms: i64) {
+        let (mut wanted, mut expired_bytes) = (Vec::new(), 0);
+        for silence in self.current.silences.all() {
+            self.silence_room.set(silence.id.clone(), silence.claim(now_ms));
+            if (since_ms + 1..=now_ms).contains(&silence.ends_ms) {
+                expired_bytes += silence.bytes(since_ms);
+            }
+            if silence.ends_ms > now_ms || (silence.ends_ms > since_ms && expired_bytes <= SILENCES_BYTES_MAX / 8) {
+                wanted.push(silence.id.clone());
+            }
+        }
+        let silences = Arc::make_mut(&mut self.current.silences);
+        for id in wanted {
+            silences.index(&id);
+        }
+        // Small alerts of senders with few alerts are matched first.
+        let mut by_sender: HashMap<_, usize> = HashMap::new();
+        for record in self.current.alerts.values_mut() {
+            Arc::make_mut(record).silences = None;
+            *by_sender.entry(record.sender).or_default() += record.bytes;
+        }
+        self.unmatched = self.current.alerts.keys().copied().collect();
+        let alerts = &self.current.alerts;
+        self.unmatched.sort_by_cached_key(|key| Reverse(alerts.get(key).map(|record| (by_sender.get(&record.sender), record.bytes))));
+        self.matching_deadline_ms = now_ms + MATCHING_WAIT_MS;
+        self.match_alerts(LOAD_STEPS);
+    }
+
+    /// Matches some of the alerts that wait for it.
+    pub(super) fn go_on_matching(&mut self) {
+        self.match_alerts(TICK_STEPS);
+    }
+
+    fn match_alerts(&mut self, steps: usize) {
+        let until = self.steps + steps as u64;
+        while self.steps < until
+            && let Some(fingerprint) = self.unmatched.pop()
+        {
+            let Some(alert) = self.current.alerts.get(&fingerprint).map(|record| Arc::clone(&record.alert)) else { continue };
+            // It was accepted, so it cannot be refused now. Silences that are not reached do not mute it.
+            let (slots, _) = self.silences_matching(&alert.labels);
+            if let Some(record) = self.current.record_mut(fingerprint) {
+                record.silences = Some(slots);
+            }
+        }
+    }
+
+    /// The silences that match an alert, and whether all were tried.
+    pub(super) fn silences_matching(&mut self, labels: &LabelSet) -> (Slots, Result<(), TooMuchWork>) {
+        let (mut slots, mut work) = (Slots::default(), Work::new(ALERT_STEPS_MAX));
+        let result = self.current.silences.find(labels, &mut slots, &mut work);
+        self.steps += (ALERT_STEPS_MAX - work.steps_left()) as u64;
+        (slots, result)
+    }
+}

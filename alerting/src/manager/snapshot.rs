@@ -1,0 +1,107 @@
+//! Alerts, silences and routes at one moment. A copy shares the alerts with the manager, so readers take one and work without a lock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::template::Templates;
+
+use super::config::Config;
+use super::documents::AlertRecord;
+use super::inhibition::Inhibition;
+use super::routing::RoutingTree;
+use super::silence::{Silence, SilenceState, Silences, Slots};
+
+/// What the manager is told at its start and at each reload.
+#[derive(Clone)]
+pub struct Setup {
+    pub config: Arc<Config>,
+    /// The default templates with those of the configuration's files, see [`super::default_templates`].
+    pub templates: Arc<Templates>,
+    /// Where people reach this server, without a slash at the end. Links in notifications begin so.
+    pub external_url: Arc<str>,
+}
+
+/// All that the API can be asked about. Nothing here runs a matcher: each alert knows its routes, silences and inhibition rules.
+#[derive(Clone)]
+pub struct Snapshot {
+    pub(super) setup: Setup,
+    pub(super) tree: Arc<RoutingTree>,
+    pub(super) alerts: BTreeMap<u64, Arc<AlertRecord>>,
+    pub(super) inhibition: Arc<Inhibition>,
+    pub(super) silences: Arc<Silences>,
+}
+
+impl Snapshot {
+    pub(super) fn new(setup: Setup) -> Snapshot {
+        let tree = Arc::new(RoutingTree::new(&setup.config));
+        Snapshot { setup, tree, alerts: BTreeMap::new(), inhibition: Arc::default(), silences: Arc::default() }
+    }
+
+    pub(super) fn record_mut(&mut self, fingerprint: u64) -> Option<&mut AlertRecord> {
+        self.alerts.get_mut(&fingerprint).map(Arc::make_mut)
+    }
+
+    /// The time intervals that mute a route now: those it must be outside of, or those it must be inside of while
+    /// none of them holds.
+    pub(super) fn muted_by(&self, node: usize, at_ms: i64) -> Vec<String> {
+        let node = &self.tree.nodes()[node];
+        let holds = |name: &&String| {
+            self.setup.config.time_intervals.get(*name).is_some_and(|intervals| intervals.iter().any(|interval| interval.holds(at_ms)))
+        };
+        if !node.active_time_intervals.is_empty() && !node.active_time_intervals.iter().any(|name| holds(&name)) {
+            return node.active_time_intervals.clone();
+        }
+        node.mute_time_intervals.iter().filter(holds).cloned().collect()
+    }
+
+    pub(super) fn is_inhibited(&self, record: &AlertRecord, at_ms: i64) -> bool {
+        self.inhibition.inhibited_by(&record.roles, at_ms).next().is_some()
+    }
+
+    /// The silences among `active` that match an alert.
+    pub(super) fn silenced_by<'a>(&'a self, record: &'a AlertRecord, active: &'a Slots) -> impl Iterator<Item = &'a Silence> {
+        record.silences.iter().flat_map(|slots| slots.common(active)).filter_map(|slot| self.silences.in_slot(slot))
+    }
+
+    /// All silences with their states, as the API sorts them: active ones by their end, pending ones by their start,
+    /// expired ones newest first.
+    pub fn silences(&self, now_ms: i64) -> Vec<(SilenceState, &Silence)> {
+        let mut silences: Vec<_> = self.silences.all().map(|silence| (silence.state(now_ms), silence)).collect();
+        silences.sort_by_key(|(state, silence)| {
+            let time_ms = match state {
+                SilenceState::Active => silence.ends_ms,
+                SilenceState::Pending => silence.starts_ms,
+                SilenceState::Expired => -silence.ends_ms,
+            };
+            (*state, time_ms)
+        });
+        silences
+    }
+
+    /// Counts for metrics: alerts that fire and are active, alerts that are muted, and silences by state.
+    pub fn counts(&self, now_ms: i64) -> AlertCounts {
+        let (mut counts, active) = (AlertCounts::default(), self.silences.active(now_ms));
+        for record in self.alerts.values().filter(|record| !record.alert.is_resolved(now_ms)) {
+            let is_muted = self.silenced_by(record, &active).next().is_some() || self.is_inhibited(record, now_ms);
+            *(if is_muted { &mut counts.alerts_suppressed } else { &mut counts.alerts_active }) += 1;
+        }
+        for silence in self.silences.all() {
+            *match silence.state(now_ms) {
+                SilenceState::Active => &mut counts.silences_active,
+                SilenceState::Pending => &mut counts.silences_pending,
+                SilenceState::Expired => &mut counts.silences_expired,
+            } += 1;
+        }
+        counts
+    }
+}
+
+/// What the gauges `alertmanager_alerts` and `alertmanager_silences` show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AlertCounts {
+    pub alerts_active: usize,
+    pub alerts_suppressed: usize,
+    pub silences_active: usize,
+    pub silences_pending: usize,
+    pub silences_expired: usize,
+}

@@ -1,0 +1,210 @@
+//! What one sender can take: room, work of matching, bytes of answers and notifications. Others must not suffer from it.
+
+use alerting::manager::alert::PostedAlert;
+use alerting::manager::labels::LabelSet;
+use alerting::manager::matcher::{all_match, parse_matchers};
+use alerting::manager::{Batch, Sender};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use crate::world::{START_MS, World};
+
+const CONFIG: &str = "
+route: {receiver: hook, group_by: [team], group_wait: 10s, group_interval: 10s, repeat_interval: 1h}
+receivers: [{name: hook, webhook_configs: [{url: '${sink}/hook'}]}]
+inhibit_rules: [{source_matchers: [kind=source], target_matchers: [kind=target]}]";
+const FAR_MS: i64 = 70 * 365 * 86_400_000;
+const NEAR_MS: i64 = 600_000;
+
+fn alert(pairs: &[(&str, &str)], lasts_ms: i64) -> PostedAlert {
+    let labels = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    PostedAlert { labels, starts_ms: Some(START_MS), ends_ms: Some(START_MS + lasts_ms), ..PostedAlert::default() }
+}
+
+/// Answers the refusals. Nothing is committed.
+fn post(world: &mut World, sender: Sender, alerts: impl IntoIterator<Item = PostedAlert>) -> Vec<String> {
+    let mut batch = Batch::new(sender, alerts.into_iter().collect());
+    while !batch.is_done() {
+        world.manager.take_part(&mut batch, world.now_ms);
+    }
+    batch.errors()
+}
+
+fn silence(world: &mut World, sender: &str, matchers: &str, ends: &str, comment: &str) -> (u16, Value) {
+    let matchers = parse_matchers(matchers).unwrap();
+    let body = json!({"matchers": matchers, "startsAt": "2027-01-01T00:00:00Z", "endsAt": ends, "createdBy": "a", "comment": comment});
+    world.call(sender, "POST", "/silences", &body)
+}
+
+fn mute(world: &mut World, matchers: &str) -> (u16, Value) {
+    silence(world, "a", matchers, "2099-01-01T00:00:00Z", "")
+}
+
+/// Posts large alerts until there is no room even for small ones.
+fn flood(world: &mut World, sender: Sender, name: impl Fn(usize) -> String, lasts_ms: i64) {
+    for (numbers, bytes) in [(0..1800, 60_000), (2000..2400, 0)] {
+        let annotations = LabelSet::from([("text".to_owned(), "x".repeat(bytes))]);
+        let of = |number: usize| alert(&[("alertname", &name(number)), ("i", &number.to_string())], lasts_ms);
+        let refusals = post(world, sender, numbers.map(|number| PostedAlert { annotations: annotations.clone(), ..of(number) }));
+        assert!(bytes == 0 || refusals[0].contains("no room"), "{refusals:?}");
+    }
+}
+
+#[test]
+fn a_flood_of_alerts_keeps_out_only_its_like() {
+    let (client, other) = (Sender::client("a"), Sender::client("b"));
+    let (one_name, many_names): (fn(usize) -> String, fn(usize) -> String) = (|_| "Flood".to_owned(), |number| number.to_string());
+    for (case, (flooder, name, lasts_ms, real)) in [
+        (client, one_name, FAR_MS, client),
+        (client, many_names, FAR_MS, client),
+        (client, one_name, NEAR_MS, client),
+        (client, many_names, NEAR_MS, other),
+        (client, many_names, NEAR_MS, Sender::RULES),
+        (Sender::RULES, one_name, NEAR_MS, Sender::RULES),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut world = World::new(CONFIG);
+        let real_ones =
+            |round: &str| (0..100).map(|number| alert(&[("alertname", "Real"), (round, &number.to_string())], NEAR_MS)).collect::<Vec<_>>();
+        assert_eq!(post(&mut world, real, real_ones("before")), [""; 0], "{case}");
+        flood(&mut world, flooder, name, lasts_ms);
+        assert_eq!(post(&mut world, real, real_ones("after")), [""; 0], "{case}");
+        assert_eq!(world.get("/alerts?filter=alertname=Real").1.as_array().unwrap().len(), 200, "{case}");
+    }
+}
+
+#[test]
+fn a_flood_of_groups_stays_within_the_store() {
+    let webhooks = vec!["{url: '${sink}/hook'}"; 50].join(", ");
+    let mut world = World::new(&format!("route: {{receiver: r, group_by: [i]}}\nreceivers: [{{name: r, webhook_configs: [{webhooks}]}}]"));
+    let refusals = post(&mut world, Sender::client("a"), (0..7000).map(|number| alert(&[("i", &number.to_string())], FAR_MS)));
+    assert!(refusals[0].contains("no room"), "{refusals:?}");
+}
+
+#[test]
+fn a_notification_about_a_flood_is_bounded_and_shows_the_small_alerts() {
+    let mut world = World::new(CONFIG);
+    flood(&mut world, Sender::client("a"), |_| "Flood".to_owned(), FAR_MS);
+    post(&mut world, Sender::RULES, [alert(&[("alertname", "Real")], NEAR_MS)]);
+    let count = world.manager.alerts().count();
+    let notification = world.manager.tick(START_MS + 10_000).remove(0);
+    assert!(notification.rendering_bytes() <= 96 << 20 && notification.alerts.len() + notification.left_out == count);
+    assert!(notification.alerts.iter().any(|notified| notified.alert.labels["alertname"] == "Real"));
+}
+
+#[test]
+fn a_flood_of_silences_keeps_out_only_its_like() {
+    let long = "x".repeat(200_000);
+    for (matcher, comment) in [("a=b", long.as_str()), ("a=~.*a.{20}x", ""), (&vec!["a=b"; 100].join(","), "")] {
+        let mut world = World::new(CONFIG);
+        let early = silence(&mut world, "b", "alertname=Early", "2099-01-01T00:00:00Z", "").1;
+        let answers = (0..1000).map(|_| silence(&mut world, "a", matcher, "2099-01-01T00:00:00Z", comment));
+        let refusal = answers.into_iter().find(|(status, _)| *status != 200).expect("a bound").1;
+        assert!(refusal.as_str().unwrap().contains("no room"), "{refusal}");
+        world.fail_over();
+        for (sender, ends) in [("a", "2027-01-15T10:00:00Z"), ("b", "2099-01-01T00:00:00Z")] {
+            (0..5).for_each(|_| assert_eq!(silence(&mut world, sender, matcher, ends, comment).0, 200, "{matcher}"));
+        }
+        assert_eq!(world.get(&format!("/silence/{}", early["silenceID"].as_str().unwrap())).0, 200);
+        assert_eq!(post(&mut world, Sender::RULES, [alert(&[("a", &"ab".repeat(450))], NEAR_MS)]), [""; 0]);
+    }
+}
+
+#[test]
+fn an_alert_is_matched_once_and_only_against_silences_that_can_match() {
+    let steps = |silences: usize, begin: &str| {
+        let mut world = World::new(CONFIG);
+        for number in 0..silences {
+            assert_eq!(mute(&mut world, &format!("alertname=~Instance.*|Node.*,instance=~{begin}-{number}-.*")).0, 200);
+        }
+        let alerts = || (0..1000).map(|number| alert(&[("alertname", "NodeDown"), ("instance", &format!("node-{number}-a"))], NEAR_MS));
+        post(&mut world, Sender::RULES, alerts());
+        let first = world.manager.steps();
+        world.run_until(START_MS + 30_000);
+        assert_eq!((world.manager.snapshot().counts(world.now_ms).alerts_suppressed, world.manager.steps()), (silences, first));
+        first
+    };
+    // Against all silences it would be 50 000 steps for each alert.
+    assert!(steps(1000, "node") < steps(0, "") + 1000 * 200);
+    assert!(steps(1000, ".*") < steps(0, "") + 1000 * 3000);
+}
+
+#[test]
+fn patterns_times_long_labels_are_refused_whichever_comes_last() {
+    let patterns = vec!["x=~.*a.*b.*"; 99].join(",");
+    let long = |number: usize| alert(&[("i", &number.to_string()), ("x", &"ab".repeat(30_000))], NEAR_MS);
+    let mut world = World::new(CONFIG);
+    (0..2).for_each(|_| assert_eq!(mute(&mut world, &patterns).0, 200));
+    let refusals = post(&mut world, Sender::client("a"), [long(0), alert(&[("x", "ab")], NEAR_MS)]);
+    assert!(refusals.len() == 1 && refusals[0].contains("labels of the alert are too long"), "{refusals:?}");
+
+    let mut world = World::new(CONFIG);
+    assert_eq!(post(&mut world, Sender::client("a"), (0..25).map(long)), [""; 0]);
+    assert!(mute(&mut world, &patterns).1.as_str().unwrap().contains("takes too long"));
+    assert_eq!(mute(&mut world, &format!("i=7,{patterns}")).0, 200, "as the refusal advises");
+    assert!(world.get("/alerts?filter=x=~.*a.{30}x").1.as_str().unwrap().contains("takes too long"));
+}
+
+#[test]
+fn a_new_leader_flushes_before_it_has_matched_all_long_labels() {
+    let mut world = World::new(CONFIG);
+    (0..2).for_each(|_| assert_eq!(mute(&mut world, &vec!["x=~.*a.*"; 80].join(",")).0, 200));
+    let long = |number: usize| alert(&[("team", "long"), ("i", &number.to_string()), ("x", &"a".repeat(50_000))], NEAR_MS);
+    assert_eq!(post(&mut world, Sender::client("a"), (0..40).map(long)), [""; 0]);
+    post(&mut world, Sender::client("a"), [alert(&[("team", "real")], NEAR_MS)]);
+    world.commit();
+    world.now_ms += 10_500;
+    world.fail_over();
+    world.happen();
+    assert!(world.manager.steps() < 150_000_000 && world.received.len() == 1, "{}", world.manager.steps());
+    world.run_until(START_MS + 30_000);
+    assert_eq!((world.received.len(), world.manager.snapshot().counts(world.now_ms).alerts_suppressed), (1, 40));
+}
+
+#[test]
+fn a_list_does_not_grow_with_the_product_of_alerts_and_what_mutes_them() {
+    let mut world = World::new(CONFIG);
+    (0..100).for_each(|_| assert_eq!(mute(&mut world, "kind=target").0, 200));
+    for kind in ["source", "target"] {
+        post(&mut world, Sender::RULES, (0..100).map(|number| alert(&[("kind", kind), ("i", &number.to_string())], NEAR_MS)));
+    }
+    let status = &world.get("/alerts?filter=kind=target").1[0]["status"];
+    assert_eq!(["silencedBy", "inhibitedBy"].map(|name| status[name].as_array().unwrap().len()), [20, 20]);
+}
+
+#[test]
+fn a_snapshot_does_not_change() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, Sender::RULES, [alert(&[("kind", "target")], NEAR_MS)]);
+    let snapshot = world.manager.snapshot();
+    let before = snapshot.counts(START_MS);
+    mute(&mut world, "kind=target");
+    post(&mut world, Sender::RULES, [alert(&[("kind", "source")], NEAR_MS)]);
+    assert!(snapshot.counts(START_MS) == before && world.manager.snapshot().counts(START_MS) != before);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+    /// The model holds every alert against every silence.
+    #[test]
+    fn the_index_finds_what_matching_everything_finds(
+        steps in prop::collection::vec((0..5, r#"[ab](=|!=)"[xy]{0,2}"|[ab](=~|!~)"(x|y|x\?|y\*|\.|\.\*|\(xy\|y\)|\.\*xyx){0,3}"(,b="x")?"#, "[xy]{0,6}", "[xy]{0,2}"), 1..40)
+    ) {
+        let (mut world, mut silences) = (World::new(CONFIG), Vec::new());
+        for (kind, matchers, a, b) in steps {
+            match kind {
+                0 | 1 => silences.extend(mute(&mut world, &matchers).1["silenceID"].as_str().map(|id| (id.to_owned(), parse_matchers(&matchers).unwrap()))),
+                2 if !silences.is_empty() => drop(world.call("a", "DELETE", &format!("/silence/{}", silences.remove(0).0), &Value::Null)),
+                3 if a.len() == 2 => { world.commit(); world.fail_over() }
+                _ => drop(post(&mut world, Sender::RULES, [alert(&[("a", &a), ("b", &b), ("c", "c")], NEAR_MS)])),
+            }
+        }
+        for listed in world.get("/alerts").1.as_array().unwrap() {
+            let labels: LabelSet = serde_json::from_value(listed["labels"].clone()).unwrap();
+            let expected: Vec<&String> = silences.iter().filter(|(_, matchers)| all_match(matchers, &labels)).map(|(id, _)| id).collect();
+            prop_assert_eq!(&listed["status"]["silencedBy"], &json!(expected));
+        }
+    }
+}

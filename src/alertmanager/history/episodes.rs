@@ -1,0 +1,105 @@
+//! Puts episodes together from events when somebody asks.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use alerting::manager::api::{TOO_MUCH_WORK, filter_work};
+use alerting::manager::labels::LabelSet;
+use alerting::manager::matcher::{AlertMatcher, all_match_within};
+
+use super::event::{Addressee, Event, Told, ToldAlerts, documents};
+
+/// The newest notifications of an episode that are shown.
+const NOTIFICATIONS_MAX: usize = 1000;
+/// The same for all episodes of an answer together, and the fewest that this leaves to each.
+const ALL_NOTIFICATIONS_MAX: usize = 20_000;
+const NOTIFICATIONS_MIN: usize = 20;
+
+/// One time that an alert fired.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Episode {
+    pub alert: u64,
+    pub labels: LabelSet,
+    pub began_ms: i64,
+    pub ended_ms: Option<i64>,
+    /// Whether each told that it fires, in order of time.
+    pub notifications: Vec<(bool, Arc<Told>)>,
+}
+
+/// Which episodes are asked for.
+#[derive(Clone, Debug)]
+pub struct Question {
+    /// Those that overlap this time, both ends included.
+    pub start_ms: i64,
+    pub end_ms: i64,
+    pub matchers: Vec<AlertMatcher>,
+    pub limit: usize,
+}
+
+/// Puts episodes together from documents in their order; the newest episode comes first. Errs when the matchers take too long.
+pub fn episodes<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>, question: &Question) -> Result<Vec<Episode>, String> {
+    // Each with the number of notifications that came before it began.
+    let mut found: Vec<(usize, Episode)> = Vec::new();
+    // The last episode of each alert that is asked for.
+    let mut latest: BTreeMap<u64, usize> = BTreeMap::new();
+    let (mut notifications, mut work) = (Vec::new(), filter_work());
+    for event in documents(stored).flat_map(|document| document.events()) {
+        match event {
+            Event::Began { at_ms, alert, labels } => {
+                // One that fires for longer than the history goes back is noted again.
+                let goes_on = latest.get(&alert).is_some_and(|index| found[*index].1.ended_ms.is_none());
+                if !goes_on && all_match_within(&question.matchers, &labels, &mut work).map_err(|_| TOO_MUCH_WORK)? {
+                    latest.insert(alert, found.len());
+                    found
+                        .push((notifications.len(), Episode { alert, labels, began_ms: at_ms, ended_ms: None, notifications: Vec::new() }));
+                }
+            }
+            Event::Ended { at_ms, alert } => {
+                if let Some((_, episode)) = latest.get(&alert).map(|index| &mut found[*index]) {
+                    // Whoever sends the end may say that it was before the beginning.
+                    episode.ended_ms = Some(at_ms.max(episode.began_ms));
+                }
+            }
+            Event::Told(told) => notifications.push(told),
+        }
+    }
+    let overlaps = |episode: &Episode| episode.began_ms <= question.end_ms && episode.ended_ms.is_none_or(|ms| ms >= question.start_ms);
+    let mut shown: Vec<usize> = (0..found.len()).filter(|index| overlaps(&found[*index].1)).collect();
+    shown.sort_by_key(|index| std::cmp::Reverse(found[*index].1.began_ms));
+    shown.truncate(question.limit);
+    let mut episodes: Vec<Episode> = shown.iter().map(|index| found[*index].1.clone()).collect();
+    let places: HashMap<usize, usize> = shown.into_iter().zip(0..).collect();
+    let beginnings = found.iter().enumerate().map(|(index, (before, episode))| (*before, episode.alert, places.get(&index).copied()));
+    add_notifications(&mut episodes, beginnings, notifications);
+    Ok(episodes)
+}
+
+/// `beginnings` has for all episodes in order how many notifications came before, the alert, and the place in `episodes` if it is shown.
+fn add_notifications(episodes: &mut [Episode], beginnings: impl Iterator<Item = (usize, u64, Option<usize>)>, notifications: Vec<Told>) {
+    let kept = (ALL_NOTIFICATIONS_MAX / episodes.len().max(1)).clamp(NOTIFICATIONS_MIN, NOTIFICATIONS_MAX);
+    let wanted: std::collections::BTreeSet<u64> = episodes.iter().map(|episode| episode.alert).collect();
+    let (mut beginnings, mut latest) = (beginnings.peekable(), HashMap::new());
+    let mut before: HashMap<Addressee, ToldAlerts> = HashMap::new();
+    for (number, mut told) in notifications.into_iter().enumerate() {
+        while let Some((_, alert, place)) = beginnings.next_if(|(before, _, _)| *before <= number) {
+            latest.insert(alert, place);
+        }
+        let mut alerts = told.take_alerts().map(|alerts| &alerts & &wanted);
+        if told.is_difference {
+            // The event that it refers to may be forgotten.
+            let Some([firing, resolved]) = before.get(&told.addressee()) else { continue };
+            alerts = [&alerts[0] ^ firing, &alerts[1] ^ resolved];
+        }
+        let told = Arc::new(told);
+        for (alert, firing) in alerts[0].iter().map(|alert| (alert, true)).chain(alerts[1].iter().map(|alert| (alert, false))) {
+            let Some(Some(place)) = latest.get(alert) else { continue };
+            let shown = &mut episodes[*place].notifications;
+            match shown.iter().rposition(|(_, earlier)| earlier.is_retried_by(&told)) {
+                Some(earlier) => shown[earlier] = (firing, Arc::clone(&told)),
+                None => shown.push((firing, Arc::clone(&told))),
+            }
+            shown.drain(..shown.len().saturating_sub(kept));
+        }
+        before.insert(told.addressee(), alerts);
+    }
+}

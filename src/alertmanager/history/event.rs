@@ -1,0 +1,120 @@
+//! Events of the history, and the documents that hold them.
+//!
+//! A piece is named by the time at which it begins. While it is open, each write adds a part, `PIECE/NUMBER`, with only the new events.
+//! When it is full it is written once as a whole, and its parts are removed.
+
+use std::collections::BTreeSet;
+
+use alerting::manager::labels::LabelSet;
+use alerting::manager::told::Fingerprints;
+use serde::{Deserialize, Serialize};
+
+use crate::alertmanager::store::HISTORY;
+
+/// Something that happened. Times are Unix milliseconds.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum Event {
+    Began { at_ms: i64, alert: u64, labels: LabelSet },
+    Ended { at_ms: i64, alert: u64 },
+    Told(Told),
+}
+
+/// An attempt to notify, or several in a row that failed alike.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Told {
+    pub at_ms: i64,
+    pub firing: Fingerprints,
+    pub resolved: Fingerprints,
+    /// Both sets are symmetric differences to those of the event before with the same [`Told::addressee`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_difference: bool,
+    /// The key of the group: the matchers that led there, and its labels.
+    pub route: String,
+    pub receiver: String,
+    /// Such as `webhook[0]`.
+    pub integration: String,
+    pub reason: String,
+    /// The idempotency key.
+    pub key: String,
+    pub attempts: u32,
+    pub result: ToldResult,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub error: String,
+    /// When this integration hears of the group again.
+    pub next_ms: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ToldResult {
+    Delivered,
+    /// It is tried again.
+    Failed,
+    /// It is not tried again before the next flush.
+    Refused,
+}
+
+/// The alerts of a notification: those that fire, and those that are resolved.
+pub type ToldAlerts = [BTreeSet<u64>; 2];
+/// Group key, receiver and integration.
+pub type Addressee = [String; 3];
+
+impl Told {
+    pub fn addressee(&self) -> Addressee {
+        [self.route.clone(), self.receiver.clone(), self.integration.clone()]
+    }
+
+    /// Whether `later` is another attempt of this notification, which is shown in its place.
+    pub fn is_retried_by(&self, later: &Told) -> bool {
+        self.key == later.key && self.result == ToldResult::Failed
+    }
+
+    pub fn take_alerts(&mut self) -> ToldAlerts {
+        [std::mem::take(&mut self.firing.0), std::mem::take(&mut self.resolved.0)]
+    }
+}
+
+/// A piece or a part of one in the store.
+pub struct Document<'a> {
+    pub key: &'a str,
+    pub value: &'a [u8],
+    pub begins_ms: i64,
+    pub is_part: bool,
+    /// A part of a piece that was written as a whole; a crash left it behind.
+    pub is_obsolete: bool,
+}
+
+impl Document<'_> {
+    /// None if it is obsolete or can't be read.
+    pub fn events(&self) -> Vec<Event> {
+        if self.is_obsolete {
+            return Vec::new();
+        }
+        serde_json::from_slice(self.value).unwrap_or_else(|error| {
+            tracing::warn!(key = self.key, %error, "a piece of the history of alerts can't be read");
+            Vec::new()
+        })
+    }
+}
+
+/// Reads the keys of documents, which come in the order of these.
+pub fn documents<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> impl Iterator<Item = Document<'a>> {
+    let mut whole = None;
+    stored.into_iter().filter_map(move |(key, value)| {
+        let name = key.strip_prefix(HISTORY)?;
+        let (begins_ms, is_part) = (i64::from_str_radix(name.split('/').next()?, 16).ok()?, name.contains('/'));
+        if !is_part {
+            whole = Some(begins_ms);
+        }
+        Some(Document { key, value, begins_ms, is_part, is_obsolete: is_part && whole == Some(begins_ms) })
+    })
+}
+
+pub fn piece_key(begins_ms: i64) -> String {
+    format!("{HISTORY}{begins_ms:016x}")
+}
+
+pub fn part_key(begins_ms: i64, number: usize) -> String {
+    format!("{}/{number:04x}", piece_key(begins_ms))
+}
