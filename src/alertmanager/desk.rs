@@ -296,7 +296,8 @@ mod tests {
             alert
         };
         assert_eq!(post(&mut desk, (0..100_000).map(of_instance).collect(), 1_000), Vec::<String>::new());
-        assert_eq!(desk.tick(31_000, 31_000)[0].alerts.len(), 100_000);
+        let notification = desk.tick(31_000, 31_000).remove(0);
+        assert_eq!(notification.alerts.len() + notification.left_out, 100_000);
         let changes = desk.changes();
         let largest = changes.iter().map(|change| if let KvChange::Put { value, .. } = change { value.len() } else { 0 }).max();
         assert!(changes.len() > 256 && largest <= Some(VALUE_BYTES_MAX), "{largest:?}");

@@ -59,9 +59,12 @@ mod tests {
     #[test]
     fn alerts_stand_by_job_and_instance_first() {
         let (with_job, without) = (set(&[("job", "z"), ("a", "9"), ("b", "9")]), set(&[("a", "1")]));
-        assert!(notification_order(&with_job) < notification_order(&without));
-        assert!(notification_order(&set(&[("b", "1")])) < notification_order(&set(&[("a", "1"), ("b", "1")])));
-        assert!(notification_order(&set(&[("i", "a")])) < notification_order(&set(&[("i", "b")])));
+        fn is_before<'a>(one: &'a LabelSet, other: &'a LabelSet) -> bool {
+            notification_order(one) < notification_order(other)
+        }
+        assert!(is_before(&with_job, &without));
+        assert!(is_before(&set(&[("b", "1")]), &set(&[("a", "1"), ("b", "1")])));
+        assert!(is_before(&set(&[("i", "a")]), &set(&[("i", "b")])));
     }
 
     #[test]
