@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Extension, Path, RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use proto::alerting::{ApiAnswer, ApiCall};
 use serde_json::json;
 
+use crate::fairness::Client;
 use crate::http::App;
 use crate::http::failure::add_retry_after;
 use crate::http::transport::body::Received;
@@ -19,11 +20,19 @@ pub async fn read(State(app): State<Arc<App>>, Path(path): Path<String>, RawQuer
 }
 
 /// Every other method.
-pub async fn write(State(app): State<Arc<App>>, Path(path): Path<String>, method: Method, headers: HeaderMap, body: Received) -> Response {
+pub async fn write(
+    State(app): State<Arc<App>>,
+    Path(path): Path<String>,
+    Extension(client): Extension<Client>,
+    method: Method,
+    headers: HeaderMap,
+    body: Received,
+) -> Response {
     let body = body.bytes().clone();
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).map(str::to_string);
     let random = rand::random::<[u8; 16]>().to_vec().into();
-    let call = ApiCall { method: method.to_string(), path: format!("/{path}"), query: String::new(), content_type, body, random };
+    let sender = client.to_string();
+    let call = ApiCall { method: method.to_string(), path: format!("/{path}"), query: String::new(), content_type, body, random, sender };
     answer(&app, call).await
 }
 
