@@ -4,7 +4,7 @@
 //! minutes, so a quarter more permits are reserved for clients that hold none: they need not wait for another client's work to end.
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::Hash;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -147,6 +147,13 @@ impl<K: Hash + Eq> FairSemaphore<K> {
         // A waiter that has just left gives the permit back when it is dropped.
         let _ = waiter.send(());
         true
+    }
+}
+
+impl<K: Hash + Eq> Permit<K> {
+    /// Equal for permits of the same client of the same semaphore, so that another node can queue its work by client too.
+    pub fn queue_id(&self) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::new().hash_one((Arc::as_ptr(&self.semaphore), &self.client))
     }
 }
 

@@ -21,7 +21,7 @@ pub struct Admission {
 /// A read that was let in. Its place is free again when the last copy is dropped, so whoever works for the read keeps one.
 #[derive(Clone)]
 pub struct Admitted {
-    _place: Arc<Permit<Client>>,
+    place: Arc<Permit<Client>>,
     began: Instant,
     pub waited: Duration,
     timeout: Duration,
@@ -45,7 +45,7 @@ impl Admission {
     pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();
         match tokio::time::timeout(self.timeout, self.places.acquire(client.clone())).await {
-            Ok(Ok(place)) => Ok(Admitted { _place: Arc::new(place), began, waited: began.elapsed(), timeout: self.timeout }),
+            Ok(Ok(place)) => Ok(Admitted { place: Arc::new(place), began, waited: began.elapsed(), timeout: self.timeout }),
             Ok(Err(_)) => Err(QueryFailure::Unavailable(format!("too many {} are waiting; try again", self.name))),
             Err(_) => Err(QueryFailure::Timeout("query timed out in query queue".to_string())),
         }
@@ -53,6 +53,11 @@ impl Admission {
 }
 
 impl Admitted {
+    /// See [`Permit::queue_id`].
+    pub fn queue_id(&self) -> u64 {
+        self.place.queue_id()
+    }
+
     /// When the read has to end.
     pub fn deadline(&self) -> Instant {
         self.began + self.timeout
@@ -97,7 +102,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_place_is_free_when_all_who_work_for_the_read_are_done() {
+    async fn aplace_is_free_when_all_who_work_for_the_read_are_done() {
         let admission = Admission::new("queries", 1, Duration::from_millis(50));
         let first = admission.enter(&Client::Node).await.expect("free");
         let worker = first.clone();

@@ -16,11 +16,12 @@ use storage::chunk::{Encoder, Hint, SAMPLES_MAX};
 use storage::labels::{SeriesHash, SeriesId};
 use storage::rollup::{BUCKETS_MAX, RollupBucket, Thinned};
 use storage::{SeriesMatcher, Shard};
-use tokio::sync::{OnceCell, Semaphore, mpsc};
+use tokio::sync::{OnceCell, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::config::QuerySettings;
+use crate::fairness::FairSemaphore;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::query::admission::Cancel;
 use crate::query::evaluate::{ShardSource, send_evaluated};
@@ -49,8 +50,8 @@ const QUESTION_BYTES_MAX: usize = 64 << 20;
 pub struct PeerService {
     node: Arc<OnceCell<Arc<Node>>>,
     engine: Arc<Engine>,
-    /// Bounds how many pieces of queries are evaluated at once; what they wait for is a core.
-    places: Arc<Semaphore>,
+    /// Bounds how many pieces of queries are evaluated at once; what they wait for is a core. Their gateways bound how many wait.
+    places: Arc<FairSemaphore<u64>>,
     metrics: Arc<SelfMetrics>,
     series_limits: Arc<SeriesLimits>,
 }
@@ -63,7 +64,7 @@ impl PeerService {
             timeout: settings.timeout,
             ..EngineOptions::default()
         };
-        let (engine, places) = (Arc::new(Engine::new(limits)), Arc::new(Semaphore::new(settings.concurrency)));
+        let (engine, places) = (Arc::new(Engine::new(limits)), FairSemaphore::new(settings.concurrency, usize::MAX));
         PeerService { node: Arc::new(OnceCell::new()), engine, places, metrics, series_limits }
     }
 
@@ -142,10 +143,11 @@ impl Query for PeerService {
         let mut request = request.into_inner();
         let subplan = subplan_from_wire(&request).ok_or_else(|| Status::unimplemented("pieces of queries of another version"))?;
         let conditions = compile(std::mem::take(&mut request.conditions), conditions_from_wire).await?;
+        let client = request.selection.as_ref().map_or(0, |selection| selection.client);
         let Selected { replica, start_ms, deadline, .. } = self.open(request.selection.take()).await?;
-        let place = tokio::time::timeout_at(deadline.into(), Arc::clone(&self.places).acquire_owned()).await;
+        let place = tokio::time::timeout_at(deadline.into(), self.places.acquire(client)).await;
         let place = place.map_err(|_| Status::deadline_exceeded("query timed out in query queue"))?;
-        let place = place.map_err(|_| Status::unavailable("the node is stopping"))?;
+        let place = place.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
         let source = ShardSource { replica, oldest_ms: start_ms, conditions, metrics: Arc::clone(&self.metrics) };
         let engine = Arc::clone(&self.engine);
         // Lives as long as the stream: until the client has gone or has everything.

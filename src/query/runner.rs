@@ -66,7 +66,8 @@ struct Work {
     query: Query,
     progress: Arc<Progress>,
     cancel: Arc<AtomicBool>,
-    _held: (Admitted, Entry),
+    admitted: Admitted,
+    _active: Entry,
 }
 
 /// Runs queries; one a node.
@@ -173,7 +174,7 @@ impl Runner {
         let start = Instant::now();
         let cancel = Cancel::new();
         let canceled = CountCanceled { metrics: &self.metrics, is_done: false };
-        let work = Work { query, progress, cancel: cancel.flag(), _held: (admitted.clone(), entry) };
+        let work = Work { query, progress, cancel: cancel.flag(), admitted: admitted.clone(), _active: entry };
         let result = self.run_stages(Arc::new(work), &admitted, replicas).await;
         cancel.done();
         canceled.done();
@@ -236,6 +237,7 @@ impl Runner {
         let options = QueryOptions { lookback_ms: query.lookback_ms, cancel, deadline: None, stats: query.stats, text };
         let mut source = self.source(replicas, query.consistency, deadline);
         source.conditions = query.conditions.clone();
+        source.client = work.admitted.queue_id();
         source.progress = Arc::clone(&work.progress);
         let engine = Arc::clone(&self.engine);
         let name = self.inline.hash((&query.text, times.lengths_ms()));
@@ -266,6 +268,7 @@ impl Runner {
             oldest_ms: self.oldest_ms(),
             deadline,
             conditions: Vec::new(),
+            client: 0,
             progress: Arc::default(),
         }
     }

@@ -33,6 +33,8 @@ pub struct ClusterSource {
     pub deadline: Instant,
     /// What every selector of the query must meet too.
     pub conditions: Vec<Matcher>,
+    /// Tells peers the queries of one client from those of another.
+    pub client: u64,
     pub progress: Arc<Progress>,
 }
 
@@ -88,7 +90,15 @@ impl ClusterSource {
             Consistency::Strong => wire::Consistency::Strong,
             Consistency::Eventual => wire::Consistency::Eventual,
         };
-        wire::Selection { shard, matchers, start_ms, end_ms, consistency: consistency.into(), deadline_ms: deadline_ms(self.deadline) }
+        wire::Selection {
+            shard,
+            matchers,
+            start_ms,
+            end_ms,
+            consistency: consistency.into(),
+            deadline_ms: deadline_ms(self.deadline),
+            client: self.client,
+        }
     }
 }
 
