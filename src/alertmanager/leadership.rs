@@ -4,17 +4,18 @@
 //! go out once their intents are committed and this node still leads; what became of them is committed too. After any failed write this
 //! leadership is over, for another node may have begun one; a new one starts from the store.
 //!
-//! Work at the desk runs on threads that may block, one short piece at a time. Callers stand in [`Line`]s, and only the first of each line
-//! waits for the desk, so a flush waits for a few pieces however many call. Readers only take a snapshot there.
+//! Work at the desk runs on a thread of its own, one short piece at a time. Callers stand in [`Line`]s, and only the first of each line
+//! waits for the desk, so a flush waits for a few pieces however many call. Readers only take a snapshot there. It is always the same
+//! thread, because a regular expression keeps up to 2 MiB of cache for each thread that has used it.
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use alerting::manager::notification::Notification;
 use alerting::manager::{AlertCounts, Outcome, Snapshot};
 use parking_lot::Mutex;
 use raft::Node;
-use tokio::sync::{Mutex as FairMutex, Notify, watch};
+use tokio::sync::{Mutex as FairMutex, Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -50,8 +51,9 @@ pub enum Line {
 pub struct Leadership {
     node: Arc<Node>,
     epoch: Epoch,
-    desk: Arc<FairMutex<Counted>>,
-    lines: [FairMutex<()>; Line::Readers as usize + 1],
+    /// The thread of the desk ends when this is dropped. It has one job of each line at most.
+    desk: mpsc::Sender<Job>,
+    lines: [Arc<FairMutex<()>>; Line::Readers as usize + 1],
     /// For metrics; at most [`LOOK_INTERVAL`] old.
     counts: Mutex<AlertCounts>,
     world: World,
@@ -64,6 +66,8 @@ pub struct Leadership {
     sending: TaskTracker,
 }
 
+type Job = Box<dyn FnOnce(&mut Counted) + Send>;
+
 /// The desk, and how many changes were made there.
 struct Counted {
     desk: Desk,
@@ -75,9 +79,7 @@ impl Leadership {
     pub async fn begin(node: Arc<Node>, world: World) -> Result<Arc<Leadership>, EpochError> {
         let epoch = Epoch::begin(Arc::clone(&node)).await?;
         let (meta, own) = (node.meta(), world.clone());
-        let loading = tokio::task::spawn_blocking(move || Desk::load(own, &meta.kv, clock::now_ms()));
-        let desk = loading.await.map_err(|error| EpochError::Unknown(error.to_string()))?.map_err(EpochError::Unknown)?;
-        let desk = Arc::new(FairMutex::new(Counted { desk, changes: 0 }));
+        let desk = start_desk(move || Desk::load(own, &meta.kv, clock::now_ms())).await.map_err(EpochError::Unknown)?;
         let (lines, counts) = Default::default();
         let (changed, committed, over) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
         Ok(Arc::new(Leadership { node, epoch, desk, lines, counts, world, changed, committed, over, sending: TaskTracker::new() }))
@@ -164,20 +166,18 @@ impl Leadership {
     }
 
     async fn at_desk<T: Send + 'static>(&self, line: Line, work: impl FnOnce(&mut Counted) -> T + Send + 'static) -> Result<T, Over> {
-        let _first = self.lines[line as usize].lock().await;
-        let mut counted = Arc::clone(&self.desk).lock_owned().await;
+        let first = Arc::clone(&self.lines[line as usize]).lock_owned().await;
         if self.is_over() {
             return Err(Over);
         }
-        let over = self.over.clone();
-        let working = tokio::task::spawn_blocking(move || {
-            // After a panic the desk may be half changed, and nothing of it must be committed.
-            let on_panic = over.drop_guard();
-            let answer = work(&mut counted);
-            on_panic.disarm();
-            answer
-        });
-        working.await.map_err(|_| Over)
+        let (reply, answer) = oneshot::channel();
+        let job = move |counted: &mut Counted| {
+            // Until the work ends, not until its caller has gone.
+            let _first = first;
+            let _ = reply.send(work(counted));
+        };
+        self.desk.send(Box::new(job)).map_err(|_| Over)?;
+        answer.await.map_err(|_| Over)
     }
 
     async fn until_committed(&self, change: u64) -> Result<(), Over> {
@@ -270,4 +270,19 @@ impl Leadership {
             tokio::time::sleep(LOOK_INTERVAL / 5).await;
         }
     }
+}
+
+/// Loads the desk on a new thread, which then runs jobs in their order. A panic ends the thread, so nothing half changed is committed.
+async fn start_desk(load: impl FnOnce() -> Result<Desk, String> + Send + 'static) -> Result<mpsc::Sender<Job>, String> {
+    let ((jobs, queue), (reply, loaded)) = (mpsc::channel::<Job>(), oneshot::channel());
+    let run = move || match load() {
+        Ok(desk) => {
+            let _ = reply.send(Ok(jobs));
+            let mut counted = Counted { desk, changes: 0 };
+            queue.into_iter().for_each(|job| job(&mut counted));
+        }
+        Err(error) => drop(reply.send(Err(error))),
+    };
+    std::thread::Builder::new().name("tern-alerts".to_string()).spawn(run).map_err(|error| format!("start a thread: {error}"))?;
+    loaded.await.map_err(|error| format!("load the state of alerts: {error}"))?
 }
