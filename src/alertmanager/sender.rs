@@ -40,6 +40,8 @@ pub struct Sender {
     memory_kib: Semaphore,
     /// Half of the places: large notifications to a slow receiver leave the others to small ones.
     large_places: Semaphore,
+    /// One large notification is rendered at a time: dozens of busy threads would take the processors from those that answer HTTP.
+    large_rendering: Semaphore,
     tokens: Mutex<Vec<Token>>,
 }
 
@@ -59,6 +61,7 @@ impl Sender {
             places: Semaphore::new(settings.concurrency),
             memory_kib: Semaphore::new(MEMORY_KIB_MAX as usize),
             large_places: Semaphore::new(settings.concurrency.div_ceil(2)),
+            large_rendering: Semaphore::new(1),
             lines: Mutex::default(),
             tokens: Mutex::default(),
         }
@@ -67,14 +70,16 @@ impl Sender {
     /// Sends a notification. `may_send` is asked before every request; when it says no there is no outcome, for another node takes over.
     pub async fn send(&self, notification: Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let kib = u32::try_from(notification.rendering_bytes() >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
-        let _large = match kib > SMALL_KIB {
+        let large = match kib > SMALL_KIB {
             true => Some((self.large_places.acquire().await.ok()?, self.memory_kib.acquire_many(kib).await.ok()?)),
             false => None,
         };
         let _place = self.place(&notification.receiver).await?;
         let mut answers: Vec<Answer> = Vec::new();
         loop {
+            let turn = if large.is_some() { self.large_rendering.acquire().await.ok() } else { None };
             let next = next_step(&notification, &answers, &files).await;
+            drop(turn);
             if let Step::End(outcome) = next {
                 return Some(outcome);
             }
