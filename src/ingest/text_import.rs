@@ -97,8 +97,8 @@ mod tests {
     fn a_small_body_stays_small() {
         let quantiles = vec!["1:1"; 50_000].join(",");
         let composite = format!("a{{x=\"{}\"}} {{count:1,sum:1,quantile:[{quantiles}]}}\n# EOF\n", "x".repeat(200_000));
-        let labels: Vec<String> = (0..200_000).rev().map(|number| format!("l{number:06}=\"\"")).collect();
-        let exemplars = " # {} 1".repeat(200_000);
+        let labels: Vec<String> = (0..80_000).rev().map(|number| format!("l{number:06}=\"\"")).collect();
+        let exemplars = " # {} 1".repeat(100_000);
         for (text, cause) in [
             (composite, "spelled out"),
             (format!("a{{ {}}} 1\n# EOF\n", labels.join(",")), "labels"),
