@@ -311,12 +311,13 @@ impl AlertManager {
         self.change_store(vec![change(CONFIG.to_string(), bytes)]).await
     }
 
-    /// Episodes of alerts with their notifications, the newest first.
-    pub async fn history(&self, question: Question) -> Result<Vec<Episode>, String> {
+    /// Episodes of alerts with their notifications, the newest first. The outer error says that the cluster cannot answer, the inner one
+    /// that the question's filters take too long.
+    pub async fn history(&self, question: Question) -> Result<Result<Vec<Episode>, String>, String> {
         barrier(&self.0.node).await.map_err(|error| error.to_string())?;
         let kv = Arc::clone(&self.0.node.meta().kv);
         let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &question);
-        read_on_blocking_thread(true, read).await?
+        read_on_blocking_thread(true, read).await
     }
 
     /// `living`: how many nodes answer, as the cluster has last agreed.

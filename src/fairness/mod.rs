@@ -1,14 +1,16 @@
 //! Shares what a node has little of among its clients, so that a client that asks for little is served beside those that ask for much.
 //!
-//! [`FairSemaphore`] shares concurrency (queries, writes, password checks), [`Shares`] shares bytes. Kubernetes' API Priority and Fairness
-//! and Mimir's query scheduler keep a queue for each client in the same way.
+//! [`FairSemaphore`] shares concurrency (queries, writes, password checks), [`Shares`] shares bytes among clients, and [`FairBudget`] among
+//! scrape targets or rule groups. Kubernetes' API Priority and Fairness and Mimir's query scheduler keep a queue for each client in the same way.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
 mod client;
 mod shares;
 mod semaphore;
+mod budget;
 
+pub use budget::{FairBudget, Lease, NoRoom, Share};
 pub use client::Client;
 pub use semaphore::{FairSemaphore, Permit, QueueFull};
 pub use shares::Shares;

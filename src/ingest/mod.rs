@@ -5,7 +5,6 @@
 //! Modules stand bottom-up: each imports only those above it.
 
 pub mod budget;
-pub mod fair_budget;
 pub mod text_import;
 pub mod series_limit;
 pub mod series_cache;

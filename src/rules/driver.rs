@@ -25,7 +25,7 @@ use super::views::{GroupView, Views};
 use super::{ConfiguredLabels, Tell};
 use crate::alertmanager::AlertManager;
 use crate::config::Settings;
-use crate::ingest::fair_budget::FairBudget;
+use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
 use crate::query::runner::Runner;

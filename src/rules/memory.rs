@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::ingest::fair_budget::{FairBudget, Lease, Share};
+use crate::fairness::{FairBudget, Lease, Share};
 
 /// Alerts that come late on a busy node are better than none.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);

@@ -28,7 +28,7 @@ use super::target::second_opinion::SecondOpinion;
 use super::target::target_loop::{Outcome, Surroundings};
 use crate::clock;
 use crate::config::ScrapeSettings;
-use crate::ingest::fair_budget::FairBudget;
+use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::meta_store::StoreError;
 use crate::self_metrics::Page;

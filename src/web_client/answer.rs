@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use reqwest::Response;
 
 use super::connections::described;
-use crate::ingest::fair_budget::{Lease, NoRoom};
+use crate::fairness::{Lease, NoRoom};
 
 /// Why there is no body.
 #[derive(Debug, thiserror::Error)]

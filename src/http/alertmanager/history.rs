@@ -11,14 +11,15 @@ use serde_json::{Value, json};
 
 use crate::alertmanager::{Episode, Question, Told, read_matchers};
 use crate::http::App;
+use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::small;
+use crate::http::prometheus::envelope::{Remarks, success, write_array};
 
 const LIMIT: usize = 1000;
 
 /// `GET /api/v1/alerts/history`
-pub async fn history(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
+pub async fn history(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let filters = params.all("filter").filter(|text| !text.is_empty()).map(str::to_owned).collect();
     let question = Question {
         start_ms: params.time("start")?.unwrap_or(0),
@@ -27,8 +28,13 @@ pub async fn history(State(app): State<Arc<App>>, params: Params) -> Result<Resp
         limit: params.limit("limit")?.unwrap_or(LIMIT).min(LIMIT),
     };
     let episodes = app.alertmanager.history(question).await.map_err(|cause| Failure::new(Kind::Unavailable, cause))?;
-    let text = tokio::task::spawn_blocking(move || json!({"episodes": episodes.iter().map(episode_json).collect::<Vec<_>>()}));
-    Ok(small(&text.await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?))
+    let episodes = episodes.map_err(|error| Failure::parameter("filter", error))?;
+    success(read, Remarks::default(), episodes.len(), move |out| {
+        out.write_all(b"{\"episodes\":")?;
+        write_array(out, episodes.iter().map(episode_json))?;
+        out.write_all(b"}")
+    })
+    .await
 }
 
 fn episode_json(episode: &Episode) -> Value {

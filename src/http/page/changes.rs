@@ -9,8 +9,8 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use raft::MetaState;
-use raft::meta::kv::Kv;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -33,7 +33,7 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(20);
 pub async fn changes(State(app): State<Arc<App>>, Extension(client): Extension<Client>) -> Response {
     let Ok(place) = LISTENERS.acquire(client).await else { return StatusCode::NO_CONTENT.into_response() };
     let meta = app.node.watch_meta();
-    let seen = newest(&meta.borrow().kv);
+    let seen = newest(&meta);
     let listener = Listener { seen, meta, _place: place };
     let events = stream::unfold(listener, |mut listener| async move {
         let event = listener.next().await;
@@ -60,11 +60,7 @@ impl Listener {
         let since = Instant::now();
         while since.elapsed() < SIGN_OF_LIFE {
             tokio::time::sleep(EVERY).await;
-            if !self.meta.has_changed().unwrap_or(false) {
-                continue;
-            }
-            let kv = Arc::clone(&self.meta.borrow_and_update().kv);
-            let now = newest(&kv);
+            let now = newest(&self.meta);
             if now != self.seen {
                 self.seen = now;
                 return CHANGE;
@@ -74,9 +70,17 @@ impl Listener {
     }
 }
 
-fn newest(kv: &Kv) -> (u64, usize) {
+/// Walks thousands of keys, so listeners share the result for half of their interval.
+fn newest(meta: &watch::Receiver<Arc<MetaState>>) -> (u64, usize) {
+    static LAST: Mutex<Option<(Instant, (u64, usize))>> = Mutex::new(None);
+    if let Some((_, found)) = LAST.lock().filter(|(at, _)| at.elapsed() < EVERY / 2) {
+        return found;
+    }
+    let kv = Arc::clone(&meta.borrow().kv);
     let versions = WATCHED.iter().flat_map(|prefix| kv.list(prefix)).map(|(_, entry)| entry.version);
-    versions.fold((0, 0), |(newest, count), version| (newest.max(version), count + 1))
+    let found = versions.fold((0, 0), |(newest, count), version| (newest.max(version), count + 1));
+    *LAST.lock() = Some((Instant::now(), found));
+    found
 }
 
 #[cfg(test)]
@@ -87,7 +91,7 @@ mod tests {
     async fn a_page_hears_of_silences_and_not_of_what_always_changes() {
         let (sender, meta) = watch::channel(Arc::<MetaState>::default());
         let place = LISTENERS.acquire(Client::Node).await.expect("open");
-        let seen = newest(&meta.borrow().kv);
+        let seen = newest(&meta);
         let mut listener = Listener { seen, meta, _place: place };
         assert_eq!(listener.next().await, SILENCE);
         let with = |key: &str| {

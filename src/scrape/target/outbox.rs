@@ -15,8 +15,7 @@ use raft::RateLimitedLog;
 use storage::batch::ConflictPolicy;
 
 use super::staging::{WRITE_WEIGHT, weight};
-use crate::fairness::Client;
-use crate::ingest::fair_budget::{FairBudget, Lease};
+use crate::fairness::{Client, FairBudget, Lease};
 use crate::ingest::refusals::Tolerance;
 use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{WriteRules, Writer};

@@ -11,7 +11,7 @@ use scraping::exposition::protocol::format_of_answer;
 use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::{Failure, Target};
 
-use crate::ingest::fair_budget::{Lease, NoRoom};
+use crate::fairness::{Lease, NoRoom};
 use crate::web_client::WebClient;
 use crate::web_client::answer::{ReadFailure, read_counted};
 use crate::web_client::connections::is_redirected;
@@ -138,7 +138,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::ingest::fair_budget::FairBudget;
+    use crate::fairness::FairBudget;
 
     /// Asks a server that answers once with this body, packed; `settings` are those of the job.
     async fn ask(settings: &str, body: &str) -> Result<String, String> {

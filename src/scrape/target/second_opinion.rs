@@ -17,7 +17,7 @@ use scraping::scrape_target::{Failure, Target};
 
 use super::contact::Contact;
 use super::request::{Job, NoAnswer, Packed};
-use crate::ingest::fair_budget::{FairBudget, Lease};
+use crate::fairness::{FairBudget, Lease};
 
 /// Others are asked once a target has not answered for so long, well before its time is up: who is cut off shall lose its targets before their
 /// next moment.

@@ -17,7 +17,7 @@ use super::request::{Job, NoAnswer, Packed};
 use super::second_opinion::{SecondOpinion, is_silence};
 use super::staging;
 use crate::clock;
-use crate::ingest::fair_budget::{Lease, NoRoom, Share};
+use crate::fairness::{Lease, NoRoom, Share};
 use crate::scrape::metrics::ScrapeMetrics;
 use formats::columns::SampleColumns;
 
