@@ -68,7 +68,9 @@ impl Matcher {
         let value = value.into();
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
-            MatchOp::Regex | MatchOp::NotRegex => Some(Arc::new(Pattern { regex: AnchoredRegex::new(&value)?, prepared: OnceLock::new() })),
+            MatchOp::Regex | MatchOp::NotRegex => {
+                Some(Arc::new(Pattern { regex: AnchoredRegex::for_matching(&value)?, prepared: OnceLock::new() }))
+            }
         };
         Ok(Self { name: name.into(), op, value, regex })
     }

@@ -16,6 +16,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use regex_automata::meta;
+use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::hir::{Hir, Look};
 
 pub use search::SearchRegex;
@@ -45,9 +46,18 @@ pub struct RegexError(pub String);
 
 impl AnchoredRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
+        Self::with_captures(pattern, WhichCaptures::All)
+    }
+
+    /// For [`Self::is_match`] alone: groups capture nothing, so there may be any number of them.
+    pub fn for_matching(pattern: &str) -> Result<Self, RegexError> {
+        Self::with_captures(pattern, WhichCaptures::Implicit)
+    }
+
+    fn with_captures(pattern: &str, captures: WhichCaptures) -> Result<Self, RegexError> {
         let parsed = syntax::parse(pattern)?;
         let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
-        Ok(Self { pattern: pattern.to_owned(), compiled: compile(&anchored)?, names: parsed.names.into() })
+        Ok(Self { pattern: pattern.to_owned(), compiled: compile(&anchored, captures)?, names: parsed.names.into() })
     }
 
     /// The expression as a tree, without the anchors around it: the index looks for literals in it.
@@ -94,8 +104,8 @@ impl RegexError {
     }
 }
 
-fn compile(tree: &Hir) -> Result<meta::Regex, RegexError> {
-    let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX));
+fn compile(tree: &Hir, captures: WhichCaptures) -> Result<meta::Regex, RegexError> {
+    let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX)).which_captures(captures);
     let compiled = meta::Builder::new().configure(limits).build_from_hir(tree).ok();
     compiled.filter(|compiled| search_bytes(compiled) <= SEARCH_BYTES_MAX).ok_or_else(RegexError::too_large)
 }
@@ -207,6 +217,18 @@ mod tests {
         assert!(AnchoredRegex::new(r"(\pL{1000}|\pN{1000}){1}").is_err());
         assert!(AnchoredRegex::new(&"a".repeat(PATTERN_BYTES_MAX + 1)).is_err());
         assert!(AnchoredRegex::new(&vec!["service-name"; 10_000].join("|")).is_ok());
+    }
+
+    #[test]
+    fn a_matcher_may_have_hundreds_of_groups() {
+        let hosts: Vec<String> = (0..400).map(|number| format!(r"(web-{number}\.example\.org:.*)")).collect();
+        assert!(AnchoredRegex::for_matching(&hosts.join("|")).is_ok_and(|regex| regex.is_match("web-399.example.org:80")));
+    }
+
+    #[test]
+    fn ignoring_case_is_bounded() {
+        let wide = |count| AnchoredRegex::new(&format!("(?i)[{}]", " -\u{10ffff}".repeat(count)));
+        assert!(wide(2).is_ok() && wide(100).is_err());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use regex_automata::meta;
+use regex_automata::nfa::thompson::WhichCaptures;
 
 use super::{RegexError, compile, syntax, template};
 
@@ -16,7 +17,7 @@ pub struct SearchRegex {
 impl SearchRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
         let parsed = syntax::parse_plain(pattern)?;
-        Ok(Self { compiled: compile(&parsed.hir)?, names: parsed.names.into() })
+        Ok(Self { compiled: compile(&parsed.hir, WhichCaptures::All)?, names: parsed.names.into() })
     }
 
     /// Whether a part of `text` matches.

@@ -60,11 +60,18 @@ pub enum KvRefusal {
 }
 
 /// The store. Readers get a copy after every write; copies share the tree, so a write costs the same however many keys there are.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kv {
     entries: RedBlackTreeMapSync<String, Arc<KvEntry>>,
     /// Bytes of all keys and values.
     bytes: usize,
+}
+
+/// Without the shape of the tree, which differs between equal stores.
+impl std::fmt::Debug for Kv {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_map().entries(self.entries.iter()).finish()
+    }
 }
 
 impl Kv {

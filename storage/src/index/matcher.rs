@@ -133,7 +133,7 @@ impl SeriesMatcher {
 impl Pattern {
     /// Errors: `Refused` when `text` is not a regular expression, or too large a one.
     pub fn new(text: &str) -> Result<Self> {
-        AnchoredRegex::new(text).map(Self::from).map_err(|error| StorageError::Refused(error.to_string()))
+        AnchoredRegex::for_matching(text).map(Self::from).map_err(|error| StorageError::Refused(error.to_string()))
     }
 
     fn accepts(&self, value: &str) -> bool {

@@ -2,6 +2,8 @@
 
 mod bracket_class;
 
+use std::cell::Cell;
+
 use regex_syntax::hir::{Capture, Class, ClassUnicode, Hir, Look, Repetition};
 
 use super::{PATTERN_BYTES_MAX, RegexError, class};
@@ -12,6 +14,9 @@ const REPEAT_MAX: u32 = 1000;
 const NESTING_MAX: usize = 250;
 /// Ranges of characters in all named classes of a pattern. The three bytes of `\pL` stand for some 700 ranges.
 const CLASS_RANGES_MAX: usize = 1 << 20;
+
+/// Characters in all classes of a pattern that ignores case. Each is visited, and a range can have a million.
+const FOLDED_CHARACTERS_MAX: usize = 16 << 20;
 
 /// A pattern that was read.
 pub(super) struct Parsed {
@@ -34,8 +39,12 @@ fn parse_with(pattern: &str, flags: Flags) -> Result<Parsed, RegexError> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(RegexError::too_large());
     }
-    let mut parser = Parser { pattern, position: 0, flags, groups: 0, names: Vec::new(), nesting: 0, class_ranges: 0 };
+    let mut parser =
+        Parser { pattern, position: 0, flags, groups: 0, names: Vec::new(), nesting: 0, class_ranges: 0, folded_characters: Cell::new(0) };
     let piece = parser.alternation()?;
+    if parser.folded_characters.get() > FOLDED_CHARACTERS_MAX {
+        return Err(RegexError::too_large());
+    }
     if !parser.rest().is_empty() {
         return Err(refused("unexpected )", pattern));
     }
@@ -94,6 +103,7 @@ struct Parser<'a> {
     names: Vec<(String, usize)>,
     nesting: usize,
     class_ranges: usize,
+    folded_characters: Cell<usize>,
 }
 
 impl<'a> Parser<'a> {
@@ -214,7 +224,8 @@ impl<'a> Parser<'a> {
     }
 
     fn folded(&self, mut class: ClassUnicode) -> ClassUnicode {
-        if self.flags.fold_case {
+        if self.flags.fold_case && self.folded_characters.get() <= FOLDED_CHARACTERS_MAX {
+            self.folded_characters.update(|count| count + class.iter().map(|range| range.len()).sum::<usize>());
             class.case_fold_simple();
         }
         class

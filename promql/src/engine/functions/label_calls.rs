@@ -9,10 +9,8 @@ use super::super::plan::Text;
 use crate::labels::METRIC_NAME;
 use crate::regex::AnchoredRegex;
 
-/// No stored label is longer than this; only functions make longer ones.
-const STORED_LABEL_BYTES_MAX: usize = 64 << 10;
-/// Length of such a value times the size of the pattern. One match cannot be canceled, and this bounds it to seconds.
-const MATCH_WORK_MAX: usize = 1 << 34;
+/// Length of a value times the size of the pattern. One match cannot be canceled, and this bounds it to seconds.
+const MATCH_WORK_MAX: usize = 1 << 32;
 
 /// Where `label_replace` looks and what it writes.
 pub struct LabelReplacement {
@@ -38,7 +36,7 @@ impl LabelReplacement {
     /// The new label is charged before it is made.
     pub fn apply(&self, column: &mut Column, charge: &mut Charge) -> Result<(), QueryError> {
         let source = column.labels.get(&self.source);
-        if source.len() > STORED_LABEL_BYTES_MAX && source.len().saturating_mul(self.pattern.memory_bytes()) > MATCH_WORK_MAX {
+        if source.len().saturating_mul(self.pattern.memory_bytes()) > MATCH_WORK_MAX {
             let text = format!("a label of {} bytes is too long for the regular expression in label_replace(); shorten it", source.len());
             return Err(QueryError::execution(text));
         }
