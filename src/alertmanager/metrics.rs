@@ -101,10 +101,8 @@ impl ManagerMetrics {
         page.sample(name, "status=\"firing\"", figures.firing as f64);
         page.sample(name, "status=\"resolved\"", figures.resolved as f64);
         page.counter("alertmanager_alerts_invalid_total", "Alerts that were refused.", figures.invalid);
-        let name = "tern_alertmanager_dropped_total";
-        page.family(name, "counter", "Alerts and silences of the largest sender that were dropped to make room for those of others.");
-        page.sample(name, "kind=\"alert\"", figures.alerts_dropped as f64);
-        page.sample(name, "kind=\"silence\"", figures.silences_dropped as f64);
+        let help = "Alerts of the largest sender that were dropped to make room for those of others.";
+        page.counter("tern_alertmanager_dropped_total", help, figures.alerts_dropped);
         let Some(counts) = counts else { return };
         let name = "alertmanager_alerts";
         page.family(name, "gauge", "Alerts that fire, by state.");

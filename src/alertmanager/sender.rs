@@ -1,7 +1,6 @@
 //! Sends one notification: asks the receiver for its next step, makes it, and comes back with the answer until there is an outcome.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::Outcome;
@@ -12,13 +11,14 @@ use alerting::manager::receivers::exchange::{Answer, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::step;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 use super::mail_client;
 use super::secret_files::SecretFiles;
 use super::web_client::WebClients;
 use crate::clock;
 use crate::config::AlertmanagerSettings;
+use crate::fairness::FairSemaphore;
 use crate::web_client::destinations::Destinations;
 
 /// Tokens that services do not hand out at will, kept for as long as they hold.
@@ -34,9 +34,8 @@ pub struct Sender {
     clients: WebClients,
     destinations: Destinations,
     timeout: Duration,
-    places: Semaphore,
-    /// By receiver. Only the first of each line waits for a place, so receivers take turns however many groups one of them has.
-    lines: Mutex<HashMap<String, Weak<Semaphore>>>,
+    /// Shared by receivers, so that one that hangs does not hold up the others.
+    places: Arc<FairSemaphore<String>>,
     memory_kib: Semaphore,
     /// Half of the places: large notifications to a slow receiver leave the others to small ones.
     large_places: Semaphore,
@@ -58,11 +57,10 @@ impl Sender {
             clients: WebClients::new(destinations),
             destinations,
             timeout: settings.timeout,
-            places: Semaphore::new(settings.concurrency),
+            places: FairSemaphore::new(settings.concurrency, usize::MAX),
             memory_kib: Semaphore::new(MEMORY_KIB_MAX as usize),
             large_places: Semaphore::new(settings.concurrency.div_ceil(2)),
             large_rendering: Semaphore::new(1),
-            lines: Mutex::default(),
             tokens: Mutex::default(),
         }
     }
@@ -74,7 +72,7 @@ impl Sender {
             true => Some((self.large_places.acquire().await.ok()?, self.memory_kib.acquire_many(kib).await.ok()?)),
             false => None,
         };
-        let _place = self.place(&notification.receiver).await?;
+        let _place = self.places.acquire(notification.receiver.clone()).await.ok()?;
         let mut answers: Vec<Answer> = Vec::new();
         loop {
             let turn = if large.is_some() { self.large_rendering.acquire().await.ok() } else { None };
@@ -96,20 +94,6 @@ impl Sender {
                 Step::End(outcome) => return Some(outcome),
             });
         }
-    }
-
-    async fn place(&self, receiver: &str) -> Option<SemaphorePermit<'_>> {
-        let line = {
-            let mut lines = self.lines.lock();
-            lines.get(receiver).and_then(Weak::upgrade).unwrap_or_else(|| {
-                let line = Arc::new(Semaphore::new(1));
-                lines.retain(|_, line| line.strong_count() > 0);
-                lines.insert(receiver.to_owned(), Arc::downgrade(&line));
-                line
-            })
-        };
-        let _first = line.acquire().await.ok()?;
-        self.places.acquire().await.ok()
     }
 
     async fn request(&self, notification: &Notification, is_first: bool, files: &SecretFiles, request: Request, left: Duration) -> Answer {

@@ -12,7 +12,7 @@ use crate::query::failure::QueryFailure;
 
 /// Bytes of compiled patterns.
 pub const BYTES_MAX: usize = 32 << 20;
-/// So few patterns stay within the bound by their own (10 MiB each).
+/// So few patterns are bounded by their own limits.
 const UNMEASURED: usize = 3;
 
 /// What the patterns of one request take together.
@@ -77,7 +77,9 @@ impl PatternBudget {
         self.bytes += match self.known.get(literal) {
             Some(&bytes) => bytes,
             None => {
-                let pattern = unquote(literal).ok().and_then(|pattern| AnchoredRegex::new(&pattern).ok());
+                let pattern = unquote(literal)
+                    .ok()
+                    .and_then(|pattern| AnchoredRegex::new(&pattern).or_else(|_| AnchoredRegex::for_matching(&pattern)).ok());
                 let bytes = pattern.map_or(0, |pattern| pattern.memory_bytes());
                 self.known.insert(literal.to_owned(), bytes);
                 bytes

@@ -125,7 +125,7 @@ impl Manager {
     fn admit(&mut self, fingerprint: u64, record: &AlertRecord, now_ms: i64) -> Result<(), String> {
         for victim in self.alert_room.admit(fingerprint, record.claim(), now_ms).map_err(|_| NO_ROOM)? {
             self.figures.alerts_dropped += 1;
-            self.remove_alert(victim);
+            self.drop_alert(victim);
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Bounded room that senders share. While there is room, everybody may use it. When it is full, whoever holds the most is refused, and gives
-//! way to those who hold less.
+//! Bounded room that senders share. While there is room, everybody may use it. When it is full, whoever holds the most is refused, and its
+//! alerts give way to those who hold less. Silences never do, for nobody sends them again: their senders are refused before the room is full.
 //!
 //! Shares form a tree of four levels: the cluster's own rules or the API; the sender; how far away the end is; the name of the alert or
 //! the author of the silence. So a flood competes first with itself, and never takes more than an equal part from its neighbours.
@@ -13,6 +13,9 @@ use super::hash::fnv;
 const LEVELS: usize = 4;
 /// What lasts up to an hour, a day, a month, and longer is in different shares.
 const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
+
+/// How many times the free room a share may hold, by its depth: a sender, its items of one duration, and those of one name.
+const MULTIPLES: [(usize, usize); 3] = [(2, 15), (3, 7), (4, 3)];
 
 /// Who sent an alert or a silence. The default stands for documents of versions that did not note it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -67,8 +70,17 @@ impl<Id: Clone + Ord> Room<Id> {
         Room { bytes_max, claims: BTreeMap::new(), bytes: BTreeMap::new(), by_size: BTreeSet::new(), by_end: BTreeMap::new() }
     }
 
+    /// For items that are never dropped: whether one fits and leaves room for its neighbours at each level of the tree. One that does not
+    /// grow always does.
+    pub fn leaves_room(&self, id: &Id, claim: Claim) -> bool {
+        let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |before| before.bytes));
+        let free = self.bytes_max.saturating_sub(self.bytes_of(node(claim.share, 0)).saturating_add(more));
+        more == 0
+            || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
+    }
+
     /// Whether an item, new or changed, fits without another one going. One that does not grow always fits.
-    pub fn fits(&self, id: &Id, claim: Claim) -> bool {
+    fn fits(&self, id: &Id, claim: Claim) -> bool {
         let before = self.claims.get(id).map_or(0, |before| before.bytes);
         claim.bytes <= before || self.bytes_of(node(claim.share, 0)) - before + claim.bytes <= self.bytes_max
     }
@@ -111,7 +123,8 @@ impl<Id: Clone + Ord> Room<Id> {
         Some(claim)
     }
 
-    /// The item that goes for a claim. It is in the largest share of the first level at which that is larger than the claim's own.
+    /// The item that goes for a claim. It is in the largest share of the first level at which that is larger than the claim's own. Items that have
+    /// ended go first, and only those go from the claim's own share.
     fn victim(&self, claim: Claim, now_ms: i64) -> Option<Id> {
         let (mut share, mut is_own) = (claim.share, true);
         for depth in 0..LEVELS {

@@ -77,21 +77,21 @@ impl Manager {
         }
     }
 
-    /// Makes room for a silence. Expired silences go first, the oldest before others.
+    /// Makes room for a silence. Only expired silences go for it, the oldest first.
     fn admit_silence(&mut self, silence: &Silence, now_ms: i64) -> Result<(), SilenceError> {
         let claim = silence.claim(now_ms);
-        if !self.silence_room.fits(&silence.id, claim) {
+        if !self.silence_room.leaves_room(&silence.id, claim) {
             let expired = self.current.silences.all().filter(|other| other.ends_ms <= now_ms);
             let mut expired: Vec<_> = expired.map(|other| Reverse((other.ends_ms, other.id.clone()))).collect();
             expired.sort_unstable();
-            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !self.silence_room.fits(&silence.id, claim)) {
+            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !self.silence_room.leaves_room(&silence.id, claim)) {
                 self.remove_silence(id);
             }
         }
-        for id in self.silence_room.admit(silence.id.clone(), claim, now_ms).map_err(|_| SilenceError::NoRoom)? {
-            self.figures.silences_dropped += 1;
-            self.remove_silence(id);
+        if !self.silence_room.leaves_room(&silence.id, claim) {
+            return Err(SilenceError::NoRoom);
         }
+        self.silence_room.set(silence.id.clone(), claim);
         Ok(())
     }
 

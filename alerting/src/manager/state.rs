@@ -237,6 +237,22 @@ impl Manager {
         self.changed.insert(Key::Alert(fingerprint));
     }
 
+    /// Forgets an alert for lack of room, and the groups that it was the last one of: it has paid for their labels.
+    pub(super) fn drop_alert(&mut self, fingerprint: u64) {
+        let Some(record) = self.current.alerts.get(&fingerprint).cloned() else { return };
+        self.remove_alert(fingerprint);
+        for index in &record.routes {
+            let node = &self.current.tree.nodes()[*index];
+            let id = group_id(&RouteName::of(node), &node.group_labels(&record.alert.labels));
+            let has_alerts =
+                |group: &Group| group.members.iter().chain(&group.former).any(|member| self.current.alerts.contains_key(member));
+            if self.groups.get(&id).is_some_and(|group| !has_alerts(group)) {
+                self.groups.remove(&id);
+                self.changed.insert(Key::Group(id));
+            }
+        }
+    }
+
     /// Lets an alert into the groups of its routes, but for those that have told its end.
     pub(super) fn join_groups(&mut self, fingerprint: u64, now_ms: i64) {
         let Some(record) = self.current.alerts.get(&fingerprint) else { return };
@@ -349,8 +365,9 @@ impl Manager {
             match (is_muted, record.alert.is_resolved(at_ms)) {
                 (false, false) => drop(view.visible.firing.insert(*fingerprint)),
                 (false, true) => drop(view.visible.resolved.insert(*fingerprint)),
-                (true, true) => view.muted_ends.push(*fingerprint),
-                (true, false) => {}
+                // Else a later flush decides.
+                (true, true) if record.silences.is_some() => view.muted_ends.push(*fingerprint),
+                (true, _) => {}
             }
         }
         view
@@ -382,7 +399,6 @@ pub struct Figures {
     pub muted: u64,
     /// Dropped from the largest share to make room for a smaller one.
     pub alerts_dropped: u64,
-    pub silences_dropped: u64,
 }
 
 impl Figures {
@@ -395,6 +411,5 @@ impl Figures {
         self.inactive += more.inactive;
         self.muted += more.muted;
         self.alerts_dropped += more.alerts_dropped;
-        self.silences_dropped += more.silences_dropped;
     }
 }

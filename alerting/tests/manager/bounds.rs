@@ -84,6 +84,18 @@ fn a_flood_of_groups_stays_within_the_store() {
 }
 
 #[test]
+fn groups_go_with_the_alerts_that_are_dropped() {
+    let mut world = World::new("route: {receiver: r, group_by: [alertname]}\nreceivers: [{name: r}]");
+    let large = |sender: &str, number: usize| alert(&[("alertname", &format!("{sender}{number}{}", "x".repeat(60_000)))], FAR_MS);
+    for sender in ["a", "b"] {
+        post(&mut world, Sender::client(sender), (0..900).map(|number| large(sender, number)));
+    }
+    assert!(world.manager.take_figures().alerts_dropped > 300);
+    let groups = world.manager.changes().iter().filter(|change| change.key.starts_with("group/") && change.value.is_some()).count();
+    assert_eq!(groups, world.manager.alerts().count());
+}
+
+#[test]
 fn a_notification_about_a_flood_is_bounded_and_shows_the_small_alerts() {
     let mut world = World::new(CONFIG);
     flood(&mut world, Sender::client("a"), |_| "Flood".to_owned(), FAR_MS);
@@ -104,9 +116,11 @@ fn a_flood_of_silences_keeps_out_only_its_like() {
         let refusal = answers.into_iter().find(|(status, _)| *status != 200).expect("a bound").1;
         assert!(refusal.as_str().unwrap().contains("no room"), "{refusal}");
         world.fail_over();
+        let kept = world.get("/silences").1.as_array().unwrap().len();
         for (sender, ends) in [("a", "2027-01-15T10:00:00Z"), ("b", "2099-01-01T00:00:00Z")] {
             (0..5).for_each(|_| assert_eq!(silence(&mut world, sender, matcher, ends, comment).0, 200, "{matcher}"));
         }
+        assert_eq!(world.get("/silences").1.as_array().unwrap().len(), kept + 10, "none is dropped");
         assert_eq!(world.get(&format!("/silence/{}", early["silenceID"].as_str().unwrap())).0, 200);
         assert_eq!(post(&mut world, Sender::RULES, [alert(&[("a", &"ab".repeat(450))], NEAR_MS)]), [""; 0]);
     }

@@ -120,7 +120,7 @@ impl AlertMatcher {
     /// Errors are those of Go's `regexp`.
     pub fn new(name: impl Into<String>, operator: Operator, value: impl Into<String>) -> Result<Self, String> {
         let (name, value) = (name.into(), value.into());
-        let regex = operator.is_regex().then(|| AnchoredRegex::new(&value)).transpose().map_err(|error| error.to_string())?;
+        let regex = operator.is_regex().then(|| AnchoredRegex::for_matching(&value)).transpose().map_err(|error| error.to_string())?;
         Ok(Self { name, operator, value, pattern: regex.map(|regex| Arc::new(Pattern::new(regex))) })
     }
 

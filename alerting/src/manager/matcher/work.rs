@@ -7,8 +7,10 @@ use regex_syntax::hir::{Hir, HirKind};
 
 /// The longest prefix that is kept of a pattern or a value, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 64;
-/// A repetition with at most this many rounds does not count as a loop.
+/// A repetition with at most this many optional rounds does not count as a loop.
 const SHORT_REPETITION: u32 = 8;
+/// Literals up to this length, one after the other, make so few states that the automaton keeps them all.
+const SHORT_LITERAL_BYTES: usize = 128;
 
 /// The steps that are left for one task.
 pub struct Work {
@@ -54,7 +56,15 @@ impl Pattern {
         let infix = infix(&tree).iter().copied().take(PREFIX_BYTES_MAX).collect();
         // With n positions that can be active together, the automaton has up to 2^n states. When they outgrow its cache, the library
         // follows every position for every byte.
-        let positions = half_positions(&tree, &mut false) / 2;
+        let has_loop = &mut false;
+        let without_flag = case_sensitive(&regex);
+        let shape = without_flag.as_ref().unwrap_or(&tree);
+        let mut positions = half_positions(shape, has_loop) / 2;
+        // After a loop all positions of a literal that repeats itself can be active together.
+        let (longest, all) = literal_bytes(shape);
+        if *has_loop && longest > SHORT_LITERAL_BYTES {
+            positions = positions.saturating_add(all);
+        }
         let states = 1 << positions.saturating_sub(6).min(20);
         let for_size = regex.pattern().len() / 512 + regex.memory_bytes() / (128 << 10);
         Pattern { prefix, infix, steps_per_byte: positions.saturating_mul(8).clamp(1, states) + for_size, regex }
@@ -76,6 +86,22 @@ pub fn compile_bytes(text: &str) -> usize {
     text.len() * 32 + (tables + wide_ranges + complements) * (256 << 10)
 }
 
+/// A pattern that ignores case throughout has as many states as the same one that does not, in which letters are literals.
+fn case_sensitive(regex: &AnchoredRegex) -> Option<Hir> {
+    let rest = regex.pattern().strip_prefix("(?i)").filter(|rest| rest.split("(?").skip(1).all(|group| group.starts_with(':')))?;
+    AnchoredRegex::for_matching(&rest.to_lowercase()).ok()?.tree()
+}
+
+/// Bytes of literals on the longest way through a pattern, and on all ways.
+fn literal_bytes(tree: &Hir) -> (usize, usize) {
+    let parts = tree.kind().subs().iter().map(literal_bytes);
+    match tree.kind() {
+        HirKind::Literal(literal) => (literal.0.len(), literal.0.len()),
+        HirKind::Alternation(_) => parts.fold((0, 0), |sum, part| (sum.0.max(part.0), sum.1 + part.1)),
+        _ => parts.fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + part.1)),
+    }
+}
+
 fn prefix(tree: &Hir) -> &[u8] {
     match tree.kind() {
         HirKind::Literal(literal) => &literal.0,
@@ -95,7 +121,7 @@ fn infix(tree: &Hir) -> &[u8] {
 }
 
 /// Counts, in halves, the positions in and after the first loop at which a pattern takes more than one text. Those before that loop are
-/// passed once however long the value is, and literals add states but do not multiply them. A loop stays active once it is, and counts half.
+/// passed once however long the value is, and literals are counted apart. A loop stays active once it is, and counts half.
 fn half_positions(tree: &Hir, after_loop: &mut bool) -> usize {
     match tree.kind() {
         HirKind::Empty | HirKind::Look(_) | HirKind::Literal(_) => 0,
@@ -103,7 +129,7 @@ fn half_positions(tree: &Hir, after_loop: &mut bool) -> usize {
         HirKind::Capture(group) => half_positions(&group.sub, after_loop),
         HirKind::Concat(parts) => parts.iter().map(|part| half_positions(part, after_loop)).fold(0, usize::saturating_add),
         HirKind::Repetition(repetition) => {
-            *after_loop |= repetition.max.is_none_or(|max| max > SHORT_REPETITION);
+            *after_loop |= repetition.max.is_none_or(|max| max - repetition.min > SHORT_REPETITION);
             let rounds = repetition.max.unwrap_or(repetition.min).max(1) as usize;
             if repetition.max.is_none() && rounds == 1 && matches!(repetition.sub.kind(), HirKind::Class(_)) {
                 return 1;
@@ -143,7 +169,20 @@ mod tests {
         let words: Vec<String> = ('a'..='z').map(|letter| format!("{letter}word")).collect();
         assert_eq!(pattern(&format!(".*({}).*", words.join("|"))).steps_per_byte, 1);
         assert!(pattern(&format!(".*{}.*", words[..8].join(".*|.*"))).steps_per_byte < 8);
-        for costly in [".*a(ab|ba|aa){20}", ".*a.{14}", "[ab]*a[ab]{20}x", ".{0,100}a.{20}", "(.*a){30}"] {
+        for usual in ["(?i).*postgres-primary-7.*", "app7-[a-z0-9]{8,10}-[a-z0-9]{5}"] {
+            assert_eq!(pattern(usual).steps_per_byte, 1, "{usual}");
+        }
+        let (run, groups) = (format!(".*{}.*", "a".repeat(1900)), format!("(?i).*{}.*", "(a)".repeat(1900)));
+        for costly in [
+            &run,
+            &groups,
+            ".*A(?i:aaaaaaaaaaaaaaaaaaaa)",
+            ".*a(ab|ba|aa){20}",
+            ".*a.{14}",
+            "[ab]*a[ab]{20}x",
+            ".{0,100}a.{20}",
+            "(.*a){30}",
+        ] {
             assert!(pattern(costly).steps_per_byte > 100, "{costly}");
         }
     }

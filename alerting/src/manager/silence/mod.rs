@@ -79,7 +79,7 @@ pub enum SilenceError {
     /// Its patterns and the labels of the present alerts are too long together.
     #[error("matching this silence against all alerts takes too long; add a matcher with =, or use fewer or simpler regular expressions")]
     TooMuchWork,
-    /// The room for silences is full, and this sender holds as much of it as anybody.
+    /// This sender holds its share of the room for silences.
     #[error("no room for more silences of this sender; expire some, or use shorter comments and fewer or simpler regular expressions")]
     NoRoom,
 }
