@@ -162,7 +162,7 @@ ingest:
   bytes_in_flight_max: 1GiB
   # How long a write waits in all before it is answered 503 with Retry-After (without a leader, only raft.quorum_wait).
   timeout: 10s
-  # Write requests being worked on at once; further ones wait, and beyond ten times as many they get 503.
+  # Write requests being worked on at once; further ones wait, and beyond ten times as many of one client they get 503.
   concurrency: 64
   # Samples further in the future than this are refused.
   future_limit: 10m
@@ -311,7 +311,7 @@ alertmanager:
   allow_link_local: false
   # The most that one request or mail may take, unless its receiver has a timeout of its own. Who needs longer to answer is told again.
   timeout: 1m
-  # Notifications on their way at once; further ones wait.
+  # Notifications on their way at once; further ones wait. A quarter more are reserved for receivers that have none on its way.
   concurrency: 64
   # How long /api/v1/alerts/history goes back.
   history: 30d

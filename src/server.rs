@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -40,7 +40,7 @@ use crate::self_metrics::SelfMetrics;
 use crate::short_retention;
 use crate::system::disk_space;
 use crate::system::open_files::OpenFiles;
-use crate::system::service_manager;
+use crate::system::{priority, service_manager};
 use crate::trust::Trust;
 use crate::version;
 
@@ -57,8 +57,8 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     logging::start(&settings.log);
     let files = OpenFiles::raise();
     settings.web.connections = files.for_web(settings.web.connections);
-    let raft_runtime = runtime("raft", settings.raft.threads)?;
-    let http_runtime = runtime("http", settings.web.threads)?;
+    let raft_runtime = raft_runtime(settings.raft.threads)?;
+    let http_runtime = http_runtime(settings.web.threads)?;
     http_runtime.block_on(serve(layers, settings, files, raft_runtime.handle()))?;
     // Blocking queries that nobody waits for any more must not hold up the exit.
     http_runtime.shutdown_timeout(Duration::from_secs(1));
@@ -66,9 +66,24 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     exit::leave(0)
 }
 
-fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
-    let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name(format!("tern-{name}")).enable_all().build();
-    runtime.with_context(|| format!("start the {name} threads"))
+fn raft_runtime(threads: usize) -> anyhow::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(threads).thread_name("tern-raft").enable_all().build().context("start the raft threads")
+}
+
+/// Its blocking threads evaluate queries and parse large requests, more of them than there are cores. They give way to the threads that
+/// carry heartbeats, health checks and small writes.
+fn http_runtime(threads: usize) -> anyhow::Result<Runtime> {
+    const BLOCKING: &str = "tern-blocking";
+    // Tokio starts its workers first.
+    let started = AtomicUsize::new(0);
+    let name = move || if started.fetch_add(1, Ordering::Relaxed) < threads { "tern-http" } else { BLOCKING }.to_string();
+    let begin = || {
+        if std::thread::current().name() == Some(BLOCKING) {
+            priority::lower_this_thread();
+        }
+    };
+    let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name_fn(name).on_thread_start(begin).enable_all().build();
+    runtime.context("start the http threads")
 }
 
 async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtime: &tokio::runtime::Handle) -> anyhow::Result<()> {

@@ -36,8 +36,8 @@ use crate::self_metrics::SelfMetrics;
 const POOLED_BYTES_MAX: usize = 16 << 20;
 /// SampleColumns kept for coming requests.
 const POOLED_MAX: usize = 64;
-/// Requests that may wait for a place, for each one that has a place.
-const WAITING_FACTOR: usize = 10;
+/// Requests that may wait for a place, for each one that has a place. One client gets three quarters of them.
+const WAITING_FACTOR: usize = 14;
 /// A lookup of series ids at another node must not hold up the write for longer; without it labels are sent.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -151,7 +151,7 @@ impl Writer {
         let deadline = Instant::now() + self.settings.timeout;
         let stage = Stage::of(claimed_bytes);
         let _place = self.place(client, stage, deadline).await?;
-        let result = self.write_in_place(client, body, stage, rules, parse, deadline).await;
+        let result = self.write_in_place(client, body, claimed_bytes, rules, parse, deadline).await;
         if matches!(result, Err(WriteFailure::Unavailable(_))) {
             self.metrics.ingest.requests_unavailable.add(1);
         }
@@ -169,7 +169,7 @@ impl Writer {
         self: &Arc<Self>,
         client: &Client,
         body: Bytes,
-        stage: Stage,
+        claimed_bytes: Option<usize>,
         rules: WriteRules,
         parse: P,
         deadline: Instant,
@@ -178,7 +178,7 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         let topology = self.topology()?;
-        let (mut routed, foreign, _reservation) = self.parse_and_route(client, body, stage, topology, rules, parse).await?;
+        let (mut routed, foreign, _reservation) = self.parse_and_route(client, body, claimed_bytes, topology, rules, parse).await?;
         if routed.has_ha_replicas() {
             self.wait_for_ha_support().await?;
         }
@@ -223,7 +223,7 @@ impl Writer {
         self: &Arc<Self>,
         client: &Client,
         body: Bytes,
-        stage: Stage,
+        claimed_bytes: Option<usize>,
         topology: Topology,
         rules: WriteRules,
         parse: P,
@@ -231,22 +231,25 @@ impl Writer {
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
-        if stage == Stage::Here {
-            return self.parse_and_route_now(client, body, topology, rules, parse);
+        let mut reservation = self.budget.reservation(client.clone());
+        if Stage::of(claimed_bytes) == Stage::Here {
+            return self.parse_and_route_now(reservation, body, topology, rules, parse);
         }
         let parser = self.parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
-        let (writer, client) = (Arc::clone(self), client.clone());
+        // What the body decompresses to is counted before it is there.
+        reservation.grow(claimed_bytes.unwrap_or(0).min(self.settings.decompressed_bytes))?;
+        let writer = Arc::clone(self);
         let job = tokio::task::spawn_blocking(move || {
             // Until the work ends, not until its client has gone.
             let _parser = parser;
-            writer.parse_and_route_now(&client, body, topology, rules, parse)
+            writer.parse_and_route_now(reservation, body, topology, rules, parse)
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("parse a write: {error}")))?
     }
 
     fn parse_and_route_now<P>(
         &self,
-        client: &Client,
+        mut reservation: Reservation,
         body: Bytes,
         topology: Topology,
         rules: WriteRules,
@@ -268,10 +271,8 @@ impl Writer {
         self.metrics.ingest.parse.observe(parsed - start);
         let body_bytes = body.len();
         let needed = |columns: &SampleColumns| body_bytes + columns.bytes() + columns.series_count() * ROUTING_BYTES;
-        let needed_at_first = needed(&columns);
-        // Counted when it is there: not more requests are parsed at once than there are cores, and each has its own bounds.
-        let mut reservation = self.budget.reservation(client.clone());
-        if let Err(error) = reservation.grow(needed_at_first) {
+        // Columns are counted when they are there: few requests are parsed at once, and each decoder has its own bounds.
+        if let Err(error) = reservation.grow_to(needed(&columns)) {
             self.keep(columns);
             return Err(error.into());
         }
@@ -280,7 +281,7 @@ impl Writer {
         let mut routed = Routed::new(columns, body, self.bounds(), &self.cache, self.secret)?;
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // One that was decoded again may hold more.
-        if let Err(error) = reservation.grow(needed(routed.columns()).saturating_sub(needed_at_first)) {
+        if let Err(error) = reservation.grow_to(needed(routed.columns())) {
             self.keep(routed.into_columns());
             return Err(error.into());
         }

@@ -4,3 +4,4 @@ pub mod process_stats;
 pub mod open_files;
 pub mod disk_space;
 pub mod service_manager;
+pub mod priority;
