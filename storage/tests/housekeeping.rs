@@ -142,3 +142,28 @@ fn what_a_crash_left_of_a_transfer_is_removed_at_the_next_start() {
     let engine = Engine::open_in_memory(&disk, options()).unwrap();
     assert_eq!(engine.stats().unwrap().raw_bytes, 0);
 }
+
+/// The patterns take longer than they may under the lock of the index, so some or all values are tried without it.
+#[test]
+fn slow_patterns_select_what_they_match() {
+    use tern_storage::{MatchOp, SeriesMatcher};
+    let (_engine, shard) = open(&MemoryDisk::new(), options());
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    let long = |number: u64| (0..1500u64).map(|at| if (at + number).pow(3) % 1009 % 2 == 0 { 'a' } else { 'b' }).collect::<String>();
+    let mut values: Vec<String> = (0..100).map(|number| format!("p{}", long(number))).collect();
+    values.push(String::new());
+    for value in &values {
+        let mut canonical = Vec::new();
+        labels::canonicalize(&mut vec![("__name__", "m"), ("v", value)], &mut canonical).unwrap();
+        builder.push_new(&canonical, BASE_MS, 1.0);
+    }
+    shard.apply(1, &batch::join(&[builder.encode().into()])).unwrap();
+    for (op, pattern) in [(MatchOp::Re, ".*a.{40}"), (MatchOp::Nre, ".*a.{40}"), (MatchOp::Re, "p.*a.{40}"), (MatchOp::Re, "|.*b.{40}")] {
+        let matcher = SeriesMatcher::new("v", op, pattern).unwrap();
+        let expected = values.iter().filter(|value| matcher.matches(value)).count();
+        assert!((10..90).contains(&expected), "{pattern}: {expected}");
+        for _ in 0..3 {
+            assert_eq!(shard.select(std::slice::from_ref(&matcher), i64::MIN, i64::MAX).unwrap().len(), expected, "{op:?} {pattern}");
+        }
+    }
+}

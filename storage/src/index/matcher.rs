@@ -7,6 +7,8 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use go_regex::AnchoredRegex;
 use regex_syntax::hir::Hir;
@@ -37,6 +39,32 @@ pub struct SeriesMatcher {
     op: MatchOp,
     value: String,
     pattern: Option<Arc<Pattern>>,
+    deadline: Option<Arc<Deadline>>,
+}
+
+/// When matchers stop running their patterns. From then on they accept nothing, so what was selected with them is void.
+#[derive(Debug)]
+pub(crate) struct Deadline {
+    at: Instant,
+    is_missed: AtomicBool,
+}
+
+impl Deadline {
+    pub fn new(at: Instant) -> Arc<Deadline> {
+        Arc::new(Deadline { at, is_missed: AtomicBool::new(false) })
+    }
+
+    /// Whether a value was not tried.
+    pub fn is_missed(&self) -> bool {
+        self.is_missed.load(Ordering::Relaxed)
+    }
+
+    fn has_passed(&self) -> bool {
+        if !self.is_missed() && Instant::now() >= self.at {
+            self.is_missed.store(true, Ordering::Relaxed);
+        }
+        self.is_missed()
+    }
 }
 
 /// A regular expression and what is known about the values it accepts. Compiling one costs more than most selections.
@@ -69,18 +97,18 @@ impl SeriesMatcher {
             MatchOp::Eq | MatchOp::Ne => None,
             MatchOp::Re | MatchOp::Nre => Some(Arc::new(Pattern::new(&value)?)),
         };
-        Ok(Self { name: name.into(), op, value, pattern })
+        Ok(Self { name: name.into(), op, value, pattern, deadline: None })
     }
 
     /// `name =~ pattern`, or `!~` when negated, with a pattern that was compiled before.
     pub fn with_pattern(name: impl Into<String>, pattern: Arc<Pattern>, is_negated: bool) -> Self {
         let op = if is_negated { MatchOp::Nre } else { MatchOp::Re };
-        Self { name: name.into(), op, value: pattern.regex.pattern().to_owned(), pattern: Some(pattern) }
+        Self { name: name.into(), op, value: pattern.regex.pattern().to_owned(), pattern: Some(pattern), deadline: None }
     }
 
     /// `name = value`.
     pub fn equal(name: impl Into<String>, value: impl Into<String>) -> Self {
-        Self { name: name.into(), op: MatchOp::Eq, value: value.into(), pattern: None }
+        Self { name: name.into(), op: MatchOp::Eq, value: value.into(), pattern: None, deadline: None }
     }
 
     /// The label's name.
@@ -111,9 +139,32 @@ impl SeriesMatcher {
     /// Whether the value is equal to, or accepted by, what stands behind the operator, negated or not.
     pub(crate) fn accepts(&self, value: &str) -> bool {
         match &self.pattern {
-            Some(pattern) => pattern.accepts(value),
+            Some(pattern) => !self.deadline.as_ref().is_some_and(|deadline| deadline.has_passed()) && pattern.accepts(value),
             None => self.value == value,
         }
+    }
+
+    /// Whether values have to be tried with a regular expression.
+    pub(crate) fn runs_pattern(&self) -> bool {
+        self.pattern.as_ref().is_some_and(|pattern| matches!(pattern.shape, Shape::Prefixes(_) | Shape::Opaque))
+    }
+
+    pub(crate) fn with_deadline(&self, deadline: &Arc<Deadline>) -> Self {
+        Self { deadline: self.runs_pattern().then(|| Arc::clone(deadline)), ..self.clone() }
+    }
+
+    pub(crate) fn has_missed_deadline(&self) -> bool {
+        self.deadline.as_ref().is_some_and(|deadline| deadline.is_missed())
+    }
+
+    /// A matcher that runs no pattern: it passes those of `values` that this one passes, and no others but the empty one.
+    pub(crate) fn resolved(&self, values: &[Arc<str>]) -> Self {
+        let Some(pattern) = &self.pattern else { return self.clone() };
+        let passing = values.iter().map(|value| &**value).chain([""]).filter(|value| self.matches(value));
+        let mut literals: Vec<String> = passing.map(str::to_owned).collect();
+        literals.sort_unstable();
+        let pattern = Arc::new(Pattern { regex: pattern.regex.clone(), shape: Shape::Literals(literals) });
+        Self { op: MatchOp::Re, pattern: Some(pattern), ..self.clone() }
     }
 
     /// Whether the operator is a negation.

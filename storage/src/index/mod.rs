@@ -36,6 +36,7 @@ use series_interner::SeriesInterner;
 
 pub use label_table::LabelTable;
 pub(crate) use loader::IndexLoader;
+pub(crate) use matcher::Deadline;
 pub use matcher::{MatchOp, Pattern, SeriesMatcher};
 
 /// Milliseconds of a UTC day.

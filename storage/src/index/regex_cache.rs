@@ -37,8 +37,16 @@ impl RegexCache {
             return known.pairs;
         }
         let mut accepted = (*known.pairs).clone();
-        accepted.extend(all[known.tried..].iter().filter(|&&pair| matcher.accepts(&pairs.pair(pair).value)));
-        let found = Accepted { tried: all.len(), pairs: Arc::new(accepted) };
+        let mut tried = known.tried;
+        for &pair in &all[known.tried..] {
+            let accepts = matcher.accepts(&pairs.pair(pair).value);
+            if matcher.has_missed_deadline() {
+                break;
+            }
+            accepted.extend(accepts.then_some(pair));
+            tried += 1;
+        }
+        let found = Accepted { tried, pairs: Arc::new(accepted) };
         let mut entries = self.entries.lock();
         if entries.len() >= ENTRIES_MAX {
             entries.clear();

@@ -45,6 +45,12 @@ impl Index {
         selected
     }
 
+    /// Every value that a label ever had, in no order.
+    pub fn all_values(&self, name: &str) -> Vec<Arc<str>> {
+        let pairs = self.pairs.name_id(name).map_or(&[][..], |name| &self.pairs.name(name).pairs);
+        pairs.iter().map(|pair| Arc::clone(&self.pairs.pair(*pair).value)).collect()
+    }
+
     /// The series of each of these labels; `None` when no series ever had one of them.
     fn postings(&self, labels: &[&SeriesMatcher]) -> Option<Vec<&Posting>> {
         let posting = |label: &&SeriesMatcher| {

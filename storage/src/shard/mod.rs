@@ -11,6 +11,7 @@ mod tables;
 pub mod changes;
 pub mod seal_numbers;
 pub mod state;
+mod matching;
 mod window;
 mod rolled_samples;
 pub mod reader;
@@ -200,7 +201,7 @@ impl Shard {
     /// Series that pass all matchers and received samples on a day of `start_ms..=end_ms`, in the order
     /// in which a `Reader` reads them best.
     pub fn select(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>> {
-        Ok(self.state().series.index().select(matchers, start_ms, end_ms))
+        Ok(self.state().read_index(matchers, |index, matchers| index.select(matchers, start_ms, end_ms)))
     }
 
     /// The labels of a series; `None` when there is no such series.
@@ -231,22 +232,22 @@ impl Shard {
 
     /// Names of labels of the series that pass all matchers (of all series without any), sorted.
     pub fn label_names(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
-        self.state().series.index().label_names(matchers, start_ms, end_ms)
+        self.state().read_index(matchers, |index, matchers| index.label_names(matchers, start_ms, end_ms))
     }
 
     /// The first `limit` values of a label of the series that pass all matchers (of all series without any), sorted.
     pub fn label_values(&self, name: &str, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
-        self.state().series.index().label_values(name, matchers, start_ms, end_ms, limit)
+        self.state().read_index(matchers, |index, matchers| index.label_values(name, matchers, start_ms, end_ms, limit))
     }
 
     /// Values of a label as `label_values`, each with how many of the series have it.
     pub fn label_value_counts(&self, name: &str, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
-        self.state().series.index().label_value_counts(name, matchers, start_ms, end_ms)
+        self.state().read_index(matchers, |index, matchers| index.label_value_counts(name, matchers, start_ms, end_ms))
     }
 
     /// How many series pass all matchers and received samples on a day of `start_ms..=end_ms`.
     pub fn count(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> u64 {
-        self.state().series.index().count(matchers, start_ms, end_ms)
+        self.state().read_index(matchers, |index, matchers| index.count(matchers, start_ms, end_ms))
     }
 
     /// What is in memory, not on disk yet. Looks at every series.
@@ -281,10 +282,10 @@ impl Shard {
     /// first.
     pub fn exemplars(&self, selectors: &[Vec<SeriesMatcher>], start_ms: i64, end_ms: i64) -> Vec<(SeriesLabels, Vec<Exemplar>)> {
         let state = self.state();
+        let mut selected = SeriesSet::default();
+        selectors.iter().for_each(|matchers| selected.unite_with(&state.read_index(matchers, |index, matchers| index.matching(matchers))));
         let known = state.exemplars.lock();
         let index = state.series.index();
-        let mut selected = SeriesSet::default();
-        selectors.iter().for_each(|matchers| selected.unite_with(&index.matching(matchers)));
         let series = known.exemplars.series().filter(|series| selected.contains(*series));
         let found = series.filter_map(|series| {
             let exemplars: Vec<Exemplar> = known.exemplars.of_series(series, start_ms, end_ms).cloned().collect();

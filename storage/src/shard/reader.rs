@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use crate::fault::Result;
+use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
 use crate::histogram::{self, Histogram, chunk::Sample};
 use crate::index::DAY_MS;
@@ -21,6 +21,21 @@ use crate::shard::window::{Entries, Window};
 use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry};
 use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList};
 use crate::tombstones::Veil;
+
+/// Buckets in the histograms of one series that a query may read: 256 MiB. A bucket that does not change takes a bit or less on disk.
+const QUERY_BUCKETS_MAX: usize = 32 << 20;
+
+/// The buckets that may still be decoded for the present series.
+#[derive(Clone, Copy)]
+struct BucketsLeft(usize);
+
+impl BucketsLeft {
+    fn take<'a>(&mut self, histograms: impl IntoIterator<Item = &'a Histogram>) -> Result<()> {
+        let refused = || StorageError::Refused("one series has too many histogram buckets in this range; ask for a shorter one".to_owned());
+        self.0 = self.0.checked_sub(histograms.into_iter().map(Histogram::bucket_count).sum()).ok_or_else(refused)?;
+        Ok(())
+    }
+}
 
 /// See the module's story. Not shared between threads; make one for each.
 pub struct Reader {
@@ -37,6 +52,7 @@ pub struct Reader {
     sealed_histograms: Vec<Sample>,
     histograms: Vec<(u32, Histogram)>,
     rolled: Option<RolledSamples>,
+    buckets_left: BucketsLeft,
 }
 
 /// Where a table's chunks come from.
@@ -51,7 +67,20 @@ impl Reader {
     pub(crate) fn new(state: Arc<ShardState>, skips_damage: bool) -> Self {
         let tables = state.tables.list();
         let (head, found, sealed_histograms, histograms) = Default::default();
-        Self { state, skips_damage, tables, range: None, sources: Vec::new(), head, found, sealed_histograms, histograms, rolled: None }
+        let buckets_left = BucketsLeft(usize::MAX);
+        Self {
+            state,
+            skips_damage,
+            tables,
+            buckets_left,
+            range: None,
+            sources: Vec::new(),
+            head,
+            found,
+            sealed_histograms,
+            histograms,
+            rolled: None,
+        }
     }
 
     /// For [`Self::read_beside`].
@@ -100,7 +129,8 @@ impl Reader {
     /// Replaces the columns by the samples of a series in `start_ms..=end_ms`: times rise strictly. An
     /// unknown series has none. Where [`Self::histograms`] names a sample, its value means nothing.
     ///
-    /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read.
+    /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read. `Refused`, with rollups only, when
+    /// the histograms of the series have more than 32 million buckets in the range.
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         self.head.clear();
         let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
@@ -121,6 +151,8 @@ impl Reader {
         values.clear();
         self.found.clear();
         self.histograms.clear();
+        // Only queries read rollups. What `apply` reads must not be refused.
+        self.buckets_left = BucketsLeft(if self.rolled.is_some() { QUERY_BUCKETS_MAX } else { usize::MAX });
         if self.range != Some((start_ms, end_ms)) {
             self.range = Some((start_ms, end_ms));
             let rocks = &self.state.db.rocks;
@@ -173,7 +205,9 @@ impl Reader {
     fn take_from_head(&mut self, values: &mut [f64]) -> Result<()> {
         let first = self.found.len();
         for encoded in &self.head.histograms {
-            self.found.push(Some(Histogram::decode(encoded)?));
+            let histogram = Histogram::decode(encoded)?;
+            self.buckets_left.take([&histogram])?;
+            self.found.push(Some(histogram));
         }
         for value in values {
             if let Some(place) = histogram::place_of_mark(*value) {
@@ -204,6 +238,7 @@ impl Reader {
                 Source::Memory(chunks) => {
                     chunks.read(series, start_ms, end_ms, timestamps, values)?;
                     chunks.read_histograms(series, start_ms..=end_ms, histograms)?;
+                    self.buckets_left.take(histograms.iter().map(|(_, histogram)| histogram))?;
                 }
                 Source::Disk(floats, more) => {
                     let metric = *metric.get_or_insert_with(|| state.series.metric(series));
@@ -215,8 +250,11 @@ impl Reader {
                         floats.each(rocks, &chunks, all_parts, |_, chunk| table.decode(rocks, chunk, start_ms, end_ms, timestamps, values));
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
                         let chunks = TableChunks { table, kind: ChunkKind::Histograms };
-                        outcome =
-                            more.each(rocks, &chunks, all_parts, |_, chunk| table.decode_histograms(chunk, start_ms..=end_ms, histograms));
+                        outcome = more.each(rocks, &chunks, all_parts, |_, chunk| {
+                            let before = histograms.len();
+                            table.decode_histograms(chunk, start_ms..=end_ms, histograms)?;
+                            self.buckets_left.take(histograms[before..].iter().map(|(_, histogram)| histogram))
+                        });
                     }
                     if let Err(error) = outcome {
                         timestamps.truncate(from);
