@@ -31,14 +31,16 @@ LIMITS = {
     "ingest-bytes-in-flight-max": "128MiB",
     "ingest-body-bytes": "8MiB",
     "ingest-decompressed-bytes": "16MiB",
+    "rules-memory-bytes": "128MiB",
     "storage-head-bytes": "16MiB",
     "web-connections": "256",
 }
-# Above the node's memory at rest: seven queries (four, one reserved, two attempts) with their patterns, the two budgets, three parsers,
-# three heads that are being sealed, and what the alert manager may hold.
-GROWTH_MAX_MIB = 7 * (32 + 32) + 64 + 128 + 3 * 64 + 3 * 2 * 16 + 256
+# Above the node's memory at rest: seven queries (four, one reserved, two attempts) with their patterns, the three budgets, three parsers
+# and their pool, three heads that are being sealed, and what the alert manager may hold.
+GROWTH_MAX_MIB = 7 * (32 + 32) + 64 + 128 + 128 + 4 * 64 + 3 * 2 * 16 + 256
 ROLES = ["none", "read", "write", "admin"]
 ATTACKER, WORKERS, OPEN_MAX = "127.0.0.3", 24, 600
+PROBES = ["/-/healthy", "/-/ready"]
 SECRET = b"of-another-tenant"
 
 
@@ -183,7 +185,7 @@ class Attack:
         own = make.Operation(operation.method, operation.path.replace("instance", "tenant"), [*operation.parameters, "extra_filters[]"])
         line, rest = make.request(own, given, {**self.headers, "connection": "close"}).split(b" HTTP/1.1", 1)
         heard = await self.send(line + (b"&" if b"?" in line else b"?") + b"extra_filters[]=%7Btenant%3D%22a%22%7D HTTP/1.1" + rest, 1)
-        if SECRET in heard.replace(b"_", b"-") or (self.role == "none" and heard.startswith(b"HTTP/1.1 2")):
+        if SECRET in heard.replace(b"_", b"-") or (self.role == "none" and operation.path not in PROBES and heard.startswith(b"HTTP/1.1 2")):
             self.failures.append(f"{operation} answered {heard[9:12].decode()} with what its client may not see")
 
     def body_of(self, operation):

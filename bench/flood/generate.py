@@ -40,7 +40,7 @@ def operations(description):
                 names.add(parameter["name"])
         found += [(method, "/api/v1" + path.replace("{path}", "{*path}"), sorted(names)) for method in item]
     source = Path(__file__).resolve().parents[2] / "src/http"
-    table = (source / "routes.rs").read_text() + (source / "page/files.rs").read_text()
+    table = "".join((source / file).read_text() for file in ["routes.rs", "gate.rs", "page/files.rs"])
     for path, handlers in re.findall(r'\.route\("([^"]+)", (.*)', table):
         if not path.startswith("/api/v1/"):
             methods = re.findall(r"\b(get|post|put|delete)\(", handlers) or ["post", "delete"]

@@ -1,5 +1,7 @@
 //! What one request may become when it is decoded.
 
+use crate::decode_error::DecodeError;
+
 /// So many refused series are listed one by one; further ones are counted in the last entry. A hostile request could
 /// hold millions.
 pub const REFUSED_LISTED_MAX: usize = 64;
@@ -21,4 +23,12 @@ pub fn arena_bytes_max(body_bytes: usize) -> usize {
 /// Bytes of exemplars, or of help texts and units, that a request of so many bytes may spell out.
 pub fn side_bytes_max(body_bytes: usize) -> usize {
     (4 * body_bytes).max(1 << 20)
+}
+
+/// Errs when a request has become more than 256 MiB: two bytes of protobuf can mean a sample or a histogram. The largest honest request,
+/// 128 MiB of float samples, stays below that.
+#[inline]
+pub fn check_decoded_bytes(bytes: usize) -> Result<(), DecodeError> {
+    const BYTES_MAX: usize = 256 << 20;
+    if bytes <= BYTES_MAX { Ok(()) } else { Err(DecodeError::TooLarge { what: "decoded request", limit_bytes: BYTES_MAX }) }
 }

@@ -32,8 +32,8 @@ use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_acco
 use crate::peers::Peers;
 use crate::self_metrics::SelfMetrics;
 
-/// A `SampleColumns` larger than this is not kept for the next request.
-const POOLED_BYTES_MAX: usize = 16 << 20;
+/// Bytes of all `SampleColumns` that are kept for coming requests.
+const POOLED_BYTES_MAX: usize = 64 << 20;
 /// SampleColumns kept for coming requests.
 const POOLED_MAX: usize = 64;
 /// Requests that may wait for a place, for each one that has a place. One client gets three quarters of them.
@@ -477,7 +477,7 @@ impl Writer {
     fn keep(&self, mut columns: SampleColumns) {
         columns.clear();
         let mut pool = self.columns.lock();
-        if columns.capacity_bytes() <= POOLED_BYTES_MAX && pool.len() < POOLED_MAX {
+        if pool.len() < POOLED_MAX && pool.iter().chain([&columns]).map(SampleColumns::capacity_bytes).sum::<usize>() <= POOLED_BYTES_MAX {
             pool.push(columns);
         }
     }

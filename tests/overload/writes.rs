@@ -27,6 +27,19 @@ async fn millions_of_empty_series_are_refused() -> TestResult {
     Ok(())
 }
 
+#[tokio::test]
+async fn millions_of_empty_samples_are_refused() -> TestResult {
+    let cluster = one_node().await?;
+    let before = peak_mib(&cluster)?;
+    // One series of 64 MiB, each two bytes of which are a sample.
+    let request = [&[0x0a, 0x80, 0x80, 0x80, 0x20][..], &[0x12, 0x00].repeat(32 << 20)].concat();
+    let answer = cluster.client(1).remote_write(RemoteWriteVersion::V1, snap::raw::Encoder::new().compress_vec(&request)?).await?;
+    expect_status(&answer, 413);
+    assert!(peak_mib(&cluster)? < before + 700, "{before} MiB before, {} MiB at most", peak_mib(&cluster)?);
+    cluster.finish()?;
+    Ok(())
+}
+
 /// The text format with samples that are older than retention.
 async fn import_old_lines(client: &Client, mebibytes: usize) -> TestResult {
     let line = "http_requests_total{code=\"200\"} 5 1500000000000\n";

@@ -21,6 +21,7 @@ use crate::decode_error::DecodeError;
 use crate::label_forms::protobuf_label;
 use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 use crate::remote_write::histogram;
+use crate::request_limits::check_decoded_bytes;
 
 const SERIES: u32 = tag(1, LENGTH);
 const METADATA: u32 = tag(3, LENGTH);
@@ -139,6 +140,7 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
     columns.begin_series(KeyForm::Protobuf, key_start, series.at())?;
     let mut scattered = false;
     while !series.is_empty() {
+        check_decoded_bytes(columns.bytes())?;
         match series.tag()? {
             SAMPLE => {
                 let (timestamp_ms, value) = parse_sample(series.message()?)?;
@@ -193,7 +195,7 @@ fn gather_labels(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), 
     Ok(())
 }
 
-/// None when a label is no text.
+/// None when a label is no text, or there are more labels than an exemplar may have characters.
 fn parse_exemplar(mut message: Cursor) -> Result<Option<Exemplar>, DecodeError> {
     let mut exemplar = Exemplar { timestamp_ms: 0, value: 0.0, labels: Vec::new() };
     let mut is_text = true;
@@ -202,7 +204,9 @@ fn parse_exemplar(mut message: Cursor) -> Result<Option<Exemplar>, DecodeError> 
             LABEL => {
                 let (name, value) = protobuf_label(message.message()?)?;
                 match (std::str::from_utf8(name), std::str::from_utf8(value)) {
-                    (Ok(name), Ok(value)) => exemplar.push_label(name, value),
+                    (Ok(name), Ok(value)) if exemplar.labels.len() <= storage::exemplar::LABEL_CHARS_MAX => {
+                        exemplar.push_label(name, value)
+                    }
                     _ => is_text = false,
                 }
             }

@@ -28,6 +28,7 @@ use crate::label_forms::{LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
 use crate::protobuf::{Cursor, LENGTH, VARINT, tag};
 use crate::remote_write::histogram;
 use crate::remote_write::v1::{EXEMPLAR_TIMESTAMP, EXEMPLAR_VALUE, METRIC_TYPE, parse_sample};
+use crate::request_limits::check_decoded_bytes;
 use crate::request_limits::side_bytes_max;
 
 const SYMBOL: u32 = tag(4, LENGTH);
@@ -113,6 +114,7 @@ fn parse_series(
     let mut problem = None;
     columns.references.clear();
     while !series.is_empty() {
+        check_decoded_bytes(columns.bytes())?;
         match series.tag()? {
             REFERENCES => parse_references(series.message()?, columns)?,
             REFERENCE => {

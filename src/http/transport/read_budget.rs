@@ -36,6 +36,8 @@ struct State {
     shares: Shares,
     answers: HashMap<u64, Unsent>,
     last_id: u64,
+    /// When stalled writers were last looked for, by the name of their places: thousands of waiting requests ask for that.
+    looked: HashMap<&'static str, Instant>,
 }
 
 /// An answer on its way to its client.
@@ -74,7 +76,7 @@ pub struct HeldBytes {
 
 impl ReadBudget {
     pub fn new(bytes_max: usize) -> Arc<ReadBudget> {
-        let state = State { shares: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0 };
+        let state = State { shares: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0, looked: HashMap::new() };
         Arc::new(ReadBudget { state: Mutex::new(state), room: Condvar::new() })
     }
 
@@ -121,8 +123,13 @@ impl ReadBudget {
     }
 
     /// Frees one of these `places`, if an answer that is still being written in one has stalled.
-    pub fn give_up_stalled_writer(&self, places: &str) {
-        if self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.places == places) {
+    pub fn give_up_stalled_writer(&self, places: &'static str) {
+        let mut state = self.state.lock();
+        if state.looked.get(places).is_some_and(|looked| looked.elapsed() < LOOK_INTERVAL / 10) {
+            return;
+        }
+        state.looked.insert(places, Instant::now());
+        if state.give_up_stalled(|answer, _| answer.end.is_none() && answer.places == places) {
             self.room.notify_all();
         }
     }
@@ -147,7 +154,8 @@ impl State {
     }
 
     fn give_up_stalled(&mut self, which: impl Fn(&Unsent, &Shares) -> bool) -> bool {
-        let is_stalled = |answer: &Unsent| answer.bytes > 0 && answer.taken.elapsed() >= STALLED_AFTER;
+        let now = Instant::now();
+        let is_stalled = |answer: &Unsent| answer.bytes > 0 && now - answer.taken >= STALLED_AFTER;
         let stalled = self.answers.iter().filter(|(_, answer)| is_stalled(answer) && which(answer, &self.shares));
         let Some((&id, _)) = stalled.min_by_key(|(_, answer)| answer.taken) else { return false };
         self.remove(id);
