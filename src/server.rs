@@ -70,8 +70,8 @@ fn raft_runtime(threads: usize) -> anyhow::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(threads).thread_name("tern-raft").enable_all().build().context("start the raft threads")
 }
 
-/// Its blocking threads evaluate queries and parse large requests, more of them than there are cores. They give way to the threads that
-/// carry heartbeats, health checks and small writes.
+/// Its blocking threads evaluate queries and make lists, more of them than there are cores. They give way to the threads that
+/// carry heartbeats, health checks and writes.
 fn http_runtime(threads: usize) -> anyhow::Result<Runtime> {
     const BLOCKING: &str = "tern-blocking";
     // Tokio starts its workers first.
@@ -178,7 +178,15 @@ async fn start(
     let peers = Peers::new(Arc::clone(&node));
     let history = settings.storage.history();
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
-    let writer = Writer::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), series_limits, retention, Arc::clone(&metrics));
+    let writer = Writer::new(
+        Arc::clone(&node),
+        peers.clone(),
+        settings.ingest.clone(),
+        series_limits,
+        retention,
+        Arc::clone(&metrics),
+        raft_runtime.clone(),
+    );
     let writer = Arc::new(writer);
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping);
     scrape_service.attach(Arc::clone(&scraper));

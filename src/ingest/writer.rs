@@ -16,6 +16,7 @@ use raft::{Node, Space, Written};
 use storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
 use storage::labels::ShardId;
 use storage::{HashKey, PartOutcome};
+use tokio::runtime::Handle;
 
 use crate::clock;
 use crate::config::{BySelector, IngestSettings};
@@ -91,6 +92,8 @@ pub struct Writer {
     places: Arc<FairSemaphore<(Client, Stage)>>,
     /// Jobs that may parse at once.
     parsers: Arc<FairSemaphore<Client>>,
+    /// Whose blocking threads parse. Those that evaluate queries have a lower priority, which costs writes a tenth of their speed.
+    parser_runtime: Handle,
     warnings: raft::RateLimitedLog,
 }
 
@@ -102,6 +105,7 @@ impl Writer {
         limits: Arc<SeriesLimits>,
         retention: Retention,
         metrics: Arc<SelfMetrics>,
+        parser_runtime: Handle,
     ) -> Writer {
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         Writer {
@@ -111,6 +115,7 @@ impl Writer {
             places: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
             // Only requests that have a place wait here.
             parsers: FairSemaphore::new(cores, usize::MAX),
+            parser_runtime,
             secret: rand::random(),
             warnings: Default::default(),
             incarnations: Mutex::new(Vec::new()),
@@ -239,7 +244,7 @@ impl Writer {
         // What the body decompresses to is counted before it is there.
         reservation.grow(claimed_bytes.unwrap_or(0).min(self.settings.decompressed_bytes))?;
         let writer = Arc::clone(self);
-        let job = tokio::task::spawn_blocking(move || {
+        let job = self.parser_runtime.spawn_blocking(move || {
             // Until the work ends, not until its client has gone.
             let _parser = parser;
             writer.parse_and_route_now(reservation, body, topology, rules, parse)
