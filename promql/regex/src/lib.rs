@@ -112,7 +112,8 @@ fn compile(tree: &Hir, captures: WhichCaptures) -> Result<meta::Regex, RegexErro
 
 /// A search keeps the position of every capture group for every state of the automaton.
 fn search_bytes(compiled: &meta::Regex) -> usize {
-    let groups = compiled.captures_len().saturating_sub(1);
+    // `captures_len` would also count groups that capture nothing.
+    let groups = compiled.group_info().all_group_len().saturating_sub(1);
     compiled.memory_usage().saturating_mul(groups.max(1))
 }
 
