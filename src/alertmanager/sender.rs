@@ -158,16 +158,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_receiver_with_many_groups_takes_turns_with_others() {
+    async fn a_receiver_that_hangs_leaves_a_place_to_others() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
-        let order = Mutex::new(Vec::new());
-        let send = async |receiver: &'static str| {
-            let _place = sender.place(receiver).await;
-            order.lock().push(receiver);
-            tokio::task::yield_now().await;
-        };
-        futures::future::join_all(["flood"; 20].into_iter().chain(["real"]).map(|receiver| send(receiver))).await;
-        assert_eq!(order.lock().iter().position(|receiver| *receiver == "real"), Some(2));
+        let place = |receiver: &str| futures::FutureExt::now_or_never(sender.places.acquire(receiver.to_owned()));
+        let _hanging = place("chat").expect("free");
+        assert!(place("chat").is_none() && place("pager").is_some());
     }
 }
