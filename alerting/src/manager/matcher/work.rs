@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     fn pattern(text: &str) -> Pattern {
-        Pattern::new(AnchoredRegex::new(text).unwrap())
+        Pattern::new(AnchoredRegex::for_matching(text).unwrap())
     }
 
     #[test]
