@@ -169,8 +169,8 @@ ingest:
   # Series whose id this node remembers at most, so that labels need not be sorted and hashed again. The table grows with the series that live, by
   # about 32 bytes each.
   series_cache_entries: 32000000
-  # Series with samples of today that the cluster takes. Beyond it new ones are refused: remote write, OTLP, scrapes and rules go on with
-  # the series that are known, other requests are refused as a whole. 0: as many as come.
+  # Series with samples of today that the cluster takes. Beyond it new ones are refused, but for `up`, `scrape_…` and `ALERTS`;
+  # the series that are known go on. 0: as many as come.
   series_max: 0
   # Series with samples of today (UTC) and none of yesterday that the cluster takes. Beyond it new ones are refused in the same way. It does not hold
   # on a cluster's first day. 0: as many as come.

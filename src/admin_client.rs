@@ -31,6 +31,8 @@ pub enum AdminRequest {
     Health,
     /// With the views of all nodes.
     Status,
+    /// What all nodes have not stored.
+    RefusedSamples,
     Members,
     Remove {
         node: u64,
@@ -51,6 +53,7 @@ impl AdminRequest {
         match self {
             AdminRequest::Health => (Method::GET, "/api/v1/status/cluster".to_string()),
             AdminRequest::Status => (Method::GET, "/api/v1/status/cluster?nodes=all".to_string()),
+            AdminRequest::RefusedSamples => (Method::GET, "/api/v1/status/refused_samples".to_string()),
             AdminRequest::Members => (Method::GET, format!("{BASE}/members")),
             AdminRequest::Remove { node } => (Method::POST, format!("{BASE}/remove?node={node}")),
             AdminRequest::Replace { old, new } => (Method::POST, format!("{BASE}/replace?old={old}&new={new}")),

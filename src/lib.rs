@@ -112,7 +112,14 @@ fn wait_for<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<
 }
 
 fn administrate(target: &AdminTarget, request: &AdminRequest, report: Report) -> anyhow::Result<()> {
-    let answer = wait_for(admin_client::run(&reach(target)?, request))?;
+    let cluster = reach(target)?;
+    let mut answer = wait_for(admin_client::run(&cluster, request))?;
+    // An account that may see only some series is not shown them.
+    if matches!((request, &report), (AdminRequest::Status, Report::Status | Report::Json))
+        && let Ok(mut refused) = wait_for(admin_client::run(&cluster, &AdminRequest::RefusedSamples))
+    {
+        answer["refusals"] = refused["refusals"].take();
+    }
     let report = match report {
         Report::Json => {
             println!("{}", serde_json::to_string_pretty(&answer)?);

@@ -109,6 +109,7 @@ pub struct IngestMetrics {
     pub samples_conflicting: Counter,
     pub samples_out_of_bounds: Counter,
     pub samples_over_limit: Counter,
+    pub samples_invalid: Counter,
     pub samples_downsampled: Counter,
     pub series_created: Counter,
     pub requests_unavailable: Counter,
@@ -286,6 +287,7 @@ impl IngestMetrics {
             ("conflicting", &self.samples_conflicting),
             ("out_of_bounds", &self.samples_out_of_bounds),
             ("over_limit", &self.samples_over_limit),
+            ("invalid", &self.samples_invalid),
         ];
         for (outcome, counter) in outcomes {
             page.sample(name, &format!("outcome=\"{outcome}\""), counter.get() as f64);

@@ -24,6 +24,7 @@ use crate::config::{Join, Layers, Peer, Settings};
 use crate::disk;
 use crate::exit;
 use crate::http::{self, App, Web};
+use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::writer::{Retention, Writer};
 use crate::logging;
@@ -165,9 +166,10 @@ async fn start(
     let peer_service = PeerService::new(&settings.query, Arc::clone(&series_limits), Arc::clone(&metrics));
     let config = node_config(&settings, files, trust, &log_db).await?;
     let alerting_service = AlertingService::new(tokio::runtime::Handle::current());
-    let scrape_service = ScrapeService::default();
+    let (scrape_service, refusals) = (ScrapeService::default(), RefusalLog::new(Arc::clone(&metrics)));
     let routes = tonic::service::Routes::new(peer_service.clone().into_server())
         .add_service(alerting_service.clone().into_server())
+        .add_service(refusals.server())
         .add_service(scrape_service.clone().into_server());
     let node = raft_runtime.spawn(Node::start(config, Arc::clone(&engine), Arc::clone(&log_db), routes)).await??;
     peer_service.attach(Arc::clone(&node));
@@ -178,15 +180,8 @@ async fn start(
     let peers = Peers::new(Arc::clone(&node));
     let history = settings.storage.history();
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
-    let writer = Writer::new(
-        Arc::clone(&node),
-        peers.clone(),
-        settings.ingest.clone(),
-        series_limits,
-        retention,
-        Arc::clone(&metrics),
-        raft_runtime.clone(),
-    );
+    let writer =
+        Writer::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), series_limits, retention, refusals, raft_runtime.clone());
     let writer = Arc::new(writer);
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping);
     scrape_service.attach(Arc::clone(&scraper));

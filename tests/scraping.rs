@@ -400,3 +400,73 @@ async fn targets_that_do_not_fit_fail_by_themselves() -> TestResult {
     cluster.finish()?;
     Ok(())
 }
+
+/// The entry of `/api/v1/status/refused_samples` whose sender ends so.
+async fn refusal_of(client: &Client, sender: &str, cause: &str) -> anyhow::Result<Value> {
+    let what = format!("{cause} of {sender} to be recorded");
+    let found = wait::until(&what, BEGIN_LIMIT, || async {
+        let answer = client.get("/api/v1/status/refused_samples", &[]).await.map_err(|error| error.to_string())?;
+        let data = answer.data().map_err(|error| error.to_string())?;
+        let is_wanted = |entry: &&Value| entry["cause"] == cause && entry["sender"].as_str().is_some_and(|own| own.ends_with(sender));
+        data["refusals"].as_array().into_iter().flatten().find(is_wanted).cloned().ok_or_else(|| data.to_string())
+    });
+    Ok(found.await?)
+}
+
+#[tokio::test]
+async fn samples_that_a_target_loses_are_recorded_under_its_name() -> TestResult {
+    let behaviours: [(&str, Behaviour, &str, &str); 6] = [
+        ("ahead", |_, _| text(&format!("load 3 {}\n", now_ms() + 3_600_000)), "too_far_in_future", "load{"),
+        ("old", |_, _| text("ancient 4 1000\n"), "too_old", "ancient{"),
+        ("twice", |_, _| text("jobs 1\njobs 2\n"), "duplicate_timestamp", "job=\"twice\"} 2 at "),
+        ("stuck", |number, _| text(&format!("stuck {number} {}\n", now_ms() / 3_600_000 * 3_600_000)), "duplicate_timestamp", "stuck{"),
+        ("unreadable", |_, _| text("a many\n"), "malformed", "many"),
+        ("healthy", good, "", ""),
+    ];
+    let (mut jobs, mut targets) = (String::new(), Vec::new());
+    for (job, behaviour, ..) in behaviours {
+        let target = Target::start(behaviour).await?;
+        jobs += &format!("- {{job_name: {job}, scrape_interval: 1s, static_configs: [{{targets: ['{}']}}]}}\n", target.address);
+        targets.push(target);
+    }
+    let configuration = Configuration::new(&format!("scrape_configs:\n{jobs}"))?;
+    let cluster = cluster(3, &configuration.path()).await?;
+    let client = cluster.client(1);
+    for (job, _, cause, example) in behaviours.into_iter().filter(|(_, _, cause, _)| !cause.is_empty()) {
+        let entry = refusal_of(&client, &format!("of job {job}"), cause).await?;
+        assert!(entry["protocol"] == "scrape" && entry["example"].as_str().is_some_and(|text| text.contains(example)), "{entry}");
+    }
+    wait::until("lastError to name what targets that are up lose", BEGIN_LIMIT, || async {
+        let targets = active_targets(&client).await.map_err(|error| error.to_string())?;
+        let warned = targets.iter().filter(|target| target["health"] == "up" && target["lastError"] != "");
+        let jobs: BTreeSet<&str> = warned.filter_map(|target| target["scrapePool"].as_str()).collect();
+        if jobs == BTreeSet::from(["ahead", "old", "stuck", "twice"]) { Ok(()) } else { Err(format!("{jobs:?}")) }
+    })
+    .await?;
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn up_and_alerts_are_written_beyond_the_limit_on_series() -> TestResult {
+    let target = Target::start(good).await?;
+    let configuration = Configuration::new("scrape_configs: []\n")?;
+    let path = configuration.path().display().to_string();
+    let cluster =
+        Cluster::start_with(TERN, 1, &["--prometheus-config", &path, "--web-lifecycle", "true", "--ingest-series-max", "1"]).await?;
+    let client = cluster.client(1);
+    let filling: Value = (0..500).map(|number| element(&format!("filling_{number}"), &[], recent_second(), 1)).collect();
+    expect_status(&client.ingest(&filling).await?, 400);
+    let rules = "[{alert: Always, expr: vector(1)}, {record: recorded, expr: vector(1)}]";
+    configuration.write("rules.yml", &format!("groups: [{{name: g, interval: 1s, rules: {rules}}}]\n"))?;
+    let job = |name, address| format!("{{job_name: {name}, scrape_interval: 1s, static_configs: [{{targets: ['{address}']}}]}}");
+    let jobs = format!("{}, {}", job("alive", target.address.as_str()), job("dead", "127.0.0.1:1"));
+    configuration.write("prometheus.yml", &format!("rule_files: [rules.yml]\nscrape_configs: [{jobs}]\n"))?;
+    expect_status(&client.post("/-/reload", &[], "").await?, 200);
+    expect_now(&client, "up{job=\"alive\"}", Some(1.0)).await?;
+    expect_now(&client, "up{job=\"dead\"}", Some(0.0)).await?;
+    expect_now(&client, "ALERTS{alertname=\"Always\"}", Some(1.0)).await?;
+    refusal_of(&client, "of job alive", "series_limit").await?;
+    refusal_of(&client, "rule recorded", "series_limit").await?;
+    assert_eq!(client.number("scrapes or recorded", now()).await?, None);
+    cluster.finish()
+}

@@ -51,11 +51,11 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} answers writes 503. Senders keep their samples and send them again."
       - alert: TernSamplesRefused
-        expr: sum by (instance, outcome) (rate(tern_ingest_samples_total{outcome!~"accepted|duplicate"}[5m])) > 0
+        expr: sum by (instance) (rate(tern_ingest_samples_total{outcome!~"accepted|duplicate"}[10m])) + sum by (instance) (rate(tern_ingest_refused_requests_total[10m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Samples that come through {{ $labels.instance }} are not stored: {{ $labels.outcome }}."
+          summary: "Samples that come through {{ $labels.instance }} are not stored. `tern admin status` names the sender and the cause."
       - alert: TernReplicasDiffer
         expr: tern_consistency_mismatched_groups > 0
         labels: {severity: critical}

@@ -76,6 +76,7 @@ tests:
     input_series:
       - {series: 'tern_ingest_unavailable_total{instance="a"}', values: '0+1x30'}
       - {series: 'tern_ingest_samples_total{instance="a",outcome="conflicting"}', values: '0+10x30'}
+      - {series: 'tern_ingest_refused_requests_total{instance="a",protocol="otlp"}', values: '0x30'}
       - {series: 'tern_query_failed_total{instance="a"}', values: '0+1x30'}
       - {series: 'tern_query_total{instance="a"}', values: '0+10x30'}
       - {series: 'tern_scrapes_lost_total{instance="a"}', values: '0+1x30'}

@@ -258,7 +258,7 @@ import_others
 step "the data of another Prometheus and of a VictoriaMetrics is imported"
 
 for command in 'systemctl status' 'journalctl -u tern -n' "journalctl -u tern | grep 'readiness" 'head /proc/pressure' 'journalctl -u tern | grep -E' 'journalctl -k' \
-  'du -xsh' 'journalctl -u prometheus' "journalctl -u tern | grep -i 'slow" timedatectl 'tern check config'; do
+  'du -xsh' "journalctl -u tern | grep -i 'slow" timedatectl 'tern check config'; do
   documented deploy/runbook.md "$command" 1 >"$lab/answer"
 done
 documented deploy/runbook.md 'tern admin --cluster tern-cluster status' >/dev/null

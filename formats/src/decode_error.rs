@@ -5,23 +5,24 @@
 
 use thiserror::Error;
 
+use crate::staged::RefusalCause;
+
+/// So much of a text is quoted in a message.
+const EXCERPT_BYTES_MAX: usize = 120;
+
 #[derive(Debug, Error, Clone, PartialEq)]
 pub enum DecodeError {
     /// A protobuf message is malformed. `offset` counts bytes of the uncompressed body.
     #[error("malformed protobuf at byte {offset}: {reason}")]
     Protobuf { offset: usize, reason: &'static str },
 
-    /// A native histogram of a remote write request breaks the rules. Series count from 0.
-    #[error("series {series}: {reason}")]
-    Histogram { series: usize, reason: String },
-
     /// A line of the text exposition format is malformed. Lines count from 1.
     #[error("line {line}: {reason}")]
     Text { line: usize, reason: String },
 
-    /// An element of the native JSON body is malformed. Elements count from 0.
-    #[error("element {element}: {reason}")]
-    Json { element: usize, reason: String },
+    /// The body of the native API is neither a JSON array nor lines of objects.
+    #[error("{0}")]
+    Json(String),
 
     /// An OTLP body in JSON is malformed, or its fields have values of the wrong kind; the reason says where.
     #[error("malformed OTLP JSON: {reason}")]
@@ -49,7 +50,21 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
+    /// Under which cause the request is recorded.
+    pub fn cause(&self) -> RefusalCause {
+        match self {
+            Self::TooLarge { .. } | Self::TooManySeries(_) | Self::Bomb { .. } => RefusalCause::TooLarge,
+            _ => RefusalCause::Malformed,
+        }
+    }
+
     pub(crate) fn protobuf(offset: usize, reason: &'static str) -> Self {
         Self::Protobuf { offset, reason }
     }
+}
+
+/// The beginning of some input, for a message: one line of valid text.
+pub fn excerpt(input: &[u8]) -> String {
+    let shown = String::from_utf8_lossy(&input[..input.len().min(EXCERPT_BYTES_MAX)]).replace(char::is_control, " ");
+    if input.len() > EXCERPT_BYTES_MAX { shown + "…" } else { shown }
 }

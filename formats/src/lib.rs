@@ -11,11 +11,11 @@
 pub mod number;
 pub mod time_text;
 pub mod sample_text;
+mod staged;
 pub mod decode_error;
 pub mod protobuf;
 pub mod label_forms;
 mod request_limits;
-mod staged;
 pub mod columns;
 #[cfg(test)]
 mod staged_text;

@@ -7,18 +7,18 @@
 //! fraction; milliseconds from 1e11 on; RFC 3339; absent or null = now. `value`: a number, or a text with a number, "NaN",
 //! "+Inf" or "-Inf". `labels` may be absent.
 //!
-//! The request is good as a whole or refused as a whole; the error names the element, from 0, and the reason. A field
+//! An element that cannot be read is refused alone, with its number, from 0, and the reason. A field
 //! that is not known is an error too: a misspelt `labels` must not silently merge series.
 //!
 //! Texts go straight from the JSON into the arena; nothing is allocated for an element.
 
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use storage::histogram::NORMAL_NAN_BITS;
 
 use crate::columns::SampleColumns;
-use crate::decode_error::DecodeError;
+use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, Labels, Text};
 use crate::label_forms::METRIC_NAME;
 use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
@@ -26,48 +26,80 @@ use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 /// From here on a number is milliseconds: as seconds it would lie past the year 5138.
 const MILLISECONDS_FROM: f64 = 1e11;
 
-/// Stages a whole body. After an error nothing that was staged may be used.
+/// Stages a whole body; elements that cannot be read are listed in `columns.refused`. Errs when the body is neither an array nor lines
+/// of objects, or has too many elements.
 pub fn decode(body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "JSON body", limit_bytes: u32::MAX as usize });
     }
-    let (text, damage) = match std::str::from_utf8(body) {
-        Ok(text) => (text, None),
-        // The sound part is read all the same, to know the element in which the damage is.
-        Err(error) => (std::str::from_utf8(&body[..error.valid_up_to()]).unwrap_or_default(), Some(error)),
-    };
+    columns.has_elements = true;
     let mut elements = Elements { columns, now_ms, element: 0 };
-    let outcome = match text.trim_ascii_start().as_bytes().first() {
-        Some(b'{') => elements.lines(text),
-        Some(_) => elements.array(text),
-        None => Err(serde_json::Error::custom("the body is empty; send an array of {name, labels, timestamp, value}")),
-    };
-    let reason = damage.map(|error| error.to_string()).or(outcome.err().map(|error| error.to_string()));
-    reason.map_or(Ok(()), |reason| Err(DecodeError::Json { element: elements.element, reason }))
+    match body.trim_ascii() {
+        [b'{', ..] => {
+            body.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).try_for_each(|line| elements.one(line))
+        }
+        [b'[', inner @ ..] => match elements.valid_array(body) {
+            true => Ok(()),
+            false => elements.one_by_one(inner),
+        },
+        [] => Err(DecodeError::Json("the body is empty; send an array of {name, labels, timestamp, value}".to_string())),
+        other => Err(DecodeError::Json(format!("expected an array of {{name, labels, timestamp, value}}, got {}", excerpt(other)))),
+    }
 }
 
 struct Elements<'c> {
     columns: &'c mut SampleColumns,
     now_ms: i64,
-    /// The one being read, for errors.
+    /// The number of the next one.
     element: usize,
 }
 
 impl Elements<'_> {
-    fn array(&mut self, text: &str) -> Result<(), serde_json::Error> {
+    /// Stages an array in one pass if all of it is valid, else nothing.
+    fn valid_array(&mut self, body: &[u8]) -> bool {
+        let Ok(text) = std::str::from_utf8(body) else { return false };
+        let checkpoint = self.columns.checkpoint();
         let mut json = serde_json::Deserializer::from_str(text);
-        json.deserialize_seq(ArrayVisitor(self))?;
-        json.end()
+        let is_valid = json.deserialize_seq(ArrayVisitor(self)).and_then(|()| json.end()).is_ok();
+        if !is_valid {
+            self.columns.roll_back(checkpoint);
+        }
+        is_valid
     }
 
-    fn lines(&mut self, text: &str) -> Result<(), serde_json::Error> {
-        for line in text.split('\n').filter(|line| !line.trim_ascii().is_empty()) {
-            let mut json = serde_json::Deserializer::from_str(line);
-            Element { columns: &mut *self.columns, now_ms: self.now_ms }.deserialize(&mut json)?;
-            json.end()?;
-            self.element += 1;
-        }
-        Ok(())
+    /// Stages what follows the opening bracket of an array, up to where it is no JSON any more.
+    fn one_by_one(&mut self, mut rest: &[u8]) -> Result<(), DecodeError> {
+        let problem = loop {
+            rest = rest.trim_ascii_start();
+            let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
+            if !matches!(values.next(), Some(Ok(_))) {
+                break "the array is cut off, or no JSON from here on";
+            }
+            let (element, after) = rest.split_at(values.byte_offset());
+            self.one(element)?;
+            rest = after.trim_ascii_start();
+            match rest {
+                [b',', next @ ..] => rest = next,
+                [b']'] => return Ok(()),
+                _ => break "expected ',' or the end of the array and of the body",
+            }
+        };
+        self.columns.refuse_malformed(1, || format!("element {}: {problem}: {}", self.element, excerpt(rest)))
+    }
+
+    fn one(&mut self, text: &[u8]) -> Result<(), DecodeError> {
+        let (checkpoint, element) = (self.columns.checkpoint(), self.element);
+        self.element += 1;
+        let mut json = serde_json::Deserializer::from_slice(text);
+        let read = Element { columns: &mut *self.columns, now_ms: self.now_ms }.deserialize(&mut json).and_then(|()| json.end());
+        let Err(error) = read else {
+            if element + 1 != self.columns.series_count() {
+                self.columns.remember_place(element);
+            }
+            return Ok(());
+        };
+        self.columns.roll_back(checkpoint);
+        self.columns.refuse_malformed(1, || format!("element {element}: {}: {}", excerpt(error.to_string().as_bytes()), excerpt(text)))
     }
 }
 
@@ -81,10 +113,8 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
-        let Elements { columns, now_ms, element } = self.0;
-        while array.next_element_seed(Element { columns, now_ms: *now_ms })?.is_some() {
-            *element += 1;
-        }
+        let Elements { columns, now_ms, .. } = self.0;
+        while array.next_element_seed(Element { columns, now_ms: *now_ms })?.is_some() {}
         Ok(())
     }
 }
@@ -294,7 +324,21 @@ mod tests {
     fn staged(text: &str) -> Result<Vec<String>, String> {
         let mut columns = SampleColumns::new();
         decode(text.as_bytes(), NOW, &mut columns).map_err(|error| error.to_string())?;
+        columns.refused.first().map_or(Ok(()), |refused| Err(refused.reason.clone()))?;
         Ok(staged_text(&columns, text.as_bytes()))
+    }
+
+    #[test]
+    fn good_elements_are_staged_beside_bad_ones() {
+        let good = r#"{"name":"x","value":1}"#;
+        let half = r#"{"name":"y","labels":{"a":"b"},"value":"many"}"#;
+        for text in [format!("[{half}, {good} ,17,[1,2],{good}] "), format!("{half}\n{good}\n17\n[1,2\n{good}")] {
+            let mut columns = SampleColumns::new();
+            decode(text.as_bytes(), NOW, &mut columns).unwrap();
+            assert_eq!(staged_text(&columns, b""), [format!("__name__=x 1@{NOW}"), format!("__name__=x 1@{NOW}")], "{text}");
+            assert_eq!([0, 1].map(|series| columns.describe_place(b"", series)), ["element 1: ", "element 4: "]);
+            assert_eq!(columns.refused.iter().map(|refused| refused.samples).sum::<usize>(), 3);
+        }
     }
 
     #[test]
@@ -336,8 +380,8 @@ mod tests {
     fn errors_name_the_element_and_the_reason() {
         let good = r#"{"name":"x","value":1}"#;
         let cases = [
-            ("", "element 0: the body is empty"),
-            ("17", "element 0: invalid type: integer `17`, expected an array of"),
+            ("", "the body is empty"),
+            ("17", "expected an array of {name, labels, timestamp, value}, got 17"),
             (&format!("[{good},17]"), "element 1: invalid type: integer `17`, expected an object"),
             (&format!("[{good},{{\"name\":\"x\"}}]"), "element 1: missing field `value`"),
             (&format!("[{good},{{\"value\":1}}]"), "element 1: missing field `name`"),
@@ -352,8 +396,9 @@ mod tests {
             ),
             ("[{\"name\":\"x\",\"value\":1,\"timestamp\":\"soon\"}]", "element 0: timestamp \"soon\" is neither"),
             ("[{\"name\":\"x\",\"value\":1,\"timestamp\":1e300}]", "element 0: the timestamp is out of range"),
-            (&format!("[{good}"), "element 1: EOF while parsing a list"),
-            (&format!("[{good}] x"), "element 1: trailing characters"),
+            (&format!("[{good}"), "element 1: expected ',' or the end"),
+            (&format!("[{good}] x"), "element 1: expected ',' or the end"),
+            (&format!("[{good},{{\"na"), "element 1: the array is cut off"),
             (&format!("{good} {good}"), "element 0: trailing characters"),
         ];
         for (text, expected) in cases {
@@ -361,8 +406,13 @@ mod tests {
             assert!(error.starts_with(expected), "{text:?}: {error}");
         }
         let damaged = [b"[{\"name\":\"x\",\"value\":1},{\"name\":\"".as_slice(), b"\xff\",\"value\":1}]"].concat();
-        let error = decode(&damaged, NOW, &mut SampleColumns::new()).unwrap_err().to_string();
-        assert!(error.starts_with("element 1: invalid utf-8"), "{error}");
+        let mut columns = SampleColumns::new();
+        decode(&damaged, NOW, &mut columns).unwrap();
+        assert!(
+            columns.sample_count() == 1 && columns.refused[0].reason.starts_with("element 1: invalid unicode"),
+            "{:?}",
+            columns.refused
+        );
     }
 
     proptest! {

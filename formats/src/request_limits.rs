@@ -2,7 +2,7 @@
 
 use crate::decode_error::DecodeError;
 
-/// So many refused series are listed one by one; further ones are counted in the last entry. A hostile request could
+/// So many refused series are listed one by one; further ones are counted in the last entry of their cause. A hostile request could
 /// hold millions.
 pub const REFUSED_LISTED_MAX: usize = 64;
 

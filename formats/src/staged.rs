@@ -56,13 +56,41 @@ pub enum Staged<'a> {
     Histogram(&'a [u8]),
 }
 
-/// Series that were not staged because their references into the symbol table, or their shape, are invalid. The rest of
-/// the request stands: remote write 2.0 commits the good series and answers 400.
+/// Why samples are not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum RefusalCause {
+    /// A line, an element, a series or a whole request cannot be read.
+    Malformed,
+    /// The labels break the rules of `label_forms`.
+    InvalidLabels,
+    /// A point without a value, or a histogram that breaks the rules.
+    InvalidValue,
+    /// Valid in its protocol, but not stored by Tern as it is configured.
+    Unsupported,
+    /// The series has another value at this time.
+    Conflict,
+    /// Older than `storage.retention`.
+    TooOld,
+    /// Beyond `ingest.future_limit`.
+    TooFarInFuture,
+    /// The series is new, and a limit on series is reached.
+    SeriesLimit,
+    /// A request or scrape is over a limit on its size.
+    TooLarge,
+    /// Older than `storage.retention_by_selector` keeps this series.
+    Expired,
+    /// The series has an aggregate of this hour, which stays as it is.
+    Downsampled,
+    /// An exemplar that breaks the rules; its sample is stored.
+    InvalidExemplar,
+}
+
+/// Samples that a decoder left out. The rest of the request stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusedSeries {
-    /// Position in the request, from 0.
-    pub position: usize,
+    pub cause: RefusalCause,
+    /// Floats and histograms. A line that cannot be read counts as one.
     pub samples: usize,
-    pub histograms: usize,
+    /// Names the place or series, and what is wrong.
     pub reason: String,
 }

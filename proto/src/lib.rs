@@ -25,3 +25,9 @@ pub mod alerting {
 pub mod scrape {
     tonic::include_proto!("tern.scrape.v1");
 }
+
+/// Samples that a node has refused (`ingest.proto`).
+#[allow(clippy::all, clippy::pedantic, missing_docs)]
+pub mod ingest {
+    tonic::include_proto!("tern.ingest.v1");
+}

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::middleware::from_fn;
-use axum::routing::{delete, get, post, put};
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use axum::routing::{MethodRouter, delete, get, post, put};
 
-use super::admin::{cluster, health, kv, self_metrics, tsdb};
+use super::admin::{cluster, health, kv, refused_samples, self_metrics, tsdb};
 use super::alertmanager::{api_v2, configuration, history};
 use super::native::query as native_query;
 use super::page::{account, changes, cluster_nodes, files as page, saved};
@@ -15,13 +16,15 @@ use super::prometheus::{
 };
 use super::rules::{list as rule_list, native as native_rules, ruler};
 use super::victoria::{export, status_queries};
-use super::write::{import, influx, native, otlp, remote_write, text};
+use super::write::{import, influx, native, origin, otlp, remote_write, text};
 use crate::auth::Role;
 use crate::http::App;
 use crate::http::access::Need;
 use crate::http::admission::Lane;
 use crate::http::enforced_matchers::refuse_enforced;
 use crate::http::gate::{Gate, Routes};
+use crate::ingest::origin::Protocol;
+use crate::ingest::refusal_log::RefusalLog;
 
 const READ: Need = Need::Role(Role::Read);
 const WRITE: Need = Need::Role(Role::Write);
@@ -31,6 +34,7 @@ const ADMIN: Need = Need::Role(Role::Admin);
 pub fn router(app: Arc<App>) -> Router {
     let of_all_series = |routes: Routes| routes.layer(from_fn(refuse_enforced));
     let lists = rules_of_all().merge(rule_configuration()).merge(targets_of_all()).merge(queries_of_all());
+    let writes = writes(app.writer.refusals());
     Gate::new(app)
         .add_with_cors(READ, Lane::Query, queries())
         .add_with_cors(READ, Lane::Metadata, metadata())
@@ -39,7 +43,7 @@ pub fn router(app: Arc<App>) -> Router {
         .add_with_cors(READ, Lane::Status, status())
         .add(READ, Lane::Status, of_all_series(own_metrics()).merge(live()).merge(page::routes()))
         .add(Need::Account, Lane::Status, influx_status().layer(from_fn(page::answer_old_links)))
-        .add(WRITE, Lane::Write, writes().merge(streamed_writes()))
+        .add(WRITE, Lane::Write, writes)
         .add(WRITE, Lane::Change, alert_writes().merge(saved_changes()))
         .add(ADMIN, Lane::Change, admin_routes().merge(lifecycle()).merge(rule_changes()))
         .finish()
@@ -63,20 +67,27 @@ pub fn below(prefix: &str, routes: Router) -> Router {
     Router::new().nest_service(prefix, routes.clone()).fallback_service(routes)
 }
 
-fn writes() -> Routes {
+/// Samples. Each route names the protocol under which its refusals are recorded.
+fn writes(refusals: &Arc<RefusalLog>) -> Routes {
+    let of = |protocol, route: MethodRouter<Arc<App>>| {
+        let refusals = Arc::clone(refusals);
+        route.route_layer(from_fn(move |request: Request, next: Next| origin::track(Arc::clone(&refusals), protocol, request, next)))
+    };
     Router::new()
-        .route("/ingest/metrics", post(native::metrics))
-        .route("/api/v1/import/prometheus", post(text::prometheus))
-        .route("/api/v1/import/prometheus/{*path}", post(text::pushed).put(text::pushed))
-        .route("/api/v1/write", post(remote_write::handle))
+        .route("/ingest/metrics", of(Protocol::Native, post(native::metrics)))
+        .route("/api/v1/import", of(Protocol::JsonLines, post(import::json)))
+        .route("/api/v1/import/csv", of(Protocol::Csv, post(import::csv)))
+        .route("/api/v1/import/prometheus", of(Protocol::Text, post(text::prometheus)))
+        .route("/api/v1/import/prometheus/{*path}", of(Protocol::Push, post(text::pushed).put(text::pushed)))
+        .route("/api/v1/write", of(Protocol::RemoteWrite, post(remote_write::handle)))
         // Prometheus', Mimir's and VictoriaMetrics' addresses.
-        .route("/api/v1/otlp/v1/metrics", post(otlp::metrics))
-        .route("/otlp/v1/metrics", post(otlp::metrics))
-        .route("/opentelemetry/v1/metrics", post(otlp::metrics))
-        .route("/write", post(influx::write_v1))
-        .route("/api/v2/write", post(influx::write_v2))
-        .route("/influx/write", post(influx::write_v1))
-        .route("/influx/api/v2/write", post(influx::write_v2))
+        .route("/api/v1/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
+        .route("/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
+        .route("/opentelemetry/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
+        .route("/write", of(Protocol::Influx, post(influx::write_v1)))
+        .route("/api/v2/write", of(Protocol::Influx, post(influx::write_v2)))
+        .route("/influx/write", of(Protocol::Influx, post(influx::write_v1)))
+        .route("/influx/api/v2/write", of(Protocol::Influx, post(influx::write_v2)))
 }
 
 /// Whole series, streamed.
@@ -86,11 +97,6 @@ fn bulk_reads() -> Routes {
         .route("/api/v1/export", get(export::json_lines).post(export::json_lines))
         .route("/api/v1/export/csv", get(export::csv).post(export::csv))
         .route("/federate", get(federate::federate))
-}
-
-/// Bodies of any length, which pass through in blocks.
-fn streamed_writes() -> Routes {
-    Router::new().route("/api/v1/import", post(import::json)).route("/api/v1/import/csv", post(import::csv))
 }
 
 /// What clients of InfluxDB ask before they write.
@@ -178,6 +184,7 @@ fn targets_of_all() -> Routes {
 /// What all users ask for. Who may see certain series only does not get it.
 fn queries_of_all() -> Routes {
     Router::new()
+        .route("/api/v1/status/refused_samples", get(refused_samples::list))
         .route("/api/v1/status/active_queries", get(status_queries::active))
         .route("/api/v1/status/top_queries", get(status_queries::top))
         .route("/api/v1/status/self_metrics", get(self_metrics::families))

@@ -10,6 +10,8 @@ pub mod series_limit;
 pub mod series_cache;
 pub mod sent_metadata;
 pub mod refusals;
+pub mod origin;
+pub mod refusal_log;
 pub mod shard_encoder;
 pub mod router;
 pub mod write_report;

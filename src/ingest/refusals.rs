@@ -1,140 +1,101 @@
-//! What of a request is not written, and why. The first refusals are kept in words; the others are counted, since a request can hold
-//! millions of them.
+//! What of one write is not stored, and why. A few refusals of each cause are kept in words; the others are counted, since a request can
+//! hold millions of them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use formats::columns::RefusedSeries;
+pub use formats::columns::RefusalCause;
 
-/// Refusals kept in words.
-const LISTED_MAX: usize = 64;
-/// Of those, how many an answer lists.
-const SHOWN_MAX: usize = 10;
+/// Reasons that are kept for each part and cause.
+const REASONS_MAX: usize = 3;
 
-/// Samples of one series that are not written.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    pub cause: RefusalCause,
-    /// The series' position in the request.
-    pub series: usize,
-    /// Position of the (first) sample among all samples of the request.
-    pub sample: usize,
-    pub samples: usize,
-    pub reason: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RefusalCause {
-    /// The labels break the rules; the series cannot be stored.
-    Labels,
-    /// Timestamps older than retention or too far in the future.
-    Bounds,
-    /// The bytes of the labels are damaged: the request cannot be trusted.
-    Malformed,
-    /// The series is new, and the cluster has as many as it takes.
-    Limit,
-}
-
-const CAUSES: usize = 4;
-
-/// All refusals of a request.
+/// All refusals of a write. A joint write has several parts, one for each sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusals {
-    series: [usize; CAUSES],
-    samples: [usize; CAUSES],
-    listed: Vec<Refusal>,
-    /// Line of a text body, from 1, at which the first one stands.
-    pub first_line: Option<usize>,
+    /// The first series of each part but the first.
+    part_starts: Vec<usize>,
+    groups: BTreeMap<(usize, RefusalCause), RefusalGroup>,
 }
 
-/// Which faults of single series or samples leave the rest of a request standing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tolerance {
-    /// None: the whole request is refused (native API, text exposition).
-    Nothing,
-    /// Series with bad labels and samples out of bounds are left out and reported (remote write, OTLP).
-    LabelsAndBounds,
+/// The refusals of one part for one cause.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RefusalGroup {
+    pub samples: u64,
+    /// The first different ones; never empty.
+    pub reasons: Vec<String>,
+    /// How often a reason was offered.
+    offered: usize,
 }
 
-impl Tolerance {
-    /// Whether what was refused for this cause leaves the rest standing.
-    pub fn covers(self, cause: RefusalCause) -> bool {
-        match cause {
-            RefusalCause::Malformed => false,
-            RefusalCause::Labels | RefusalCause::Bounds | RefusalCause::Limit => self == Tolerance::LabelsAndBounds,
-        }
-    }
+/// Whether the sender is answered with an error. Other causes lose nothing that the cluster was meant to keep, and are warnings.
+pub fn is_error(cause: RefusalCause) -> bool {
+    !matches!(cause, RefusalCause::Expired | RefusalCause::Downsampled | RefusalCause::InvalidExemplar)
 }
 
 impl Refusals {
-    /// Series that the decoder did not stage.
-    pub fn of_decoder(refused: &[RefusedSeries]) -> Refusals {
-        let mut refusals = Refusals::default();
-        for series in refused {
-            let samples = series.samples + series.histograms;
-            refusals.add(RefusalCause::Labels, series.position, series.position..series.position + samples, || series.reason.clone());
-        }
-        refusals
+    /// `part_starts`: the first series of each part but the first, ascending.
+    pub fn with_parts(part_starts: Vec<usize>) -> Refusals {
+        Refusals { part_starts, groups: BTreeMap::new() }
     }
 
-    /// `samples`: their positions in the request, or as many from the first one on. The reason is asked for only if it is kept.
-    pub fn add(&mut self, cause: RefusalCause, series: usize, samples: std::ops::Range<usize>, reason: impl FnOnce() -> String) {
-        self.series[cause as usize] += 1;
-        self.samples[cause as usize] += samples.len();
-        let is_first = self.first().is_none_or(|first| samples.start < first.sample);
-        if self.listed.len() < LISTED_MAX || is_first {
-            self.listed.truncate(LISTED_MAX - 1);
-            let refusal = Refusal { cause, series, sample: samples.start, samples: samples.len(), reason: reason() };
-            let at = self.listed.partition_point(|listed| listed.sample <= refusal.sample);
-            self.listed.insert(at, refusal);
+    /// Counts samples of the staged series with this number. `reason` is called only for the first few.
+    pub fn add(&mut self, cause: RefusalCause, series: usize, samples: u64, reason: impl FnOnce() -> String) {
+        let part = self.part_starts.partition_point(|start| *start <= series);
+        let group = self.groups.entry((part, cause)).or_default();
+        group.samples += samples;
+        group.offered += 1;
+        if group.offered <= REASONS_MAX {
+            group.reasons.extend(Some(reason()).filter(|reason| !group.reasons.contains(reason)));
         }
     }
 
-    /// In the order of the request.
-    pub fn first(&self) -> Option<&Refusal> {
-        self.listed.first()
+    /// Adds the refusals of a later write of the same sender.
+    pub fn extend(&mut self, later: &Refusals) {
+        for (_, cause, group) in later.groups() {
+            for (at, reason) in group.reasons.iter().enumerate() {
+                self.add(cause, 0, if at == 0 { group.samples } else { 0 }, || reason.clone());
+            }
+        }
     }
 
-    pub fn listed(&self) -> &[Refusal] {
-        &self.listed
-    }
-
-    pub fn sample_count(&self) -> usize {
-        self.samples.iter().sum()
-    }
-
-    /// Samples that were refused for this cause.
-    pub fn samples_of(&self, cause: RefusalCause) -> usize {
-        self.samples[cause as usize]
+    /// With the number of their part.
+    pub fn groups(&self) -> impl Iterator<Item = (usize, RefusalCause, &RefusalGroup)> {
+        self.groups.iter().map(|((part, cause), group)| (*part, *cause, group))
     }
 
     pub fn has(&self, cause: RefusalCause) -> bool {
-        self.series[cause as usize] > 0
+        self.groups().any(|(_, own, _)| own == cause)
     }
 
-    /// `series 3: missing metric name` and so on, the last one `and 17 more`; only those for a cause that is shown.
-    pub fn in_words(&self, is_shown: impl Fn(RefusalCause) -> bool) -> Vec<String> {
-        let shown = self.listed.iter().filter(|refusal| is_shown(refusal.cause)).take(SHOWN_MAX);
-        let mut words: Vec<String> = shown.map(|refusal| format!("series {}: {}", refusal.series, refusal.reason)).collect();
-        let causes = [RefusalCause::Labels, RefusalCause::Bounds, RefusalCause::Malformed, RefusalCause::Limit];
-        let total: usize = causes.into_iter().filter(|&cause| is_shown(cause)).map(|cause| self.series[cause as usize]).sum();
-        if total > words.len() {
-            words.push(format!("and {} more series", total - words.len()));
-        }
-        words
+    /// Those whose cause is wanted; `None` if there are none.
+    pub fn summary(&self, is_wanted: impl Fn(RefusalCause) -> bool) -> Option<RefusalSummary> {
+        let groups = || self.groups().filter(|(_, cause, _)| is_wanted(*cause));
+        let reasons: Vec<&str> = groups().flat_map(|(.., group)| &group.reasons).map(String::as_str).collect();
+        let samples = groups().filter(|(_, cause, _)| *cause != RefusalCause::InvalidExemplar).map(|(.., group)| group.samples).sum();
+        let more = if groups().any(|(.., group)| group.offered > REASONS_MAX) { "; and more" } else { "" };
+        (!reasons.is_empty()).then(|| RefusalSummary { samples, reasons: reasons.join("; ") + more })
+    }
+
+    /// Those that the sender is answered an error for.
+    pub fn errors(&self) -> Option<RefusalSummary> {
+        self.summary(is_error)
     }
 }
 
-/// `line 3: missing metric name (and 2 more refused samples)`.
-impl fmt::Display for Refusals {
+/// Refusals for an answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusalSummary {
+    pub samples: u64,
+    pub reasons: String,
+}
+
+/// `2 samples are not stored: line 3: …`
+impl fmt::Display for RefusalSummary {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(first) = self.first() else { return out.write_str("nothing was refused") };
-        match self.first_line {
-            Some(line) => write!(out, "line {line}: {}", first.reason)?,
-            None => write!(out, "element {}: {}", first.sample, first.reason)?,
-        }
-        match self.sample_count().saturating_sub(first.samples) {
-            0 => Ok(()),
-            more => write!(out, " (and {more} more refused samples)"),
+        match self.samples {
+            0 => out.write_str(&self.reasons),
+            1 => write!(out, "1 sample is not stored: {}", self.reasons),
+            samples => write!(out, "{samples} samples are not stored: {}", self.reasons),
         }
     }
 }
@@ -143,30 +104,22 @@ impl fmt::Display for Refusals {
 mod tests {
     use super::*;
 
-    fn refusals(samples: impl IntoIterator<Item = usize>) -> Refusals {
-        let mut refusals = Refusals::default();
-        samples.into_iter().for_each(|at| refusals.add(RefusalCause::Labels, at, at..at + 1, || format!("reason {at}")));
-        refusals
-    }
-
-    #[test]
-    fn the_first_one_is_named_and_the_others_are_counted() {
-        assert_eq!(refusals([3]).to_string(), "element 3: reason 3");
-        assert_eq!(refusals([7, 0]).to_string(), "element 0: reason 0 (and 1 more refused samples)");
-        let on_a_line = Refusals { first_line: Some(2), ..refusals([3]) };
-        assert_eq!(on_a_line.to_string(), "line 2: reason 3");
-    }
-
     #[test]
     fn a_million_refusals_take_no_more_than_a_few() {
-        let mut many = refusals((1..1_000_000).rev());
-        assert_eq!(
-            (many.listed().len(), many.series.iter().sum::<usize>(), many.first().map(|first| first.sample)),
-            (LISTED_MAX, 999_999, Some(1))
-        );
-        many.add(RefusalCause::Bounds, 0, 0..5, || "old".to_string());
-        assert_eq!((many.samples_of(RefusalCause::Bounds), many.listed().len()), (5, LISTED_MAX));
-        assert_eq!(many.in_words(|cause| cause == RefusalCause::Bounds), ["series 0: old"]);
-        assert_eq!(many.in_words(|_| true).last().map(String::as_str), Some("and 999990 more series"));
+        let mut many = Refusals::default();
+        (0..1_000_000).for_each(|at| many.add(RefusalCause::InvalidLabels, at, 1, || format!("reason {at}")));
+        many.add(RefusalCause::TooOld, 0, 5, || "old".to_string());
+        many.add(RefusalCause::Expired, 0, 7, || "expired".to_string());
+        let errors = many.errors().expect("some");
+        assert_eq!(errors.to_string(), "1000005 samples are not stored: reason 0; reason 1; reason 2; old; and more");
+        assert_eq!(many.summary(|cause| !is_error(cause)).map(|warnings| warnings.samples), Some(7));
+        assert_eq!(many.summary(|cause| cause == RefusalCause::Conflict), None);
+    }
+
+    #[test]
+    fn each_part_of_a_joint_write_has_its_own_refusals() {
+        let mut refusals = Refusals::with_parts(vec![2, 2, 5]);
+        [0, 1, 2, 4, 5].into_iter().for_each(|series| refusals.add(RefusalCause::SeriesLimit, series, 1, String::new));
+        assert_eq!(refusals.groups().map(|(part, _, group)| (part, group.samples)).collect::<Vec<_>>(), [(0, 2), (2, 2), (3, 1)]);
     }
 }

@@ -26,6 +26,10 @@ use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 /// Series that are looked up together: about as many as a core can wait for at a time.
 const FETCHED_AT_ONCE: usize = 16;
 
+const TOO_OLD: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
+const TOO_FAR_IN_FUTURE: &str = "out of bounds: the timestamp is too far in the future (ingest.future_limit)";
+const EXPIRED: &str = "older than this series is kept (storage.retention_by_selector)";
+
 /// Where a series that is not routed stands in `locations`.
 const REFUSED: SeriesLocation = SeriesLocation { shard: u32::MAX, series: UNKNOWN_SERIES };
 
@@ -99,8 +103,35 @@ impl Routed {
             routed.resolved = Resolved::default();
             routed.look_into_cache(cache, secret);
         }
-        routed.refusals = Refusals::of_decoder(&routed.columns.refused);
         Ok(routed)
+    }
+
+    /// Begins the refusals with those of the decoder. See [`Refusals::with_parts`].
+    pub fn begin_refusals(&mut self, part_starts: Vec<usize>) {
+        self.refusals = Refusals::with_parts(part_starts);
+        for refused in &self.columns.refused {
+            self.refusals.add(refused.cause, 0, refused.samples as u64, || refused.reason.clone());
+        }
+        if let count @ 1.. = self.columns.exemplars_refused {
+            let reason = || format!("{count} exemplars are left out: their labels are too long or invalid, or they are too many");
+            self.refusals.add(RefusalCause::InvalidExemplar, 0, count as u64, reason);
+        }
+    }
+
+    /// Refuses a whole series.
+    fn refuse(&mut self, cause: RefusalCause, series: usize, reason: impl FnOnce() -> String) {
+        self.locations[series] = REFUSED;
+        let samples = self.columns.samples(series);
+        let described = || describe(&self.columns, &self.body, series, samples.start, &reason());
+        self.refusals.add(cause, series, samples.len() as u64, described);
+    }
+
+    /// Refuses the samples of a series whose times are wrong, if it has any. Answers whether it has.
+    fn refuse_times(&mut self, cause: RefusalCause, series: usize, is_wrong: impl Fn(i64) -> bool, reason: &str) -> bool {
+        let mut wrong = self.columns.samples(series).filter(|sample| is_wrong(self.columns.timestamps[*sample]));
+        let Some(first) = wrong.next() else { return false };
+        self.refusals.add(cause, series, 1 + wrong.count() as u64, || describe(&self.columns, &self.body, series, first, reason));
+        true
     }
 
     /// Reads the replica label of every series, which the columns leave out. `interval` is `ingest.dedup_interval`.
@@ -135,10 +166,7 @@ impl Routed {
         lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool,
     ) -> Vec<ShardLookup> {
         self.canonicalize_unknown(topology);
-        let foreign = self.look_up(cache, lookup);
-        self.refuse_out_of_bounds();
-        self.refusals.first_line = self.line_of_first_refusal();
-        foreign
+        self.look_up(cache, lookup)
     }
 
     fn look_into_cache(&mut self, cache: &SeriesCache, secret: u64) {
@@ -175,7 +203,7 @@ impl Routed {
                 .map_err(|problem| (label_cause(&problem), problem.to_string()))
                 .and_then(|()| {
                     labels::canonicalize(&mut pairs, &mut self.resolved.bytes)
-                        .map_err(|problem| (RefusalCause::Labels, problem.to_string()))
+                        .map_err(|problem| (RefusalCause::InvalidLabels, problem.to_string()))
                 });
             let hash = labels::hash(&topology.hash_key, &self.resolved.bytes[start..]);
             self.resolved.hashes.push(hash);
@@ -184,7 +212,9 @@ impl Routed {
             match canonical {
                 Ok(()) => self.locations[series] = SeriesLocation { shard: self.resolved.shards[at], series: UNKNOWN_SERIES },
                 Err((cause, reason)) => {
-                    self.refusals.add(cause, series, self.columns.samples(series), || reason);
+                    let samples = self.columns.samples(series);
+                    let described = || describe(&self.columns, &self.body, series, samples.start, &reason);
+                    self.refusals.add(cause, series, samples.len() as u64, described);
                 }
             }
         }
@@ -240,10 +270,10 @@ impl Routed {
             let series = self.resolved.series[at] as usize;
             match series_id {
                 UNKNOWN_SERIES => {}
+                NO_ROOM if self.columns.is_exempt_from_limits(series) => {}
                 NO_ROOM => {
-                    self.locations[series] = REFUSED;
                     let reason = || "new, and the cluster takes no more series now (ingest.series_max, ingest.new_series_max)".to_owned();
-                    self.refusals.add(RefusalCause::Limit, series, self.columns.samples(series), reason);
+                    self.refuse(RefusalCause::SeriesLimit, series, reason);
                 }
                 _ => {
                     let location = SeriesLocation { shard: part.shard, series: series_id };
@@ -260,20 +290,19 @@ impl Routed {
         for at in 0..self.resolved.series.len() {
             let series = self.resolved.series[at] as usize;
             let SeriesLocation { shard, series: id } = self.locations[series];
-            if id != UNKNOWN_SERIES || shard == REFUSED.shard || silent.contains(&shard) {
+            if id != UNKNOWN_SERIES || shard == REFUSED.shard || silent.contains(&shard) || self.columns.is_exempt_from_limits(series) {
                 continue;
             }
             if let Err(selector) = enter(shard, self.resolved.hashes[at], self.resolved.labels(at)) {
-                self.locations[series] = REFUSED;
                 let reason =
                     || format!("new, and the cluster has as many series of {selector} as it takes (ingest.series_max_by_selector)");
-                self.refusals.add(RefusalCause::Limit, series, self.columns.samples(series), reason);
+                self.refuse(RefusalCause::SeriesLimit, series, reason);
             }
         }
-        self.refusals.first_line = self.line_of_first_refusal();
     }
 
-    fn refuse_out_of_bounds(&mut self) {
+    /// Refuses samples outside of the bounds. Comes after all that refuses whole series, so that no sample counts twice.
+    pub fn refuse_out_of_bounds(&mut self) {
         let Bounds { oldest_ms, newest_ms } = self.bounds;
         // One branch-free pass over the column; looking for the culprits is for the rare request that has some.
         let in_bounds = self.columns.timestamps.iter().fold(true, |all, &t| all & (t >= oldest_ms) & (t <= newest_ms));
@@ -281,46 +310,35 @@ impl Routed {
             return;
         }
         for series in 0..self.columns.series_count() {
-            let range = self.columns.samples(series);
-            let outside = |t: &i64| *t < oldest_ms || *t > newest_ms;
-            let timestamps = &self.columns.timestamps[range.clone()];
-            let Some(first) = timestamps.iter().position(outside) else { continue };
-            let samples = timestamps.iter().filter(|t| outside(t)).count();
-            let sample = range.start + first;
-            self.refusals.add(RefusalCause::Bounds, series, sample..sample + samples, || self.bounds.reason(timestamps[first]));
+            if self.locations[series].shard != REFUSED.shard {
+                self.refuse_times(RefusalCause::TooOld, series, |t| t < oldest_ms, TOO_OLD);
+                self.refuse_times(RefusalCause::TooFarInFuture, series, |t| t > newest_ms, TOO_FAR_IN_FUTURE);
+            }
         }
     }
 
-    /// Leaves out samples that are too old for their series (`storage.retention_by_selector`) and counts them: nobody would delete them when they
-    /// come after their day was deleted. They are no fault of the request, which may hold others that are kept for longer. Labels are read only of
-    /// series with samples that may be too old.
-    pub fn leave_out_expired(&mut self, rules: &[BySelector<Duration>], now_ms: i64) -> usize {
-        let mut expired = 0;
+    /// Leaves out samples that are too old for their series (`storage.retention_by_selector`): nobody would delete them when they come after
+    /// their day was deleted. Labels are read only of series with samples that may be too old.
+    pub fn leave_out_expired(&mut self, rules: &[BySelector<Duration>], now_ms: i64) {
         let oldest_ms = |rule: &BySelector<Duration>| now_ms.saturating_sub(rule.value.as_millis() as i64);
-        let Some(earliest_ms) = rules.iter().map(oldest_ms).max() else { return 0 };
-        if self.columns.timestamps.iter().all(|&t| t >= earliest_ms) {
-            return 0;
-        }
-        let (mut pairs, mut canonical) = (Vec::new(), Vec::new());
+        let Some(earliest_ms) = rules.iter().map(oldest_ms).max() else { return };
+        let (bounds, mut canonical) = (self.bounds, Vec::new());
         for series in 0..self.columns.series_count() {
-            let range = self.columns.samples(series);
-            let timestamps = &self.columns.timestamps[range.clone()];
+            let timestamps = &self.columns.timestamps[self.columns.samples(series)];
             if self.locations[series].shard == REFUSED.shard || timestamps.iter().all(|&t| t >= earliest_ms) {
                 continue;
             }
             canonical.clear();
+            let mut pairs = Vec::new();
             if self.columns.labels(&self.body, series, &mut pairs).is_err() || labels::canonicalize(&mut pairs, &mut canonical).is_err() {
                 continue;
             }
             let Some(oldest_ms) = rules.iter().filter(|rule| rule.covers(&canonical)).map(oldest_ms).max() else { continue };
-            // What is too old for all is refused already.
-            let late = timestamps.iter().filter(|t| **t < oldest_ms && self.bounds.contain(**t)).count();
-            if late > 0 {
-                expired += late;
+            // What is too old for all series has its own refusal.
+            if self.refuse_times(RefusalCause::Expired, series, |t| t < oldest_ms && bounds.contain(t), EXPIRED) {
                 self.kept_shorter.push((series as u32, oldest_ms));
             }
         }
-        expired
     }
 
     fn bounds_of(&self, series: usize) -> Bounds {
@@ -330,17 +348,12 @@ impl Routed {
         }
     }
 
-    /// Counting lines takes a walk over the body, so it is done for one refusal only.
-    fn line_of_first_refusal(&self) -> Option<usize> {
-        let first = self.refusals.first().filter(|_| self.columns.refused.is_empty())?;
-        self.columns.line(&self.body, first.series)
-    }
-
     /// Pass 3: everything that was not refused, for each shard one batch, or several when it would be large. Of the metadata only
     /// what `is_news` wants.
     pub fn encode(&self, policy: ConflictPolicy, topology: Topology, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
         let mut encoders: Vec<ShardEncoder> = (0..topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
-        let check = self.refusals.has(RefusalCause::Bounds) || !self.kept_shorter.is_empty();
+        let check = [RefusalCause::TooOld, RefusalCause::TooFarInFuture].into_iter().any(|cause| self.refusals.has(cause))
+            || !self.kept_shorter.is_empty();
         let mut next_resolved = 0;
         for (series, &location) in self.locations.iter().enumerate() {
             let is_resolved = self.resolved.series.get(next_resolved).is_some_and(|&at| at as usize == series);
@@ -438,15 +451,6 @@ impl Bounds {
     fn contain(&self, timestamp_ms: i64) -> bool {
         (self.oldest_ms..=self.newest_ms).contains(&timestamp_ms)
     }
-
-    fn reason(&self, timestamp_ms: i64) -> String {
-        let shown = formats::time_text::rfc3339(timestamp_ms);
-        if timestamp_ms > self.newest_ms {
-            format!("out of bounds: timestamp {shown} is too far in the future (ingest.future_limit)")
-        } else {
-            format!("out of bounds: timestamp {shown} is older than retention (storage.retention)")
-        }
-    }
 }
 
 impl Resolved {
@@ -456,10 +460,15 @@ impl Resolved {
     }
 }
 
+/// `line 3: reason: name{label="value"} 17 at TIME`
+fn describe(columns: &SampleColumns, body: &[u8], series: usize, sample: usize, reason: &str) -> String {
+    format!("{}{reason}: {}", columns.describe_place(body, series), columns.describe_sample(body, series, sample))
+}
+
 fn label_cause(problem: &formats::label_forms::LabelProblem) -> RefusalCause {
     match problem {
         formats::label_forms::LabelProblem::Malformed => RefusalCause::Malformed,
-        _ => RefusalCause::Labels,
+        _ => RefusalCause::InvalidLabels,
     }
 }
 
@@ -495,6 +504,7 @@ mod tests {
         let mut routed = Routed::new(columns, body, BOUNDS, cache, 1).expect("nothing is presumed");
         let foreign = routed.resolve(cache, TOPOLOGY, lookup);
         assert!(foreign.is_empty());
+        routed.refuse_out_of_bounds();
         routed
     }
 
@@ -570,11 +580,11 @@ mod tests {
         for _ in 0..2 {
             let known = [("dev", 7), ("prod", 8), ("ci", 9)].map(|(env, id)| (hash_of(&[("__name__", "a"), ("env", env)]), id));
             let mut routed = route(&lines, &cache, &known);
-            assert_eq!(routed.leave_out_expired(&[rule("dev", 500), rule("ci", 300)], 2_000), 2);
+            routed.leave_out_expired(&[rule("dev", 500), rule("ci", 300)], 2_000);
             let mut values = decoded(&routed.encode(ConflictPolicy::Reject, TOPOLOGY, |_| true)).1.values;
             values.sort_by(f64::total_cmp);
             assert_eq!(values, [2.0, 3.0]);
-            assert_eq!(routed.refusals, Refusals::default());
+            assert_eq!((routed.refusals.errors(), routed.refusals.summary(|_| true).map(|expired| expired.samples)), (None, Some(2)));
         }
     }
 
@@ -615,8 +625,10 @@ mod tests {
         let cache = SeriesCache::new(1024);
         let lines = [("a", 999, 1.0), ("b{x=\"1\",x=\"2\"}", 1_500, 1.0), ("c", 1_500, 3.0), ("d", 2_001, 4.0)];
         let routed = route(&lines, &cache, &[]);
-        let found: Vec<_> = routed.refusals.listed().iter().map(|refusal| (refusal.series, refusal.cause)).collect();
-        assert_eq!(found, [(0, RefusalCause::Bounds), (1, RefusalCause::Labels), (3, RefusalCause::Bounds)]);
+        let found: Vec<_> = routed.refusals.groups().map(|(_, cause, group)| (cause, group.samples)).collect();
+        assert_eq!(found, [(RefusalCause::InvalidLabels, 1), (RefusalCause::TooOld, 1), (RefusalCause::TooFarInFuture, 1)]);
+        let reasons = routed.refusals.errors().expect("three").reasons;
+        assert!(reasons.starts_with(r#"line 1: duplicate label name "x": b{x="1", x="2"} 1 at 1970-01-01T00:00:01.5Z; "#), "{reasons}");
         let (definitions, columns) = decoded(&routed.encode(ConflictPolicy::Reject, TOPOLOGY, |_| true));
         assert_eq!((definitions, columns.values), (1, vec![3.0]), "only the good one is written");
     }

@@ -3,14 +3,14 @@
 //! Nearly all series stand in the body as the write path can take them, so their labels are not looked at here.
 
 use formats::columns::{KeyForm, SERIES_MAX, SampleColumns};
-use formats::decode_error::DecodeError;
+use formats::decode_error::{DecodeError, excerpt};
 use scraping::exposition::{Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, read};
 use scraping::labels::Labels;
 use storage::{Metadata, MetricType};
 
-/// Stages all samples of a body; those without a timestamp get `now_ms`. After an error nothing that was staged may be used.
+/// Stages all samples of a body; those without a timestamp get `now_ms`. Lines that cannot be read are listed in `columns.refused`. After an error nothing that was staged may be used.
 pub fn decode(format: Format, body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    let mut import = Import { body, now_ms, columns, place: 0, is_full: false };
+    let mut import = Import { body, now_ms, columns, place: 0, is_full: false, counted: (0, 1) };
     let result = read(format, body, HistogramOptions::default(), &mut SeriesMemory::new(0), &mut import);
     let is_full = import.is_full;
     result.map_err(|error| match is_full {
@@ -26,6 +26,8 @@ struct Import<'a> {
     /// Where the series that is read stands in the body.
     place: usize,
     is_full: bool,
+    /// An offset in the body and the number of its line.
+    counted: (usize, usize),
 }
 
 impl Import<'_> {
@@ -39,6 +41,7 @@ impl Sink for Import<'_> {
     /// Each sample follows its series at once.
     type Handle = ();
     const SEES_TEXTS: bool = true;
+    const SKIPS_LINES: bool = true;
 
     fn see_text(&mut self, text: &[u8], is_plain: bool) -> Result<Option<()>, String> {
         // The text is a part of the body.
@@ -76,6 +79,15 @@ impl Sink for Import<'_> {
         Ok(())
     }
 
+    fn skip_line(&mut self, offset: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
+        let (from, number) = self.counted;
+        let number = number + self.body[from..offset].iter().filter(|&&byte| byte == b'\n').count();
+        self.counted = (offset, number);
+        self.columns.drop_empty_series();
+        self.is_full = self.columns.refuse_malformed(1, || format!("line {number}: {problem}: {}", excerpt(line))).is_err();
+        !self.is_full
+    }
+
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
         let says_something =
             |family: &Metadata| family.metric_type != MetricType::Unknown || !family.help.is_empty() || !family.unit.is_empty();
@@ -109,10 +121,22 @@ mod tests {
         }
     }
 
+    #[test]
+    fn good_lines_are_staged_beside_bad_ones() {
+        let body = b"# TYPE a counter\na 1\nb many\nc{d=\"open 3\n{\"e.f\"} x\ng{h=\"i\"} 5\n";
+        let mut columns = SampleColumns::new();
+        decode(Format::Text, body, NOW, &mut columns).unwrap();
+        assert_eq!((columns.series_count(), columns.values.as_slice(), columns.metadata.len()), (2, &[1.0, 5.0][..], 1));
+        assert_eq!(columns.line(body, 1), Some(6));
+        let reasons: Vec<&str> = columns.refused.iter().map(|refused| refused.reason.as_str()).collect();
+        assert!(reasons.len() == 3 && reasons[1].starts_with("line 4: ") && reasons[1].ends_with("c{d=\"open 3"), "{reasons:?}");
+    }
+
     /// Every sample as a line that a person can compare.
     fn staged(format: Format, text: &str) -> Result<Vec<String>, String> {
         let mut columns = SampleColumns::new();
         decode(format, text.as_bytes(), NOW, &mut columns).map_err(|error| error.to_string())?;
+        columns.refused.first().map_or(Ok(()), |refused| Err(refused.reason.clone()))?;
         let of_series = |series| {
             let mut labels = Vec::new();
             if let Err(problem) = columns.labels(text.as_bytes(), series, &mut labels) {

@@ -8,7 +8,7 @@ use storage::PartOutcome;
 use storage::labels::ShardId;
 
 use crate::ingest::budget::OverBudget;
-use crate::ingest::refusals::Refusals;
+use crate::ingest::refusals::{RefusalCause, Refusals};
 
 /// Of the reasons why shards are unavailable.
 const REASON_BYTES_MAX: usize = 1024;
@@ -18,7 +18,7 @@ const REASON_BYTES_MAX: usize = 1024;
 pub struct WriteReport {
     /// Of all shards together.
     pub outcome: PartOutcome,
-    /// Left out under the tolerance.
+    /// What is not stored.
     pub refusals: Refusals,
     /// Histograms among the samples that were sent to their shards.
     pub histograms: u64,
@@ -27,11 +27,22 @@ pub struct WriteReport {
 }
 
 impl WriteReport {
-    /// What the sender should know although the write is acknowledged.
-    pub fn warning(&self) -> Option<String> {
-        let cure = "these stay as they are; to replace them, delete the time range first";
-        let count = self.outcome.downsampled;
-        (count > 0).then(|| format!("{count} samples fall into hours of which their series have aggregates already: {cure}"))
+    /// Samples that are stored now, also those that were there already.
+    pub fn stored(&self) -> u64 {
+        self.outcome.accepted + self.outcome.duplicates
+    }
+
+    /// `partial write: 7 stored, 2 samples are not stored: …`, if samples were refused for a wanted cause.
+    pub fn partial_write(&self, is_wanted: impl Fn(RefusalCause) -> bool) -> Option<String> {
+        let refused = self.refusals.summary(is_wanted)?;
+        Some(if self.stored() == 0 { refused.to_string() } else { format!("partial write: {} stored, {refused}", self.stored()) })
+    }
+
+    /// Adds a later write of the same request.
+    pub fn extend(&mut self, later: WriteReport) {
+        merge(&mut self.outcome, later.outcome);
+        self.refusals.extend(&later.refusals);
+        self.histograms += later.histograms;
     }
 }
 
@@ -55,9 +66,6 @@ pub enum WriteFailure {
     /// The sender's fault: 400, 413 or 415.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// The sender's fault, nothing was written: 400.
-    #[error("{0}; nothing of the request was written")]
-    Refused(Refusals),
     /// No quorum, or too much under way: 503 with Retry-After. Parts may have been written; sending again is harmless.
     #[error("{0}")]
     Unavailable(String),

@@ -22,7 +22,9 @@ use crate::clock;
 use crate::config::{BySelector, IngestSettings};
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::{ByteBudget, Reservation};
-use crate::ingest::refusals::{RefusalCause, Refusals, Tolerance};
+use crate::ingest::origin::Origins;
+use crate::ingest::refusal_log::RefusalLog;
+use crate::ingest::refusals::RefusalCause;
 use crate::ingest::router::{Bounds, Routed, ShardLookup, Topology};
 use crate::ingest::sent_metadata::SentMetadata;
 use crate::ingest::series_cache::SeriesCache;
@@ -49,13 +51,15 @@ const ROUTING_BYTES: usize = 64;
 /// Of a request with more new series the next one finds the ids, on a thread that may take its time.
 const REMEMBERED_MAX: usize = 4096;
 
+const DOWNSAMPLED: &str = "they fall into hours of which their series have aggregates already: these stay as they are; to replace them, delete the time range first";
 const DISK_FULL: &str = "the disk of this node is nearly full (storage.free_bytes_min); try again, or another node";
 
-/// How a protocol wants its writes done.
+/// How a protocol wants its writes done. With all of them, what can be stored is stored, whatever else is refused.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteRules {
-    pub tolerance: Tolerance,
     pub conflicts: ConflictPolicy,
+    /// Whether a sample that meets another value is lost. It is not where two nodes may have scraped the same moment.
+    pub reports_conflicts: bool,
     /// Whether the sender may be one of two that write the same (`ingest.dedup_interval`).
     pub has_pairs: bool,
 }
@@ -94,7 +98,7 @@ pub struct Writer {
     parsers: Arc<FairSemaphore<Client>>,
     /// Whose blocking threads parse. Those that evaluate queries have a lower priority, which costs writes a tenth of their speed.
     parser_runtime: Handle,
-    warnings: raft::RateLimitedLog,
+    refusals: Arc<RefusalLog>,
 }
 
 impl Writer {
@@ -104,9 +108,10 @@ impl Writer {
         settings: IngestSettings,
         limits: Arc<SeriesLimits>,
         retention: Retention,
-        metrics: Arc<SelfMetrics>,
+        refusals: Arc<RefusalLog>,
         parser_runtime: Handle,
     ) -> Writer {
+        let metrics = Arc::clone(refusals.metrics());
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         Writer {
             cache: SeriesCache::new(settings.series_cache_entries),
@@ -117,7 +122,7 @@ impl Writer {
             parsers: FairSemaphore::new(cores, usize::MAX),
             parser_runtime,
             secret: rand::random(),
-            warnings: Default::default(),
+            refusals,
             incarnations: Mutex::new(Vec::new()),
             columns: Mutex::new(Vec::new()),
             node,
@@ -134,11 +139,16 @@ impl Writer {
         &self.budget
     }
 
-    /// Writes one request. `parse` turns the raw body into columns and answers with the uncompressed body, which the
+    /// Where refused samples are recorded; for those that never come here.
+    pub fn refusals(&self) -> &Arc<RefusalLog> {
+        &self.refusals
+    }
+
+    /// Writes one request, and records what it refuses. `parse` turns the raw body into columns and answers with the uncompressed body, which the
     /// columns point into; `claimed_bytes` is how large that will be, if the body says.
     pub async fn write<P>(
         self: &Arc<Self>,
-        client: &Client,
+        origins: Origins,
         body: Bytes,
         claimed_bytes: Option<usize>,
         rules: WriteRules,
@@ -155,10 +165,14 @@ impl Writer {
         }
         let deadline = Instant::now() + self.settings.timeout;
         let stage = Stage::of(claimed_bytes);
-        let _place = self.place(client, stage, deadline).await?;
-        let result = self.write_in_place(client, body, claimed_bytes, rules, parse, deadline).await;
-        if matches!(result, Err(WriteFailure::Unavailable(_))) {
-            self.metrics.ingest.requests_unavailable.add(1);
+        let _place = self.place(origins.client(), stage, deadline).await?;
+        let result = self.write_in_place(&origins, body, claimed_bytes, rules, parse, deadline).await;
+        match (&result, origins.all()) {
+            (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
+            // The sender tries again, and what is refused is recorded then.
+            (Err(WriteFailure::Unavailable(_)), _) => self.metrics.ingest.requests_unavailable.add(1),
+            (Err(WriteFailure::Decode(error)), [origin]) => self.refusals.record_request(origin, error.cause(), &error.to_string()),
+            (Err(_), _) => {}
         }
         result
     }
@@ -172,7 +186,7 @@ impl Writer {
 
     async fn write_in_place<P>(
         self: &Arc<Self>,
-        client: &Client,
+        origins: &Origins,
         body: Bytes,
         claimed_bytes: Option<usize>,
         rules: WriteRules,
@@ -183,7 +197,7 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         let topology = self.topology()?;
-        let (mut routed, foreign, _reservation) = self.parse_and_route(client, body, claimed_bytes, topology, rules, parse).await?;
+        let (mut routed, foreign, _reservation) = self.parse_and_route(origins, body, claimed_bytes, topology, rules, parse).await?;
         if routed.has_ha_replicas() {
             self.wait_for_ha_support().await?;
         }
@@ -192,11 +206,8 @@ impl Writer {
             let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), topology.shards);
             routed.limit_newcomers(&silent, |shard, hash, canonical| rooms.enter(shard, hash, canonical).map_err(str::to_owned));
         }
-        let causes = [RefusalCause::Malformed, RefusalCause::Labels, RefusalCause::Bounds, RefusalCause::Limit];
-        if causes.into_iter().any(|cause| routed.refusals.has(cause) && !rules.tolerance.covers(cause)) {
-            return Err(self.refuse(routed));
-        }
         let start = Instant::now();
+        routed.refuse_out_of_bounds();
         let batches = routed.encode(rules.conflicts, topology, |metadata| !self.sent_metadata.knows(metadata));
         self.metrics.ingest.route.observe_since(start);
         let report = self.commit(&routed, batches, rules, deadline).await;
@@ -226,7 +237,7 @@ impl Writer {
 
     async fn parse_and_route<P>(
         self: &Arc<Self>,
-        client: &Client,
+        origins: &Origins,
         body: Bytes,
         claimed_bytes: Option<usize>,
         topology: Topology,
@@ -236,9 +247,10 @@ impl Writer {
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
+        let (client, part_starts) = (origins.client(), origins.part_starts());
         let mut reservation = self.budget.reservation(client.clone());
         if Stage::of(claimed_bytes) == Stage::Here {
-            return self.parse_and_route_now(reservation, body, topology, rules, parse);
+            return self.parse_and_route_now(reservation, body, part_starts, topology, rules, parse);
         }
         let parser = self.parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
         // What the body decompresses to is counted before it is there.
@@ -247,7 +259,7 @@ impl Writer {
         let job = self.parser_runtime.spawn_blocking(move || {
             // Until the work ends, not until its client has gone.
             let _parser = parser;
-            writer.parse_and_route_now(reservation, body, topology, rules, parse)
+            writer.parse_and_route_now(reservation, body, part_starts, topology, rules, parse)
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("parse a write: {error}")))?
     }
@@ -256,6 +268,7 @@ impl Writer {
         &self,
         mut reservation: Reservation,
         body: Bytes,
+        part_starts: Vec<usize>,
         topology: Topology,
         rules: WriteRules,
         parse: P,
@@ -284,6 +297,7 @@ impl Writer {
         let dedup = Some(&self.settings.dedup).filter(|dedup| rules.has_pairs && !dedup.interval.is_zero());
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
         let mut routed = Routed::new(columns, body, self.bounds(), &self.cache, self.secret)?;
+        routed.begin_refusals(part_starts);
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // One that was decoded again may hold more.
         if let Err(error) = reservation.grow_to(needed(routed.columns())) {
@@ -295,8 +309,7 @@ impl Writer {
             self.limits.look_up(&replica, topology.shards, hashes, ids);
             true
         });
-        let expired = routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
-        self.metrics.ingest.samples_out_of_bounds.add(expired as u64);
+        routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
         self.metrics.ingest.route.observe_since(parsed);
         let misses = routed.cache_misses() as u64;
         if misses > 0 && self.cache.is_crowded() {
@@ -338,13 +351,6 @@ impl Writer {
         silent
     }
 
-    fn refuse(&self, mut routed: Routed) -> WriteFailure {
-        let refusals = std::mem::take(&mut routed.refusals);
-        self.count_refused(&refusals);
-        self.keep(routed.into_columns());
-        WriteFailure::Refused(refusals)
-    }
-
     async fn commit(
         &self,
         routed: &Routed,
@@ -373,7 +379,7 @@ impl Writer {
                 }
             }
         }
-        self.count(&report);
+        self.count(&mut report, rules);
         failure.map_or(Ok(report), Err)
     }
 
@@ -440,20 +446,23 @@ impl Writer {
         }
     }
 
-    fn count(&self, report: &WriteReport) {
+    /// Counts what the shards have stored, and adds what they have not to the refusals.
+    fn count(&self, report: &mut WriteReport, rules: WriteRules) {
+        let WriteReport { outcome, refusals, .. } = report;
+        if !rules.reports_conflicts {
+            outcome.duplicates += std::mem::take(&mut outcome.conflicts);
+        }
         let metrics = &self.metrics.ingest;
-        metrics.samples_accepted.add(report.outcome.accepted);
-        metrics.samples_duplicate.add(report.outcome.duplicates);
-        metrics.samples_conflicting.add(report.outcome.conflicts);
-        metrics.samples_downsampled.add(report.outcome.downsampled);
-        report.warning().filter(|_| self.warnings.is_due()).inspect(|warning| tracing::warn!("{warning}"));
-        metrics.series_created.add(report.outcome.new_series);
-        self.count_refused(&report.refusals);
-    }
-
-    fn count_refused(&self, refusals: &Refusals) {
-        self.metrics.ingest.samples_out_of_bounds.add(refusals.samples_of(RefusalCause::Bounds) as u64);
-        self.metrics.ingest.samples_over_limit.add(refusals.samples_of(RefusalCause::Limit) as u64);
+        metrics.samples_accepted.add(outcome.accepted);
+        metrics.samples_duplicate.add(outcome.duplicates);
+        metrics.series_created.add(outcome.new_series);
+        if outcome.conflicts > 0 {
+            let reason = || outcome.first_problem.clone().unwrap_or_else(|| "duplicate sample for timestamp".to_owned());
+            refusals.add(RefusalCause::Conflict, 0, outcome.conflicts, reason);
+        }
+        if outcome.downsampled > 0 {
+            refusals.add(RefusalCause::Downsampled, 0, outcome.downsampled, || DOWNSAMPLED.to_owned());
+        }
     }
 
     fn topology(&self) -> Result<Topology, WriteFailure> {

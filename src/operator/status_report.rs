@@ -24,6 +24,7 @@ pub fn status_report(status: &Value, now_ms: i64) -> StatusReport {
     let cluster = Cluster::read(status);
     let mut problems = cluster.problems();
     problems.extend(cluster.mixed_versions());
+    problems.extend(refused_samples(&status["refusals"]));
     let shards = status["shards"].as_u64().unwrap_or(0);
     let verdict = match problems.len() {
         0 => "all is well".to_owned(),
@@ -67,6 +68,25 @@ pub fn upgrade_report(status: &Value, version: &str) -> StatusReport {
         ),
     };
     StatusReport { text, is_well: true }
+}
+
+/// Who loses samples now, by the `refusals` of `/api/v1/status/refused_samples`, where the worst stands first.
+fn refused_samples(refusals: &Value) -> Option<Problem> {
+    let ongoing: Vec<&Value> = refusals.as_array()?.iter().filter(|entry| entry["ongoing"] == true).collect();
+    let worst = *ongoing.first()?;
+    let text = |name: &str| worst[name].as_str().unwrap_or("-");
+    let senders = match ongoing.iter().map(|entry| entry["sender"].as_str()).collect::<BTreeSet<_>>().len() {
+        1 => "A sender loses samples".to_owned(),
+        count => format!("{count} senders lose samples, worst"),
+    };
+    let unit = if text("cause") == "invalid_exemplar" { "exemplar(s)" } else { "sample(s)" };
+    let counts = [(&worst["samples"], unit), (&worst["requests"], "whole request(s)")];
+    let lost: Vec<String> = counts.iter().filter(|(count, _)| **count != 0).map(|(count, unit)| format!("{count} {unit}")).collect();
+    let (sender, protocol, cause, since) = (text("sender"), text("protocol"), text("cause"), text("firstSeen"));
+    Some((
+        format!("{senders}: {sender} by {protocol}, {} since {since} ({cause}).\n  Example: {}", lost.join(" and "), text("example")),
+        format!("{} All of them: tern admin status --json, or /api/v1/status/refused_samples.", text("advice")),
+    ))
 }
 
 /// `1.10.2` as numbers that compare.

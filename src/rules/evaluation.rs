@@ -21,6 +21,7 @@ use super::state_writer::StateWriter;
 use super::{ConfiguredLabels, Tell};
 use crate::config::Consistency;
 use crate::fairness::{Client, FairBudget};
+use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
 use crate::query::failure::QueryFailure;
@@ -186,16 +187,16 @@ impl Evaluator {
         if rules.is_empty() {
             return true;
         }
-        let all = rules.iter().flat_map(|(_, samples)| samples).cloned().collect();
-        let written = self.write(all).await;
+        let all = rules.iter().flat_map(|(.., samples)| samples).cloned().collect();
+        let written = self.write(all, None).await;
         *since = Instant::now();
         let Err(fault) = written else { return true };
         outcome.has_news = true;
         // One by one it is known whose samples they are. Writing the others again is harmless.
-        for (index, samples) in rules {
+        for (index, name, samples) in rules {
             let error = match &fault {
                 Fault::Unavailable(error) => Some(error.clone()),
-                Fault::Rule(_) => self.write(samples).await.err().map(Fault::text),
+                Fault::Rule(_) => self.write(samples, Some(&name)).await.err().map(Fault::text),
             };
             if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {
                 rule.error = error;
@@ -333,15 +334,20 @@ impl Evaluator {
         Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
     }
 
-    /// Writes samples of rules; they are there for the next query.
-    async fn write(&self, samples: Vec<Sample>) -> Result<(), Fault> {
+    /// Writes samples of rules; they are there for the next query. With the name of their rule, what is refused is recorded.
+    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>) -> Result<(), Fault> {
         if samples.is_empty() {
             return Ok(());
         }
         let samples = Arc::new(samples);
+        let origin = rule.map(|name| Arc::new(Origin::new(Protocol::Rule, Client::Node, format!("rule {name}"))));
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
-            match self.samples.write(Arc::clone(&samples)).await {
+            let written = match &origin {
+                Some(origin) => self.samples.write_alone(Arc::clone(&samples), origin.into()).await,
+                None => self.samples.write(Arc::clone(&samples)).await,
+            };
+            match written {
                 Ok(None) => return Ok(()),
                 Ok(Some(refused)) => return Err(Fault::Rule(refused)),
                 Err(WriteFailure::Unavailable(_)) if Instant::now() < give_up => tokio::time::sleep(RETRY_INTERVAL).await,
@@ -353,15 +359,15 @@ impl Evaluator {
 
     /// Ends series at a time.
     pub async fn end_series(&self, samples: Vec<Sample>) -> Result<(), String> {
-        self.write(samples).await.map_err(Fault::text)
+        self.write(samples, None).await.map_err(Fault::text)
     }
 }
 
 /// Samples of rules that no query has asked for yet: most rules of a group do not read each other, and one write is cheaper than many.
 #[derive(Default)]
 struct Unwritten {
-    /// With the positions of their rules.
-    rules: Vec<(usize, Vec<Sample>)>,
+    /// With the positions and names of their rules.
+    rules: Vec<(usize, String, Vec<Sample>)>,
     names: Vec<String>,
 }
 
@@ -370,7 +376,7 @@ impl Unwritten {
         if samples.is_empty() {
             return;
         }
-        self.rules.push((index, samples));
+        self.rules.push((index, rule.definition.name.clone(), samples));
         match rule.definition.is_alert() {
             true => self.names.extend(["ALERTS".to_owned(), "ALERTS_FOR_STATE".to_owned()]),
             false => self.names.push(rule.definition.name.clone()),
@@ -378,7 +384,7 @@ impl Unwritten {
     }
 
     fn is_full(&self) -> bool {
-        self.rules.iter().map(|(_, samples)| samples.len()).sum::<usize>() >= UNWRITTEN_MAX
+        self.rules.iter().map(|(.., samples)| samples.len()).sum::<usize>() >= UNWRITTEN_MAX
     }
 
     fn may_be_read_by(&self, rule: &Rule) -> bool {

@@ -8,6 +8,7 @@ use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
 use futures::future::join_all;
 use promql::histogram::{CounterResetHint, FloatHistogram, Span};
+use promql::labels::METRIC_NAME;
 use promql::sample::SampleValue;
 use promql::value::Sample;
 use storage::Histogram;
@@ -17,13 +18,13 @@ use tokio::sync::oneshot;
 
 use super::joint_queue::JointQueue;
 use super::native_rule::NOTIFY_LABEL;
-use crate::fairness::Client;
-use crate::ingest::refusals::Tolerance;
+use crate::ingest::origin::Origins;
+use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{WriteRules, Writer};
 
 /// A slot that is evaluated again gives the same, and where it does not, the later evaluation knew more.
-const RULES: WriteRules = WriteRules { tolerance: Tolerance::LabelsAndBounds, conflicts: ConflictPolicy::LastWriteWins, has_pairs: false };
+const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: true, has_pairs: false };
 /// What a staged sample takes beside its labels and buckets.
 const SAMPLE_BYTES: usize = 32;
 
@@ -81,12 +82,12 @@ impl SampleWriter {
         Arc::new(SampleWriter { writer, queue: JointQueue::default() })
     }
 
-    /// Returns when the samples are replicated, so that the next query sees them.
+    /// Returns when the samples are replicated, so that the next query sees them. What is refused is not recorded: see [`Self::write_alone`].
     pub async fn write(self: &Arc<Self>, samples: Arc<Vec<Sample>>) -> Written {
         let part = Part::of(&samples, 0);
         if part.bytes > TOGETHER_BYTES {
             // Others would have to wait for them.
-            return self.write_alone(part).await;
+            return self.write_alone(samples, Origins::default()).await;
         }
         let (answer, written) = oneshot::channel();
         if self.queue.enter(Waiting { part, answer }) {
@@ -105,24 +106,24 @@ impl SampleWriter {
         }
     }
 
-    /// Writes a list part by part, beginning with this one.
-    async fn write_alone(&self, mut part: Part) -> Written {
-        let mut refused = None;
+    /// Writes a list part by part, and records what is refused under `origins`.
+    pub async fn write_alone(&self, samples: Arc<Vec<Sample>>, origins: Origins) -> Written {
+        let (mut part, mut refused) = (Part::of(&samples, 0), None);
         while !part.range.is_empty() {
-            refused = refused.or(write(&self.writer, vec![part.clone()]).await?);
+            refused = refused.or(write(&self.writer, origins.clone(), vec![part.clone()]).await?);
             part = Part::of(&part.all, part.range.end);
         }
         Ok(refused)
     }
 
     async fn write_together(&self, together: Vec<Waiting>) {
-        let written = &write(&self.writer, together.iter().map(|waiting| waiting.part.clone()).collect()).await;
+        let written = &write(&self.writer, Origins::default(), together.iter().map(|waiting| waiting.part.clone()).collect()).await;
         let answers = together.into_iter().map(|Waiting { part, answer }| async move {
             let written = match written {
                 Ok(None) => Ok(None),
                 Err(WriteFailure::Unavailable(error)) => Err(WriteFailure::Unavailable(error.clone())),
                 // Alone it is known whose fault it is. Writing the others again is harmless.
-                _ => write(&self.writer, vec![part]).await,
+                _ => write(&self.writer, Origins::default(), vec![part]).await,
             };
             // Who does not wait any more has lost its group.
             let _ = answer.send(written);
@@ -131,18 +132,14 @@ impl SampleWriter {
     }
 }
 
-async fn write(writer: &Arc<Writer>, parts: Vec<Part>) -> Written {
+async fn write(writer: &Arc<Writer>, origins: Origins, parts: Vec<Part>) -> Written {
     let bytes = parts.iter().map(|part| part.bytes).sum();
-    let broken = parts.iter().flat_map(Part::samples).find_map(|sample| histogram(sample)?.err());
     let stage = move |body: Bytes, columns: &mut SampleColumns| {
         parts.iter().flat_map(Part::samples).try_for_each(|sample| stage(sample, columns))?;
         Ok(body)
     };
-    let report = writer.write(&Client::Node, Bytes::new(), Some(bytes), RULES, stage).await?;
-    if broken.is_some() {
-        return Ok(broken);
-    }
-    Ok((report.refusals.sample_count() > 0).then(|| format!("some samples cannot be stored: {}", report.refusals)))
+    let report = writer.write(origins, Bytes::new(), Some(bytes), RULES, stage).await?;
+    Ok(report.refusals.errors().map(|errors| errors.to_string()))
 }
 
 /// In the form of the disk. A difference of histograms can have negative counts, which cannot be stored.
@@ -155,7 +152,10 @@ fn histogram(sample: &Sample) -> Option<Result<Histogram, String>> {
 
 fn stage(sample: &Sample, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let histogram = match histogram(sample) {
-        Some(Err(_)) => return Ok(()),
+        Some(Err(problem)) => {
+            columns.refuse(RefusalCause::InvalidValue, 1, || problem);
+            return Ok(());
+        }
         Some(Ok(histogram)) => Some(histogram),
         None => None,
     };
@@ -165,6 +165,10 @@ fn stage(sample: &Sample, columns: &mut SampleColumns) -> Result<(), DecodeError
         columns.push_pair(label.name.as_bytes(), label.value.as_bytes());
     }
     columns.begin_series_from_arena(mark)?;
+    // An alert that begins while the cluster takes no new series must still be seen, and survive a failover.
+    if sample.labels.iter().any(|label| &*label.name == METRIC_NAME && matches!(&*label.value, "ALERTS" | "ALERTS_FOR_STATE")) {
+        columns.exempt_from_limits();
+    }
     match (&sample.value, histogram) {
         (_, Some(histogram)) => columns.push_histogram(sample.time_ms, &histogram),
         (SampleValue::Float(value), None) => columns.push_sample(sample.time_ms, *value),

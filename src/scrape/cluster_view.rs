@@ -62,7 +62,8 @@ impl Scraper {
             for health in answer.targets {
                 let Some(id) = health.target else { continue };
                 let outcome = Outcome {
-                    failure: (!health.is_up).then_some(health.error),
+                    failure: (!health.is_up).then(|| health.error.clone()),
+                    warning: Some(health.error).filter(|error| health.is_up && !error.is_empty()),
                     began_ms: health.scraped_ms,
                     duration: Duration::try_from_secs_f64(health.duration_seconds).unwrap_or_default(),
                 };

@@ -60,7 +60,7 @@ impl Scrape for ScrapeService {
         let health = self.scraper()?.own_health().into_iter().map(|((job, hash), outcome)| wire::TargetHealth {
             target: Some(wire::TargetId { job, hash }),
             is_up: outcome.failure.is_none(),
-            error: outcome.failure.unwrap_or_default(),
+            error: outcome.failure.or(outcome.warning).unwrap_or_default(),
             scraped_ms: outcome.began_ms,
             duration_seconds: outcome.duration.as_secs_f64(),
         });

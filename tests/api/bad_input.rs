@@ -1,4 +1,4 @@
-//! Whatever is sent: a clear refusal, nothing half written, and a server that goes on.
+//! Whatever is sent: a clear refusal, good samples stored all the same, and a server that goes on.
 
 use serde_json::{Value, json};
 use tern_jepsen::client::Client;
@@ -11,11 +11,10 @@ async fn count_of(client: &Client, at: i64) -> anyhow::Result<Option<f64>> {
 }
 
 #[tokio::test]
-async fn a_bad_element_is_named_and_nothing_of_its_request_is_written() -> TestResult {
+async fn a_bad_element_is_named_and_the_others_are_written() -> TestResult {
     let cluster = one_node().await?;
     let client = cluster.client(1);
     let at = recent_second();
-    let good = element("good", &[("a", "b")], at, 1);
     let bad_elements: [(&str, Value); 8] = [
         ("no name", json!({"labels": {}, "timestamp": at, "value": 1})),
         ("empty name", json!({"name": "", "timestamp": at, "value": 1})),
@@ -26,17 +25,16 @@ async fn a_bad_element_is_named_and_nothing_of_its_request_is_written() -> TestR
         ("far future", json!({"name": "x", "timestamp": at + 86_400, "value": 1})),
         ("no object", json!(7)),
     ];
-    for (what, bad) in bad_elements {
+    for (round, (what, bad)) in bad_elements.into_iter().enumerate() {
+        let good = element("good", &[("beside", what)], at, 1);
         let answer = client.ingest(&json!([good, good, bad])).await?;
         expect_status(&answer, 400);
         let error = answer.json()?;
         let text = error["error"].as_str().unwrap_or_default();
-        assert!(text.contains('2'), "{what}: the error does not name element 2: {error}");
+        assert!(text.contains("element 2: "), "{what}: the error does not name element 2: {error}");
         assert!(error["hint"].as_str().is_some_and(|hint| !hint.is_empty()), "{what}: no hint: {error}");
-        assert_eq!(count_of(&client, at).await?, None, "{what}: something was written");
+        assert_eq!(count_of(&client, at).await?, Some(round as f64 + 1.0), "{what}: only the good series is written");
     }
-    expect_status(&client.ingest(&json!([good])).await?, 204);
-    assert_eq!(count_of(&client, at).await?, Some(1.0));
     cluster.finish()?;
     Ok(())
 }

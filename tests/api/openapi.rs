@@ -144,6 +144,7 @@ const OWN_CALLS: &[Call] = &[
     get("/query_range", "query=up&start=AGO&end=NOW&step=15&columns=true", 200),
     get("/query_range", "query=up&start=AGO&end=NOW&step=15&columns=both", 400),
     get("/status/active_queries", "", 200),
+    get("/status/refused_samples", "", 200),
     get("/status/top_queries", "topN=3&maxLifetime=1h", 200),
     get("/status/top_queries", "maxLifetime=soon", 400),
     get("/status/metric_names_stats", "limit=1", 200),

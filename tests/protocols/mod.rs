@@ -8,3 +8,4 @@ mod federation;
 mod transfer;
 mod exemplars_and_metadata;
 mod ha_pairs;
+mod refusals;

@@ -95,7 +95,7 @@ async fn what_cannot_be_imported_is_named_with_its_line() -> TestResult {
         let error = answer.json()?["error"].as_str().unwrap_or_default().to_string();
         assert!(error.contains(expected), "{path}: {error}");
     }
-    assert_eq!(client.number("good", at as f64).await?, None, "nothing of a refused block is written");
+    assert_eq!(client.number("good", at as f64).await?, Some(1.0), "the good line is written");
     let cut = gzip(&good);
     let answer = client.post("/api/v1/import", &[("content-encoding", "gzip")], cut[..cut.len() - 4].to_vec()).await?;
     expect_status(&answer, 400);

@@ -78,6 +78,7 @@ const PATHS: &[(&str, &str, Need)] = &[
     ("GET", "/api/v1/features", READ),
     ("GET", "/api/v1/notifications", READ),
     ("GET", "/api/v1/status/active_queries", READ),
+    ("GET", "/api/v1/status/refused_samples", READ),
     ("GET", "/api/v1/status/buildinfo", READ),
     ("GET", "/api/v1/status/cluster", READ),
     ("GET", "/api/v1/status/config", READ),

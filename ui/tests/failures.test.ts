@@ -36,6 +36,15 @@ test('1: a new cluster shows how to begin, and goes on when that was done', asyn
   await page.context().close()
 })
 
+test('the first view names who loses samples', async () => {
+  await fetch(`http://${cluster.balancer}/api/v1/import/prometheus`, {method: 'POST', headers: {'user-agent': 'old clock'}, body: 'ancient 4 1000\n'})
+  const {page, isClean} = await open(browser, `http://${cluster.balancer}/`)
+  const entry = page.locator('section', {has: page.getByRole('heading', {name: 'Refused'})}).getByRole('listitem')
+  expect(await entry.textContent()).toMatch(/too old.*old clock.*1 sample,.*Check the clock.*ancient\{\} 4/)
+  isClean()
+  await page.context().close()
+})
+
 test('19: behind a proxy with a path every page opens', async () => {
   // As nginx does with `location /p8s/foo/ { proxy_pass http://…/; }`.
   const proxy = createServer((incoming, outgoing) => {

@@ -9,7 +9,7 @@ use storage::histogram::ordinary;
 
 use crate::columns::{SampleColumns, arena_bytes_max};
 use crate::csv::time::TimeForm;
-use crate::decode_error::DecodeError;
+use crate::decode_error::{DecodeError, excerpt};
 use crate::label_forms::METRIC_NAME;
 use crate::sample_text::parse_sample_text;
 
@@ -75,6 +75,13 @@ impl RowFormat {
         }
         Ok(RowFormat { columns })
     }
+
+    /// Positions and names.
+    fn metrics(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.columns
+            .iter()
+            .filter_map(|(position, column)| if let Column::Metric(name) = column { Some((*position, &**name)) } else { None })
+    }
 }
 
 /// `3:label:…`
@@ -83,63 +90,91 @@ fn begins_description(text: &str) -> bool {
     position.is_some_and(|(_, rest)| ["metric:", "label:", "time:"].iter().any(|kind| rest.starts_with(kind)))
 }
 
-/// Stages some rows; `first_line` is the number of the first line, for errors. After an error nothing that was staged may be used.
+/// Stages some rows; `first_line` is the number of the first line. Rows and values that cannot be read are listed in `columns.refused`.
+/// Errs when the rows are too many or their labels too large.
 pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    let text = std::str::from_utf8(rows).map_err(|error| {
-        let line = first_line + rows[..error.valid_up_to()].iter().filter(|&&byte| byte == b'\n').count();
-        DecodeError::Text { line, reason: "invalid UTF-8".to_string() }
-    })?;
+    let text = String::from_utf8_lossy(rows);
+    let is_damaged = matches!(text, Cow::Owned(_));
     // Each metric of a row has all of its labels, so honest rows grow more than other requests.
     let arena_max = columns.arena_mark() + 2 * arena_bytes_max(rows.len());
+    let metric_count = format.metrics().count();
     let mut line = first_line;
-    let mut rest = text;
+    let mut rest = &*text;
     let mut fields = Vec::new();
     while !rest.is_empty() {
         fields.clear();
-        let refuse = |reason: String| DecodeError::Text { line, reason };
-        let after = split_row(rest, &mut fields).map_err(|reason| refuse(reason.to_string()))?;
-        let is_blank = matches!(fields.as_slice(), [only] if only.trim().is_empty());
-        if !is_blank {
-            stage(&fields, format, now_ms, arena_max, columns).map_err(refuse)?;
+        let split = split_row(rest, &mut fields);
+        // Behind a row that cannot be split, the next line is tried.
+        let after = split.unwrap_or_else(|_| rest.split_once('\n').map_or("", |(_, after)| after));
+        let row = Row { text: &rest[..rest.len() - after.len()], line, fields: &fields };
+        match split {
+            Err(reason) => row.refuse(metric_count, reason, columns)?,
+            Ok(_) if is_damaged && row.text.contains(char::REPLACEMENT_CHARACTER) => row.refuse(metric_count, "invalid UTF-8", columns)?,
+            Ok(_) if matches!(fields.as_slice(), [only] if only.trim().is_empty()) => {}
+            Ok(_) => match row.time_ms(format, now_ms) {
+                Ok(timestamp_ms) => row.stage(format, timestamp_ms, arena_max, columns)?,
+                Err(reason) => row.refuse(metric_count, &reason, columns)?,
+            },
         }
-        line += rest[..rest.len() - after.len()].bytes().filter(|&byte| byte == b'\n').count();
+        line += row.text.bytes().filter(|&byte| byte == b'\n').count();
         rest = after;
     }
     Ok(())
 }
 
-/// One sample for each metric of the row.
-fn stage(fields: &[Cow<str>], format: &RowFormat, now_ms: i64, arena_max: usize, columns: &mut SampleColumns) -> Result<(), String> {
-    let field = |position: usize| fields.get(position).map(|field| &**field).ok_or_else(|| format!("column {} is missing", position + 1));
-    let mut timestamp_ms = now_ms;
-    for (position, column) in &format.columns {
-        let Column::Time(form) = column else { continue };
-        let text = field(*position)?.trim();
-        if !text.is_empty() {
-            timestamp_ms = form.read(text).ok_or_else(|| format!("column {}: {text:?} is not a time of its form", position + 1))?;
-        }
+struct Row<'a> {
+    text: &'a str,
+    line: usize,
+    fields: &'a [Cow<'a, str>],
+}
+
+impl Row<'_> {
+    fn refuse(&self, samples: usize, reason: &str, columns: &mut SampleColumns) -> Result<(), DecodeError> {
+        columns.refuse_malformed(samples, || format!("line {}: {reason}: {}", self.line, excerpt(self.text.trim_end().as_bytes())))
     }
-    for (position, column) in &format.columns {
-        let Column::Metric(name) = column else { continue };
-        let text = field(*position)?.trim();
-        if text.is_empty() {
-            continue;
-        }
-        let value = parse_sample_text(text).ok_or_else(|| format!("column {}: {text:?} is not a number", position + 1))?;
-        let mark = columns.arena_mark();
-        if mark > arena_max {
-            return Err("the labels of these rows, spelled out for each metric, are too large; send fewer rows at a time".to_string());
-        }
-        columns.push_pair(METRIC_NAME.as_bytes(), name.as_bytes());
+
+    /// Errs when a column is missing, or the time cannot be read.
+    fn time_ms(&self, format: &RowFormat, now_ms: i64) -> Result<i64, String> {
+        let mut timestamp_ms = now_ms;
         for (position, column) in &format.columns {
-            if let Column::Label(label) = column {
-                columns.push_pair(label.as_bytes(), field(*position)?.as_bytes());
+            let text = self.fields.get(*position).ok_or_else(|| format!("column {} is missing", position + 1))?.trim();
+            if let Column::Time(form) = column
+                && !text.is_empty()
+            {
+                let problem = || format!("column {}: {:?} is not a time of its form", position + 1, excerpt(text.as_bytes()));
+                timestamp_ms = form.read(text).ok_or_else(problem)?;
             }
         }
-        columns.begin_series_from_arena(mark).map_err(|error| error.to_string())?;
-        columns.push_sample(timestamp_ms, ordinary(value));
+        Ok(timestamp_ms)
     }
-    Ok(())
+
+    /// One sample for each metric of a row that has all columns.
+    fn stage(&self, format: &RowFormat, timestamp_ms: i64, arena_max: usize, columns: &mut SampleColumns) -> Result<(), DecodeError> {
+        for (position, name) in format.metrics() {
+            let text = self.fields[position].trim();
+            if text.is_empty() {
+                continue;
+            }
+            let Some(value) = parse_sample_text(text) else {
+                self.refuse(1, &format!("column {}: {:?} is not a number", position + 1, excerpt(text.as_bytes())), columns)?;
+                continue;
+            };
+            let mark = columns.arena_mark();
+            if mark > arena_max {
+                let reason = "the labels of these rows, spelled out for each metric, are too large; send fewer rows at a time";
+                return Err(DecodeError::Text { line: self.line, reason: reason.to_string() });
+            }
+            columns.push_pair(METRIC_NAME.as_bytes(), name.as_bytes());
+            for (position, column) in &format.columns {
+                if let Column::Label(label) = column {
+                    columns.push_pair(label.as_bytes(), self.fields[*position].as_bytes());
+                }
+            }
+            columns.begin_series_from_arena(mark)?;
+            columns.push_sample(timestamp_ms, ordinary(value));
+        }
+        Ok(())
+    }
 }
 
 /// Splits off the first row's fields; answers what follows its line break.
@@ -198,7 +233,17 @@ mod tests {
         let format = RowFormat::parse(format)?;
         let mut columns = SampleColumns::new();
         decode(text.as_bytes(), 1, &format, NOW, &mut columns).map_err(|error| error.to_string())?;
+        columns.refused.first().map_or(Ok(()), |refused| Err(refused.reason.clone()))?;
         Ok(staged_text(&columns, text.as_bytes()))
+    }
+
+    #[test]
+    fn good_values_are_staged_beside_bad_ones() {
+        let format = RowFormat::parse("1:label:x,2:metric:a,3:metric:b").expect("valid");
+        let mut columns = SampleColumns::new();
+        decode(b"host,a,b\np,1,n/a\n\xff,2,2\nq,3\n\"r\"r,4,4\ns,5,6", 1, &format, NOW, &mut columns).expect("few rows");
+        assert_eq!(columns.values, [1.0, 5.0, 6.0]);
+        assert_eq!(columns.refused.iter().map(|refused| refused.samples).sum::<usize>(), 9);
     }
 
     #[test]

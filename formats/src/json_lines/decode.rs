@@ -16,21 +16,35 @@ use storage::Histogram;
 use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 
 use crate::columns::SampleColumns;
-use crate::decode_error::DecodeError;
+use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, Labels};
 use crate::sample_text::{parse_histogram_text, parse_sample_text};
 
-/// Stages some lines; `first_line` is the number of the first one, for errors. After an error nothing that was staged may be used.
+/// Stages some lines; `first_line` is the number of the first one. Those that cannot be read are listed in `columns.refused`. Errs when
+/// there are too many lines.
 pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     for (position, line) in lines.split(|&byte| byte == b'\n').enumerate() {
         if line.trim_ascii().is_empty() {
             continue;
         }
+        let checkpoint = columns.checkpoint();
         let mut json = serde_json::Deserializer::from_slice(line);
-        let read = Line { columns: &mut *columns }.deserialize(&mut json).and_then(|()| json.end());
-        read.map_err(|error| DecodeError::Text { line: first_line + position, reason: error.to_string() })?;
+        if let Err(error) = (Line { columns: &mut *columns }).deserialize(&mut json).and_then(|()| json.end()) {
+            columns.roll_back(checkpoint);
+            let problem = || excerpt(error.to_string().as_bytes());
+            columns.refuse_malformed(sample_count(line), || format!("line {}: {}: {}", first_line + position, problem(), excerpt(line)))?;
+        }
     }
     Ok(())
+}
+
+/// Samples of a line that is refused; one where that cannot be told.
+fn sample_count(line: &[u8]) -> usize {
+    #[derive(serde::Deserialize)]
+    struct Counted {
+        values: Vec<IgnoredAny>,
+    }
+    serde_json::from_slice::<Counted>(line).map_or(1, |line| line.values.len().max(1))
 }
 
 /// Reads one line and stages it.
@@ -234,6 +248,7 @@ mod tests {
     fn staged(text: &str) -> Result<Vec<String>, String> {
         let mut columns = SampleColumns::new();
         decode(text.as_bytes(), 1, &mut columns).map_err(|error| error.to_string())?;
+        columns.refused.first().map_or(Ok(()), |refused| Err(refused.reason.clone()))?;
         Ok(staged_text(&columns, text.as_bytes()))
     }
 

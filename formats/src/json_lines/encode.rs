@@ -155,7 +155,9 @@ mod tests {
         }
         for wrong in ["histogram:0", "histogram:xy", "histogram:00ff"] {
             let line = format!(r#"{{"metric":{{"__name__":"h"}},"values":["{wrong}"],"timestamps":[1]}}"#);
-            assert!(decode(line.as_bytes(), 1, &mut SampleColumns::new()).is_err(), "{wrong}");
+            let mut columns = SampleColumns::new();
+            decode(line.as_bytes(), 1, &mut columns).expect("one line");
+            assert_eq!((columns.refused.len(), columns.sample_count()), (1, 0), "{wrong}");
         }
     }
 

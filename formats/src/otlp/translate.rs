@@ -21,7 +21,7 @@ use std::time::Duration;
 use storage::chunk::STALE_MARKER_BITS;
 use storage::{Metadata, MetricType};
 
-use crate::columns::{RefusedSeries, SampleColumns};
+use crate::columns::{RefusalCause, SampleColumns};
 use crate::decode_error::DecodeError;
 use crate::label_forms::METRIC_NAME;
 use crate::otlp::any_value::utf8;
@@ -253,7 +253,7 @@ impl<'a> Translation<'_, 'a> {
 
     fn refuse(&mut self, samples: usize, reason: &str) {
         let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
-        self.columns.refuse(RefusedSeries { position: self.points, samples, histograms: 0, reason });
+        self.columns.refuse(RefusalCause::Unsupported, samples, || reason);
     }
 
     fn point(&mut self, kind: DataKind, point: Cursor<'a>, context: &Context<'_, 'a>) -> Result<(), Fault> {

@@ -90,8 +90,12 @@ fn plain(mut labels: Vec<(String, String)>, samples: &[Sample], histograms: &[Hi
     (labels, all)
 }
 
-fn are_valid(histograms: &[Histogram]) -> bool {
-    histograms.iter().all(|histogram| meant(histogram).is_some())
+fn refused_count(columns: &SampleColumns) -> usize {
+    columns.refused.iter().map(|refused| refused.samples).sum()
+}
+
+fn valid_count(histograms: &[Histogram]) -> usize {
+    histograms.iter().filter_map(meant).count()
 }
 
 /// The labels of a staged series; those that break a rule come raw, so that they can be compared too.
@@ -117,9 +121,6 @@ fn check_v1(body: &[u8]) {
     };
     match outcome {
         Err(DecodeError::Protobuf { reason: "unsupported wire type", .. }) => {}
-        Err(DecodeError::Histogram { series, .. }) => {
-            assert!(!are_valid(&expected.timeseries[series].histograms), "a valid histogram is refused");
-        }
         Err(error) => panic!("prost reads what we refuse: {error}"),
         Ok(()) => {
             let series = expected.timeseries.iter();
@@ -128,7 +129,11 @@ fn check_v1(body: &[u8]) {
             assert_eq!(staged(&columns, body), plain);
             let exemplars: Vec<_> = series.clone().map(|series| series.exemplars.iter().map(exemplar_of_v1).collect()).collect();
             assert_exemplars(&columns, exemplars);
-            assert_eq!(columns.histogram_count(), series.map(|series| series.histograms.len()).sum::<usize>());
+            assert_eq!(columns.histogram_count(), series.clone().map(|series| valid_count(&series.histograms)).sum::<usize>());
+            assert_eq!(
+                columns.sample_count() + refused_count(&columns),
+                series.map(|one| one.samples.len() + one.histograms.len()).sum::<usize>()
+            );
             let named = expected.metadata.iter().filter(|metadata| !metadata.metric_family_name.is_empty());
             assert_eq!(columns.metadata, named.map(metadata_of_v1).collect::<Vec<_>>());
         }
@@ -184,8 +189,9 @@ fn check_v2(body: &[u8]) {
                 |series: &TimeSeriesV2| series.labels_refs.chunks(2).map(|pair| (symbol(&pair[0]), symbol(&pair[1]))).collect::<Vec<_>>();
             let plain: Vec<_> = good.iter().map(|series| plain(labels(series), &series.samples, &series.histograms)).collect();
             assert_eq!(staged(&columns, body), plain);
-            assert_eq!(columns.refused.len(), expected.timeseries.len() - good.len());
-            assert_eq!(columns.histogram_count(), good.iter().map(|series| series.histograms.len()).sum::<usize>());
+            let sent = expected.timeseries.iter().map(|series| series.samples.len() + series.histograms.len());
+            assert_eq!(columns.sample_count() + refused_count(&columns), sent.sum::<usize>());
+            assert_eq!(columns.histogram_count(), good.iter().map(|series| valid_count(&series.histograms)).sum::<usize>());
             let exemplars = |series: &&TimeSeriesV2| series.exemplars.iter().map(|sent| exemplar_of_v2(sent, symbols)).collect();
             assert_exemplars(&columns, good.iter().map(exemplars).collect());
         }
@@ -209,8 +215,7 @@ fn is_good(series: &TimeSeriesV2, symbols: usize) -> bool {
     series.labels_refs.len().is_multiple_of(2)
         && series.labels_refs.iter().all(known)
         && series.metadata.as_ref().is_none_or(metadata_known)
-        && are_valid(&series.histograms)
-        && !(series.samples.is_empty() && series.histograms.is_empty())
+        && series.samples.len() + valid_count(&series.histograms) > 0
 }
 
 /// A request of a sender that repeats its series: most have one sample of these years, and some labels end as a series with a sample does.
@@ -365,13 +370,13 @@ fn v2_refuses_series_one_by_one() {
     let body = RequestV2 { symbols, timeseries }.encode_to_vec();
     let mut columns = SampleColumns::new();
     v2::decode(&body, &mut columns).unwrap();
-    let reasons: Vec<_> = columns.refused.iter().map(|refused| (refused.position, refused.samples, refused.reason.as_str())).collect();
+    let reasons: Vec<_> = columns.refused.iter().map(|refused| (refused.samples, refused.reason.as_str())).collect();
     assert_eq!(
         reasons,
         [
-            (1, 2, "label reference 3 is outside of the symbol table of 3"),
-            (2, 1, "the number of label references must be even, got 1"),
-            (3, 0, "a series must contain at least one sample or histogram"),
+            (2, "series 1: label reference 3 is outside of the symbol table of 3"),
+            (1, "series 2: the number of label references must be even, got 1"),
+            (0, "series 3 (up): a series must contain at least one sample or histogram"),
         ]
     );
     assert_eq!((columns.series_count(), columns.sample_count()), (2, 4));
@@ -426,7 +431,7 @@ fn v2_refuses_a_series_of_endless_labels_alone() {
     let mut columns = SampleColumns::new();
     v2::decode(&body, &mut columns).unwrap();
     assert_eq!((columns.series_count(), columns.sample_count()), (0, 0));
-    assert_eq!(columns.refused[0].reason, "labels longer than 65536 bytes together");
+    assert!(columns.refused[0].reason.ends_with("labels longer than 65536 bytes together"));
     assert!(columns.capacity_bytes() < 1 << 20, "{} bytes", columns.capacity_bytes());
 }
 

@@ -16,8 +16,8 @@
 
 use storage::{Exemplar, Metadata, MetricType};
 
-use crate::columns::{KeyForm, SampleColumns};
-use crate::decode_error::DecodeError;
+use crate::columns::{KeyForm, RefusalCause, SampleColumns};
+use crate::decode_error::{DecodeError, excerpt};
 use crate::label_forms::protobuf_label;
 use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 use crate::remote_write::histogram;
@@ -42,7 +42,7 @@ const METRIC_NAME: u32 = tag(2, LENGTH);
 const HELP: u32 = tag(4, LENGTH);
 const UNIT: u32 = tag(5, LENGTH);
 
-/// Stages a whole request. After an error nothing that was staged may be used.
+/// Stages a whole request; histograms that break the rules are listed in `columns.refused`. After an error nothing that was staged may be used.
 pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
     decode_with(body, columns, parse_series)
 }
@@ -156,12 +156,29 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
             },
             HISTOGRAM => match histogram::parse(series.message()?)? {
                 Ok((timestamp_ms, histogram)) => columns.push_histogram(timestamp_ms, &histogram),
-                Err(reason) => return Err(DecodeError::Histogram { series: columns.series_count() - 1, reason }),
+                Err(reason) => refuse_histogram(whole, &reason, columns),
             },
             other => series.skip(other)?,
         }
     }
     if scattered { gather_labels(whole, columns) } else { Ok(()) }
+}
+
+/// Leaves out one histogram of the series begun last. `series` stands at the beginning of that.
+#[cold]
+fn refuse_histogram(mut series: Cursor, reason: &str, columns: &mut SampleColumns) {
+    columns.refuse(RefusalCause::InvalidValue, 1, || {
+        let mut name = &[][..];
+        while series.peek() == Some(LABEL as u8) && name.is_empty() {
+            series.step();
+            match series.message().and_then(protobuf_label) {
+                Ok((b"__name__", value)) => name = value,
+                Ok(_) => {}
+                Err(_) => break,
+            }
+        }
+        format!("a histogram of {}: {reason}", excerpt(name))
+    });
 }
 
 /// Fields that are absent are zero; the last of a repeated field counts. Remote write 2.0 has the same two fields.

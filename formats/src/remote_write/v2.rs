@@ -22,8 +22,8 @@ use std::collections::HashSet;
 use storage::exemplar::{HELP_BYTES_MAX, LABEL_CHARS_MAX};
 use storage::{Exemplar, Metadata, MetricType};
 
-use crate::columns::{RefusedSeries, SIDE_ENTRIES_MAX, SampleColumns, arena_bytes_max};
-use crate::decode_error::DecodeError;
+use crate::columns::{RefusalCause, SIDE_ENTRIES_MAX, SampleColumns, arena_bytes_max};
+use crate::decode_error::{DecodeError, excerpt};
 use crate::label_forms::{LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
 use crate::protobuf::{Cursor, LENGTH, VARINT, tag};
 use crate::remote_write::histogram;
@@ -88,12 +88,6 @@ fn find_symbols(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeEr
     Ok(())
 }
 
-/// How much of the columns stood before a series, so that it can be taken back.
-struct Before {
-    samples: usize,
-    histograms: usize,
-}
-
 /// What stands beside a series' samples; looked at when the series is known to be good.
 #[derive(Default)]
 struct Attached<'a> {
@@ -109,9 +103,9 @@ fn parse_series(
     staged: &mut StagedMetadata,
     columns: &mut SampleColumns,
 ) -> Result<(), DecodeError> {
-    let before = Before { samples: columns.sample_count(), histograms: columns.histogram_count() };
+    let first_sample = columns.sample_count();
     let mut attached = Attached::default();
-    let mut problem = None;
+    let (mut problem, mut invalid_histograms) = (None, None);
     columns.references.clear();
     while !series.is_empty() {
         check_decoded_bytes(columns.bytes())?;
@@ -127,7 +121,7 @@ fn parse_series(
             }
             HISTOGRAM => match histogram::parse(series.message()?)? {
                 Ok((timestamp_ms, histogram)) => columns.push_histogram(timestamp_ms, &histogram),
-                Err(reason) => problem = problem.or(Some(reason)),
+                Err(reason) => invalid_histograms.get_or_insert((0, reason)).0 += 1,
             },
             EXEMPLAR if attached.exemplars.len() < SIDE_ENTRIES_MAX => attached.exemplars.push(series.message()?),
             EXEMPLAR => attached.exemplars_left_out += series.message().map(|_| 1)?,
@@ -139,16 +133,23 @@ fn parse_series(
             other => series.skip(other)?,
         }
     }
-    let has_none = columns.sample_count() == before.samples;
+    if let Some((count, reason)) = &invalid_histograms {
+        refuse(body, columns, RefusalCause::InvalidValue, *count, position, reason);
+        if columns.sample_count() == first_sample {
+            return Ok(());
+        }
+    }
+    let has_none = columns.sample_count() == first_sample;
     let problem = check_labels(columns).or(problem).or_else(|| has_none.then(no_samples));
     match problem {
         None => {
             let mark = columns.arena_mark();
             copy_labels(body, columns)?;
-            columns.begin_series_behind(mark, before.samples)?;
+            columns.begin_series_behind(mark, first_sample)?;
         }
         Some(reason) => {
-            refuse(columns, &before, position, reason);
+            refuse(body, columns, RefusalCause::Malformed, columns.sample_count() - first_sample, position, &reason);
+            columns.rewind_samples(first_sample);
             return Ok(());
         }
     }
@@ -360,11 +361,13 @@ fn check_metadata(mut metadata: Cursor, symbols: usize) -> Result<Option<String>
     Ok(problem)
 }
 
-/// Takes back everything a series has staged.
+/// Notes samples of the series whose references were read last.
 #[cold]
-fn refuse(columns: &mut SampleColumns, before: &Before, position: usize, reason: String) {
-    let histograms = columns.histogram_count() - before.histograms;
-    let samples = columns.sample_count() - before.samples - histograms;
-    columns.refuse(RefusedSeries { position, samples, histograms, reason });
-    columns.rewind_samples(before.samples);
+fn refuse(body: &[u8], columns: &mut SampleColumns, cause: RefusalCause, samples: usize, position: usize, reason: &str) {
+    let named = columns.references.chunks_exact(2).find(|pair| symbol(body, columns, pair[0]) == Some(METRIC_NAME.as_bytes()));
+    let name = named.and_then(|pair| symbol(body, columns, pair[1]));
+    columns.refuse(cause, samples, || match name {
+        Some(name) => format!("series {position} ({}): {reason}", excerpt(name)),
+        None => format!("series {position}: {reason}"),
+    });
 }

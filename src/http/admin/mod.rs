@@ -8,3 +8,4 @@ pub mod self_metrics;
 pub mod cluster;
 pub mod tsdb;
 pub mod kv;
+pub mod refused_samples;

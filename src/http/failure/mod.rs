@@ -121,7 +121,6 @@ impl From<WriteFailure> for Failure {
     fn from(failure: WriteFailure) -> Failure {
         match failure {
             WriteFailure::Decode(error) => error.into(),
-            WriteFailure::Refused(_) => Failure::new(Kind::BadData, failure.to_string()),
             WriteFailure::Unavailable(reason) => Failure::new(Kind::Unavailable, reason),
             WriteFailure::Internal(reason) => Failure::new(Kind::Internal, reason),
         }

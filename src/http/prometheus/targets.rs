@@ -94,7 +94,7 @@ fn active(app: &App, job: &str, target: &Target, fates: &Fates) -> Value {
         }
         Fate::Scraped(outcome) => Health {
             is_up: Some(outcome.failure.is_none()),
-            last_error: outcome.failure.unwrap_or_default(),
+            last_error: outcome.failure.or(outcome.warning).unwrap_or_default(),
             last_scrape: Some(rfc3339(outcome.began_ms)),
             last_duration: outcome.duration,
         },

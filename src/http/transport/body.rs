@@ -12,12 +12,12 @@ use axum::http::request::Parts;
 use bytes::Bytes;
 use futures::StreamExt;
 
-use crate::fairness::Client;
 use crate::http::App;
 use crate::http::failure::{Failure, Kind};
 use crate::http::transport::paced_body::{TooSlow, too_slow};
 use crate::http::transport::read_budget::{HeldBytes, OverReadBudget};
 use crate::ingest::budget::{OverBudget, Reservation};
+use crate::ingest::origin::Origin;
 
 /// Smaller pieces of a body are copied together: each would keep a whole buffer of the connection alive.
 const KEPT_PIECE_BYTES_MIN: usize = 4 << 10;
@@ -97,7 +97,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Received {
 
 /// The body of a write of samples, not yet read. What is read of it counts against `ingest.bytes_in_flight_max` until this is dropped.
 pub struct Upload {
-    pub client: Client,
+    pub origin: Arc<Origin>,
     pieces: BodyDataStream,
     reservation: Reservation,
     timeout: Duration,
@@ -128,10 +128,10 @@ impl FromRequest<Arc<App>> for Upload {
     type Rejection = Failure;
 
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Upload, Failure> {
-        let client = request.extensions().get::<Client>().cloned();
-        let client = client.ok_or_else(|| Failure::new(Kind::Internal, "this route is not behind the gate"))?;
-        let reservation = app.writer.budget().reservation(client.clone());
-        Ok(Upload { client, pieces: request.into_body().into_data_stream(), reservation, timeout: app.settings.web.read_timeout })
+        let origin = request.extensions().get::<Arc<Origin>>().cloned();
+        let origin = origin.ok_or_else(|| Failure::new(Kind::Internal, "this route does not name its protocol"))?;
+        let reservation = app.writer.budget().reservation(origin.client.clone());
+        Ok(Upload { origin, pieces: request.into_body().into_data_stream(), reservation, timeout: app.settings.web.read_timeout })
     }
 }
 
@@ -168,6 +168,7 @@ async fn collect(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fairness::Client;
     use crate::http::transport::read_budget::ReadBudget;
 
     async fn read(body: Body, bytes_max: usize) -> Result<Received, Kind> {

@@ -1,13 +1,13 @@
 //! `POST /api/v1/import` and `/api/v1/import/csv`: exports, and data of other systems, into the store.
 //!
 //! Both may be of any length: a body passes through in blocks of whole lines, each written (and acknowledged by every shard) before
-//! the next is read, so memory is bounded and a slow cluster slows its sender. A block is written whole or refused whole; the blocks
-//! before it stay, and sending all again is harmless.
+//! the next is read, so memory is bounded and a slow cluster slows its sender. Lines that cannot be stored are named at the end.
+//! When a block fails, the blocks before it stay, and sending all again is harmless.
 
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use formats::columns::SampleColumns;
@@ -19,14 +19,16 @@ use formats::line_blocks::{Block, LineBlocks, Quotes};
 use formats::stream_decompression::StreamDecompressor;
 
 use crate::clock;
-use crate::fairness::Client;
 use crate::http::App;
 use crate::http::failure::Failure;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 use crate::http::transport::body::{BodyError, Upload};
 use crate::http::write::extra_labels::{Labels, extra_labels};
-use crate::http::write::request::{WHOLE, content_encoding};
+use crate::http::write::log_entries;
+use crate::http::write::request::{LAST_WINS, content_encoding};
+use crate::ingest::origin::Origin;
+use crate::ingest::write_report::WriteReport;
 
 const JSON_HINT: &str = "send lines of {\"metric\":{\"__name__\":\"up\"},\"values\":[1],\"timestamps\":[1700000000000]}";
 const CSV_HINT: &str = "send rows, and say what their columns hold: ?format=1:label:host,2:metric:load,3:time:unix_s";
@@ -38,7 +40,7 @@ const DECOMPRESSOR_BYTES: usize = 10 << 20;
 type DecodeBlock = Arc<dyn Fn(&[u8], usize, &mut SampleColumns) -> Result<(), DecodeError> + Send + Sync>;
 
 /// `POST /api/v1/import`
-pub async fn json(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, Response> {
+pub async fn json(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, Response> {
     let labels = extra_labels(&Params::from_query(uri.query().unwrap_or(""))).map_err(refused_early)?;
     let decode = Arc::new(json_lines::decode::decode);
     let format = Format { decode, labels, quotes: Quotes::MeanNothing, hint: JSON_HINT };
@@ -46,7 +48,7 @@ pub async fn json(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, bod
 }
 
 /// `POST /api/v1/import/csv?format=`
-pub async fn csv(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, Response> {
+pub async fn csv(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, Response> {
     let params = Params::from_query(uri.query().unwrap_or(""));
     let labels = extra_labels(&params).map_err(refused_early)?;
     let described = params.get("format").unwrap_or("");
@@ -75,14 +77,14 @@ struct Format {
 }
 
 /// Passes a body through, block by block. It ends when the client leaves: this future is dropped then.
-async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Format) -> Result<StatusCode, NativeFailure> {
+async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Format) -> Result<Response, NativeFailure> {
     let failed = |error: DecodeError| NativeFailure::of_write(error.into(), format.hint);
     let interrupted = |error: BodyError| NativeFailure::of_write(error.into(), "what came before is written; send all again");
     let encoding = Encoding::from_header(content_encoding(headers)).map_err(failed)?;
     let working_bytes = if encoding == Encoding::Identity { 0 } else { DECOMPRESSOR_BYTES };
     upload.hold(working_bytes).map_err(interrupted)?;
     let mut decompressor = StreamDecompressor::new(encoding).map_err(failed)?;
-    let mut lines = LineBlocks::new(format.quotes);
+    let (mut lines, mut report) = (LineBlocks::new(format.quotes), WriteReport::default());
     while let Some(piece) = upload.next_piece().await.map_err(interrupted)? {
         let mut rest = &piece[..];
         while !rest.is_empty() {
@@ -91,19 +93,19 @@ async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Form
             let taken = decompressor.step(rest, lines.pending()).map_err(failed)?;
             rest = &rest[taken..];
             while let Some(block) = lines.next_block().map_err(failed)? {
-                write_block(app, &upload.client, block, &format).await?;
+                report.extend(write_block(app, &upload.origin, block, &format).await?);
             }
             tokio::task::yield_now().await;
         }
     }
     decompressor.finish(lines.pending()).map_err(failed)?;
     if let Some(block) = lines.last_block() {
-        write_block(app, &upload.client, block, &format).await?;
+        report.extend(write_block(app, &upload.origin, block, &format).await?);
     }
-    Ok(StatusCode::NO_CONTENT)
+    Ok(log_entries::answer(&report, format.hint))
 }
 
-async fn write_block(app: &App, client: &Client, block: Block, format: &Format) -> Result<(), NativeFailure> {
+async fn write_block(app: &App, origin: &Arc<Origin>, block: Block, format: &Format) -> Result<WriteReport, NativeFailure> {
     let Block { first_line, bytes } = block;
     let (decode, labels) = (Arc::clone(&format.decode), format.labels.clone());
     let claimed_bytes = Some(bytes.len());
@@ -112,8 +114,8 @@ async fn write_block(app: &App, client: &Client, block: Block, format: &Format) 
         columns.set_labels(&body, &labels)?;
         Ok(body)
     };
-    match app.writer.write(client, Bytes::from(bytes), claimed_bytes, WHOLE, parse).await {
-        Ok(_) => Ok(()),
+    match app.writer.write(origin.into(), Bytes::from(bytes), claimed_bytes, LAST_WINS, parse).await {
+        Ok(report) => Ok(report),
         Err(failure) => {
             let mut failure = Failure::from(failure);
             if first_line > 1 {

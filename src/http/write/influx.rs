@@ -16,7 +16,7 @@ use crate::http::App;
 use crate::http::failure::{Failure, add_retry_after};
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
-use crate::http::write::request::{WHOLE, content_encoding, write};
+use crate::http::write::request::{LAST_WINS, content_encoding, write};
 use crate::ingest::write_report::WriteReport;
 use crate::version;
 
@@ -66,7 +66,10 @@ pub async fn write_v2(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap,
 
 async fn handle(app: &App, api: Api, uri: &Uri, headers: &HeaderMap, body: Upload) -> Response {
     match try_write(app, uri, headers, body).await {
-        Ok(_) => StatusCode::NO_CONTENT.into_response(),
+        Ok(report) => match report.partial_write(crate::ingest::refusals::is_error) {
+            Some(text) => api.failure(StatusCode::BAD_REQUEST, &text),
+            None => StatusCode::NO_CONTENT.into_response(),
+        },
         Err(failure) => api.failure(failure.kind.status(), &failure.text),
     }
 }
@@ -79,7 +82,7 @@ async fn try_write(app: &App, uri: &Uri, headers: &HeaderMap, body: Upload) -> R
     let database = params.get("db").unwrap_or("").to_string();
     let separator = app.settings.influx.separator.clone();
     let now_ms = clock::now_ms();
-    let written = write(app, content_encoding(headers), body, WHOLE, move |body, columns| {
+    let written = write(app, content_encoding(headers), body, LAST_WINS, move |body, columns| {
         influx::decode(&body, influx::Options { precision, database: &database, separator: &separator, now_ms }, columns)?;
         Ok(body)
     });

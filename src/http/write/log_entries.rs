@@ -1,20 +1,37 @@
-//! The header `X-Tern-Log` of acknowledged writes: the log entries that hold what was written, `SHARD/TERM/INDEX SHARD/TERM/INDEX …`.
+//! The headers of answers to writes, and the answer of Tern's own formats.
 //!
-//! With `/debug/log` a tester can read them back from every node. `X-Tern-Warning` names samples that queries will not count.
+//! `X-Tern-Log` names the log entries that hold what was written, `SHARD/TERM/INDEX SHARD/TERM/INDEX …`; with `/debug/log` a tester can
+//! read them back from every node. `X-Tern-Warning` names what is not stored although the answer is a success.
 
-use axum::http::HeaderValue;
-use axum::response::Response;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
 
+use crate::http::failure::native::NativeFailure;
+use crate::ingest::refusals::is_error;
 use crate::ingest::write_report::WriteReport;
 
 const HEADER: &str = "x-tern-log";
+/// Proxies refuse long headers.
+const WARNING_CHARS_MAX: usize = 1000;
+
+/// 204, or 400 with what is not stored; `hint` shows what a body looks like.
+pub fn answer(report: &WriteReport, hint: &str) -> Response {
+    let mut response = match report.partial_write(is_error) {
+        Some(text) => NativeFailure::bad_request(text, hint).into_response(),
+        None => StatusCode::NO_CONTENT.into_response(),
+    };
+    name(&mut response, report);
+    response
+}
 
 /// Adds the headers to an answer. A write of nothing has no entries.
 pub fn name(response: &mut Response, report: &WriteReport) {
     if let Some(value) = text(report).and_then(|text| HeaderValue::try_from(text).ok()) {
         response.headers_mut().insert(HEADER, value);
     }
-    if let Some(value) = report.warning().and_then(|text| HeaderValue::try_from(text).ok()) {
+    let Some(refused) = report.refusals.summary(|_| true).filter(|_| response.status().is_success()) else { return };
+    let printable = |letter: char| if letter.is_ascii_graphic() || letter == ' ' { letter } else { '?' };
+    if let Ok(value) = HeaderValue::try_from(refused.to_string().chars().take(WARNING_CHARS_MAX).map(printable).collect::<String>()) {
         response.headers_mut().insert("x-tern-warning", value);
     }
 }

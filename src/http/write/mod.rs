@@ -3,6 +3,7 @@
 //! Modules stand bottom-up: each imports only those above it.
 
 mod log_entries;
+pub mod origin;
 mod request;
 mod extra_labels;
 pub mod native;

@@ -17,11 +17,8 @@ use serde_json::json;
 use crate::http::App;
 use crate::http::failure::{Failure, add_retry_after};
 use crate::http::transport::body::Upload;
-use crate::http::write::request::{WHAT_CAN_BE, content_encoding, write};
+use crate::http::write::request::{FIRST_WINS, content_encoding, write};
 use crate::ingest::write_report::WriteReport;
-
-/// Reasons listed in an answer.
-const REASONS_MAX: usize = 10;
 
 /// How a request, and so its answer, is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +113,7 @@ pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap, body: Uplo
 async fn try_write(app: &App, form: Form, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Failure> {
     let translation = app.settings.otlp.clone();
     let lookback = app.settings.query.lookback;
-    let written = write(app, content_encoding(headers), body, WHAT_CAN_BE, move |body, columns| {
+    let written = write(app, content_encoding(headers), body, FIRST_WINS, move |body, columns| {
         let body = match form {
             Form::Protobuf => body,
             Form::Json => Bytes::from(otlp::json::to_protobuf(&body)?),
@@ -129,30 +126,12 @@ async fn try_write(app: &App, form: Form, headers: &HeaderMap, body: Upload) -> 
 }
 
 fn answer(form: Form, report: &WriteReport) -> Response {
-    let rejected = report.refusals.sample_count() as u64 + report.outcome.conflicts;
-    let message = reasons(report);
-    if message.is_empty() {
-        return form.success(None);
+    let Some(refused) = report.refusals.summary(|_| true) else { return form.success(None) };
+    if report.stored() == 0 && report.refusals.errors().is_some_and(|errors| errors.samples > 0) {
+        return form.failure(StatusCode::BAD_REQUEST, refused.reasons);
     }
-    if rejected > 0 && report.outcome.accepted + report.outcome.duplicates == 0 {
-        return form.failure(StatusCode::BAD_REQUEST, message);
-    }
-    let rejected_data_points = i64::try_from(rejected).unwrap_or(i64::MAX);
-    form.success(Some(Partial { rejected_data_points, error_message: message }))
-}
-
-/// Each different reason once.
-fn reasons(report: &WriteReport) -> String {
-    let mut reasons: Vec<&str> = Vec::new();
-    for refusal in report.refusals.listed() {
-        if reasons.len() < REASONS_MAX && !reasons.contains(&refusal.reason.as_str()) {
-            reasons.push(&refusal.reason);
-        }
-    }
-    if report.outcome.conflicts > 0 {
-        reasons.push(report.outcome.first_problem.as_deref().unwrap_or("duplicate sample for timestamp"));
-    }
-    reasons.join("; ")
+    let rejected_data_points = i64::try_from(refused.samples).unwrap_or(i64::MAX);
+    form.success(Some(Partial { rejected_data_points, error_message: refused.reasons }))
 }
 
 #[cfg(test)]
@@ -178,9 +157,10 @@ mod tests {
     #[tokio::test]
     async fn what_was_left_out_is_counted_and_named_once() {
         let mut refusals = Refusals::default();
-        for (series, samples, reason) in [(0, 0..2, "too old"), (1, 2..3, "no name"), (2, 3..6, "too old")] {
-            refusals.add(RefusalCause::Labels, series, samples, || reason.to_string());
+        for (series, samples, reason) in [(0, 2, "too old"), (1, 1, "no name"), (2, 3, "too old")] {
+            refusals.add(RefusalCause::InvalidLabels, series, samples, || reason.to_string());
         }
+        refusals.add(RefusalCause::Conflict, 0, 1, || "duplicate sample for timestamp".to_string());
         let outcome = PartOutcome { accepted: 1, conflicts: 1, ..PartOutcome::default() };
         let mut report = WriteReport { outcome, refusals, ..WriteReport::default() };
         let expected = "too old; no name; duplicate sample for timestamp";

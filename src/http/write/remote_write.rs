@@ -18,8 +18,8 @@ use crate::http::failure::Failure;
 use crate::http::failure::plain::PlainFailure;
 use crate::http::transport::body::Upload;
 use crate::http::write::log_entries;
-use crate::http::write::request::{WHAT_CAN_BE, write};
-use crate::ingest::refusals::RefusalCause;
+use crate::http::write::request::{FIRST_WINS, write};
+use crate::ingest::refusals::{RefusalCause, is_error};
 use crate::ingest::write_report::WriteReport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub async fn handle(State(app): State<Arc<App>>, headers: HeaderMap, body: Uploa
 
 async fn write_as(app: &App, version: Version, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Response> {
     let encoding = encoding_of(headers).map_err(|text| (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response())?;
-    let written = write(app, encoding, body, WHAT_CAN_BE, move |body, columns| {
+    let written = write(app, encoding, body, FIRST_WINS, move |body, columns| {
         version.decode(&body, columns)?;
         Ok(body)
     });
@@ -106,16 +106,13 @@ fn encoding_of(headers: &HeaderMap) -> Result<&'static str, String> {
 }
 
 fn answer(version: Version, report: &WriteReport) -> (Response, Written) {
-    let stored = report.outcome.accepted + report.outcome.duplicates;
+    let stored = report.stored();
     // The shards do not say which of the samples conflicted; without conflicts this is exact.
     let histograms = report.histograms.min(stored);
     let written = Written { samples: stored - histograms, histograms, exemplars: report.outcome.exemplars };
-    // Senders of 1.0 expect that series with bad labels are left out in silence, as Prometheus does it.
-    let mut reasons = report.refusals.in_words(|cause| version == Version::Two || cause != RefusalCause::Labels);
-    if report.outcome.conflicts > 0 {
-        let first = report.outcome.first_problem.as_deref().unwrap_or("duplicate sample for timestamp");
-        reasons.push(format!("{} samples conflict with stored ones, first: {first}", report.outcome.conflicts));
-    }
+    // Senders of 1.0 expect a success beside series with bad labels, as from Prometheus; `X-Tern-Warning` names them.
+    let is_told = |cause| is_error(cause) && (version == Version::Two || cause != RefusalCause::InvalidLabels);
+    let mut reasons = Vec::from_iter(report.partial_write(is_error).filter(|_| report.refusals.summary(is_told).is_some()));
     if version == Version::Two && report.outcome.exemplars_out_of_order > 0 {
         reasons.push(format!("{} exemplars out of order", report.outcome.exemplars_out_of_order));
     }
@@ -175,21 +172,21 @@ mod tests {
         let mut report = reported(PartOutcome { accepted: 2, duplicates: 1, ..PartOutcome::default() });
         let (response, written) = answer(Version::One, &report);
         assert_eq!((response.status().as_u16(), written.samples), (204, 3));
-        report.outcome.conflicts = 1;
+        report.refusals.add(RefusalCause::Conflict, 0, 1, || "duplicate sample".to_string());
         assert_eq!(answer(Version::One, &report).0.status(), 400);
     }
 
     #[test]
     fn what_was_left_out_is_told_as_the_version_tells_it() {
         let mut refusals = Refusals::default();
-        refusals.add(RefusalCause::Labels, 0, 0..1, || "no name".to_string());
+        refusals.add(RefusalCause::InvalidLabels, 0, 1, || "no name".to_string());
         let report = |refusals: &Refusals| WriteReport {
             refusals: refusals.clone(),
             ..reported(PartOutcome { accepted: 1, ..PartOutcome::default() })
         };
         assert_eq!(answer(Version::One, &report(&refusals)).0.status(), 204, "as Prometheus does it");
         assert_eq!(answer(Version::Two, &report(&refusals)).0.status(), 400);
-        refusals.add(RefusalCause::Bounds, 1, 1..2, || "in the future".to_string());
+        refusals.add(RefusalCause::TooFarInFuture, 1, 1, || "in the future".to_string());
         assert_eq!(answer(Version::One, &report(&refusals)).0.status(), 400);
     }
 

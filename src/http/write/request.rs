@@ -10,16 +10,14 @@ use storage::batch::ConflictPolicy;
 use crate::http::App;
 use crate::http::failure::Failure;
 use crate::http::transport::body::Upload;
-use crate::ingest::refusals::Tolerance;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::WriteRules;
 
-/// A request is written whole or refused whole; the newest write of a sample counts.
-pub const WHOLE: WriteRules = WriteRules { tolerance: Tolerance::Nothing, conflicts: ConflictPolicy::LastWriteWins, has_pairs: true };
+/// The newest write of a sample counts.
+pub const LAST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: true, has_pairs: true };
 
-/// What can be stored is, also beside a sample with a wrong time; another value at a known time is not.
-pub const WHAT_CAN_BE: WriteRules =
-    WriteRules { tolerance: Tolerance::LabelsAndBounds, conflicts: ConflictPolicy::Reject, has_pairs: true };
+/// Another value at a known time is refused.
+pub const FIRST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, has_pairs: true };
 
 /// A compressed body up to this size is uncompressed where it arrived if it stays small: a hop to another thread would cost more, and
 /// there it would wait behind large ones.
@@ -38,7 +36,7 @@ where
     let decompressed_max = settings.decompressed_bytes;
     let parse =
         move |body: Bytes, columns: &mut SampleColumns| decode(compression::decompress(&encoding, body, decompressed_max)?, columns);
-    Ok(app.writer.write(&upload.client, body, claimed_bytes, rules, parse).await?)
+    Ok(app.writer.write((&upload.origin).into(), body, claimed_bytes, rules, parse).await?)
 }
 
 /// The body with its encoding, which is none when it was uncompressed here.

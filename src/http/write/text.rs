@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, Uri, header};
+use axum::response::Response;
 use formats::url_labels::grouping_labels;
 use scraping::exposition::protocol::format_of_answer;
 use scraping::exposition::{Format, ScrapeProtocol};
@@ -14,7 +15,8 @@ use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
 use crate::http::write::extra_labels::{Labels, extra_labels, refused_address};
-use crate::http::write::request::{WHOLE, content_encoding, write};
+use crate::http::write::log_entries;
+use crate::http::write::request::{LAST_WINS, content_encoding, write};
 use crate::ingest::text_import;
 
 const HINT: &str = "send lines of the Prometheus text format: http_requests{service=\"auth\"} 1 1700000000000";
@@ -22,14 +24,14 @@ const HINT: &str = "send lines of the Prometheus text format: http_requests{serv
 const PUSH_PREFIX: &str = "/api/v1/import/prometheus/";
 
 /// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics by its content type.
-pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, NativeFailure> {
+pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, NativeFailure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
     let labels = extra_labels(&params)?;
     write_text(&app, &headers, body, &params, labels).await
 }
 
 /// `POST`, `PUT /api/v1/import/prometheus/metrics/job/JOB/…`: as a push gateway takes it. The path's labels win.
-pub async fn pushed(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, NativeFailure> {
+pub async fn pushed(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, NativeFailure> {
     // The path as it was sent: an encoded slash belongs to a value.
     let path = uri.path().strip_prefix(PUSH_PREFIX).unwrap_or("").trim_end_matches('/');
     let decoded = path.split('/').map(|part| percent_encoding::percent_decode_str(part).decode_utf8().map(|part| part.into_owned()));
@@ -41,7 +43,7 @@ pub async fn pushed(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, b
     write_text(&app, &headers, body, &params, labels).await
 }
 
-async fn write_text(app: &App, headers: &HeaderMap, body: Upload, params: &Params, labels: Labels) -> Result<StatusCode, NativeFailure> {
+async fn write_text(app: &App, headers: &HeaderMap, body: Upload, params: &Params, labels: Labels) -> Result<Response, NativeFailure> {
     let now_ms = match params.get("timestamp") {
         Some(text) => text.parse().map_err(|_| NativeFailure::bad_request(format!("timestamp {text:?} is not milliseconds"), HINT))?,
         None => clock::now_ms(),
@@ -51,11 +53,11 @@ async fn write_text(app: &App, headers: &HeaderMap, body: Upload, params: &Param
         Ok(Format::OpenMetrics) => Format::OpenMetrics,
         _ => Format::Text,
     };
-    let written = write(app, content_encoding(headers), body, WHOLE, move |body, columns| {
+    let written = write(app, content_encoding(headers), body, LAST_WINS, move |body, columns| {
         text_import::decode(format, &body, now_ms, columns)?;
         columns.set_labels(&body, &labels)?;
         Ok(body)
     });
-    written.await.map_err(|failure| NativeFailure::of_write(failure, HINT))?;
-    Ok(StatusCode::NO_CONTENT)
+    let report = written.await.map_err(|failure| NativeFailure::of_write(failure, HINT))?;
+    Ok(log_entries::answer(&report, HINT))
 }

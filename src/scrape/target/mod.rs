@@ -4,6 +4,7 @@
 
 pub mod keys;
 pub mod staging;
+mod left_out;
 pub mod outbox;
 pub mod contact;
 pub mod request;

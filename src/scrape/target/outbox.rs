@@ -11,12 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use formats::columns::SampleColumns;
 use parking_lot::Mutex;
-use raft::RateLimitedLog;
 use storage::batch::ConflictPolicy;
 
 use super::staging::{WRITE_WEIGHT, weight};
-use crate::fairness::{Client, FairBudget, Lease};
-use crate::ingest::refusals::Tolerance;
+use crate::fairness::{FairBudget, Lease};
+use crate::ingest::origin::{Origin, Origins};
+use crate::ingest::refusal_log::RefusalLog;
+use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{WriteRules, Writer};
 use crate::scrape::metrics::ScrapeMetrics;
@@ -27,10 +28,15 @@ const GATHERED: Duration = Duration::from_millis(400);
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The first value of a time stays; what cannot be stored is left out.
-const SAMPLES: WriteRules = WriteRules { tolerance: Tolerance::LabelsAndBounds, conflicts: ConflictPolicy::Reject, has_pairs: false };
+/// The first value of a time stays. Another one comes from the node that had the target before, and is no loss.
+const SAMPLES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: false, has_pairs: false };
+/// Where the target gives the times, another value at a known time is its own.
+const TIMESTAMPED: WriteRules = WriteRules { reports_conflicts: true, ..SAMPLES };
 /// Never within a series that goes on.
-const MARKERS: WriteRules = WriteRules { tolerance: Tolerance::LabelsAndBounds, conflicts: ConflictPolicy::OnlyNewest, has_pairs: false };
+const MARKERS: WriteRules = WriteRules { conflicts: ConflictPolicy::OnlyNewest, ..SAMPLES };
+
+/// Columns, and whose they are; nobody's for stale markers, which are no loss when they are refused.
+type Part = (Arc<SampleColumns>, Option<Arc<Origin>>);
 
 /// One a node.
 pub struct Outbox {
@@ -38,7 +44,6 @@ pub struct Outbox {
     /// Bounds what targets answer and what waits here, together.
     budget: Arc<FairBudget>,
     metrics: Arc<ScrapeMetrics>,
-    complaints: RateLimitedLog,
     gathered: Mutex<Gathered>,
     /// Writes that wait for a shard.
     retrying: AtomicUsize,
@@ -46,6 +51,9 @@ pub struct Outbox {
 
 /// What one scrape of one target has to write.
 pub struct Parcel {
+    pub origin: Arc<Origin>,
+    /// Whether the target gave the times of samples. Such a scrape is written by itself, for shards do not tell whose samples conflict.
+    pub has_timestamps: bool,
     /// The scraper's own series come first.
     pub samples: Vec<SampleColumns>,
     /// They are written behind the samples, for these tell which series go on: an old marker that came first would cut one of them.
@@ -66,21 +74,24 @@ impl Parcel {
         self.samples.iter().chain(&self.markers)
     }
 
-    /// Holds memory for what it has, and for `more` bytes. Where there is no room, only the scraper's own series stay.
-    fn hold(&mut self, more: usize) -> Result<(), String> {
+    /// Holds memory for what it has, and for `more` bytes. Where there is no room, only the scraper's own series stay; the error
+    /// has the number of samples that are lost.
+    fn hold(&mut self, more: usize) -> Result<(), (usize, String)> {
         let Err(refusal) = self.held.resize(more + self.columns().map(SampleColumns::bytes).sum::<usize>()) else { return Ok(()) };
+        let count = |samples: &[SampleColumns]| samples.iter().map(SampleColumns::sample_count).sum::<usize>();
+        let before = count(&self.samples);
         self.samples.truncate(1);
         self.markers.clear();
         if self.held.resize(self.columns().map(SampleColumns::bytes).sum()).is_err() {
             self.samples.clear();
         }
-        Err(refusal.to_string())
+        Err((before - count(&self.samples), refusal.to_string()))
     }
 }
 
 impl Outbox {
     pub fn new(writer: Arc<Writer>, budget: Arc<FairBudget>, metrics: Arc<ScrapeMetrics>) -> Outbox {
-        Outbox { writer, budget, metrics, complaints: RateLimitedLog::default(), gathered: Mutex::default(), retrying: AtomicUsize::new(0) }
+        Outbox { writer, budget, metrics, gathered: Mutex::default(), retrying: AtomicUsize::new(0) }
     }
 
     pub fn budget(&self) -> &Arc<FairBudget> {
@@ -104,11 +115,11 @@ impl Outbox {
     }
 
     fn gather(self: &Arc<Self>, mut parcel: Parcel, pause: Duration) {
-        if let Err(cause) = parcel.hold(0) {
-            self.lose(&cause);
+        if let Err((samples, reason)) = parcel.hold(0) {
+            self.lose(&parcel.origin, samples, &reason);
         }
         let (outbox, own_weight) = (Arc::clone(self), parcel.columns().map(weight).sum::<usize>());
-        if own_weight >= WRITE_WEIGHT {
+        if own_weight >= WRITE_WEIGHT || parcel.has_timestamps {
             tokio::spawn(async move { outbox.deliver_alone(parcel).await });
             return;
         }
@@ -143,38 +154,44 @@ impl Outbox {
     }
 
     async fn deliver_alone(&self, parcel: Parcel) {
+        let rules = if parcel.has_timestamps { TIMESTAMPED } else { SAMPLES };
         let (samples, markers, _held) = self.open(vec![parcel]);
-        self.write_each(&samples, SAMPLES).await;
+        let (own, exposed) = samples.split_at(samples.len().min(1));
+        self.write_each(own, SAMPLES).await;
+        self.write_each(exposed, rules).await;
         self.write_each(&markers, MARKERS).await;
     }
 
     /// The samples, markers and leases of parcels.
-    fn open(&self, parcels: Vec<Parcel>) -> (Vec<Arc<SampleColumns>>, Vec<Arc<SampleColumns>>, Vec<Lease>) {
+    fn open(&self, parcels: Vec<Parcel>) -> (Vec<Part>, Vec<Part>, Vec<Lease>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
         for mut parcel in parcels {
             // While it waits, its target may go on to other series, and then the labels are kept for this parcel alone.
             if self.is_backed_up()
-                && let Err(cause) = parcel.hold(parcel.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0))
+                && let Err((samples, reason)) = parcel.hold(parcel.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0))
             {
-                self.lose(&cause);
+                self.lose(&parcel.origin, samples, &reason);
             }
-            samples.extend(parcel.samples.into_iter().map(Arc::new));
-            markers.extend(parcel.markers.into_iter().map(Arc::new));
+            samples.extend(parcel.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&parcel.origin)))));
+            markers.extend(parcel.markers.into_iter().map(|columns| (Arc::new(columns), None)));
             held.push(parcel.held);
         }
         (samples, markers, held)
     }
 
-    async fn write_each(&self, columns: &[Arc<SampleColumns>], rules: WriteRules) {
+    async fn write_each(&self, columns: &[Part], rules: WriteRules) {
         for one in columns.chunks(1) {
-            if let Err(error) = self.write(one, rules).await {
-                self.lose(&error.to_string());
+            match (self.write(one, rules).await, &one[0]) {
+                // The writer has recorded it.
+                (Err(WriteFailure::Decode(_)), _) => self.metrics.scrapes_lost.add(1),
+                (Err(error), (columns, Some(origin))) => self.lose(origin, columns.sample_count(), &error.to_string()),
+                _ => {}
             }
         }
     }
 
     /// One write, which is tried until shards answer. Errs when it is refused for good.
-    async fn write(&self, columns: &[Arc<SampleColumns>], rules: WriteRules) -> Result<(), WriteFailure> {
+    async fn write(&self, columns: &[Part], rules: WriteRules) -> Result<(), WriteFailure> {
         let mut written = self.try_write(columns, rules).await;
         if !matches!(written, Err(WriteFailure::Unavailable(_))) {
             return written;
@@ -191,23 +208,33 @@ impl Outbox {
         written
     }
 
-    async fn try_write(&self, columns: &[Arc<SampleColumns>], rules: WriteRules) -> Result<(), WriteFailure> {
+    async fn try_write(&self, columns: &[Part], rules: WriteRules) -> Result<(), WriteFailure> {
         if columns.is_empty() {
             return Ok(());
         }
-        let (bytes, columns) = (columns.iter().map(|columns| weight(columns)).sum(), columns.to_vec());
+        let (mut origins, mut series) = (Origins::default(), 0);
+        for (columns, origin) in columns {
+            origin.iter().for_each(|origin| origins.push(origin, series));
+            series += columns.series_count();
+        }
+        let (bytes, columns) = (columns.iter().map(|(columns, _)| weight(columns)).sum(), columns.to_vec());
         let parse = move |body: Bytes, into: &mut SampleColumns| {
-            columns.iter().try_for_each(|columns| into.append(columns))?;
+            columns.iter().try_for_each(|(columns, _)| into.append(columns))?;
             Ok(body)
         };
-        self.writer.write(&Client::Node, Bytes::new(), Some(bytes), rules, parse).await.map(drop)
+        self.writer.write(origins, Bytes::new(), Some(bytes), rules, parse).await.map(drop)
     }
 
-    /// Counts a scrape whose samples are not kept.
-    pub fn lose(&self, cause: &str) {
+    pub fn refusals(&self) -> &RefusalLog {
+        self.writer.refusals()
+    }
+
+    /// Records a scrape that this node has no memory for, or cannot write. `samples` is 0 where they were not counted.
+    pub fn lose(&self, origin: &Origin, samples: usize, reason: &str) {
         self.metrics.scrapes_lost.add(1);
-        if self.complaints.is_due() {
-            tracing::warn!(cause, "samples of a scrape are lost");
+        match samples {
+            0 => self.refusals().record_request(origin, RefusalCause::TooLarge, reason),
+            _ => self.refusals().record_samples(origin, RefusalCause::TooLarge, samples as u64, reason),
         }
     }
 }

@@ -64,11 +64,14 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
         }
     };
     let (exposed, own) = batch.floats.split_at(batch.floats.len() - batch.own_floats);
-    for floats in [own, exposed] {
+    for (floats, is_own) in [(own, true), (exposed, false)] {
         writes.close();
         for &(series, time_ms, value) in floats {
             let columns = writes.next();
             keys.begin(series, columns)?;
+            if is_own {
+                columns.exempt_from_limits();
+            }
             columns.push_sample(time_ms, value);
             take_exemplars(series, columns);
         }
@@ -117,6 +120,7 @@ mod tests {
             exemplars: vec![(a, exemplar)],
             stale: vec![(h, true), (a, false)],
             stale_at_ms: 7,
+            ..Batch::default()
         };
         let family = Metadata { metric: "a".to_owned(), metric_type: MetricType::Gauge, ..Metadata::default() };
         let columns = samples(&batch, &keys, &[family]).expect("few").remove(0);

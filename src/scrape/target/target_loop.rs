@@ -12,12 +12,14 @@ use tokio::sync::watch;
 use super::contact::Contact;
 use super::failure_log;
 use super::keys::SeriesKeys;
+use super::left_out;
 use super::outbox::{Outbox, Parcel};
 use super::request::{Job, NoAnswer, Packed};
 use super::second_opinion::{SecondOpinion, is_silence};
 use super::staging;
 use crate::clock;
-use crate::fairness::{Lease, NoRoom, Share};
+use crate::fairness::{Client, Lease, NoRoom, Share};
+use crate::ingest::origin::{Origin, Protocol};
 use crate::scrape::metrics::ScrapeMetrics;
 use formats::columns::SampleColumns;
 
@@ -59,6 +61,8 @@ pub struct Assignment {
 pub struct Outcome {
     /// None: it succeeded.
     pub failure: Option<String>,
+    /// What is not stored of its latest scrapes.
+    pub warning: Option<String>,
     pub began_ms: i64,
     pub duration: Duration,
 }
@@ -66,6 +70,9 @@ pub struct Outcome {
 /// One target of this node.
 pub struct TargetLoop {
     around: Arc<Surroundings>,
+    origin: Arc<Origin>,
+    /// A refusal is shown as the target's warning for so long: the last scrape may not be written yet.
+    warns_for: Duration,
     /// Of the memory of all scrapes.
     share: Arc<Share>,
     outcome: Mutex<Option<Outcome>>,
@@ -101,7 +108,10 @@ impl TargetLoop {
             metadata_sent: 0,
             scrapes_since: 0,
         };
+        let name = format!("{} of job {}", first.target.url, first.job.config.job_name);
         TargetLoop {
+            origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
+            warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
             share: around.outbox.budget().share(),
             around,
             outcome: Mutex::default(),
@@ -112,7 +122,7 @@ impl TargetLoop {
 
     /// None before the first scrape.
     pub fn outcome(&self) -> Option<Outcome> {
-        self.outcome.lock().clone()
+        Some(Outcome { warning: self.origin.last_refusal(self.warns_for), ..self.outcome.lock().clone()? })
     }
 
     /// What the target says about its metrics, of those that `is_wanted` chooses.
@@ -187,7 +197,7 @@ impl TargetLoop {
         let is_silent = is_silence(&answer);
         let digest = match self.digest_where_it_fits(assignment, time_ms, began, answer, held).await {
             Ok(digest) => digest,
-            Err(cause) => return outbox.lose(&cause),
+            Err(cause) => return outbox.lose(&self.origin, 0, &cause),
         };
         let failure = digest.report.failure.as_ref().map(ToString::to_string);
         metrics.scraped(&digest.report);
@@ -195,9 +205,9 @@ impl TargetLoop {
             failure_log::write(&assignment.job.config, &assignment.target.url, failure, began_ms);
         }
         let has_failed = failure.is_some();
-        *self.outcome.lock() = Some(Outcome { failure, began_ms, duration: began.elapsed() });
+        *self.outcome.lock() = Some(Outcome { failure, warning: None, began_ms, duration: began.elapsed() });
         if let Some(no_room) = digest.no_room {
-            outbox.lose(&no_room.to_string());
+            metrics.scrapes_lost.add(1);
             // When others or waiting samples have filled the memory, that says nothing about this target.
             let is_at_fault = no_room.is_large() && !outbox.is_backed_up();
             return self.tell(digest, true, was_in_touch && is_at_fault, orders);
@@ -283,6 +293,11 @@ impl TargetLoop {
         if is_redirected {
             report.failure = report.failure.map(Failure::without_quotes);
         }
+        left_out::record(self.around.outbox.refusals(), &self.origin, &report, &batch, keys);
+        if report.failure.is_some() {
+            // The failure itself is shown, and only until a scrape succeeds.
+            self.origin.forget_refusal();
+        }
         *scrapes_since += 1;
         let is_told = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
         let metadata = if is_told { &[][..] } else { state.metadata() };
@@ -292,7 +307,8 @@ impl TargetLoop {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
-        Ok(Digest { report, parcel: Parcel { samples, markers, held }, no_room })
+        let parcel = Parcel { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held };
+        Ok(Digest { report, parcel, no_room })
     }
 
     /// The target has left its list. After two more moments and a tenth of an interval its series end, with the time of the first of them,
@@ -317,8 +333,11 @@ impl TargetLoop {
         let mut batch = Batch::default();
         state.end(first_ms, &mut batch);
         match staging::stale_markers(&batch, keys) {
-            Ok(markers) => self.around.outbox.send(Parcel { samples: Vec::new(), markers, held: self.share.lease() }),
-            Err(error) => self.around.outbox.lose(&error.to_string()),
+            Ok(markers) => {
+                let origin = Arc::clone(&self.origin);
+                self.around.outbox.send(Parcel { origin, has_timestamps: false, samples: Vec::new(), markers, held: self.share.lease() })
+            }
+            Err(error) => self.around.outbox.lose(&self.origin, 0, &error.to_string()),
         }
         true
     }

@@ -70,8 +70,8 @@ pub(crate) struct Tally {
     pub conflicts: u64,
     /// Samples whose series does not exist.
     pub unknown_series: u64,
-    /// The first sample refused because of a conflict: (series, time).
-    pub first_conflict: Option<(SeriesId, i64)>,
+    /// The first sample refused because of a conflict: (series, time, bits of the value).
+    pub first_conflict: Option<(SeriesId, i64, u64)>,
     /// The first series that does not exist.
     pub first_unknown: Option<SeriesId>,
     /// Positions of the samples that were not accepted.
@@ -400,7 +400,7 @@ fn append_run(
             Fate::Duplicate => tally.duplicates += 1,
             Fate::Conflict => {
                 tally.conflicts += 1;
-                tally.first_conflict.get_or_insert((target, timestamp_ms));
+                tally.first_conflict.get_or_insert((target, timestamp_ms, bits));
             }
             Fate::Removed => tally.add_unknown(target),
             Fate::Unknown => {}

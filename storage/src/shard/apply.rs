@@ -11,11 +11,15 @@ use crate::error::Error;
 use crate::exemplars::{ExemplarBatch, ExemplarsAndMetadata};
 use crate::fault::{Result, StorageError};
 use crate::head::{SealedValues, Tally};
+use crate::histogram;
 use crate::labels::{HashKey, SeriesId};
 use crate::shard::applied::journal::Skipped;
 use crate::shard::applied::{AppliedState, RollUpOrder};
 use crate::shard::filters::Filter;
 use crate::shard::state::ShardState;
+
+/// Labels of a series are shown in a message until their text has this length.
+const DESCRIPTION_BYTES_MAX: usize = 300;
 
 /// What became of one batch of an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -143,7 +147,9 @@ impl ShardState {
         }
         let of_exemplars = reader.exemplars().iter().map(|(target, _)| series_of(*target, &scratch.numbers));
         applied.removals.keep(scratch.columns.targets.iter().chain(&scratch.numbers).copied().chain(of_exemplars));
-        let mut outcome = outcome(&self.append(&reader, applied, scratch)?, new_series);
+        let tally = self.append(&reader, applied, scratch)?;
+        let mut outcome = outcome(&tally, new_series);
+        outcome.first_problem = outcome.first_problem.or_else(|| tally.first_conflict.map(|first| self.describe_conflict(first)));
         if let Some(first_ms) = first_ms {
             outcome.downsampled = self.count_downsampled(&scratch.columns, first_ms)?;
             if outcome.accepted > 0 {
@@ -157,6 +163,21 @@ impl ShardState {
         }
         scratch.commands.extend(reader.command().cloned());
         Ok(outcome)
+    }
+
+    /// Names a sample that was refused because its series has another value at its time.
+    fn describe_conflict(&self, (series, time_ms, value_bits): (SeriesId, i64, u64)) -> String {
+        let (mut metric, mut labels) = (String::new(), String::new());
+        for (name, value) in self.series.index().labels_iter(series).into_iter().flatten() {
+            match &**name {
+                "__name__" => metric = format!("{value:.200}"),
+                _ if labels.len() > DESCRIPTION_BYTES_MAX => {}
+                _ => labels += &format!("{}{name:.100}={:?}", if labels.is_empty() { "" } else { ", " }, format!("{value:.100}")),
+            }
+        }
+        let value =
+            if histogram::is_marker(value_bits) { "(a histogram)".to_string() } else { format!("{:?}", f64::from_bits(value_bits)) };
+        format!("duplicate sample for timestamp {time_ms}: {metric}{{{labels}}} {value} is refused, the series has another value there")
     }
 
     /// Stores the decoded samples, and notes which of them were skipped.
@@ -245,7 +266,6 @@ fn malformed(error: Error) -> Result<PartOutcome> {
 }
 
 fn outcome(tally: &Tally, new_series: u64) -> PartOutcome {
-    let conflict = tally.first_conflict.map(|(series, time)| format!("series {series} has another value at {time} already"));
     let unknown = tally.first_unknown.map(|series| format!("there is no series {series}"));
     PartOutcome {
         accepted: tally.accepted,
@@ -256,6 +276,6 @@ fn outcome(tally: &Tally, new_series: u64) -> PartOutcome {
         new_series,
         exemplars: 0,
         exemplars_out_of_order: 0,
-        first_problem: unknown.or(conflict),
+        first_problem: unknown,
     }
 }

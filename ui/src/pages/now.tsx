@@ -16,6 +16,7 @@ import {valueText} from '../parts/unit.ts'
 import {Browser} from '../query/browser.tsx'
 import {recent} from '../query/saved.ts'
 import {FirstSamples} from './first-samples.tsx'
+import {Refused, useRefusals} from './refused.tsx'
 
 const HOUR_MS = 3600e3
 
@@ -27,6 +28,7 @@ export function Now() {
   const [episodes, setEpisodes] = useState<Episode[]>([])
   const [wasEmpty, setWasEmpty] = useState(false)
   useAlerting()
+  const refusals = useRefusals()
   const targets = useTargets(30_000)?.filter(target => passes(target.labels)) ?? null
   const look = () => {
     ask<{headStats: {numSeries: number}}>('api/v1/status/tsdb', {limit: 1}).then(answer => setSeries(answer.data.headStats.numSeries), () => {})
@@ -34,7 +36,8 @@ export function Now() {
   }
   useEffect(look, [])
   useEffect(() => { history([], Date.now() - HOUR_MS).then(setEpisodes, () => {}) }, [changes.value])
-  if (series === 0) return <FirstSamples onSamples={() => { setWasEmpty(true); look() }} />
+  // A cluster may be only the alert manager of other servers.
+  if (series === 0 && !alerting.value?.alerts.length) return <><Refused refusals={refusals} /><FirstSamples onSamples={() => { setWasEmpty(true); look() }} /></>
   const firing = alerting.value?.alerts.filter(alert => alert.state === 'firing' && passes(alert.labels)) ?? null
   const taken = alerting.value?.alerts.filter(alert => alert.state === 'acknowledged' && passes(alert.labels)) ?? []
   const failing = alerting.value?.groups.flatMap(group => group.rules).filter(rule => rule.health === 'err') ?? []
@@ -53,6 +56,7 @@ export function Now() {
     {failing.length > 0 && <section class="panel"><h2><a href={to('alerts', {tab: 'rules'})}>Rules with errors</a></h2><ul>{failing.slice(0, 10).map(rule =>
       <li key={rule.name + rule.query}><Status state="critical">{rule.name}</Status> <span class="faint">{rule.lastError}</span></li>)}</ul></section>}
     {targets && <Failing targets={targets.filter(target => target.health === 'down')} />}
+    <Refused refusals={refusals} />
     <LastHour episodes={episodes} />
     {told.length > 0 && <section class="panel"><h2>The node says</h2><ul>{told.map(one => <li key={one.text}>{one.text} <span class="faint">{timeText(Date.parse(one.date), isUtc.value)}</span></li>)}</ul></section>}
     {recent.value.length > 0 && !wasEmpty && <section class="panel"><h2>Asked here before</h2><ul class="choices">{recent.value.slice(0, 8).map(queries =>

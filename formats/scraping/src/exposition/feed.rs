@@ -74,6 +74,11 @@ impl<'f, S: Sink> Feed<'f, S> {
         self.sink.sample(handle, sample).map_err(Problem::Refused)
     }
 
+    /// See [`Sink::skip_line`].
+    pub fn skip_line(&mut self, offset: usize, line: &[u8], problem: &Problem) -> bool {
+        !matches!(problem, Problem::Refused(_) | Problem::LabelsTooLarge) && self.sink.skip_line(offset, line, problem)
+    }
+
     /// The body was read to its end.
     pub fn finish(self, metadata_hash: u64, families: impl FnOnce() -> Vec<Metadata>) {
         let is_same = self.recall.finish(metadata_hash);

@@ -57,6 +57,9 @@ pub trait Sink {
     /// Whether the sink wants to see the texts of series ([`Self::see_text`]).
     const SEES_TEXTS: bool = false;
 
+    /// Whether the sink wants to go on behind lines that cannot be read ([`Self::skip_line`]). Labels then end with their line.
+    const SKIPS_LINES: bool = false;
+
     /// The text of a series that the memory does not know, as it stands in the body. If it is plain, reading it would change nothing, and
     /// the sink may take it as it is. `None`: its labels are read, and the sink meets them.
     fn see_text(&mut self, _text: &[u8], _is_plain: bool) -> Result<Option<Self::Handle>, String> {
@@ -69,6 +72,12 @@ pub trait Sink {
 
     /// A sample; called for every one in the body, in its order. An error ends the reading.
     fn sample(&mut self, series: Self::Handle, sample: &Sample<'_>) -> Result<(), String>;
+
+    /// A line of a text format that cannot be read, which begins at `offset` of the body. The sink may have met its series. Answers
+    /// whether to go on with the next line; else the reading ends with this problem.
+    fn skip_line(&mut self, _offset: usize, _line: &[u8], _problem: &dyn std::fmt::Display) -> bool {
+        false
+    }
 
     /// All metadata of the body, at its end, if any of it is different from the last body's. `None`: it is
     /// the same.

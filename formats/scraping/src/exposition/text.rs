@@ -80,11 +80,25 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
                 Some(_) if has_end => return Err(Problem::AfterEnd),
                 Some(b'#') => has_end = self.comment()?,
                 Some(0) if !self.is_openmetrics => break,
-                Some(_) => self.sample()?,
+                Some(_) => {
+                    let start = self.at;
+                    self.sample().or_else(|problem| self.skip_line(start, problem))?
+                }
             }
         }
         self.end_histogram()?;
         if self.is_openmetrics && !has_end { Err(Problem::NoEnd) } else { Ok(()) }
+    }
+
+    /// Steps over the line that begins at `start`, if the sink wants that.
+    #[cold]
+    fn skip_line(&mut self, start: usize, problem: Problem) -> Result<(), Problem> {
+        let end = memchr(b'\n', &self.body[start..]).map_or(self.body.len(), |length| start + length);
+        if !S::SKIPS_LINES || !self.feed.skip_line(start, &self.body[start..end], &problem) {
+            return Err(problem);
+        }
+        self.at = end;
+        Ok(())
     }
 
     /// Steps over a comment and keeps what it says. Answers whether it is the end mark.
@@ -151,7 +165,10 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     /// Steps over the series text.
     #[inline]
     fn series_text(&mut self) -> Result<&'b [u8], Problem> {
-        let rest = &self.body[self.at..];
+        let mut rest = &self.body[self.at..];
+        if S::SKIPS_LINES {
+            rest = &rest[..memchr(b'\n', rest).unwrap_or(rest.len())];
+        }
         let length = series_text::end(rest, self.is_openmetrics)?;
         let text = &rest[..length];
         if length == 0 {
@@ -281,7 +298,8 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     fn composite_sample(&mut self, text: &[u8]) -> Result<(), Problem> {
         let labels = series_text::labels(text, true, Context::Plain)?;
         let start = skip_blanks(self.body, self.at);
-        let length = memchr(b'}', &self.body[start..]).ok_or(Problem::Unterminated)?;
+        let length = memchr::memchr2(b'}', b'\n', &self.body[start..]).filter(|length| self.body[start + length] == b'}');
+        let length = length.ok_or(Problem::Unterminated)?;
         let composite = composite::parse(check_entry(&self.body[start + 1..start + length])?)?;
         self.at = start + length + 1;
         self.times_and_exemplars()?;

@@ -20,11 +20,27 @@ pub struct Batch<S> {
     pub stale: Vec<(S, bool)>,
     /// The time of the stale markers.
     pub stale_at_ms: i64,
+    /// Whether the target gave the time of a sample.
+    pub has_timestamps: bool,
+    /// The first of the samples that [`Report::duplicates`] counts, like those of `floats`; the value of a histogram is its sum.
+    pub first_duplicate: Option<(S, i64, f64)>,
+    /// The same for [`Report::out_of_bounds`].
+    pub first_out_of_bounds: Option<(S, i64, f64)>,
 }
 
 impl<S> Default for Batch<S> {
     fn default() -> Self {
-        Batch { floats: Vec::new(), own_floats: 0, histograms: Vec::new(), exemplars: Vec::new(), stale: Vec::new(), stale_at_ms: 0 }
+        Batch {
+            floats: Vec::new(),
+            own_floats: 0,
+            histograms: Vec::new(),
+            exemplars: Vec::new(),
+            stale: Vec::new(),
+            stale_at_ms: 0,
+            has_timestamps: false,
+            first_duplicate: None,
+            first_out_of_bounds: None,
+        }
     }
 }
 
@@ -40,6 +56,7 @@ impl<S> Batch<S> {
         self.own_floats = 0;
         self.histograms.clear();
         self.exemplars.clear();
+        (self.has_timestamps, self.first_duplicate, self.first_out_of_bounds) = (false, None, None);
     }
 }
 

@@ -336,13 +336,25 @@ impl<S: Copy> Sink for Reading<'_, S> {
         let is_new = !is_repeated && !series.is_known;
         let limit = self.scrape.job.sample_limit;
         self.report.added += usize::from(is_new && (limit == 0 || self.report.after_relabeling as u64 <= limit));
-        if exposed_ms.is_some() {
-            let newest = newest_time(self.exposed_times, place, is_new);
-            if !accept_time(self.scrape, newest, time_ms, is_repeated, &mut self.report) {
-                return Ok(());
+        let is_accepted = if exposed_ms.is_some() {
+            self.batch.has_timestamps = true;
+            accept_time(self.scrape, newest_time(self.exposed_times, place, is_new), time_ms, is_repeated, &mut self.report)
+        } else {
+            self.report.duplicates += usize::from(is_repeated);
+            !is_repeated
+        };
+        if !is_accepted {
+            let value = match sample.value {
+                Value::Float(value) => value,
+                Value::Histogram(histogram) => histogram.sum,
+            };
+            // A count that is above 0 for the first time has counted this sample.
+            let Batch { first_duplicate, first_out_of_bounds, .. } = &mut *self.batch;
+            for (count, first) in [(self.report.duplicates, first_duplicate), (self.report.out_of_bounds, first_out_of_bounds)] {
+                if count > 0 {
+                    first.get_or_insert((series.stored, time_ms, value));
+                }
             }
-        } else if is_repeated {
-            self.report.duplicates += 1;
             return Ok(());
         }
         series.is_tracked = exposed_ms.is_none() || self.scrape.job.track_timestamps_staleness;

@@ -540,6 +540,23 @@ components:
             properties:
               status: {$ref: '#/components/schemas/Success'}
               data: {type: array, items: {$ref: '#/components/schemas/Family'}}
+    RefusedSamples:
+      description: An entry for each protocol, sender and cause; who has lost most comes first.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [status, data]
+            additionalProperties: false
+            properties:
+              status: {$ref: '#/components/schemas/Success'}
+              data:
+                type: object
+                required: [refusals, silentNodes]
+                additionalProperties: false
+                properties:
+                  refusals: {type: array, items: {$ref: '#/components/schemas/Refusal'}}
+                  silentNodes: {type: array, items: {type: integer}, description: Nodes whose entries are missing.}
     ActiveQueries:
       description: Queries.
       content:
@@ -1100,6 +1117,21 @@ components:
         help: {type: string}
         type: {type: string, enum: [COUNTER, GAUGE, HISTOGRAM]}
         metric: {type: array, items: {type: object}}
+    Refusal:
+      type: object
+      required: [protocol, sender, cause, samples, requests, firstSeen, lastSeen, ongoing, example, advice]
+      additionalProperties: false
+      properties:
+        protocol: {type: string}
+        sender: {type: string, description: 'A target, a rule, or account, address and user agent.'}
+        cause: {type: string}
+        samples: {type: integer}
+        requests: {type: integer, description: Requests or scrapes that were refused whole; their samples are not counted.}
+        firstSeen: {type: string}
+        lastSeen: {type: string}
+        ongoing: {type: boolean, description: Whether the last refusal is at most five minutes ago.}
+        example: {type: string}
+        advice: {type: string}
     ActiveQuery:
       description: Times in milliseconds.
       type: object

@@ -568,6 +568,14 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Families'}
         default: {$ref: '#/components/responses/Error'}
+  /status/refused_samples:
+    get:
+      tags: [status]
+      operationId: status-refused-samples
+      summary: What the cluster has not stored in the last day, by sender and cause
+      responses:
+        '200': {$ref: '#/components/responses/RefusedSamples'}
+        default: {$ref: '#/components/responses/Error'}
   /status/active_queries:
     get:
       tags: [status]

@@ -14,6 +14,8 @@
 //! - `timestamps.len() == values.len()`;
 //! - every key range lies inside the body or the arena, as its form says.
 
+mod refusals;
+
 use std::sync::Arc;
 
 use storage::{Exemplar, Histogram, Metadata, histogram};
@@ -22,7 +24,7 @@ use crate::decode_error::DecodeError;
 use crate::label_forms::{self, LabelProblem};
 use crate::request_limits::side_bytes_max;
 pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_ENTRIES_MAX, arena_bytes_max};
-pub use crate::staged::{KeptLabels, KeyForm, RefusedSeries, Staged};
+pub use crate::staged::{KeptLabels, KeyForm, RefusalCause, RefusedSeries, Staged};
 use crate::staged::{Series, StagedHistogram};
 
 /// One parsed request.
@@ -47,9 +49,15 @@ pub struct SampleColumns {
     side_bytes: usize,
     /// See [`Self::spelled_kept_bytes`].
     spelled_kept_bytes: usize,
+    /// What was left out; see [`Self::refuse`].
     pub refused: Vec<RefusedSeries>,
-    /// Series of a text format whose keys stand in the arena, and where their lines begin in the body.
+    refusal_count: usize,
+    /// Series whose keys stand in the arena, and their places; see [`Self::remember_place`].
     places: Vec<(u32, u32)>,
+    /// Whether series are elements of a JSON array. Those without a place are the element of their own number.
+    pub(crate) has_elements: bool,
+    /// Series that no limit refuses, in their order.
+    exempt: Vec<u32>,
     /// Scratch of the remote write 2.0 decoder: where each symbol stands in the body, and the references of one series.
     pub(crate) symbols: Vec<(u32, u32)>,
     pub(crate) references: Vec<u32>,
@@ -79,7 +87,10 @@ impl SampleColumns {
         self.side_bytes = 0;
         self.spelled_kept_bytes = 0;
         self.refused.clear();
+        self.refusal_count = 0;
         self.places.clear();
+        self.has_elements = false;
+        self.exempt.clear();
         self.symbols.clear();
         self.references.clear();
         self.left_out = None;
@@ -243,17 +254,6 @@ impl SampleColumns {
         Ok(())
     }
 
-    /// Line of the body, from 1, at which a series of a text format stands; for messages about its labels.
-    pub fn line(&self, body: &[u8], series: usize) -> Option<usize> {
-        let entry = &self.series[series];
-        let place = match entry.form {
-            KeyForm::Text => entry.key_start,
-            _ => self.places[self.places.binary_search_by_key(&(series as u32), |place| place.0).ok()?].1,
-        };
-        let before = body.get(..place as usize)?;
-        Some(1 + before.iter().filter(|&&byte| byte == b'\n').count())
-    }
-
     /// Opens a series whose key stands in the body. Samples pushed from now on belong to it. Errs when the request has too many.
     #[inline]
     pub fn begin_series(&mut self, form: KeyForm, key_start: usize, key_end: usize) -> Result<(), DecodeError> {
@@ -320,12 +320,6 @@ impl SampleColumns {
         Ok(())
     }
 
-    /// Where the series begun last stands in the body, for messages about it; only of text formats.
-    #[inline]
-    pub fn remember_place(&mut self, place: usize) {
-        self.places.push((self.series.len() as u32 - 1, place as u32));
-    }
-
     /// Appends one half of a label: names and values alternate.
     #[inline]
     pub fn push_text(&mut self, text: &[u8]) {
@@ -360,17 +354,6 @@ impl SampleColumns {
     /// Forgets pairs pushed since `mark`: the series turned out to be invalid.
     pub fn rewind_arena(&mut self, mark: usize) {
         self.arena.truncate(mark);
-    }
-
-    /// Lists a series that is not staged, or counts it if too many are listed already.
-    pub fn refuse(&mut self, refused: RefusedSeries) {
-        match self.refused.get_mut(REFUSED_LISTED_MAX - 1) {
-            Some(last) => {
-                last.samples += refused.samples;
-                last.histograms += refused.histograms;
-            }
-            None => self.refused.push(refused),
-        }
     }
 
     /// Adds a sample to the series begun last.
@@ -475,6 +458,7 @@ impl SampleColumns {
         self.values.extend_from_slice(&other.values);
         self.histogram_bytes.extend_from_slice(&other.histogram_bytes);
         self.exemplars.extend(other.exemplars.iter().map(|(of, exemplar)| (of + series, exemplar.clone())));
+        self.exempt.extend(other.exempt.iter().map(|exempt| exempt + series));
         self.metadata.extend_from_slice(&other.metadata);
         self.side_bytes += other.side_bytes;
         self.spelled_kept_bytes += other.spelled_kept_bytes;
