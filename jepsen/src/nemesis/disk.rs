@@ -159,7 +159,10 @@ async fn lose_power(world: &World, nodes: Vec<u64>, hold: Duration) -> anyhow::R
         let mut cluster = world.cluster().await;
         // All at the same moment, as near as it goes.
         for &node in &claim.nodes {
-            power::cut(cluster.image(node)?.mount_point())?;
+            // The disks before this one are without power already, and must get it back.
+            if let Err(error) = power::cut(cluster.image(node)?.mount_point()) {
+                println!("  node {node}: {error:#}");
+            }
         }
         for &node in claim.nodes.iter().filter(|&&node| cluster.running(node).is_some()) {
             cluster.signal(node, Signal::Kill)?;
