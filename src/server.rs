@@ -41,7 +41,7 @@ use crate::self_metrics::SelfMetrics;
 use crate::short_retention;
 use crate::system::disk_space;
 use crate::system::open_files::OpenFiles;
-use crate::system::{priority, service_manager};
+use crate::system::{blocking, priority, service_manager};
 use crate::trust::Trust;
 use crate::version;
 
@@ -81,6 +81,8 @@ fn http_runtime(threads: usize) -> anyhow::Result<Runtime> {
     let begin = || {
         if std::thread::current().name() == Some(BLOCKING) {
             priority::lower_this_thread();
+        } else {
+            blocking::never_wait_on_this_thread();
         }
     };
     let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name_fn(name).on_thread_start(begin).enable_all().build();

@@ -5,3 +5,4 @@ pub mod open_files;
 pub mod disk_space;
 pub mod service_manager;
 pub mod priority;
+pub mod blocking;

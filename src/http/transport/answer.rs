@@ -156,6 +156,13 @@ pub async fn deliver(mut delivery: Delivery, response: Response, place: impl Sen
     }
 }
 
+/// What a handler has returned, and its body. Not for answers of [`respond`] or [`events`].
+pub async fn with_body(response: Response) -> (Response, Bytes) {
+    let (parts, body) = response.into_parts();
+    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    (Response::from_parts(parts, Body::from(body.clone())), body)
+}
+
 /// An answer of short events that are made one at a time, when the connection asks for the next. The stream must hold no more than that,
 /// or only the [`pieces`] of a delivered answer.
 pub fn events(head: impl IntoResponse, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {

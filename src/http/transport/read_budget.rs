@@ -196,8 +196,11 @@ impl AnswerSender {
                 answer.has_begun = true;
                 answer.bytes += length;
                 answer.pieces.push_back(Bytes::from(piece));
-                answer.wake();
                 shares.add(&answer.client, length);
+                let reader = answer.reader.take();
+                // The thread that is woken may take this one's core, and would then wait for the lock.
+                drop(state);
+                reader.into_iter().for_each(Waker::wake);
                 return Ok(());
             }
             if Instant::now() >= deadline {
@@ -218,26 +221,18 @@ impl AnswerSender {
 
     /// Nothing more comes: the answer is whole, or cut short. The first end counts.
     pub fn end(&self, outcome: Result<(), QueryFailure>) {
-        if let Some(answer) = self.budget.state.lock().answers.get_mut(&self.id)
-            && answer.end.is_none()
-        {
-            answer.end = Some(outcome);
-            answer.wake();
-        }
+        let mut state = self.budget.state.lock();
+        let Some(answer) = state.answers.get_mut(&self.id).filter(|answer| answer.end.is_none()) else { return };
+        answer.end = Some(outcome);
+        let reader = answer.reader.take();
+        drop(state);
+        reader.into_iter().for_each(Waker::wake);
     }
 }
 
 impl Drop for AnswerSender {
     fn drop(&mut self) {
         self.end(Err(QueryFailure::Internal("the read ended before its time, see the server's log".to_string())));
-    }
-}
-
-impl Unsent {
-    fn wake(&mut self) {
-        if let Some(reader) = self.reader.take() {
-            reader.wake();
-        }
     }
 }
 

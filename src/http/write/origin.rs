@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
@@ -11,12 +10,10 @@ use axum::response::Response;
 use formats::decode_error::excerpt;
 
 use crate::fairness::Client;
+use crate::http::transport::answer::with_body;
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
-
-/// Error answers of writes are far shorter.
-const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// Around every handler that takes an `Upload`, behind the gate.
 pub async fn track(log: Arc<RefusalLog>, protocol: Protocol, mut request: Request, next: Next) -> Response {
@@ -31,9 +28,8 @@ pub async fn track(log: Arc<RefusalLog>, protocol: Protocol, mut request: Reques
     if !is_final || origin.last_refusal(Duration::MAX).is_some() {
         return response;
     }
-    let (head, body) = response.into_parts();
-    let body = to_bytes(body, ERROR_BYTES_MAX).await.unwrap_or_default();
+    let (response, body) = with_body(response).await;
     let cause = if status == StatusCode::PAYLOAD_TOO_LARGE { RefusalCause::TooLarge } else { RefusalCause::Malformed };
     log.record_request(&origin, cause, &format!("{status}: {}", String::from_utf8_lossy(&body).trim()));
-    Response::from_parts(head, Body::from(body))
+    response
 }

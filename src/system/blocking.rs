@@ -1,0 +1,66 @@
+//! Starts work on tokio's blocking threads without making the threads that answer HTTP wait for it.
+//!
+//! Tokio guards its pool with one mutex, and holds it while it wakes or starts a thread. Blocking threads take that mutex too, and they have
+//! a lower priority ([`super::priority`]): under load, one that is preempted with it waits behind all the others, and so would
+//! `/-/healthy`. Therefore the threads that answer HTTP hand their work to one thread that does the waiting.
+
+use std::cell::Cell;
+use std::sync::{LazyLock, mpsc};
+
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinError;
+
+type Start = Box<dyn FnOnce() + Send>;
+
+thread_local! {
+    static HANDS_OVER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// `None` when the system has no thread left for it.
+static STARTER: LazyLock<Option<mpsc::Sender<Start>>> = LazyLock::new(|| {
+    let (sender, starts) = mpsc::channel::<Start>();
+    let thread = std::thread::Builder::new().name("tern-starter".to_owned());
+    thread.spawn(move || starts.into_iter().for_each(|start| start())).ok().map(|_| sender)
+});
+
+/// Marks the calling thread as one that must not wait for the pool.
+pub fn never_wait_on_this_thread() {
+    HANDS_OVER.set(true);
+}
+
+/// As `tokio::task::spawn_blocking`: the work begins whether or not the answer is awaited, and an error is its panic.
+pub fn spawn_blocking<T, W>(work: W) -> impl Future<Output = Result<T, JoinError>> + Send + Unpin + use<T, W>
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
+    let (runtime, (started, job)) = (Handle::current(), oneshot::channel());
+    let start: Start = Box::new(move || drop(started.send(runtime.spawn_blocking(work))));
+    match HANDS_OVER.get().then(|| STARTER.as_ref()).flatten() {
+        Some(starter) => starter.send(start).unwrap_or_else(|unsent| unsent.0()),
+        None => start(),
+    }
+    Box::pin(async move {
+        match job.await {
+            Ok(job) => job.await,
+            // Tokio panics when it has no thread and cannot start one.
+            Err(_) => std::panic::resume_unwind(Box::new("no thread could be started")),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn work_that_is_handed_over_answers_panics_and_runs_unawaited() {
+        never_wait_on_this_thread();
+        assert_eq!(spawn_blocking(|| 7).await.ok(), Some(7));
+        assert!(spawn_blocking(|| panic!("on purpose")).await.is_err_and(|error| error.is_panic()));
+        let (done, is_done) = oneshot::channel();
+        drop(spawn_blocking(move || done.send(())));
+        assert_eq!(is_done.await, Ok(()));
+    }
+}
