@@ -12,12 +12,13 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 
 use super::App;
-use crate::auth::{AuthFailure, Authenticator, Identity, Role};
+use crate::auth::{self, AuthFailure, Authenticator, Identity, Role};
 use crate::fairness::Client;
 use crate::http::failure::native::NativeFailure;
 use crate::http::failure::plain::PlainFailure;
 use crate::http::failure::{add_retry_after, is_native};
 use crate::http::hosts;
+use crate::http::params::Params;
 use crate::http::transport::client::PeerAddress;
 
 /// What a group of paths needs.
@@ -46,7 +47,7 @@ pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Clien
         }
         return Ok(Client::Remote { address, account: None });
     };
-    match permit(accounts, need, address, request.headers()).await {
+    match permit(accounts, need, address, request.uri(), request.headers()).await {
         Ok(identity) => {
             let account = Some(identity.name.as_str().into());
             request.extensions_mut().insert(identity);
@@ -85,13 +86,28 @@ enum Refused {
     UnknownHost(String),
 }
 
-async fn permit(accounts: &Authenticator, need: Need, address: IpAddr, headers: &HeaderMap) -> Result<Identity, Refused> {
-    let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+async fn permit(accounts: &Authenticator, need: Need, address: IpAddr, uri: &Uri, headers: &HeaderMap) -> Result<Identity, Refused> {
+    let in_address = influx_authorization(uri);
+    let authorization = in_address.as_deref().map(str::as_bytes).or(headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
     let identity = accounts.identify(address, authorization).await.map_err(Refused::Unknown)?;
     match need {
         Need::Role(role) if !identity.roles.allow(role) => Err(Refused::Role { identity, role }),
         _ => Ok(identity),
     }
+}
+
+/// `u=USER&p=PASSWORD`, or `p=TOKEN` alone, as the header would say it. Clients of InfluxDB 1 send them so. Addresses end up in the logs
+/// of proxies, so they count on InfluxDB's paths only; nothing here logs more of an address than its path.
+fn influx_authorization(uri: &Uri) -> Option<String> {
+    let path = uri.path().strip_prefix("/influx").unwrap_or(uri.path());
+    let query = uri.query().filter(|_| matches!(path, "/write" | "/api/v2/write" | "/query" | "/ping" | "/health"))?;
+    // The request is not counted yet, so other parameters are not copied.
+    let parameter = |name: &str| {
+        let field = query.split('&').find(|field| field.split_once('=').is_some_and(|(found, _)| found == name))?;
+        Params::from_query(field).get(name).filter(|value| !value.is_empty()).map(str::to_owned)
+    };
+    let secret = parameter("p")?;
+    Some(parameter("u").map_or_else(|| format!("Bearer {secret}"), |user| auth::basic(&user, &secret)))
 }
 
 /// Wrong credentials are worth a line in the log, but not one each.

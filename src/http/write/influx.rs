@@ -1,7 +1,8 @@
 //! InfluxDB's write calls, versions 1 and 2, and what their clients ask beside them.
 //!
-//! A request is written whole or refused whole, with the number of the line that is at fault. Errors have the form that clients of
-//! the version read: `{"error": …}` for 1, `{"code": …, "message": …}` for 2.
+//! Good points are stored beside bad ones. The answer is then 400 with InfluxDB's words `partial write: … dropped=N`, by which clients
+//! know that they must not send the batch again. Errors have the form that clients of the version read: `{"error": …}` for 1,
+//! `{"code": …, "message": …}` for 2.
 
 use std::sync::Arc;
 
@@ -17,11 +18,19 @@ use crate::http::failure::{Failure, add_retry_after};
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
 use crate::http::write::request::{WHOLE, content_encoding, write};
+use crate::ingest::refusals::Tolerance;
 use crate::ingest::write_report::WriteReport;
+use crate::ingest::writer::WriteRules;
 use crate::version;
 
 /// The version that clients are told, since some look at it before they write.
 const INFLUX_VERSION: &str = "1.8.0";
+
+/// As in InfluxDB, a point replaces one of the same series and time.
+const RULES: WriteRules = WriteRules { tolerance: Tolerance::LabelsAndBounds, ..WHOLE };
+
+/// Reasons listed in an answer.
+const REASONS_MAX: usize = 5;
 
 /// Which error form the client reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,9 +75,17 @@ pub async fn write_v2(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap,
 
 async fn handle(app: &App, api: Api, uri: &Uri, headers: &HeaderMap, body: Upload) -> Response {
     match try_write(app, uri, headers, body).await {
-        Ok(_) => StatusCode::NO_CONTENT.into_response(),
+        Ok(report) if report.refusals.sample_count() == 0 => StatusCode::NO_CONTENT.into_response(),
+        Ok(report) => api.failure(StatusCode::BAD_REQUEST, &partial_write(&report)),
         Err(failure) => api.failure(failure.kind.status(), &failure.text),
     }
+}
+
+fn partial_write(report: &WriteReport) -> String {
+    let refused = report.refusals.listed().iter().filter(|refusal| refusal.samples > 0);
+    let reasons: Vec<&str> = refused.map(|refusal| refusal.reason.as_str()).take(REASONS_MAX).collect();
+    let line = report.refusals.first_line.map(|line| format!("line {line}: ")).unwrap_or_default();
+    format!("partial write: {line}{} dropped={}", reasons.join("; "), report.refusals.sample_count())
 }
 
 async fn try_write(app: &App, uri: &Uri, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Failure> {
@@ -79,7 +96,7 @@ async fn try_write(app: &App, uri: &Uri, headers: &HeaderMap, body: Upload) -> R
     let database = params.get("db").unwrap_or("").to_string();
     let separator = app.settings.influx.separator.clone();
     let now_ms = clock::now_ms();
-    let written = write(app, content_encoding(headers), body, WHOLE, move |body, columns| {
+    let written = write(app, content_encoding(headers), body, RULES, move |body, columns| {
         influx::decode(&body, influx::Options { precision, database: &database, separator: &separator, now_ms }, columns)?;
         Ok(body)
     });

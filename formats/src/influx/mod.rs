@@ -1,0 +1,719 @@
+//! InfluxDB's line protocol.
+//!
+//! ```text
+//! # comment
+//! cpu,host=a,region=eu\ west usage=0.5,cores=8i,up=t,version="1.2" 1700000000000000000
+//! ```
+//! <https://docs.influxdata.com/influxdb/v2/reference/syntax/line-protocol/>
+//!
+//! As in VictoriaMetrics, each field becomes a series: measurement, separator and field are the metric's name, tags are labels, and
+//! the database of the request is the label `db` unless a tag has that name. Booleans are 1 and 0. Texts cannot be samples and are
+//! passed over. A line without a timestamp is of now; without a `precision` its unit is told by its size.
+//!
+//! A field whose value is no number is refused alone, and a malformed line with its fields. The rest of the request stands.
+
+mod milliseconds;
+
+use std::borrow::Cow;
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::columns::{REFUSED_LISTED_MAX, RefusedSeries, SampleColumns, arena_bytes_max};
+use crate::decode_error::DecodeError;
+use crate::label_forms::{self, LABELS_MAX, LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
+use milliseconds::{DELAY_MS_MAX, Move, PointTime};
+
+/// So much of a line is quoted in a reason,
+const QUOTED_LINE_BYTES_MAX: usize = 200;
+/// and so much of a field's name or value.
+const QUOTED_WORD_BYTES_MAX: usize = 64;
+
+const DB_LABEL: &str = "db";
+
+/// The unit of a request's timestamps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precision {
+    /// Nanoseconds from 1e17 on, microseconds from 1e14, milliseconds from 1e11, else seconds: right for years from 1973 on.
+    BySize,
+    Nanoseconds,
+    Microseconds,
+    Milliseconds,
+    Seconds,
+    Minutes,
+    Hours,
+}
+
+impl Precision {
+    /// Reads `precision=`; none if there is no such unit.
+    pub fn parse(text: &str) -> Option<Precision> {
+        Some(match text {
+            "" => Precision::BySize,
+            "n" | "ns" => Precision::Nanoseconds,
+            "u" | "us" | "µ" | "µs" => Precision::Microseconds,
+            "ms" => Precision::Milliseconds,
+            "s" => Precision::Seconds,
+            "m" => Precision::Minutes,
+            "h" => Precision::Hours,
+            _ => return None,
+        })
+    }
+
+    /// Milliseconds, and nanoseconds after them. None if the time is beyond what milliseconds can say.
+    fn split(self, timestamp: i64) -> Option<(i64, u32)> {
+        let whole = |unit_ms: i64| Some((timestamp.checked_mul(unit_ms)?, 0));
+        match self {
+            Precision::BySize if timestamp >= 100_000_000_000_000_000 => Precision::Nanoseconds.split(timestamp),
+            Precision::BySize if timestamp >= 100_000_000_000_000 => Precision::Microseconds.split(timestamp),
+            Precision::BySize if timestamp >= 100_000_000_000 => whole(1),
+            Precision::BySize | Precision::Seconds => whole(1000),
+            Precision::Nanoseconds => Some((timestamp.div_euclid(1_000_000), timestamp.rem_euclid(1_000_000) as u32)),
+            Precision::Microseconds => Some((timestamp.div_euclid(1000), timestamp.rem_euclid(1000) as u32 * 1000)),
+            Precision::Milliseconds => whole(1),
+            Precision::Minutes => whole(60_000),
+            Precision::Hours => whole(3_600_000),
+        }
+    }
+}
+
+/// What the request says beside its lines.
+#[derive(Clone, Copy, Debug)]
+pub struct Options<'o> {
+    pub precision: Precision,
+    /// Empty: none.
+    pub database: &'o str,
+    pub separator: &'o str,
+    pub now_ms: i64,
+}
+
+/// Stages all good points. The others are listed in `columns.refused`, each reason with its line; an entry without samples says that
+/// there were text fields. Errors only when the request is too large; then nothing that was staged may be used.
+pub fn decode(body: &[u8], options: Options, columns: &mut SampleColumns) -> Result<(), DecodeError> {
+    if u32::try_from(body.len()).is_err() {
+        return Err(DecodeError::TooLarge { what: "line protocol", limit_bytes: u32::MAX as usize });
+    }
+    let moves = milliseconds::moves(Staging::new(body, &[], columns).run(options)?);
+    if !moves.is_empty() {
+        columns.restart();
+        Staging::new(body, &moves, columns).run(options)?;
+    }
+    Ok(())
+}
+
+/// One pass over a body.
+struct Staging<'a> {
+    body: &'a [u8],
+    columns: &'a mut SampleColumns,
+    /// Of the points that are still to come.
+    moves: &'a [Move],
+    times: Vec<PointTime>,
+    /// The last place that was quoted, and the number of its line.
+    counted: (usize, usize),
+}
+
+impl<'a> Staging<'a> {
+    fn new(body: &'a [u8], moves: &'a [Move], columns: &'a mut SampleColumns) -> Staging<'a> {
+        Staging { body, columns, moves, times: Vec::new(), counted: (0, 1) }
+    }
+
+    /// Answers with the times of all well-formed points, as they were sent.
+    fn run(mut self, options: Options) -> Result<Vec<PointTime>, DecodeError> {
+        let is_utf8 = std::str::from_utf8(self.body).is_ok();
+        let mut reader = Reader { body: self.body, is_utf8, at: 0, line: Line::default(), first_text: None };
+        loop {
+            reader.skip_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
+            match reader.peek() {
+                None => break,
+                Some(b'#') => reader.skip_while(|byte| byte != b'\n'),
+                Some(_) => {
+                    reader.line(options);
+                    self.line(&mut reader.line)?;
+                }
+            }
+        }
+        if let Some(name) = reader.first_text {
+            let reason = format!("text fields such as {name:?} are not stored; send the text as a tag, or a number in its place");
+            self.columns.refuse(RefusedSeries { position: self.times.len(), samples: 0, histograms: 0, reason });
+        }
+        Ok(self.times)
+    }
+
+    /// A series for each good field.
+    fn line(&mut self, line: &mut Line) -> Result<(), DecodeError> {
+        if let Some(problem) = &line.problem {
+            self.refuse(line.start, (line.fields.len() + line.bad_values).max(1), problem);
+            return Ok(());
+        }
+        if let Some(problem) = &line.first_bad_value {
+            self.refuse(line.start, line.bad_values, problem);
+        }
+        let arena_max = arena_bytes_max(self.body.len());
+        let (prefix_end, mut name_start) = (line.prefix.len(), 0);
+        for &(name_end, value) in &line.fields {
+            if self.columns.arena_mark() > arena_max {
+                return Err(DecodeError::TooLarge { what: "the labels of the request, spelled out,", limit_bytes: arena_max });
+            }
+            line.prefix.truncate(prefix_end);
+            line.prefix.extend_from_slice(&line.names[name_start..name_end]);
+            name_start = name_end;
+            let Some(timestamp_ms) = self.time(xxh3_64_with_seed(&line.prefix, line.tags_hash), line.time) else {
+                self.refuse(line.start, 1, &Problem::TooDense);
+                continue;
+            };
+            let mark = self.columns.arena_mark();
+            self.columns.push_pair(METRIC_NAME.as_bytes(), &line.prefix);
+            self.columns.push_prefixed(&line.tags);
+            self.columns.begin_series_from_arena(mark)?;
+            self.columns.remember_place(line.start);
+            self.columns.push_sample(timestamp_ms, value);
+        }
+        Ok(())
+    }
+
+    /// The time at which the next point is stored, if there is one for it.
+    fn time(&mut self, series: u64, (timestamp_ms, fraction_ns): (i64, u32)) -> Option<i64> {
+        let position = self.times.len() as u32;
+        self.times.push(PointTime { series, timestamp_ms, fraction_ns, position });
+        match self.moves.split_first() {
+            Some((next, rest)) if next.position == position => {
+                self.moves = rest;
+                next.timestamp_ms
+            }
+            _ => Some(timestamp_ms),
+        }
+    }
+
+    /// Refuses points of the line that begins at `start`.
+    #[cold]
+    fn refuse(&mut self, start: usize, samples: usize, problem: &Problem) {
+        let mut reason = String::new();
+        if self.columns.refused.len() < REFUSED_LISTED_MAX {
+            let (from, number) = self.counted;
+            let number = number + self.body[from..start].iter().filter(|&&byte| byte == b'\n').count();
+            self.counted = (start, number);
+            let beginning = &self.body[start..self.body.len().min(start + QUOTED_LINE_BYTES_MAX + 1)];
+            let text = beginning.split(|&byte| byte == b'\n').next().unwrap_or_default().trim_ascii_end();
+            reason = format!("line {number} '{}': {problem}", excerpt(text, QUOTED_LINE_BYTES_MAX));
+        }
+        self.columns.refuse(RefusedSeries { position: self.times.len(), samples, histograms: 0, reason });
+    }
+}
+
+/// The beginning of any bytes as text without control characters.
+fn excerpt(bytes: &[u8], bytes_max: usize) -> String {
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(bytes_max)]).replace(char::is_control, "\u{fffd}");
+    if bytes.len() > bytes_max { text + "…" } else { text }
+}
+
+/// What is wrong with a line.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Problem {
+    #[error("expected '=' after a tag's name")]
+    NoTagEquals,
+    #[error("a tag has no name")]
+    NoTagName,
+    #[error("expected a blank and fields after the tags")]
+    NoFields,
+    #[error("expected '=' after a field's name")]
+    NoFieldEquals,
+    #[error("a field has no name")]
+    NoFieldName,
+    #[error("unterminated quoted text")]
+    Unterminated,
+    #[error("the value {value:?} of field {field:?} is not a finite number, true, false or quoted text")]
+    BadValue { field: String, value: String },
+    #[error("expected ',' or a blank after a field's value")]
+    NoComma,
+    #[error("the timestamp is not a whole number")]
+    BadTimestamp,
+    #[error("the timestamp is out of range")]
+    TimestampRange,
+    #[error("unexpected text after the timestamp")]
+    Trailing,
+    #[error("{0}")]
+    Labels(LabelProblem),
+    #[error(
+        "a series holds one sample a millisecond, and the next {DELAY_MS_MAX} are taken; add the points up before sending, or tell them apart by a tag"
+    )]
+    TooDense,
+}
+
+/// One line, its labels in the form that a key in the arena has. Cleared and used again.
+#[derive(Default)]
+struct Line {
+    /// Where it begins in the body.
+    start: usize,
+    /// Measurement and separator.
+    prefix: Vec<u8>,
+    /// Tags, and the database if no tag stands for it.
+    tags: Vec<u8>,
+    /// The same for every order of the tags.
+    tags_hash: u64,
+    /// The names of the fields one after the other, and where each ends; with their values.
+    names: Vec<u8>,
+    fields: Vec<(usize, f64)>,
+    /// Milliseconds, and nanoseconds after them.
+    time: (i64, u32),
+    /// Fields that are left out for their values.
+    bad_values: usize,
+    first_bad_value: Option<Problem>,
+    /// The first reason to refuse the whole line.
+    problem: Option<Problem>,
+}
+
+impl Line {
+    fn begin(&mut self, start: usize) {
+        self.prefix.clear();
+        self.tags.clear();
+        self.names.clear();
+        self.fields.clear();
+        (self.start, self.tags_hash, self.bad_values, self.first_bad_value, self.problem) = (start, 0, 0, None, None);
+    }
+
+    fn fail(&mut self, problem: Problem) {
+        self.problem.get_or_insert(problem);
+    }
+
+    fn push_tag(&mut self, name: &[u8], value: &[u8]) {
+        let start = self.tags.len();
+        label_forms::push_pair(&mut self.tags, name, value);
+        self.tags_hash = self.tags_hash.wrapping_add(xxh3_64(&self.tags[start..]));
+    }
+}
+
+/// Reads a malformed line to its end too, to count its fields and to step over line breaks in its texts.
+struct Reader<'a> {
+    body: &'a [u8],
+    /// Whether all of the body is; else each word is checked.
+    is_utf8: bool,
+    at: usize,
+    line: Line,
+    /// The name of the first field that holds a text.
+    first_text: Option<String>,
+}
+
+impl<'a> Reader<'a> {
+    #[inline(always)]
+    fn peek(&self) -> Option<u8> {
+        self.body.get(self.at).copied()
+    }
+
+    #[inline]
+    fn skip_while(&mut self, skips: impl Fn(u8) -> bool) {
+        while self.peek().is_some_and(&skips) {
+            self.at += 1;
+        }
+    }
+
+    /// Steps over this byte if it is the next one.
+    #[inline]
+    fn take(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == Some(byte);
+        self.at += usize::from(is_next);
+        is_next
+    }
+
+    /// The cursor stands at the measurement; afterwards at the end of the line.
+    fn line(&mut self, options: Options) {
+        self.line.begin(self.at);
+        let measurement = self.word(|byte| matches!(byte, b',' | b' '));
+        self.line.prefix.extend_from_slice(&measurement);
+        if !measurement.is_empty() {
+            self.line.prefix.extend_from_slice(options.separator.as_bytes());
+        }
+        self.tags(options.database);
+        match self.fields().and_then(|()| self.timestamp(options)) {
+            Ok(time) => self.line.time = time,
+            Err(problem) => self.line.fail(problem),
+        }
+        self.skip_while(|byte| byte != b'\n');
+    }
+
+    fn tags(&mut self, database: &str) {
+        let mut has_database = database.is_empty();
+        let mut count = 0;
+        while self.take(b',') {
+            let name = self.word(|byte| matches!(byte, b'=' | b',' | b' '));
+            if !self.take(b'=') {
+                self.line.fail(Problem::NoTagEquals);
+            } else if name.is_empty() {
+                self.line.fail(Problem::NoTagName);
+            }
+            let value = self.word(|byte| matches!(byte, b',' | b' '));
+            if value.is_empty() || self.line.problem.is_some() {
+                continue;
+            }
+            has_database |= *name == *DB_LABEL.as_bytes();
+            self.line.push_tag(&name, &value);
+            count += 1;
+            if count >= LABELS_MAX {
+                self.line.fail(Problem::Labels(LabelProblem::TooManyLabels));
+            }
+            if self.line.tags.len() > SERIES_BYTES_MAX {
+                self.line.fail(Problem::Labels(LabelProblem::SeriesTooLong));
+            }
+        }
+        if !has_database {
+            self.line.push_tag(DB_LABEL.as_bytes(), database.as_bytes());
+        }
+    }
+
+    fn fields(&mut self) -> Result<(), Problem> {
+        if !self.take(b' ') {
+            return Err(Problem::NoFields);
+        }
+        self.skip_while(|byte| byte == b' ');
+        loop {
+            let name = self.word(|byte| matches!(byte, b'=' | b',' | b' '));
+            if name.is_empty() && self.peek() == Some(b'=') {
+                self.line.fail(Problem::NoFieldName);
+            }
+            if !self.take(b'=') {
+                // Not this field alone: `load=1,5` must not be stored as 1.
+                self.line.fail(Problem::NoFieldEquals);
+            } else if self.peek() == Some(b'"') {
+                self.skip_quoted()?;
+                self.first_text.get_or_insert_with(|| excerpt(&name, QUOTED_WORD_BYTES_MAX));
+            } else {
+                self.value(&name);
+            }
+            if !self.take(b',') {
+                return Ok(());
+            }
+        }
+    }
+
+    fn value(&mut self, field: &[u8]) {
+        let start = self.at;
+        self.skip_while(|byte| !matches!(byte, b',' | b' ' | b'\n' | b'\r'));
+        let (word, line) = (&self.body[start..self.at], &mut self.line);
+        let Some(value) = std::str::from_utf8(word).ok().and_then(number) else {
+            line.bad_values += 1;
+            let quoted = |bytes| excerpt(bytes, QUOTED_WORD_BYTES_MAX);
+            line.first_bad_value.get_or_insert_with(|| Problem::BadValue { field: quoted(field), value: quoted(word) });
+            return;
+        };
+        if line.prefix.len() + field.len() > SERIES_BYTES_MAX {
+            line.fail(Problem::Labels(LabelProblem::SeriesTooLong));
+        }
+        line.names.extend_from_slice(field);
+        line.fields.push((line.names.len(), value));
+    }
+
+    /// Quoted texts may hold line breaks. After an error the cursor has not moved: a missing quote must not cost the following lines.
+    fn skip_quoted(&mut self) -> Result<(), Problem> {
+        let mut at = self.at + 1;
+        loop {
+            match self.body.get(at) {
+                Some(b'"') => break,
+                Some(b'\\') => at += 2,
+                Some(_) => at += 1,
+                None => return Err(Problem::Unterminated),
+            }
+        }
+        if !matches!(self.body.get(at + 1), None | Some(b',' | b' ' | b'\n' | b'\r')) {
+            return Err(if self.body[self.at..at].contains(&b'\n') { Problem::Unterminated } else { Problem::NoComma });
+        }
+        self.at = at + 1;
+        Ok(())
+    }
+
+    fn timestamp(&mut self, options: Options) -> Result<(i64, u32), Problem> {
+        self.skip_while(|byte| byte == b' ');
+        let start = self.at;
+        self.skip_while(|byte| !matches!(byte, b' ' | b'\n' | b'\r'));
+        let word = &self.body[start..self.at];
+        self.skip_while(|byte| matches!(byte, b' ' | b'\r'));
+        if !matches!(self.peek(), None | Some(b'\n')) {
+            return Err(Problem::Trailing);
+        }
+        if word.is_empty() {
+            return Ok((options.now_ms, 0));
+        }
+        let timestamp = std::str::from_utf8(word).ok().and_then(|word| word.parse().ok()).ok_or(Problem::BadTimestamp)?;
+        options.precision.split(timestamp).ok_or(Problem::TimestampRange)
+    }
+
+    /// Up to an unescaped byte that `ends` it, or the end of the line; without its escapes.
+    #[inline]
+    fn word(&mut self, ends: impl Fn(u8) -> bool) -> Cow<'a, [u8]> {
+        let bytes = self.body;
+        let start = self.at;
+        let mut escaped = false;
+        while let Some(&byte) = bytes.get(self.at) {
+            if byte == b'\\' {
+                escaped = true;
+                // What follows does not end the word, unless it ends the line.
+                self.at += 1 + usize::from(bytes.get(self.at + 1).is_some_and(|&next| is_escapable(next)));
+            } else if byte == b'\n' || ends(byte) {
+                break;
+            } else {
+                self.at += 1;
+            }
+        }
+        let raw = &bytes[start..self.at];
+        if !self.is_utf8 && std::str::from_utf8(raw).is_err() {
+            self.line.fail(Problem::Labels(LabelProblem::NotUtf8));
+        }
+        if escaped { Cow::Owned(unescaped(raw)) } else { Cow::Borrowed(raw) }
+    }
+}
+
+fn is_escapable(byte: u8) -> bool {
+    matches!(byte, b',' | b'=' | b' ' | b'\\')
+}
+
+/// A backslash before any other character stands for itself.
+fn unescaped(raw: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::with_capacity(raw.len());
+    let mut bytes = raw.iter().copied().peekable();
+    while let Some(byte) = bytes.next() {
+        plain.push(bytes.next_if(|&next| byte == b'\\' && is_escapable(next)).unwrap_or(byte));
+    }
+    plain
+}
+
+/// `0.5`, `8i`, `8u`, `t`, `FALSE`. Not `NaN`, not `Inf`: the protocol has none.
+fn number(word: &str) -> Option<f64> {
+    match word {
+        "t" | "T" | "true" | "True" | "TRUE" => return Some(1.0),
+        "f" | "F" | "false" | "False" | "FALSE" => return Some(0.0),
+        _ => {}
+    }
+    if let Some(integer) = word.strip_suffix('i') {
+        return integer.parse::<i64>().ok().map(|number| number as f64);
+    }
+    if let Some(integer) = word.strip_suffix('u') {
+        return integer.parse::<u64>().ok().map(|number| number as f64);
+    }
+    let is_numeric = word.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-' | b'+' | b'e' | b'E'));
+    word.parse().ok().filter(|number: &f64| is_numeric && number.is_finite())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::staged_text::staged_text;
+    use proptest::prelude::*;
+
+    const NOW: i64 = 1_700_000_000_123;
+
+    /// What is staged, and then what is refused.
+    fn outcome(body: &[u8], precision: &str, database: &str) -> (Vec<String>, Vec<(usize, String)>) {
+        let mut columns = SampleColumns::new();
+        let precision = Precision::parse(precision).unwrap();
+        decode(body, Options { precision, database, separator: "_", now_ms: NOW }, &mut columns).unwrap();
+        (staged_text(&columns, body), columns.refused.iter().map(|refused| (refused.samples, refused.reason.clone())).collect())
+    }
+
+    /// Errs with the first reason for which a point is refused, without the quoted line.
+    fn staged_with(text: &str, precision: &str, database: &str) -> Result<Vec<String>, String> {
+        let (staged, refused) = outcome(text.as_bytes(), precision, database);
+        let Some((_, reason)) = refused.iter().find(|(samples, _)| *samples > 0) else { return Ok(staged) };
+        Err(format!("{}: {}", reason.split_once(" '").unwrap().0, reason.rsplit_once("': ").unwrap().1))
+    }
+
+    fn staged(text: &str) -> Result<Vec<String>, String> {
+        staged_with(text, "", "")
+    }
+
+    #[test]
+    fn reads_what_telegraf_writes() {
+        let text =
+            "# from telegraf\n\ncpu,host=a,cpu=cpu0 usage_idle=99.5,usage_user=0.25 1700000000000000000\r\nmem,host=a free=12i,ok=true\n";
+        assert_eq!(
+            staged(text).unwrap(),
+            [
+                "__name__=cpu_usage_idle|cpu=cpu0|host=a 99.5@1700000000000",
+                "__name__=cpu_usage_user|cpu=cpu0|host=a 0.25@1700000000000",
+                "__name__=mem_free|host=a 12@1700000000123",
+                "__name__=mem_ok|host=a 1@1700000000123",
+            ]
+        );
+    }
+
+    #[test]
+    fn every_kind_of_value() {
+        for (value, expected) in [
+            ("1", Some("1")),
+            ("-1.5e3", Some("-1500")),
+            ("+.5", Some("0.5")),
+            ("7i", Some("7")),
+            ("-7i", Some("-7")),
+            ("18446744073709551615u", Some("18446744073709552000")),
+            ("t", Some("1")),
+            ("FALSE", Some("0")),
+            ("NaN", None),
+            ("inf", None),
+            ("1e999", None),
+            ("-1u", None),
+            ("1.5i", None),
+            ("9223372036854775808i", None),
+            ("", None),
+            ("tru", None),
+        ] {
+            let got = staged(&format!("m f={value} 1"));
+            match expected {
+                Some(number) => assert_eq!(got.unwrap(), [format!("__name__=m_f {number}@1000")], "{value}"),
+                None => {
+                    let expected = format!("line 1: the value {value:?} of field \"f\" is not a finite number, true, false or quoted text");
+                    assert_eq!(got.unwrap_err(), expected);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn texts_are_passed_over_whatever_they_hold() {
+        let text = "m,t=1 a=\"x, y=1 \\\" \\\\\",b=2,c=\"two\nlines\" 5\nn only=\"text\" 5\n\nm d=3 5";
+        assert_eq!(staged(text).unwrap(), ["__name__=m_b|t=1 2@5000", "__name__=m_d 3@5000"]);
+        assert_eq!(staged("a b=1\nm c=\"two\nlines\" x").unwrap_err(), "line 2: the timestamp is not a whole number");
+    }
+
+    #[test]
+    fn escapes_and_odd_names() {
+        let text = r"my\ app\,one,tag\ a\==x\,y\=z\ w,back=C:\dir\\,e=é na\=me=1 5";
+        assert_eq!(staged(text).unwrap(), [r"__name__=my app,one_na=me|back=C:\dir\|e=é|tag a==x,y=z w 1@5000"]);
+        assert_eq!(staged(",host=a field=1 5").unwrap(), ["__name__=field|host=a 1@5000"]);
+        assert_eq!(staged("m,empty=,a=b f=1 5").unwrap(), ["__name__=m_f|a=b 1@5000"]);
+        assert_eq!(staged("m  f=1   5  ").unwrap(), ["__name__=m_f 1@5000"]);
+    }
+
+    #[test]
+    fn the_database_is_a_label_unless_a_tag_is() {
+        assert_eq!(staged_with("m f=1 5", "s", "telegraf").unwrap(), ["__name__=m_f|db=telegraf 1@5000"]);
+        assert_eq!(staged_with("m,db=own f=1 5", "s", "telegraf").unwrap(), ["__name__=m_f|db=own 1@5000"]);
+    }
+
+    #[test]
+    fn timestamps_have_the_precision_of_the_request_or_of_their_size() {
+        for (precision, timestamp, expected) in [
+            ("", "1700000000", 1_700_000_000_000i64),
+            ("", "1700000000001", 1_700_000_000_001),
+            ("", "1700000000001999", 1_700_000_000_001),
+            ("", "1700000000001999999", 1_700_000_000_001),
+            ("ns", "1700000000001", 1_700_000),
+            ("u", "1700000000001999", 1_700_000_000_001),
+            ("ms", "17", 17),
+            ("s", "17", 17_000),
+            ("m", "17", 1_020_000),
+            ("h", "-1", -3_600_000),
+        ] {
+            let got = staged_with(&format!("m f=1 {timestamp}"), precision, "").unwrap();
+            assert_eq!(got, [format!("__name__=m_f 1@{expected}")], "{precision} {timestamp}");
+        }
+        assert_eq!(Precision::parse("day"), None);
+        assert_eq!(staged_with("m f=1 9223372036854775807", "s", "").unwrap_err(), "line 1: the timestamp is out of range");
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        for (text, expected) in [
+            ("m f=1\nm", "line 2: expected a blank and fields after the tags"),
+            ("m,a f=1", "line 1: expected '=' after a tag's name"),
+            ("m,=a f=1", "line 1: a tag has no name"),
+            ("m f", "line 1: expected '=' after a field's name"),
+            ("m =1", "line 1: a field has no name"),
+            ("m ", "line 1: expected '=' after a field's name"),
+            ("\n\nm f=\"x", "line 3: unterminated quoted text"),
+            ("m f=\"x\"y", "line 1: expected ',' or a blank after a field's value"),
+            ("m f=1 1.5", "line 1: the timestamp is not a whole number"),
+            ("m f=1 1 2", "line 1: unexpected text after the timestamp"),
+            ("m f=1,", "line 1: expected '=' after a field's name"),
+        ] {
+            assert_eq!(staged(text).unwrap_err(), expected, "{text:?}");
+        }
+        assert_eq!(staged("m f=1\nm,a=1,a=2 f=1").unwrap()[1], "line 2: duplicate label name \"a\"");
+    }
+
+    #[test]
+    fn good_points_stand_beside_bad_fields_and_lines() {
+        let body = b"a f=1,g=nan,h=2,i= 5\r\nb,t=\xe9 f=1,g=2 5\nc f=\"open 5\nd f=3,t=\"\xff\" 5\ne load=1,5 5\n,=x s=\"two\nz f=1\",f=1 5\ny f=4 5";
+        let (staged, refused) = outcome(body, "s", "");
+        assert_eq!(staged, ["__name__=a_f 1@5000", "__name__=a_h 2@5000", "__name__=d_f 3@5000", "__name__=y_f 4@5000"]);
+        let expected = [
+            (2, "line 1 'a f=1,g=nan,h=2,i= 5': the value \"nan\" of field \"g\" is not"),
+            (2, "line 2 'b,t=\u{fffd} f=1,g=2 5': "),
+            (1, "line 3 'c f=\"open 5': unterminated quoted text"),
+            (1, "line 5 'e load=1,5 5': expected '=' after a field's name"),
+            (1, "line 6 ',=x s=\"two': a tag has no name"),
+            (0, "text fields such as \"t\" are not stored"),
+        ];
+        assert_eq!(refused.len(), expected.len(), "{refused:?}");
+        for ((samples, reason), (expected_samples, beginning)) in refused.iter().zip(expected) {
+            assert!(*samples == expected_samples && reason.starts_with(beginning), "{samples}: {reason}");
+        }
+    }
+
+    #[test]
+    fn many_bad_lines_are_all_counted() {
+        let (_, refused) = outcome(format!("{}\n", "x".repeat(1000)).repeat(1000).as_bytes(), "", "");
+        assert_eq!(refused.iter().map(|(samples, _)| samples).sum::<usize>(), 1000);
+        assert!(refused.iter().all(|(_, reason)| reason.len() < 300));
+    }
+
+    #[test]
+    fn points_within_a_millisecond_take_the_next_free_ones_in_their_order() {
+        let text = "m,a=1,b=2 f=2 5000200\nm,b=2,a=1 f=1,g=9 5000100\nm,a=1,b=2 f=3 6000000\nm,a=1,b=2 f=4 6000000\nm,a=1,b=2 f=5 9000001\nm f=6 5000300";
+        let got = staged_with(text, "ns", "").unwrap();
+        let samples: Vec<&str> = got.iter().map(|line| line.split_once(' ').unwrap().1).collect();
+        assert_eq!(samples, ["2@6", "1@5", "9@5", "3@7", "4@7", "5@9", "6@5"]);
+    }
+
+    #[test]
+    fn points_that_would_move_too_far_are_refused() {
+        let text: String = (0..150).chain([200_000]).map(|microseconds| format!("m f=1 {microseconds}\n")).collect();
+        let (staged, refused) = outcome(text.as_bytes(), "us", "");
+        assert_eq!(staged[100..], ["__name__=m_f 1@100", "__name__=m_f 1@200"]);
+        assert_eq!(refused.iter().map(|(samples, _)| samples).sum::<usize>(), 49);
+        assert!(refused[0].1.starts_with("line 102 'm f=1 101': a series holds one sample a millisecond"), "{refused:?}");
+    }
+
+    /// Few bytes of fields, each with all tags of its line.
+    #[test]
+    fn what_is_spelled_out_is_bounded() {
+        let tag = "x".repeat(60_000);
+        let fields: Vec<String> = (0..20_000).map(|number| format!("{number}=1")).collect();
+        let text = format!("m,t={tag} {}\n", fields.join(","));
+        let mut columns = SampleColumns::new();
+        let options = Options { precision: Precision::BySize, database: "", separator: "_", now_ms: NOW };
+        let error = decode(text.as_bytes(), options, &mut columns).unwrap_err();
+        assert!(matches!(error, DecodeError::TooLarge { .. }), "{error}");
+    }
+
+    fn escape(text: &str) -> String {
+        text.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=").replace(' ', "\\ ")
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_printed_reads_back(
+            measurement in "[a-zé,= \\\\]{1,6}",
+            tags in prop::collection::btree_map("[a-z,= \\\\]{1,4}", "[a-zé,= \\\\\"]{1,6}", 0..4),
+            field in "[a-z,= \\\\]{1,4}",
+            value in -1e12f64..1e12,
+            timestamp in 0i64..2_000_000_000,
+        ) {
+            let pairs: Vec<_> = tags.iter().map(|(name, value)| format!(",{}={}", escape(name), escape(value))).collect();
+            // A comment's sign cannot be escaped; nor may a line begin with a blank, which is escaped.
+            let text = format!("{}{} {}={value:?} {timestamp}", escape(&measurement), pairs.concat(), escape(&field));
+            let mut expected = vec![format!("__name__={measurement}_{field}")];
+            expected.extend(tags.iter().map(|(name, value)| format!("{name}={value}")));
+            let mut sorted: Vec<(&str, String)> = vec![("__name__", expected[0].clone())];
+            sorted.extend(tags.keys().map(String::as_str).zip(expected[1..].iter().cloned()));
+            sorted.sort();
+            let labels: Vec<String> = sorted.into_iter().map(|(_, label)| label).collect();
+            prop_assert_eq!(staged_with(&text, "s", "").unwrap(), [format!("{} {value}@{}", labels.join("|"), timestamp * 1000)]);
+        }
+
+        #[test]
+        fn any_text_is_no_panic(text in "[a,=\\\\ \n\r\"0i#é]{0,40}") {
+            let _ = staged(&text);
+        }
+
+        #[test]
+        fn any_bytes_are_no_panic(bytes: Vec<u8>) {
+            let options = Options { precision: Precision::BySize, database: "", separator: "_", now_ms: NOW };
+            let _ = decode(&bytes, options, &mut SampleColumns::new());
+        }
+    }
+}
