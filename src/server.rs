@@ -227,6 +227,7 @@ async fn start(
         alertmanager,
         accounts: trust.accounts.clone(),
         wrong_credentials: RateLimitedLog::default(),
+        otlp_start_times: Arc::default(),
         started_ms: clock::now_ms(),
         stopping: AtomicBool::new(false),
         quit: CancellationToken::new(),

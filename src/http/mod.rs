@@ -31,6 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use admin::health::reload_files;
 pub use admission::Lanes;
+use formats::otlp::replicas::StartTimes;
 use raft::{Node, RateLimitedLog};
 pub use routes::{below, router, starting_router};
 use storage::{Engine, LogDb};
@@ -76,6 +77,8 @@ pub struct App {
     pub accounts: Option<Arc<Authenticator>>,
     /// Bounds how often the log tells of them.
     pub wrong_credentials: RateLimitedLog,
+    /// Of OpenTelemetry's counters, to notice replicas that write one series.
+    pub otlp_start_times: Arc<StartTimes>,
     pub started_ms: i64,
     pub stopping: AtomicBool,
     /// Cancelled when a request asks the process to end.

@@ -73,6 +73,9 @@ fn writes() -> Routes {
         .route("/api/v1/otlp/v1/metrics", post(otlp::metrics))
         .route("/otlp/v1/metrics", post(otlp::metrics))
         .route("/opentelemetry/v1/metrics", post(otlp::metrics))
+        // OTLP's own addresses, which exporters add to OTEL_EXPORTER_OTLP_ENDPOINT.
+        .route("/v1/metrics", post(otlp::metrics))
+        .route("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", post(otlp::export))
         .route("/write", post(influx::write_v1))
         .route("/api/v2/write", post(influx::write_v2))
         .route("/influx/write", post(influx::write_v1))

@@ -1,7 +1,13 @@
 //! Writers that speak neither Prometheus' protocols nor ours: OpenTelemetry and InfluxDB's clients. What they send can be queried.
 
+use std::io::Write;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
 use tern_jepsen::client::Client;
+use tern_jepsen::cluster::Cluster;
 
 use crate::shared::Shared;
 use crate::support::*;
@@ -43,7 +49,7 @@ async fn opentelemetry_metrics_become_series() -> TestResult {
     let client = cluster.client(1);
     assert_eq!(post_otlp(&client, "/api/v1/otlp/v1/metrics", &otlp_request("shop", at, 2)).await?, (200, json!({})));
     let protobuf = [("content-type", "application/x-protobuf")];
-    let answer = cluster.client(2).post("/otlp/v1/metrics", &protobuf, otlp_protobuf(at, 0.25)).await?;
+    let answer = cluster.client(2).post("/v1/metrics", &protobuf, otlp_protobuf(at, 0.25)).await?;
     assert_eq!((answer.status, answer.header("content-type")), (200, Some("application/x-protobuf")), "{}", answer.text());
 
     let client = cluster.client(3);
@@ -68,8 +74,9 @@ async fn what_opentelemetry_cannot_have_stored_is_told() -> TestResult {
     let client = cluster.client(1);
     let at = recent_second();
     let (status, body) = post_otlp(&client, "/opentelemetry/v1/metrics", &otlp_request("kiosk", at, 1)).await?;
-    let reason = "invalid temporality and type combination for metric \"http.requests\"";
-    assert_eq!((status, body), (200, json!({"partialSuccess": {"rejectedDataPoints": "1", "errorMessage": reason}})));
+    assert_eq!((status, &body["partialSuccess"]["rejectedDataPoints"]), (200, &json!("1")));
+    let reason = body["partialSuccess"]["errorMessage"].as_str().unwrap_or_default();
+    assert!(["\"http.requests\"", "=cumulative", "otlp.accept_delta"].iter().all(|part| reason.contains(part)), "{reason}");
     assert_eq!(client.number("queue_size{job=\"kiosk\"}", at as f64).await?, Some(7.0));
 
     let future = otlp_request("kiosk", at + 86_400, 2);
@@ -82,6 +89,55 @@ async fn what_opentelemetry_cannot_have_stored_is_told() -> TestResult {
     expect_status(&answer, 400);
     let answer = client.post("/api/v1/otlp/v1/metrics", &[("content-type", "text/plain")], "x").await?;
     expect_status(&answer, 415);
+    cluster.finish()?;
+    Ok(())
+}
+
+/// One gRPC call of an `Export`, with a body as it is given. Answers with `grpc-status`, `grpc-message` and the answer's bytes.
+async fn export(address: &str, service: &str, body: Vec<u8>) -> anyhow::Result<(String, String, Bytes)> {
+    let client = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).http2_only(true).build_http();
+    let request = hyper::Request::post(format!("http://{address}/opentelemetry.proto.collector.{service}/Export"))
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .header("grpc-encoding", "gzip");
+    let (head, body) = client.request(request.body(Full::new(Bytes::from(body)))?).await?.into_parts();
+    assert_eq!(head.status, 200);
+    let body = body.collect().await?;
+    let outcome = body.trailers().unwrap_or(&head.headers).clone();
+    let text = |name: &str| outcome.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+    Ok((text("grpc-status"), text("grpc-message"), body.to_bytes()))
+}
+
+fn framed(compressed: u8, message: &[u8]) -> Vec<u8> {
+    [&[compressed][..], &(message.len() as u32).to_be_bytes(), message].concat()
+}
+
+#[tokio::test]
+async fn opentelemetry_metrics_come_over_grpc() -> TestResult {
+    const METRICS: &str = "metrics.v1.MetricsService";
+    let mut cluster = Cluster::start_with(TERN, 3, &["--ingest-body-bytes", "64KiB", "--ingest-timeout", "5s"]).await?;
+    let address = cluster.node(1)?.http.address().to_string();
+    let at = recent_second();
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(&otlp_protobuf(at, 2.0))?;
+    let plain = framed(0, &otlp_protobuf(at - 1, 1.0));
+    for body in [plain.clone(), framed(1, &gzip.finish()?)] {
+        assert_eq!(export(&address, METRICS, body).await?, ("0".to_owned(), String::new(), framed(0, b"").into()));
+    }
+    assert_eq!(cluster.client(2).number("sum_over_time(protobuf_gauge[1m])", at as f64).await?, Some(3.0));
+    for (service, body, status, message) in [
+        (METRICS, framed(0, &otlp_protobuf(at + 86_400, 1.0)), "3", "future"),
+        (METRICS, plain[..5].to_vec(), "3", "exactly one message"),
+        (METRICS, vec![0, 0], "3", "no message"),
+        (METRICS, framed(0, &[0; 65 << 10]), "8", "ingest.body_bytes"),
+        ("trace.v1.TraceService", plain.clone(), "12", "TraceService"),
+    ] {
+        let answer = export(&address, service, body).await?;
+        assert!(answer.0 == status && answer.1.contains(message), "{message}: {answer:?}");
+    }
+    cluster.kill(2)?;
+    cluster.kill(3)?;
+    assert_eq!(export(&address, METRICS, plain).await?.0, "14", "exporters try again only after UNAVAILABLE");
     cluster.finish()?;
     Ok(())
 }
@@ -103,17 +159,28 @@ async fn line_protocol_becomes_series() -> TestResult {
         assert_eq!(client.number(query, at as f64).await?, Some(expected), "{query}");
     }
 
-    let bad = format!("good f=1 {at}\nbad f=many {at}\n");
+    let bad = format!("good f=1,g=nan {at}\nbad f {at}\n");
     let answer = client.post("/write", &[], bad.clone()).await?;
     expect_status(&answer, 400);
-    assert!(answer.json()?["error"].as_str().is_some_and(|text| text.starts_with("line 2: ")), "{}", answer.text());
+    let body = answer.json()?;
+    let text = body["error"].as_str().unwrap_or_default();
+    assert!(
+        text.starts_with("partial write: ") && text.contains(&format!("line 2 'bad f {at}'")) && text.ends_with(" dropped=2"),
+        "{text}"
+    );
     let answer = client.post("/api/v2/write", &[], bad).await?;
     expect_status(&answer, 400);
-    assert_eq!(answer.json()?["code"], "invalid");
-    let answer = client.post("/write", &[], format!("good f=1 {at}\ngood f=1 {}\n", at + 86_400)).await?;
+    assert_eq!(answer.json()?, json!({"code": "invalid", "message": text}));
+    let answer = client.post("/write", &[], format!("good h=2 {at}\ngood h=3 {}\ntwice,a=1,a=2 f=1 {at}", at + 86_400)).await?;
     expect_status(&answer, 400);
-    assert!(answer.text().contains("line 2"), "{}", answer.text());
-    assert_eq!(client.number("good_f", at as f64).await?, None, "something of a refused request was written");
+    assert!(answer.text().contains("future") && answer.text().contains("dropped=2"), "{}", answer.text());
+    assert_eq!(client.number("good_f + good_h", at as f64).await?, Some(3.0));
+
+    let events: String = (0..4).map(|event| format!("events value=1 {}\n", at * 1_000_000_000 + event)).collect();
+    for _ in 0..2 {
+        expect_status(&client.post("/write", &[], events.clone()).await?, 204);
+        assert_eq!(client.number("sum_over_time(events_value[1m])", at as f64 + 1.0).await?, Some(4.0));
+    }
 
     expect_status(&client.get("/ping", &[]).await?, 204);
     assert_eq!(client.get("/health", &[]).await?.json()?["status"], "pass");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use tern_jepsen::client::{Answer, Client};
 use tern_jepsen::cluster::Cluster;
@@ -100,6 +101,8 @@ const PATHS: &[(&str, &str, Need)] = &[
     ("POST", "/api/v1/otlp/v1/metrics", WRITE),
     ("POST", "/otlp/v1/metrics", WRITE),
     ("POST", "/opentelemetry/v1/metrics", WRITE),
+    ("POST", "/v1/metrics", WRITE),
+    ("POST", "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", WRITE),
     ("POST", "/write", WRITE),
     ("POST", "/api/v2/write", WRITE),
     ("POST", "/influx/write", WRITE),
@@ -248,6 +251,31 @@ async fn wrong_credentials_get_nowhere_and_no_secret_is_told() -> TestResult {
         if answer.status == 401 { Ok(()) } else { Err(answer.text()) }
     })
     .await?;
+    guarded.finish()
+}
+
+#[tokio::test]
+async fn influx_clients_may_put_credentials_into_the_address() -> TestResult {
+    let guarded = Guarded::start(&[]).await?;
+    let client = guarded.client(None)?;
+    let password = |name| utf8_percent_encode(&accounts::user(name).secret, NON_ALPHANUMERIC).to_string();
+    let token = accounts::token("write-token").secret;
+    let mut told = String::new();
+    for (address, status) in [
+        ("/write?u=writer&p=Geheimnis".to_owned(), 401),
+        (format!("/write?db=d&u=writer&p={}", password("writer")), 204),
+        (format!("/influx/write?u=&p={token}"), 204),
+        (format!("/query?q=SHOW+DATABASES&p={}&u=writer", password("writer")), 200),
+        (format!("/write?u=reader&p={}", password("reader")), 403),
+        (format!("/api/v1/import/prometheus?p={token}"), 401),
+    ] {
+        let answer = client.send("POST", &address, &[], "m f=1").await?;
+        assert_eq!(answer.status, status, "{address}: {}", answer.text());
+        told.push_str(&answer.text());
+    }
+    told.push_str(&send(&guarded.client(Some(&accounts::user("boss").authorization()))?, "GET", "/metrics").await?.text());
+    told.push_str(&std::fs::read_to_string(guarded.cluster.run_directory().join("node1.log"))?);
+    assert!(!told.contains("Geheimnis") && !told.contains(&token), "a secret is told");
     guarded.finish()
 }
 

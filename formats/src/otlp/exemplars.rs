@@ -20,31 +20,35 @@ const CHARACTERS_MAX: usize = 128;
 /// A trace id has sixteen bytes, a span id eight.
 const ID_BYTES_MAX: usize = 16;
 
-/// The exemplars under a field of a point, read as they are asked for. Those without a value are passed over.
+/// The exemplars under a field of a point, read as they are asked for.
 pub struct Exemplars<'a> {
     point: Cursor<'a>,
-    field: u32,
+    field: Option<u32>,
     /// For those without a time of their own.
     timestamp_ms: i64,
+    /// Read, and not handed out yet.
+    next: Option<Exemplar>,
+    /// How many were passed over so far: they have no value, or cannot be read.
+    pub refused: usize,
 }
 
 impl<'a> Exemplars<'a> {
-    pub fn of(point: Cursor<'a>, field: u32, timestamp_ms: i64) -> Exemplars<'a> {
-        Exemplars { point, field: tag(field, LENGTH), timestamp_ms }
+    pub fn of(point: Cursor<'a>, field: Option<u32>, timestamp_ms: i64) -> Exemplars<'a> {
+        Exemplars { point, field, timestamp_ms, next: None, refused: 0 }
     }
 
-    pub fn next(&mut self) -> Result<Option<Exemplar>, DecodeError> {
-        while !self.point.is_empty() {
+    /// The next one, unless its value is above the bound.
+    pub fn next_up_to(&mut self, bound: Option<f64>) -> Result<Option<Exemplar>, DecodeError> {
+        while self.next.is_none() && self.field.is_some() && !self.point.is_empty() {
             let found = self.point.tag()?;
-            if found != self.field {
+            if Some(found) != self.field {
                 self.point.skip(found)?;
                 continue;
             }
-            if let Some(exemplar) = read(self.point.message()?, self.timestamp_ms)? {
-                return Ok(Some(exemplar));
-            }
+            self.next = read(self.point.message()?, self.timestamp_ms).ok().flatten();
+            self.refused += usize::from(self.next.is_none());
         }
-        Ok(None)
+        Ok(self.next.take_if(|exemplar| bound.is_none_or(|bound| exemplar.value <= bound)))
     }
 }
 

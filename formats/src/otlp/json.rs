@@ -194,10 +194,8 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
         let wrong = |this: &Self| E::invalid_value(serde::de::Unexpected::Str(text), this);
         match self.field.kind {
             Kind::Text => self.bytes(text.as_bytes()),
-            Kind::Hex => match hex(text) {
-                Some(bytes) => self.bytes(&bytes),
-                None => Err(wrong(&self)),
-            },
+            // Only exemplars have ids. Protobuf's own JSON printers write them in base64; what is neither is left out.
+            Kind::Hex => self.bytes(&hex(text).or_else(|| base64(text).filter(|id| matches!(id.len(), 8 | 16))).unwrap_or_default()),
             Kind::Base64 => match base64(text) {
                 Some(bytes) => self.bytes(&bytes),
                 None => Err(wrong(&self)),
@@ -358,7 +356,6 @@ mod tests {
             (r#"[{"asDouble":"many"}]"#, "expected a number for asDouble"),
             (r#"[{"asDouble":true}]"#, "invalid type: boolean `true`, expected a number for asDouble"),
             (r#"[[]]"#, "invalid type: sequence, expected an object for dataPoints"),
-            (r#"[{"exemplars":[{"traceId":"0g"}]}]"#, "expected hexadecimal digits for traceId"),
             (r#"[{"attributes":[{"value":{"bytesValue":"*"}}]}]"#, "expected base64 for bytesValue"),
         ] {
             let error = refused(&with_points(points));

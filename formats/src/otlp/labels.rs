@@ -1,12 +1,15 @@
 //! Attributes of resources, scopes and points as the labels of a series.
 //!
-//! A series' labels are, later ones replacing earlier ones: the point's attributes (those whose names become the same are
-//! joined by `;`), promoted attributes of the resource where the point has none of that name, `job` and `instance` from the
-//! resource's identity, and, when the settings say so, what is known of the scope.
+//! A series' labels are: the point's attributes (those whose names become the same are joined by `;`), promoted attributes of the
+//! resource where the point has none of that name, `job` and `instance` from the resource's identity, and what is known of the scope.
+//! An attribute that has the name of one of the last, or is `le` or `quantile` of a histogram or summary, is kept as `exported_…`, as
+//! in a scrape: else points that differ only in it would overwrite each other.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::rc::Rc;
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::decode_error::DecodeError;
 use crate::label_forms::{LABELS_MAX, LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
@@ -23,6 +26,10 @@ pub const SERVICE_INSTANCE: &str = "service.instance.id";
 
 /// Label names built so far that are kept; a hostile request could have millions.
 const NAMES_KEPT_MAX: usize = 4096;
+
+/// Of a series in a message: so many labels, and so many bytes of each name and value.
+const SHOWN_LABELS_MAX: usize = 8;
+const SHOWN_BYTES_MAX: usize = 80;
 
 /// Keys and texts, as they were sent.
 pub type Attributes<'a> = Vec<(&'a str, Cow<'a, str>)>;
@@ -47,6 +54,41 @@ impl<'a> LabelSet<'a> {
             Some(label) => label.1 = value,
             None => self.labels.push((name, value)),
         }
+    }
+
+    /// Frees a name: what has it gets `exported_` before it, as often as it takes to find a free one.
+    pub fn export(&mut self, name: &str) {
+        let Some(position) = self.labels.iter().position(|label| &*label.0 == name) else { return };
+        let mut exported = format!("exported_{name}");
+        while self.labels.iter().any(|label| *label.0 == *exported) {
+            exported.insert_str(0, "exported_");
+        }
+        self.labels[position].0 = Rc::from(exported);
+    }
+
+    /// Sets a label, and keeps another value that it had as `exported_…`.
+    fn impose(&mut self, name: &Rc<str>, value: &'a str) {
+        if self.get(name).is_some_and(|own| own != value) {
+            self.export(name);
+        }
+        self.set(Rc::clone(name), Cow::Borrowed(value));
+    }
+
+    /// Of the series with this metric name, whatever the order of the labels.
+    pub fn hash(&self, metric: &str) -> u64 {
+        let labels = self.iter().map(|(name, value)| xxh3_64_with_seed(value.as_bytes(), xxh3_64(name.as_bytes())));
+        xxh3_64_with_seed(metric.as_bytes(), labels.fold(0, u64::wrapping_add))
+    }
+
+    /// `name{a="b"}`, for messages; long ones are shortened.
+    pub fn series_text(&self, metric: &str) -> String {
+        let short = |text: &'_ str| text[..text.floor_char_boundary(SHOWN_BYTES_MAX)].to_owned();
+        let shown = self.labels.len().saturating_sub(SHOWN_LABELS_MAX);
+        // The last ones have `job` and `instance` among them.
+        let labels = self.labels[shown..].iter().filter(|(_, value)| !value.is_empty());
+        let mut labels: Vec<String> = labels.map(|(name, value)| format!("{}={:?}", short(name), short(value))).collect();
+        labels.sort();
+        format!("{}{{{}{}}}", short(metric), labels.join(","), if shown > 0 { ",…" } else { "" })
     }
 
     /// Those that are a label of a series beside its metric name.
@@ -81,7 +123,8 @@ pub fn attributes<'a>(mut message: Cursor<'a>, field: u32) -> Result<Attributes<
         if attributes.len() == LABELS_MAX {
             return Err(Fault::Refused(LabelProblem::TooManyLabels.to_string()));
         }
-        attributes.push(key_and_text(message.message()?)?);
+        let attribute = key_and_text(message.message()?);
+        attributes.push(attribute.map_err(|error| Fault::Refused(format!("an attribute cannot be read: {error}")))?);
     }
     Ok(attributes)
 }
@@ -93,6 +136,10 @@ pub struct Labeller<'s, 'a> {
     names: HashMap<&'a str, Rc<str>>,
     job: Rc<str>,
     instance: Rc<str>,
+    /// The first two attributes whose values were joined, in words.
+    pub first_joined: Option<String>,
+    /// Of the labels of all points so far, also of those that are not staged.
+    pub spelled_bytes: usize,
 }
 
 impl<'s, 'a> Labeller<'s, 'a> {
@@ -102,7 +149,15 @@ impl<'s, 'a> Labeller<'s, 'a> {
             underscore_sanitization: settings.label_name_underscore_sanitization,
             preserve_multiple_underscores: settings.label_name_preserve_multiple_underscores,
         };
-        Labeller { settings, namer, names: HashMap::new(), job: Rc::from("job"), instance: Rc::from("instance") }
+        Labeller {
+            settings,
+            namer,
+            names: HashMap::new(),
+            job: Rc::from("job"),
+            instance: Rc::from("instance"),
+            first_joined: None,
+            spelled_bytes: 0,
+        }
     }
 
     /// Everything that the series of a resource have from it.
@@ -126,11 +181,11 @@ impl<'s, 'a> Labeller<'s, 'a> {
         Ok(Resource { attributes, job, instance, promoted })
     }
 
-    /// The labels that promoted scope metadata become; none when they are not promoted or the scope has no name.
+    /// The labels that say which scope a series is of; none when the scope has no name.
     pub fn scope(&mut self, scope: Cursor<'a>, schema_url: &'a str) -> Result<LabelSet<'a>, Fault> {
         let mut labels = LabelSet::default();
         let (name, version) = name_and_version(scope)?;
-        if !self.settings.promote_scope_metadata || name.is_empty() {
+        if name.is_empty() {
             return Ok(labels);
         }
         for (key, value) in attributes(scope, tag(3, LENGTH))? {
@@ -160,10 +215,12 @@ impl<'s, 'a> Labeller<'s, 'a> {
             }
         }
         self.add_identity(resource, &mut labels);
-        for (name, value) in &scope.labels {
-            labels.set(Rc::clone(name), Cow::Borrowed(value));
+        for (name, value) in scope.labels.iter().filter(|(_, value)| !value.is_empty()) {
+            labels.impose(name, value);
         }
-        if labels.bytes() > SERIES_BYTES_MAX {
+        let bytes = labels.bytes();
+        self.spelled_bytes += bytes;
+        if bytes > SERIES_BYTES_MAX {
             return Err(Fault::Refused(LabelProblem::SeriesTooLong.to_string()));
         }
         Ok(labels)
@@ -186,7 +243,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
     fn add_identity<'r>(&self, resource: &'r Resource<'a>, labels: &mut LabelSet<'r>) {
         for (name, value) in [(&self.job, &resource.job), (&self.instance, &resource.instance)] {
             if let Some(value) = value.as_ref().filter(|value| !value.is_empty()) {
-                labels.set(Rc::clone(name), Cow::Borrowed(value));
+                labels.impose(name, value);
             }
         }
     }
@@ -196,7 +253,8 @@ impl<'s, 'a> Labeller<'s, 'a> {
         // In the order of the keys, so that what is joined does not depend on the sender's order.
         attributes.sort_by_key(|(key, _)| *key);
         let mut labels = LabelSet { labels: Vec::with_capacity(attributes.len() + 4) };
-        for (key, value) in attributes {
+        for position in 0..attributes.len() {
+            let (key, value) = (attributes[position].0, std::mem::take(&mut attributes[position].1));
             if !self.settings.strategy.escapes() {
                 labels.set(self.shared(key, |key| Ok(key.to_string()))?, value);
                 continue;
@@ -205,12 +263,25 @@ impl<'s, 'a> Labeller<'s, 'a> {
             match labels.get(&name) {
                 Some(other) => {
                     let joined = format!("{other};{value}");
+                    self.note_joined(&attributes[..position], key, &name);
                     labels.set(name, Cow::Owned(joined));
                 }
                 None => labels.set(name, value),
             }
         }
         Ok(labels)
+    }
+
+    #[cold]
+    fn note_joined(&mut self, earlier: &[(&str, Cow<str>)], key: &str, name: &str) {
+        let namer = self.namer;
+        self.first_joined.get_or_insert_with(|| {
+            let other = earlier.iter().map(|(key, _)| *key).find(|key| namer.build(key).is_ok_and(|built| built == name)).unwrap_or(key);
+            format!(
+                "the attributes {other:?} and {key:?} both become the label {name}, so their values are joined by ';'; \
+                 rename one, or set otlp.translation_strategy to NoUTF8EscapingWithSuffixes"
+            )
+        });
     }
 
     fn label_name(&mut self, key: &'a str) -> Result<Rc<str>, Fault> {

@@ -34,6 +34,16 @@ impl DataKind {
         }
     }
 
+    /// Where the exemplars of a point stand. Prometheus keeps none of gauges.
+    pub fn exemplars(self) -> Option<u32> {
+        match self {
+            DataKind::Sum => Some(tag(5, LENGTH)),
+            DataKind::Histogram => Some(tag(8, LENGTH)),
+            DataKind::Exponential => Some(tag(11, LENGTH)),
+            DataKind::Gauge | DataKind::Summary | DataKind::None => None,
+        }
+    }
+
     pub fn has_temporality(self) -> bool {
         matches!(self, DataKind::Sum | DataKind::Histogram | DataKind::Exponential)
     }
@@ -128,14 +138,8 @@ impl<'a> Metric<'a> {
 
     /// Takes the times of all points into a range, also of those that cannot be stored.
     pub fn widen(&self, range: &mut Range) -> Result<(), DecodeError> {
-        self.each_point(|mut point| {
-            let mut time = 0;
-            while !point.is_empty() {
-                match point.tag()? {
-                    points::TIME => time = point.fixed64()?,
-                    other => point.skip(other)?,
-                }
-            }
+        self.each_point(|point| {
+            let time = points::period(point)?.end_ns;
             *range = Range { first_ns: range.first_ns.min(time), last_ns: range.last_ns.max(time) };
             Ok(())
         })

@@ -2,10 +2,11 @@
 //!
 //! A request walks: JSON becomes protobuf (`json`, by the table in `schema`) → `translate` walks resources, scopes, metrics
 //! and points over the bytes, without building the messages → each point's labels (`labels`, `names`, `any_value`) and
-//! values go into the columns.
+//! values (`samples`) go into the columns.
 //!
 //! What differs from Prometheus, which refuses a whole request with 500 for one metric that it cannot translate: points that
-//! cannot be stored are left out and counted, the others stand, and the answer says so (OTLP's partial success).
+//! cannot be stored are left out and counted, the others stand, and the answer says so (OTLP's partial success). And where Prometheus
+//! lets points overwrite each other, they are kept apart (`labels`, `collisions`) or the sender is told (`replicas`).
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
@@ -16,12 +17,17 @@ mod any_value;
 mod names;
 mod fault;
 mod labels;
+pub mod replicas;
 mod points;
 mod metric;
 mod exemplars;
 mod native;
+mod samples;
+mod collisions;
 pub mod translate;
 #[cfg(test)]
 mod test_messages;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod collision_tests;

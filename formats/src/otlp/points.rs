@@ -19,6 +19,7 @@ use storage::histogram::BUCKETS_MAX;
 
 use crate::decode_error::DecodeError;
 use crate::otlp::fault::Fault;
+use crate::otlp::replicas::Period;
 use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 
 /// All kinds of points have their time here.
@@ -47,22 +48,37 @@ pub fn milliseconds(nanoseconds: u64) -> i64 {
     nanoseconds as i64 / 1_000_000
 }
 
-/// Of a gauge or a sum.
-pub fn number(mut point: Cursor) -> Result<(Moment, f64), DecodeError> {
+/// Of a point of any kind.
+pub fn period(mut point: Cursor) -> Result<Period, DecodeError> {
+    const START_TIME: u32 = tag(2, FIXED64);
+    let mut period = Period::default();
+    while !point.is_empty() {
+        match point.tag()? {
+            START_TIME => period.start_ns = point.fixed64()?,
+            TIME => period.end_ns = point.fixed64()?,
+            other => point.skip(other)?,
+        }
+    }
+    Ok(period)
+}
+
+/// Of a gauge or a sum. Only the end of a series needs no value.
+pub fn number(mut point: Cursor) -> Result<(Moment, f64), Fault> {
     const AS_DOUBLE: u32 = tag(4, FIXED64);
     const AS_INT: u32 = tag(6, FIXED64);
     const FLAGS: u32 = tag(8, VARINT);
-    let (mut moment, mut value) = (Moment::default(), 0.0);
+    let (mut moment, mut value) = (Moment::default(), None);
     while !point.is_empty() {
         match point.tag()? {
             TIME => moment.timestamp_ms = milliseconds(point.fixed64()?),
-            AS_DOUBLE => value = f64::from_bits(point.fixed64()?),
-            AS_INT => value = point.fixed64()? as i64 as f64,
+            AS_DOUBLE => value = Some(f64::from_bits(point.fixed64()?)),
+            AS_INT => value = Some(point.fixed64()? as i64 as f64),
             FLAGS => moment.flag(point.varint()?),
             other => point.skip(other)?,
         }
     }
-    Ok((moment, value))
+    let reason = "the point has no value; JavaScript's JSON exporter sends NaN and Infinity so, its protobuf exporter keeps them";
+    Ok((moment, value.or(moment.is_stale.then_some(0.0)).ok_or_else(|| Fault::Refused(reason.to_owned()))?))
 }
 
 /// A histogram with explicit bounds.

@@ -11,6 +11,7 @@ use storage::histogram::is_marker;
 
 use crate::columns::SampleColumns;
 use crate::otlp::json::to_protobuf;
+use crate::otlp::replicas::StartTimes;
 use crate::otlp::settings::{OtlpSettings, PromotedAttributes, TranslationStrategy};
 use crate::otlp::test_messages as wire;
 use crate::otlp::translate::decode;
@@ -18,12 +19,12 @@ use crate::otlp::translate::decode;
 const LOOKBACK: Duration = Duration::from_secs(300);
 const SECOND: u64 = 1_000_000_000;
 
-fn settings() -> OtlpSettings {
+pub fn settings() -> OtlpSettings {
     OtlpSettings::default()
 }
 
 /// Every sample as a line: labels, value, time in milliseconds; then refusals.
-fn shown(columns: &SampleColumns) -> Vec<String> {
+pub fn shown(columns: &SampleColumns) -> Vec<String> {
     let mut lines = Vec::new();
     for series in 0..columns.series_count() {
         let mut labels = Vec::new();
@@ -51,21 +52,21 @@ fn shown(columns: &SampleColumns) -> Vec<String> {
 fn translated(settings: &OtlpSettings, request: &Value) -> SampleColumns {
     let mut columns = SampleColumns::new();
     let wire = to_protobuf(request.to_string().as_bytes()).expect("JSON of OTLP");
-    decode(&wire, settings, LOOKBACK, &mut columns).expect("OTLP");
+    decode(&wire, settings, LOOKBACK, &StartTimes::default(), &mut columns).expect("OTLP");
     columns
 }
 
-fn lines(settings: &OtlpSettings, request: &Value) -> Vec<String> {
+pub fn lines(settings: &OtlpSettings, request: &Value) -> Vec<String> {
     shown(&translated(settings, request))
 }
 
 /// Attributes from an object of texts.
-fn attributes(pairs: &Value) -> Value {
+pub fn attributes(pairs: &Value) -> Value {
     let pairs = pairs.as_object().expect("object");
     pairs.iter().map(|(key, value)| json!({"key": key, "value": {"stringValue": value}})).collect()
 }
 
-fn request(resource: &Value, metrics: &Value) -> Value {
+pub fn request(resource: &Value, metrics: &Value) -> Value {
     let scope = json!({"name": "lib", "version": "1", "attributes": attributes(&json!({"a.b": "c"}))});
     json!({"resourceMetrics": [{
         "resource": {"attributes": attributes(resource)},
@@ -73,11 +74,11 @@ fn request(resource: &Value, metrics: &Value) -> Value {
     }]})
 }
 
-fn gauge(name: &str, points: &Value) -> Value {
+pub fn gauge(name: &str, points: &Value) -> Value {
     json!({"name": name, "gauge": {"dataPoints": points}})
 }
 
-fn at(seconds: u64) -> String {
+pub fn at(seconds: u64) -> String {
     (seconds * SECOND).to_string()
 }
 
@@ -88,7 +89,7 @@ fn numbers_of_gauges_and_sums() {
             {"timeUnixNano": at(1), "asInt": "-3", "attributes": attributes(&json!({"queue.name": "a"}))},
             {"timeUnixNano": "2000999999", "asDouble": 0.5},
             {"timeUnixNano": at(3)},
-            {"timeUnixNano": at(4), "asDouble": 7, "flags": 1},
+            {"timeUnixNano": at(4), "flags": 1},
         ]}},
         {"name": "http.requests", "unit": "1", "sum": {"aggregationTemporality": 2, "isMonotonic": true, "dataPoints": [
             {"timeUnixNano": at(1), "asInt": 5},
@@ -100,10 +101,10 @@ fn numbers_of_gauges_and_sums() {
     let expected = [
         "queue_size{queue_name=a} -3 @1000",
         "queue_size{} 0.5 @2000",
-        "queue_size{} 0 @3000",
         "queue_size{} stale @4000",
         "http_requests_total{} 5 @1000",
         "open{} 6 @1000",
+        "refused 1: metric \"queue.size\": the point has no value; JavaScript's JSON exporter sends NaN and Infinity so, its protobuf exporter keeps them",
     ];
     assert_eq!(lines(&settings(), &request(&json!({}), &metrics)), expected);
 }
@@ -116,18 +117,18 @@ fn explicit_histograms_are_cumulative_buckets() {
     let histogram = json!({"aggregationTemporality": 2, "dataPoints": [point, without_sum]});
     let metrics = json!([{"name": "latency", "unit": "s", "histogram": histogram}]);
     let expected = [
-        "latency_seconds_sum{le=own,x=y} 4.5 @1000",
-        "latency_seconds_count{le=own,x=y} 10 @1000",
-        "latency_seconds_bucket{le=0.1,x=y} 1 @1000",
-        "latency_seconds_bucket{le=0.0000001,x=y} 3 @1000",
-        "latency_seconds_bucket{le=+Inf,x=y} 10 @1000",
+        "latency_seconds_sum{exported_le=own,x=y} 4.5 @1000",
+        "latency_seconds_count{exported_le=own,x=y} 10 @1000",
+        "latency_seconds_bucket{exported_le=own,le=0.1,x=y} 1 @1000",
+        "latency_seconds_bucket{exported_le=own,le=0.0000001,x=y} 3 @1000",
+        "latency_seconds_bucket{exported_le=own,le=+Inf,x=y} 10 @1000",
         "latency_seconds_count{} stale @2000",
         "latency_seconds_bucket{le=+Inf} stale @2000",
     ];
     assert_eq!(lines(&settings(), &request(&json!({}), &metrics)), expected);
     let native = OtlpSettings { convert_histograms_to_nhcb: true, ..settings() };
     let order = "histogram custom bounds must be in strictly increasing order";
-    let refused = format!("refused 1: custom buckets: previous bound is 0.1 and current is 0.0000001: {order}");
+    let refused = format!("refused 1: metric \"latency\": custom buckets: previous bound is 0.1 and current is 0.0000001: {order}");
     let expected = ["latency_seconds{} histogram @2000", &refused];
     assert_eq!(lines(&native, &request(&json!({}), &metrics)), expected);
 }
@@ -150,7 +151,7 @@ fn exponential_histograms_and_summaries() {
         "rpc_milliseconds_count{} 2 @1000",
         "rpc_milliseconds{quantile=0.5} 1 @1000",
         "rpc_milliseconds{quantile=1} 2.5 @1000",
-        "refused 1: cannot convert exponential to native histogram. Scale must be >= -4, was -5",
+        "refused 1: metric \"size\": cannot convert exponential to native histogram. Scale must be >= -4, was -5",
     ];
     assert_eq!(lines(&settings(), &request(&json!({}), &metrics)), expected);
 }
@@ -188,9 +189,12 @@ fn what_is_promoted_does_not_replace_what_a_point_has() {
     let request = request(&resource, &json!([gauge("m", &point)]));
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_string()).collect::<BTreeSet<_>>();
     let first = |promoted| lines(&OtlpSettings { promoted, ..settings() }, &request)[0].clone();
-    assert_eq!(first(PromotedAttributes::Only(names(&["host.name", "k8s.pod", "absent"]))), "m{host_name=own,job=shop,k8s_pod=p} 1 @1000");
+    assert_eq!(
+        first(PromotedAttributes::Only(names(&["host.name", "k8s.pod", "absent"]))),
+        "m{exported_job=mine,host_name=own,job=shop,k8s_pod=p} 1 @1000"
+    );
     let all = PromotedAttributes::AllExcept(names(&["k8s.pod"]));
-    assert_eq!(first(all), "m{host_name=own,job=shop,service_name=shop} 1 @1000");
+    assert_eq!(first(all), "m{exported_job=mine,host_name=own,job=shop,service_name=shop} 1 @1000");
 }
 
 #[test]
@@ -216,7 +220,10 @@ fn names_follow_the_strategy() {
         (TranslationStrategy::NoUtf8EscapingWithSuffixes, "my.metric_seconds{5d=5,_c=3,a.b=1,a_b=2} 1 @1000"),
         (TranslationStrategy::NoTranslation, "my.metric{5d=5,_c=3,a.b=1,a_b=2} 1 @1000"),
     ] {
-        assert_eq!(lines(&OtlpSettings { strategy, ..settings() }, &request), [expected]);
+        let got = lines(&OtlpSettings { strategy, ..settings() }, &request);
+        assert_eq!(got[0], expected);
+        let is_told = got.get(1).is_some_and(|line| line.starts_with("refused 0: the attributes \"a.b\" and \"a_b\" both become"));
+        assert_eq!(is_told, strategy.escapes(), "{got:?}");
     }
 }
 
@@ -237,12 +244,13 @@ fn what_cannot_be_translated_is_left_out_and_the_rest_stands() {
     let request = request(&json!({}), &metrics);
     let expected = [
         "labels{} 1 @1000",
-        "refused 2: invalid temporality and type combination for metric \"delta\"",
-        "refused 1: invalid temporality and type combination for metric \"unspecified\"",
+        "refused 2: metric \"delta\" has delta temporality; set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative in the sender, \
+         or use the Collector's deltatocumulative processor, or set otlp.accept_delta here and query with sum_over_time instead of increase",
+        "refused 1: invalid temporality and type combination for metric \"unspecified\"; send it as cumulative",
         "refused 0: could not get aggregation temporality for empty as it has unsupported metric type Empty",
         "refused 1: normalization for metric \"@@\" resulted in empty name",
-        "refused 1: label name is empty",
-        "refused 1: more than 256 labels",
+        "refused 1: metric \"labels\": label name is empty",
+        "refused 1: metric \"labels\": more than 256 labels",
     ];
     assert_eq!(lines(&settings(), &request), expected);
     let accepting = OtlpSettings { accept_delta: true, ..settings() };
@@ -256,7 +264,8 @@ fn a_resource_that_cannot_be_labelled_takes_its_points_with_it() {
     let bad = request(&many.into(), &json!([gauge("a", &point), gauge("b", &point)]));
     let good = request(&json!({}), &json!([gauge("c", &point)]));
     let both = json!({"resourceMetrics": [bad["resourceMetrics"][0], good["resourceMetrics"][0]]});
-    let expected = ["c{} 1 @1000", "refused 1: more than 256 labels", "refused 1: more than 256 labels"];
+    let refused = |name| format!("refused 1: metric \"{name}\": its resource or scope: more than 256 labels");
+    let expected = ["c{} 1 @1000".to_owned(), refused("a"), refused("b")];
     assert_eq!(lines(&settings(), &both), expected);
 }
 
@@ -266,7 +275,7 @@ fn exemplars_go_to_the_series_that_counts_them() {
         json!({"timeUnixNano": at(9), "asDouble": value, "traceId": trace, "spanId": "0000000000000000",
             "filteredAttributes": attributes(&json!({"user": "u"}))})
     };
-    let exemplars = json!([exemplar(0.05, "01"), exemplar(0.5, "02"), exemplar(7.0, "03"), {"timeUnixNano": at(9)}]);
+    let exemplars = json!([exemplar(0.05, "01"), exemplar(0.5, "02"), exemplar(0.6, &"04".repeat(17)), exemplar(7.0, "AAAAAAAAAAM="), exemplar(8.0, "?"), {"timeUnixNano": at(9)}]);
     let point = json!({"timeUnixNano": at(1), "count": 3, "bucketCounts": [1, 1, 1], "explicitBounds": [0.1, 1], "exemplars": exemplars});
     let long = json!({"asInt": 4, "filteredAttributes": attributes(&json!({"user": "u".repeat(200)}))});
     let metrics = json!([
@@ -289,10 +298,12 @@ fn exemplars_go_to_the_series_that_counts_them() {
     let expected = [
         "__name__=h_bucket,le=0.1 | trace_id=01,user=u 0.05 @9000",
         "__name__=h_bucket,le=1 | trace_id=02,user=u 0.5 @9000",
-        "__name__=h_bucket,le=+Inf | trace_id=03,user=u 7 @9000",
+        "__name__=h_bucket,le=+Inf | trace_id=0000000000000003,user=u 7 @9000",
+        "__name__=h_bucket,le=+Inf | user=u 8 @9000",
         "__name__=c |  4 @1000",
     ];
     assert_eq!(got, expected);
+    assert_eq!(columns.exemplars_refused, 2);
 }
 
 #[test]
@@ -343,7 +354,7 @@ fn what_is_spelled_out_is_bounded() {
     let all = OtlpSettings { promoted: PromotedAttributes::AllExcept(BTreeSet::new()), ..settings() };
     let wire = to_protobuf(request(&resource.into(), &json!([gauge("m", &points)])).to_string().as_bytes()).expect("JSON");
     let mut columns = SampleColumns::new();
-    let error = decode(&wire, &all, LOOKBACK, &mut columns).unwrap_err();
+    let error = decode(&wire, &all, LOOKBACK, &StartTimes::default(), &mut columns).unwrap_err();
     assert!(error.to_string().contains("spelled out"), "{error}");
     assert!(columns.capacity_bytes() < 128 << 20, "{} bytes", columns.capacity_bytes());
 }
@@ -387,7 +398,7 @@ fn protobuf_and_json_say_the_same() {
         "resource": {"attributes": [text("service.name", "s"), text("host", "h")]},
     }]});
     let mut columns = SampleColumns::new();
-    decode(&example().encode_to_vec(), &settings(), LOOKBACK, &mut columns).expect("OTLP");
+    decode(&example().encode_to_vec(), &settings(), LOOKBACK, &StartTimes::default(), &mut columns).expect("OTLP");
     let got = shown(&columns);
     assert_eq!(got, lines(&settings(), &json));
     assert_eq!(
@@ -421,13 +432,13 @@ proptest! {
             body.truncate(cut.index(body.len()));
         }
         let mut columns = SampleColumns::new();
-        let _ = decode(&body, &settings(), LOOKBACK, &mut columns);
+        let _ = decode(&body, &settings(), LOOKBACK, &StartTimes::default(), &mut columns);
         prop_assert!(columns.capacity_bytes() < 16 << 20);
         shown(&columns);
     }
 
     #[test]
     fn any_bytes_are_no_panic(body: Vec<u8>) {
-        let _ = decode(&body, &settings(), LOOKBACK, &mut SampleColumns::new());
+        let _ = decode(&body, &settings(), LOOKBACK, &StartTimes::default(), &mut SampleColumns::new());
     }
 }

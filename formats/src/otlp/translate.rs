@@ -16,22 +16,24 @@
 //! Fields of a message may come in any order, so what the parts have in common is looked for first, in a pass that steps over
 //! them.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
-use storage::chunk::STALE_MARKER_BITS;
 use storage::{Metadata, MetricType};
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::columns::{RefusedSeries, SampleColumns};
+use crate::columns::{REFUSED_LISTED_MAX, RefusedSeries, SERIES_MAX, SampleColumns};
 use crate::decode_error::DecodeError;
-use crate::label_forms::METRIC_NAME;
 use crate::otlp::any_value::utf8;
+use crate::otlp::collisions::{self, Fate, Origin, StagedPoints};
 use crate::otlp::exemplars::Exemplars;
 use crate::otlp::fault::Fault;
 use crate::otlp::labels::{LabelSet, Labeller, Resource, attributes};
 use crate::otlp::metric::{CUMULATIVE, DELTA, DataKind, Metric, POINT, Range};
 use crate::otlp::names::{MetricNamer, unit_name};
-use crate::otlp::native;
-use crate::otlp::points::{self, ExplicitPoint, Moment};
+use crate::otlp::points;
+use crate::otlp::replicas::StartTimes;
+use crate::otlp::samples::{SampleWriter, Values};
 use crate::otlp::settings::OtlpSettings;
 use crate::protobuf::{Cursor, LENGTH, tag};
 
@@ -46,15 +48,29 @@ const TARGET_INFO_SAMPLES_MAX: usize = 1 << 16;
 /// A reason may quote an attribute of a resource, and is given for each of its metrics.
 const REASON_BYTES_MAX: usize = 1 << 10;
 
+/// The start times of so many points of each resource are remembered. Replicas have most series in common, so a few tell.
+const START_TIMES_MAX: usize = 32;
+
+/// Adding deltas up would have to be exact although requests are repeated, come out of order and reach any node. That takes a state for
+/// each series in the replicated log; the sender has that state already.
+const DELTA_CURE: &str = "set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative in the sender, or use the Collector's \
+    deltatocumulative processor, or set otlp.accept_delta here and query with sum_over_time instead of increase";
+
 /// Bound of the labels that a request of so many bytes may spell out: the labels of a resource stand once in it, and go to every
 /// bucket of every histogram.
 fn arena_bytes_max(body_bytes: usize) -> usize {
     (64 * body_bytes).clamp(4 << 20, 256 << 20)
 }
 
-/// Stages a whole request. Points that cannot be stored are listed in `columns.refused`. `lookback` is that of queries:
-/// `target_info` has samples close enough for it.
-pub fn decode(body: &[u8], settings: &OtlpSettings, lookback: Duration, columns: &mut SampleColumns) -> Result<(), DecodeError> {
+/// Stages a whole request. Points that cannot be stored are listed in `columns.refused`; entries without samples there are warnings about
+/// points that are stored. `lookback` is that of queries: `target_info` has samples close enough for it.
+pub fn decode(
+    body: &[u8],
+    settings: &OtlpSettings,
+    lookback: Duration,
+    start_times: &StartTimes,
+    columns: &mut SampleColumns,
+) -> Result<(), DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "OTLP request", limit_bytes: u32::MAX as usize });
     }
@@ -63,13 +79,14 @@ pub fn decode(body: &[u8], settings: &OtlpSettings, lookback: Duration, columns:
         settings,
         namer: MetricNamer { escape: settings.strategy.escapes(), suffixes: settings.strategy.adds_suffixes() },
         labeller: Labeller::new(settings),
-        columns,
-        arena_max: arena_bytes_max(body.len()),
+        writer: SampleWriter::new(columns, arena_bytes_max(body.len())),
+        staged: StagedPoints::default(),
+        start_times,
+        start_times_left: 0,
+        first_of_replicas: None,
         interval_ns,
         info_samples: 0,
         points: 0,
-        text: String::new(),
-        name: String::new(),
     };
     let mut request = Cursor::new(body);
     while !request.is_empty() {
@@ -78,6 +95,9 @@ pub fn decode(body: &[u8], settings: &OtlpSettings, lookback: Duration, columns:
             other => request.skip(other)?,
         }
     }
+    for warning in [translation.first_of_replicas.take(), translation.labeller.first_joined.take()].into_iter().flatten() {
+        translation.refuse(0, &warning);
+    }
     Ok(())
 }
 
@@ -85,25 +105,36 @@ struct Translation<'t, 'a> {
     settings: &'t OtlpSettings,
     namer: MetricNamer,
     labeller: Labeller<'t, 'a>,
-    columns: &'t mut SampleColumns,
-    arena_max: usize,
+    writer: SampleWriter<'t>,
+    staged: StagedPoints<'a>,
+    start_times: &'t StartTimes,
+    /// For the resource that is read.
+    start_times_left: usize,
+    /// The first series that two processes write, in words.
+    first_of_replicas: Option<String>,
     /// Between two samples of `target_info`.
     interval_ns: u64,
     info_samples: usize,
     /// Points seen so far, refused ones too.
     points: usize,
-    /// Scratch: a bound or quantile, and a series' name.
-    text: String,
-    name: String,
+}
+
+/// What the metrics of a resource share.
+struct Source<'a> {
+    resource: Resource<'a>,
+    /// Where it stands in the request.
+    offset: usize,
+    /// See [`collisions::shared_metrics`].
+    shared_metrics: HashSet<u64>,
 }
 
 /// What the points of a metric share.
 struct Context<'c, 'a> {
-    resource: &'c Resource<'a>,
+    source: &'c Source<'a>,
     scope: &'c LabelSet<'a>,
+    metric: &'c Metric<'a>,
     /// The metric's Prometheus name.
     name: &'c str,
-    is_delta: bool,
 }
 
 impl<'a> Translation<'_, 'a> {
@@ -126,21 +157,25 @@ impl<'a> Translation<'_, 'a> {
             Err(Fault::Broken(error)) => return Err(error),
             Err(Fault::Refused(reason)) => return self.refuse_parts(whole, PARTS, PARTS, &reason),
         };
+        let source = Source { resource, offset: whole.at(), shared_metrics: collisions::shared_metrics(whole, &self.namer)? };
+        let samples_before = self.writer.columns.sample_count();
+        self.start_times_left = START_TIMES_MAX;
         let mut range = Range { first_ns: u64::MAX, last_ns: 0 };
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {
-                PARTS => self.scope_metrics(parts.message()?, &resource, &mut range)?,
+                PARTS => self.scope_metrics(parts.message()?, &source, &mut range)?,
                 other => parts.skip(other)?,
             }
         }
-        if range.first_ns == u64::MAX {
+        // Without this a request whose points are all refused would count as partly stored, which exporters do not log.
+        if self.writer.columns.sample_count() == samples_before {
             return Ok(());
         }
-        self.tolerate(0, |this| this.target_info(&resource, range))
+        self.tolerate(0, TARGET_INFO, |this| this.target_info(&source.resource, range))
     }
 
-    fn scope_metrics(&mut self, whole: Cursor<'a>, resource: &Resource<'a>, range: &mut Range) -> Result<(), DecodeError> {
+    fn scope_metrics(&mut self, whole: Cursor<'a>, source: &Source<'a>, range: &mut Range) -> Result<(), DecodeError> {
         const SCHEMA_URL: u32 = tag(3, LENGTH);
         let (mut scope, mut schema_url) = (Cursor::new(&[]), "");
         let mut parts = whole;
@@ -151,7 +186,8 @@ impl<'a> Translation<'_, 'a> {
                 other => parts.skip(other)?,
             }
         }
-        let labels = match self.labeller.scope(scope, schema_url) {
+        let is_needed = self.settings.promote_scope_metadata || !source.shared_metrics.is_empty();
+        let labels = match self.labeller.scope(if is_needed { scope } else { Cursor::new(&[]) }, schema_url) {
             Ok(labels) => labels,
             Err(Fault::Broken(error)) => return Err(error),
             Err(Fault::Refused(reason)) => return self.refuse_parts(whole, PARTS, 0, &reason),
@@ -159,7 +195,7 @@ impl<'a> Translation<'_, 'a> {
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {
-                PARTS => self.metric(parts.message()?, resource, &labels, range)?,
+                PARTS => self.metric(parts.message()?, source, &labels, range)?,
                 other => parts.skip(other)?,
             }
         }
@@ -179,14 +215,15 @@ impl<'a> Translation<'_, 'a> {
                 self.refuse_parts(part, inner, 0, reason)?;
                 continue;
             }
-            let count = Metric::read(part)?.point_count()?;
-            self.refuse(count, reason);
+            let metric = Metric::read(part)?;
+            let count = metric.point_count()?;
+            self.refuse(count, &format!("metric {:?}: its resource or scope: {:.REASON_BYTES_MAX$}", metric.name, reason));
             self.points += count;
         }
         Ok(())
     }
 
-    fn metric(&mut self, whole: Cursor<'a>, resource: &Resource<'a>, scope: &LabelSet<'a>, range: &mut Range) -> Result<(), DecodeError> {
+    fn metric(&mut self, whole: Cursor<'a>, source: &Source<'a>, scope: &LabelSet<'a>, range: &mut Range) -> Result<(), DecodeError> {
         let metric = Metric::read(whole)?;
         let count = metric.point_count()?;
         metric.widen(range)?;
@@ -201,20 +238,27 @@ impl<'a> Translation<'_, 'a> {
         if count == 0 {
             return Ok(());
         }
-        self.columns.push_metadata(Metadata {
+        self.writer.columns.push_metadata(Metadata {
             metric: name.clone(),
             metric_type: metric.prometheus_type(),
             help: metric.description.to_string(),
             unit: unit_name(metric.unit),
         });
-        let context = Context { resource, scope, name: &name, is_delta: metric.temporality == DELTA };
+        let no_scope = LabelSet::default();
+        let has_scope = self.settings.promote_scope_metadata || source.shared_metrics.contains(&xxh3_64(name.as_bytes()));
+        let context = Context { source, scope: if has_scope { scope } else { &no_scope }, metric: &metric, name: &name };
         let mut data = metric.data;
         while !data.is_empty() {
             match data.tag()? {
                 POINT => {
                     let point = data.message()?;
-                    self.tolerate(1, |this| this.point(metric.kind, point, &context))?;
+                    self.tolerate(1, metric.name, |this| this.point(point, &context))?;
                     self.points += 1;
+                    // Points that are refused or added take no room in the columns, but time.
+                    self.writer.check_spelled(self.labeller.spelled_bytes)?;
+                    if self.points > SERIES_MAX {
+                        return Err(DecodeError::TooManySeries(SERIES_MAX));
+                    }
                 }
                 other => data.skip(other)?,
             }
@@ -228,24 +272,24 @@ impl<'a> Translation<'_, 'a> {
             let name = metric.name;
             return Err(format!("could not get aggregation temporality for {name} as it has unsupported metric type Empty"));
         }
-        let is_valid = match metric.temporality {
-            CUMULATIVE => true,
-            DELTA => self.settings.accept_delta,
-            _ => false,
-        };
-        if metric.kind.has_temporality() && !is_valid {
-            return Err(format!("invalid temporality and type combination for metric {:?}", metric.name));
+        let name = metric.name;
+        match metric.temporality {
+            _ if !metric.kind.has_temporality() => {}
+            CUMULATIVE => {}
+            DELTA if self.settings.accept_delta => {}
+            DELTA => return Err(format!("metric {name:?} has delta temporality; {DELTA_CURE}")),
+            _ => return Err(format!("invalid temporality and type combination for metric {name:?}; send it as cumulative")),
         }
-        self.namer.build(metric.name, metric.unit, metric.name_kind())
+        self.namer.build(name, metric.unit, metric.name_kind())
     }
 
     /// What is refused for its own sake is listed; what is broken ends the request.
-    fn tolerate(&mut self, points: usize, stage: impl FnOnce(&mut Self) -> Result<(), Fault>) -> Result<(), DecodeError> {
+    fn tolerate(&mut self, points: usize, metric: &str, stage: impl FnOnce(&mut Self) -> Result<(), Fault>) -> Result<(), DecodeError> {
         match stage(self) {
             Ok(()) => Ok(()),
             Err(Fault::Broken(error)) => Err(error),
             Err(Fault::Refused(reason)) => {
-                self.refuse(points, &reason);
+                self.refuse(points, &format!("metric \"{metric:.200}\": {reason}"));
                 Ok(())
             }
         }
@@ -253,153 +297,64 @@ impl<'a> Translation<'_, 'a> {
 
     fn refuse(&mut self, samples: usize, reason: &str) {
         let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
-        self.columns.refuse(RefusedSeries { position: self.points, samples, histograms: 0, reason });
+        self.writer.columns.refuse(RefusedSeries { position: self.points, samples, histograms: 0, reason });
     }
 
-    fn point(&mut self, kind: DataKind, point: Cursor<'a>, context: &Context<'_, 'a>) -> Result<(), Fault> {
-        let labels = self.labeller.point(attributes(point, kind.attributes())?, context.resource, context.scope)?;
-        match kind {
-            DataKind::Gauge | DataKind::Sum => {
-                let (moment, value) = points::number(point)?;
-                self.stage(context.name, "", &labels, None, moment, value)?;
-                // Upstream keeps no exemplars of gauges.
-                if kind == DataKind::Sum { self.all_exemplars(Exemplars::of(point, 5, moment.timestamp_ms)) } else { Ok(()) }
-            }
-            DataKind::Histogram if self.settings.convert_histograms_to_nhcb => {
-                let read = points::explicit(point)?;
-                let histogram = native::from_explicit(&read, context.is_delta).map_err(Fault::Refused)?;
-                self.stage_histogram(context.name, &labels, read.moment, &histogram)?;
-                self.all_exemplars(Exemplars::of(point, 8, read.moment.timestamp_ms))
-            }
-            DataKind::Histogram => {
-                let read = points::explicit(point)?;
-                self.classic(context.name, &labels, &read, Exemplars::of(point, 8, read.moment.timestamp_ms))
-            }
-            DataKind::Exponential => {
-                let read = points::exponential(point)?;
-                let histogram = native::from_exponential(&read, context.is_delta).map_err(Fault::Refused)?;
-                self.stage_histogram(context.name, &labels, read.moment, &histogram)?;
-                self.all_exemplars(Exemplars::of(point, 11, read.moment.timestamp_ms))
-            }
-            DataKind::Summary => self.summary(context.name, &labels, point),
-            DataKind::None => Ok(()),
+    fn point(&mut self, point: Cursor<'a>, context: &Context<'_, 'a>) -> Result<(), Fault> {
+        let Context { source, scope, metric, name } = *context;
+        self.labeller.spelled_bytes += name.len();
+        let mut labels = self.labeller.point(attributes(point, metric.kind.attributes())?, &source.resource, scope)?;
+        let values = Values::read(metric, point, self.settings)?;
+        if let Some(label) = values.own_label() {
+            labels.export(label);
         }
-    }
-
-    /// `_sum`, `_count` and one `_bucket` for each bound; an exemplar goes to the bucket that counts it.
-    fn classic(&mut self, name: &str, labels: &LabelSet, point: &ExplicitPoint, mut exemplars: Exemplars) -> Result<(), Fault> {
-        let ExplicitPoint { moment, count, .. } = *point;
-        if let Some(sum) = point.sum {
-            self.stage(name, "_sum", labels, None, moment, sum)?;
-        }
-        self.stage(name, "_count", labels, None, moment, count as f64)?;
-        let mut exemplar = exemplars.next()?;
-        let mut cumulative = 0u64;
-        for (&bound, &count) in point.bounds.iter().zip(&point.counts) {
-            cumulative = cumulative.wrapping_add(count);
-            self.stage(name, "_bucket", labels, Some(("le", bound)), moment, cumulative as f64)?;
-            while let Some(found) = exemplar.take_if(|exemplar| exemplar.value <= bound) {
-                self.columns.push_exemplar(&found);
-                exemplar = exemplars.next()?;
+        let (series, timestamp_ms) = (labels.hash(name), values.moment().timestamp_ms);
+        let origin = Origin {
+            resource: source.offset,
+            metric: metric.data.at(),
+            point,
+            attributes: metric.kind.attributes(),
+            layout: values.layout(metric.kind),
+            first_sample: self.writer.columns.sample_count(),
+        };
+        // A classic histogram or summary has no series in common with a number of the same name.
+        let adding_to = match self.staged.admit(series ^ u64::from(values.own_label().is_some()), timestamp_ms, origin)? {
+            Fate::Stage => None,
+            Fate::AddTo(position) => Some(position),
+            Fate::Refuse(_) if self.writer.columns.refused.len() >= REFUSED_LISTED_MAX => return Err(Fault::Refused(String::new())),
+            Fate::Refuse(reason) => return Err(Fault::Refused(format!("{}: {reason}", labels.series_text(name)))),
+        };
+        if adding_to.is_none() && metric.temporality == CUMULATIVE && self.start_times_left > 0 {
+            self.start_times_left -= 1;
+            if self.start_times.shows_replicas(series, points::period(point)?) && self.first_of_replicas.is_none() {
+                self.first_of_replicas = Some(format!(
+                    "{}: two processes write this series, so its rates are wrong; give each its own service.instance.id, \
+                     as in OTEL_RESOURCE_ATTRIBUTES=service.instance.id=$HOSTNAME",
+                    labels.series_text(name)
+                ));
             }
         }
-        self.stage(name, "_bucket", labels, Some(("le", f64::INFINITY)), moment, count as f64)?;
-        while let Some(found) = exemplar {
-            self.columns.push_exemplar(&found);
-            exemplar = exemplars.next()?;
-        }
-        Ok(())
-    }
-
-    fn summary(&mut self, name: &str, labels: &LabelSet, point: Cursor) -> Result<(), Fault> {
-        let read = points::summary(point)?;
-        self.stage(name, "_sum", labels, None, read.moment, read.sum)?;
-        self.stage(name, "_count", labels, None, read.moment, read.count as f64)?;
-        for (quantile, value) in read.quantiles {
-            self.stage(name, "", labels, Some(("quantile", quantile)), read.moment, value)?;
-        }
-        Ok(())
-    }
-
-    fn all_exemplars(&mut self, mut exemplars: Exemplars) -> Result<(), Fault> {
-        while let Some(exemplar) = exemplars.next()? {
-            self.columns.push_exemplar(&exemplar);
-        }
-        Ok(())
+        let exemplars = Exemplars::of(point, metric.kind.exemplars(), timestamp_ms);
+        Ok(self.writer.point(name, &labels, &values, exemplars, adding_to)?)
     }
 
     /// One sample for each half lookback from the first point on, and one at the last.
     fn target_info(&mut self, resource: &Resource<'a>, range: Range) -> Result<(), Fault> {
         let Some(labels) = self.labeller.target_info(resource)? else { return Ok(()) };
-        self.columns.push_metadata(Metadata {
+        self.writer.columns.push_metadata(Metadata {
             metric: TARGET_INFO.to_string(),
             metric_type: MetricType::Gauge,
             help: "Target metadata".to_string(),
             unit: String::new(),
         });
-        self.begin(TARGET_INFO, "", &labels, None)?;
+        self.writer.begin(TARGET_INFO, "", &labels, None)?;
         let mut at = range.first_ns;
         while at < range.last_ns && self.info_samples < TARGET_INFO_SAMPLES_MAX {
-            self.columns.push_sample(points::milliseconds(at), 1.0);
+            self.writer.columns.push_sample(points::milliseconds(at), 1.0);
             self.info_samples += 1;
             at = at.saturating_add(self.interval_ns);
         }
-        self.columns.push_sample(points::milliseconds(range.last_ns), 1.0);
+        self.writer.columns.push_sample(points::milliseconds(range.last_ns), 1.0);
         Ok(())
     }
-
-    /// One sample of a series of its own.
-    fn stage(
-        &mut self,
-        name: &str,
-        suffix: &str,
-        labels: &LabelSet,
-        extra: Option<(&str, f64)>,
-        moment: Moment,
-        value: f64,
-    ) -> Result<(), Fault> {
-        self.begin(name, suffix, labels, extra)?;
-        let value = if moment.is_stale { f64::from_bits(STALE_MARKER_BITS) } else { value };
-        self.columns.push_sample(moment.timestamp_ms, value);
-        Ok(())
-    }
-
-    /// Refused by the rules that every stored histogram satisfies.
-    fn stage_histogram(&mut self, name: &str, labels: &LabelSet, moment: Moment, histogram: &storage::Histogram) -> Result<(), Fault> {
-        histogram.validate().map_err(|problem| Fault::Refused(problem.to_string()))?;
-        self.begin(name, "", labels, None)?;
-        self.columns.push_histogram(moment.timestamp_ms, histogram);
-        Ok(())
-    }
-
-    /// Opens a series with these labels and, as another label, a bound or quantile.
-    fn begin(&mut self, name: &str, suffix: &str, labels: &LabelSet, extra: Option<(&str, f64)>) -> Result<(), DecodeError> {
-        if self.columns.arena_mark() > self.arena_max {
-            return Err(DecodeError::TooLarge { what: "the labels of the request, spelled out,", limit_bytes: self.arena_max });
-        }
-        let mark = self.columns.arena_mark();
-        self.name.clear();
-        self.name.push_str(name);
-        self.name.push_str(suffix);
-        self.columns.push_pair(METRIC_NAME.as_bytes(), self.name.as_bytes());
-        let extra_name = extra.map_or("", |(name, _)| name);
-        for (name, value) in labels.iter().filter(|(name, _)| *name != extra_name) {
-            self.columns.push_pair(name.as_bytes(), value.as_bytes());
-        }
-        if let Some((name, value)) = extra {
-            write_bound(&mut self.text, value);
-            self.columns.push_pair(name.as_bytes(), self.text.as_bytes());
-        }
-        self.columns.begin_series_from_arena(mark)?;
-        Ok(())
-    }
-}
-
-/// Never with an exponent: `0.0000001`, `+Inf`.
-fn write_bound(out: &mut String, value: f64) {
-    use std::fmt::Write;
-    out.clear();
-    let written = if value.is_infinite() { out.write_str(if value > 0.0 { "+Inf" } else { "-Inf" }) } else { write!(out, "{value}") };
-    // Writing to a String cannot fail.
-    written.unwrap_or_default();
 }

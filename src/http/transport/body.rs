@@ -15,6 +15,7 @@ use futures::StreamExt;
 use crate::fairness::Client;
 use crate::http::App;
 use crate::http::failure::{Failure, Kind};
+use crate::http::transport::grpc;
 use crate::http::transport::paced_body::{TooSlow, too_slow};
 use crate::http::transport::read_budget::{HeldBytes, OverReadBudget};
 use crate::ingest::budget::{OverBudget, Reservation};
@@ -101,13 +102,31 @@ pub struct Upload {
     pieces: BodyDataStream,
     reservation: Reservation,
     timeout: Duration,
+    /// The length that a gRPC message has announced.
+    message_bytes: Option<usize>,
 }
 
 impl Upload {
+    /// Reads what stands before the message of a gRPC call, and answers whether that is compressed. The message is the body from now on.
+    pub async fn begin_grpc_message(&mut self) -> Result<bool, BodyError> {
+        let (mut prefix, mut rest) = (Vec::new(), Bytes::new());
+        while prefix.len() < grpc::PREFIX_BYTES {
+            rest = self.next_piece().await?.ok_or_else(|| BodyError::Broken("the gRPC call has no message".to_owned()))?;
+            prefix.extend_from_slice(&rest.split_to(rest.len().min(grpc::PREFIX_BYTES - prefix.len())));
+        }
+        let later = std::mem::replace(&mut self.pieces, Body::empty().into_data_stream());
+        self.pieces = Body::from_stream(futures::stream::iter([Ok(rest)]).chain(later)).into_data_stream();
+        self.message_bytes = Some(u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize);
+        Ok(prefix[0] != 0)
+    }
+
     /// The whole body.
     pub async fn read(&mut self, bytes_max: usize) -> Result<Bytes, BodyError> {
         match collect(&mut self.pieces, bytes_max, self.timeout, |bytes| Ok(self.reservation.grow(bytes)?)).await {
             Err(BodyError::TooLarge(bytes_max)) => Err(BodyError::UploadTooLarge(bytes_max)),
+            Ok(body) if self.message_bytes.is_some_and(|bytes| bytes != body.len()) => {
+                Err(BodyError::Broken("the gRPC call does not hold exactly one message".to_owned()))
+            }
             result => result,
         }
     }
@@ -131,7 +150,13 @@ impl FromRequest<Arc<App>> for Upload {
         let client = request.extensions().get::<Client>().cloned();
         let client = client.ok_or_else(|| Failure::new(Kind::Internal, "this route is not behind the gate"))?;
         let reservation = app.writer.budget().reservation(client.clone());
-        Ok(Upload { client, pieces: request.into_body().into_data_stream(), reservation, timeout: app.settings.web.read_timeout })
+        Ok(Upload {
+            client,
+            pieces: request.into_body().into_data_stream(),
+            reservation,
+            timeout: app.settings.web.read_timeout,
+            message_bytes: None,
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{StatusCode, Version};
+use axum::http::{StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -29,6 +29,7 @@ use crate::http::failure::plain::PlainFailure;
 use crate::http::transport::activity::Activity;
 pub use crate::http::transport::client::PeerAddress;
 use crate::http::transport::connections::{Connections, Place};
+use crate::http::transport::grpc;
 use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
 
@@ -139,12 +140,20 @@ where
 }
 
 async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: hyper::Request<Incoming>) -> Response {
-    if let Some(refusal) = oversized(&web.settings, &request) {
-        return refusal.into_response();
-    }
     let pace = Pace { grace: web.settings.body_timeout, bytes_per_second: web.settings.body_rate_min };
     let mut request: Request = request.map(|body| Body::new(PacedBody::new(body, pace, activity)));
     request.extensions_mut().insert(PeerAddress(peer));
+    if !grpc::is_call(&request) {
+        return route(web, request).await;
+    }
+    request.headers_mut().remove(header::ACCEPT_ENCODING);
+    grpc::answer(route(web, request).await).await
+}
+
+async fn route(web: &Web, request: Request) -> Response {
+    if let Some(refusal) = oversized(&web.settings, &request) {
+        return refusal.into_response();
+    }
     match Router::clone(&web.router.load()).oneshot(request).await {
         Ok(response) if response.headers().values().any(|value| value.len() > HEADER_VALUE_BYTES_MAX) => {
             PlainFailure::new(StatusCode::URI_TOO_LONG, "the answer would need too long a header; send a shorter address").into_response()
@@ -154,7 +163,7 @@ async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: h
     }
 }
 
-fn oversized(settings: &WebSettings, request: &hyper::Request<Incoming>) -> Option<PlainFailure> {
+fn oversized(settings: &WebSettings, request: &Request) -> Option<PlainFailure> {
     let headers = request.headers();
     let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     let (bytes_max, headers_max) = (settings.header_bytes, settings.headers_max);

@@ -1,4 +1,4 @@
-//! `POST /api/v1/otlp/v1/metrics`: OpenTelemetry metrics over HTTP, as protobuf or JSON.
+//! `POST /v1/metrics`: OpenTelemetry metrics over HTTP, as protobuf or JSON; and the same over gRPC.
 //!
 //! Answers follow <https://opentelemetry.io/docs/specs/otlp/#otlphttp-response>: `ExportMetricsServiceResponse` with 200, in the
 //! request's encoding, and a `Status` with every error. Points that cannot be stored are left out and named in a partial success;
@@ -15,6 +15,7 @@ use prost::Message;
 use serde_json::json;
 
 use crate::http::App;
+use crate::http::failure::plain::PlainFailure;
 use crate::http::failure::{Failure, add_retry_after};
 use crate::http::transport::body::Upload;
 use crate::http::write::request::{WHAT_CAN_BE, content_encoding, write};
@@ -107,21 +108,35 @@ pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap, body: Uplo
         Ok(form) => form,
         Err(text) => return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response(),
     };
-    match try_write(&app, form, &headers, body).await {
+    match try_write(&app, form, content_encoding(&headers), body).await {
         Ok(report) => answer(form, &report),
         Err(failure) => form.failure(failure.kind.status(), failure.text),
     }
 }
 
-async fn try_write(app: &App, form: Form, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Failure> {
+/// `MetricsService/Export`. The listener turns the answer into gRPC's form (`transport::grpc`).
+pub async fn export(State(app): State<Arc<App>>, headers: HeaderMap, mut body: Upload) -> Result<Response, PlainFailure> {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    if !matches!(text("content-type"), Some("application/grpc" | "application/grpc+proto")) {
+        let text = "this path takes gRPC with protobuf; send OTLP over HTTP to /v1/metrics";
+        return Err(PlainFailure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
+    }
+    let is_compressed = body.begin_grpc_message().await.map_err(Failure::from)?;
+    let encoding = text("grpc-encoding").filter(|_| is_compressed).unwrap_or("");
+    let report = try_write(&app, Form::Protobuf, encoding, body).await?;
+    Ok(Form::Protobuf.success(partial_success(&report).map_err(PlainFailure::bad_request)?))
+}
+
+async fn try_write(app: &App, form: Form, encoding: &str, body: Upload) -> Result<WriteReport, Failure> {
     let translation = app.settings.otlp.clone();
     let lookback = app.settings.query.lookback;
-    let written = write(app, content_encoding(headers), body, WHAT_CAN_BE, move |body, columns| {
+    let start_times = Arc::clone(&app.otlp_start_times);
+    let written = write(app, encoding, body, WHAT_CAN_BE, move |body, columns| {
         let body = match form {
             Form::Protobuf => body,
             Form::Json => Bytes::from(otlp::json::to_protobuf(&body)?),
         };
-        otlp::translate::decode(&body, &translation, lookback, columns)?;
+        otlp::translate::decode(&body, &translation, lookback, &start_times, columns)?;
         // The labels are spelled out in the columns; nothing points into the body.
         Ok(Bytes::new())
     });
@@ -129,16 +144,24 @@ async fn try_write(app: &App, form: Form, headers: &HeaderMap, body: Upload) -> 
 }
 
 fn answer(form: Form, report: &WriteReport) -> Response {
+    match partial_success(report) {
+        Ok(partial) => form.success(partial),
+        Err(message) => form.failure(StatusCode::BAD_REQUEST, message),
+    }
+}
+
+/// What the sender is told beside its success; one without rejected points is a warning. Errs with the reasons when nothing was stored.
+fn partial_success(report: &WriteReport) -> Result<Option<Partial>, String> {
     let rejected = report.refusals.sample_count() as u64 + report.outcome.conflicts;
     let message = reasons(report);
     if message.is_empty() {
-        return form.success(None);
+        return Ok(None);
     }
     if rejected > 0 && report.outcome.accepted + report.outcome.duplicates == 0 {
-        return form.failure(StatusCode::BAD_REQUEST, message);
+        return Err(message);
     }
     let rejected_data_points = i64::try_from(rejected).unwrap_or(i64::MAX);
-    form.success(Some(Partial { rejected_data_points, error_message: message }))
+    Ok(Some(Partial { rejected_data_points, error_message: message }))
 }
 
 /// Each different reason once.
