@@ -1,6 +1,6 @@
 //! `/api/v1/query_exemplars`, `/api/v1/metadata`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -10,9 +10,8 @@ use formats::number::{push_timestamp, value_text};
 use formats::time_text::{EARLIEST_MS, LATEST_MS};
 use promql::labels::METRIC_NAME;
 use serde_json::{Map, Value, json};
-use storage::{Exemplar, Metadata};
+use storage::{Exemplar, Metadata, MetricType};
 
-use crate::config::Consistency;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers;
@@ -22,6 +21,9 @@ use crate::http::prometheus::envelope::{self, Remarks};
 use crate::http::request;
 use crate::query::exemplars::{ExemplarScope, SeriesExemplars};
 use crate::query::label_queries::{LabelQuestion, Scope};
+
+/// OpenMetrics names the families of these types without the suffix that their series have.
+const SUFFIXES: [(MetricType, &str); 2] = [(MetricType::Counter, "_total"), (MetricType::Info, "_info")];
 
 /// `GET`, `POST /api/v1/query_exemplars`: of the series of every selector in the query.
 pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
@@ -59,16 +61,28 @@ fn exemplar_json(exemplar: &Exemplar) -> Value {
     json!({"labels": labels, "value": value_text(exemplar.value), "timestamp": time})
 }
 
-/// `GET /api/v1/metadata`
+/// `GET /api/v1/metadata`. Unlike in Prometheus, a family of OpenMetrics is also listed under the name of its series, where Grafana
+/// looks for it.
 pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let most = number(&params, "limit")?.unwrap_or(-1);
     let most_of_metric = number(&params, "limit_per_metric")?.unwrap_or(-1);
-    let metric = params.get("metric").map(str::to_string);
+    let metric = params.get("metric");
     let consistency = request::consistency(&app, &params, &headers)?;
-    let (mut found, warnings) = app.queries.metadata(metric, consistency, &read.admitted).await?;
-    if let Some(names) = visible_names(&app, &read, &params, consistency).await? {
-        found.retain(|metric, _| names.contains(metric.as_str()));
+    let (mut found, warnings) = app.queries.metadata(metric.map(str::to_string), consistency, &read.admitted).await?;
+    let family = metric.and_then(|metric| SUFFIXES.iter().find_map(|(_, suffix)| metric.strip_suffix(suffix)));
+    if let Some(family) = family.filter(|_| found.is_empty()) {
+        found = app.queries.metadata(Some(family.to_string()), consistency, &read.admitted).await?.0;
     }
+    let mut selectors = Vec::new();
+    enforced_matchers::enforce(&mut selectors, &app, &params)?;
+    let (is_restricted, suffixed) = (!selectors.is_empty(), with_suffixes(&found));
+    if is_restricted || !suffixed.is_empty() {
+        let names = metric_names(&app, &read, Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency }).await?;
+        found.extend(suffixed.into_iter().filter(|(metric, _)| names.contains(metric.as_str())));
+        // Metadata has no labels. So where a request may see certain series only, it sees the metadata of their metrics.
+        found.retain(|metric, _| !is_restricted || names.contains(metric.as_str()));
+    }
+    found.retain(|name, _| metric.is_none_or(|metric| metric == name));
     let metrics = usize::try_from(most).unwrap_or(usize::MAX);
     let entries = usize::try_from(most_of_metric).ok().filter(|&most| most > 0).unwrap_or(usize::MAX);
     let data: Map<String, Value> =
@@ -79,17 +93,25 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     envelope::success(read, remarks, values, write).await
 }
 
-/// Metadata has no labels. So where a request may see certain series only, it sees the metadata of their metrics.
-async fn visible_names(app: &App, read: &Read, params: &Params, consistency: Consistency) -> Result<Option<BTreeSet<Arc<str>>>, Failure> {
-    let mut selectors = Vec::new();
-    enforced_matchers::enforce(&mut selectors, app, params)?;
-    if selectors.is_empty() {
-        return Ok(None);
+/// Counters and infos under their names with the suffix, unless those have metadata of their own.
+fn with_suffixes(found: &BTreeMap<String, Vec<Metadata>>) -> Vec<(String, Vec<Metadata>)> {
+    let mut suffixed = Vec::new();
+    for (metric_type, suffix) in SUFFIXES {
+        for (family, entries) in found.iter().filter(|(family, _)| !family.ends_with(suffix)) {
+            let entries: Vec<Metadata> = entries.iter().filter(|entry| entry.metric_type == metric_type).cloned().collect();
+            let name = format!("{family}{suffix}");
+            if !entries.is_empty() && !found.contains_key(&name) {
+                suffixed.push((name, entries));
+            }
+        }
     }
-    let scope = Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency };
+    suffixed
+}
+
+async fn metric_names(app: &App, read: &Read, scope: Scope) -> Result<BTreeSet<Arc<str>>, Failure> {
     let question = LabelQuestion::Values(METRIC_NAME.to_string());
     let names = app.queries.labels(scope, &read.admitted, question, usize::MAX).await?;
-    Ok(Some(names.answer.into_iter().collect()))
+    Ok(names.answer.into_iter().collect())
 }
 
 fn metadata_json(entry: &Metadata) -> Value {
