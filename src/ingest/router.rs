@@ -6,6 +6,8 @@
 //!    local replica of the shard. Series that nobody knows yet travel with their labels;
 //! 3. *append*: samples into one [`ShardEncoder`] a shard, each batch encoded once.
 
+mod exemplars;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,13 +17,14 @@ use formats::label_forms::METRIC_NAME;
 use formats::remote_write::v1;
 use storage::batch::ConflictPolicy;
 use storage::labels::{self, HashKey, SeriesHash, SeriesId, ShardId};
-use storage::{Exemplar, Metadata, UNKNOWN_SERIES};
+use storage::{Metadata, UNKNOWN_SERIES};
 
 use crate::config::BySelector;
 use crate::ingest::refusals::{RefusalCause, Refusals};
 use crate::ingest::series_cache::{SeriesCache, SeriesLocation};
 use crate::ingest::series_limit::NO_ROOM;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
+use exemplars::Exemplars;
 
 /// Series that are looked up together: about as many as a core can wait for at a time.
 const FETCHED_AT_ONCE: usize = 16;
@@ -341,6 +344,7 @@ impl Routed {
     pub fn encode(&self, policy: ConflictPolicy, topology: Topology, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
         let mut encoders: Vec<ShardEncoder> = (0..topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
         let check = self.refusals.has(RefusalCause::Bounds) || !self.kept_shorter.is_empty();
+        let exemplars = Exemplars::new(self);
         let mut next_resolved = 0;
         for (series, &location) in self.locations.iter().enumerate() {
             let is_resolved = self.resolved.series.get(next_resolved).is_some_and(|&at| at as usize == series);
@@ -372,9 +376,9 @@ impl Routed {
                 continue;
             }
             if is_new {
-                encoder.push_new_exemplars(self.resolved.labels(at), self.exemplars(series));
+                encoder.push_new_exemplars(self.resolved.labels(at), exemplars.of(series));
             } else {
-                encoder.push_known_exemplars(location.series, self.exemplars(series));
+                encoder.push_known_exemplars(location.series, exemplars.of(series));
             }
         }
         for metadata in self.columns.metadata.iter().filter(|metadata| is_news(metadata)) {
@@ -388,6 +392,7 @@ impl Routed {
     /// A shard's part again, every series with its labels: the answer to ids the shard did not know.
     pub fn encode_with_labels(&self, shard: ShardId, policy: ConflictPolicy) -> Vec<ShardBatch> {
         let mut encoder = ShardEncoder::new(shard, policy);
+        let exemplars = Exemplars::new(self);
         let mut pairs = Vec::new();
         let mut canonical = Vec::new();
         for (series, &location) in self.locations.iter().enumerate() {
@@ -404,20 +409,10 @@ impl Routed {
                 } else {
                     encoder.push_new(&canonical, samples.filter(|(t, _)| bounds.contain(**t)));
                 }
-                encoder.push_new_exemplars(&canonical, self.exemplars(series));
+                encoder.push_new_exemplars(&canonical, exemplars.of(series));
             }
         }
         encoder.finish()
-    }
-
-    /// A series' exemplars within the bounds. None when no sample of it is: a series comes to be by a sample.
-    fn exemplars(&self, series: usize) -> impl Iterator<Item = &Exemplar> {
-        let all = &self.columns.exemplars;
-        let start = all.partition_point(|(owner, _)| (*owner as usize) < series);
-        let own = all[start..].iter().take_while(move |(owner, _)| *owner as usize == series).map(|(_, exemplar)| exemplar);
-        let bounds = self.bounds_of(series);
-        let has_sample = !all.is_empty() && self.columns.timestamps[self.columns.samples(series)].iter().any(|t| bounds.contain(*t));
-        own.filter(move |exemplar| has_sample && bounds.contain(exemplar.timestamp_ms))
     }
 
     pub fn cache_misses(&self) -> usize {
@@ -467,8 +462,8 @@ fn label_cause(problem: &formats::label_forms::LabelProblem) -> RefusalCause {
 mod tests {
     use super::*;
     use formats::columns::KeyForm;
-    use storage::SeriesMatcher;
     use storage::batch::{BatchReader, Columns as BatchColumns};
+    use storage::{Exemplar, SeriesMatcher};
 
     const BOUNDS: Bounds = Bounds { oldest_ms: 1_000, newest_ms: 2_000 };
     const TOPOLOGY: Topology = Topology { hash_key: HashKey([7; 16]), shards: 3 };

@@ -59,6 +59,10 @@ impl Sink for Import<'_> {
         Ok(())
     }
 
+    fn skip_exemplar(&mut self) {
+        self.columns.exemplars_refused += 1;
+    }
+
     fn sample(&mut self, (): (), sample: &Sample<'_>) -> Result<(), String> {
         let timestamp_ms = sample.timestamp_ms.unwrap_or(self.now_ms);
         match sample.value {
@@ -98,12 +102,10 @@ mod tests {
         let quantiles = vec!["1:1"; 50_000].join(",");
         let composite = format!("a{{x=\"{}\"}} {{count:1,sum:1,quantile:[{quantiles}]}}\n# EOF\n", "x".repeat(200_000));
         let labels: Vec<String> = (0..80_000).rev().map(|number| format!("l{number:06}=\"\"")).collect();
-        let exemplars = " # {} 1".repeat(100_000);
-        for (text, cause) in [
-            (composite, "spelled out"),
-            (format!("a{{ {}}} 1\n# EOF\n", labels.join(",")), "labels"),
-            (format!("a 1{exemplars}\n# EOF\n"), "exemplars on a line"),
-        ] {
+        let mut columns = SampleColumns::new();
+        decode(Format::OpenMetrics, format!("a 1{}\n# EOF\n", " # {} 1".repeat(100_000)).as_bytes(), NOW, &mut columns).expect("read");
+        assert_eq!((columns.sample_count(), columns.exemplars.len(), columns.exemplars_refused), (1, 256, 1));
+        for (text, cause) in [(composite, "spelled out"), (format!("a{{ {}}} 1\n# EOF\n", labels.join(",")), "labels")] {
             let error = staged(Format::OpenMetrics, &text).expect_err(cause);
             assert!(error.contains(cause), "{error}");
         }

@@ -142,8 +142,53 @@ async fn imported_pages_bring_metadata_and_exemplars() -> TestResult {
         };
         assert_eq!(found, json!([series("+Inf", json!({}), "7"), series("1.0", json!({"trace_id": "two"}), "0.25")]), "node {number}");
     }
-    let broken = format!("a 1 {at} # trace_id=\"x\" 1\n# EOF\n");
-    expect_status(&cluster.client(3).post(import, &headers, broken).await?, 400);
+    let broken = format!("beside_bad_exemplar 1 {at} # trace_id=\"x\" 1\n# EOF\n");
+    cluster.client(3).post(import, &headers, broken).await?;
+    assert_eq!(cluster.client(3).number("beside_bad_exemplar", at as f64).await?, Some(1.0));
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn metadata_of_openmetrics_is_found_by_the_names_of_its_series() -> TestResult {
+    let cluster = Shared::join().await?;
+    let client = cluster.client(1);
+    let page = "# TYPE family_jobs counter\nfamily_jobs_total 3\n# TYPE family_build info\nfamily_build_info 1\n\
+                # TYPE family_bare counter\nfamily_bare 1\n# EOF\n";
+    expect_status(&client.post("/api/v1/import/prometheus", &[("content-type", "application/openmetrics-text")], page).await?, 204);
+    let all = client.get("/api/v1/metadata", &[]).await?.data()?;
+    let names: Vec<&String> = all.as_object().context("metadata by name")?.keys().filter(|name| name.starts_with("family_")).collect();
+    assert_eq!(names, ["family_bare", "family_build", "family_build_info", "family_jobs", "family_jobs_total"]);
+    let one = client.get("/api/v1/metadata", &[("metric", "family_jobs_total")]).await?.data()?;
+    assert_eq!(one, json!({"family_jobs_total": [{"type": "counter", "help": "", "unit": ""}]}));
+    cluster.finish()?;
+    Ok(())
+}
+
+/// As Prometheus sends them: beside the first sample of the series, or in a later request.
+#[tokio::test]
+async fn exemplars_without_samples_are_stored_in_the_order_of_their_times() -> TestResult {
+    let cluster = Shared::join().await?;
+    let client = cluster.client(1);
+    let at_ms = recent_second() * 1000;
+    let series = |name: &str, samples: &[i64], exemplars: &[i64]| TimeSeries {
+        labels: labels(&[("__name__", name)]),
+        samples: samples.iter().map(|ms| Sample { value: 1.0, timestamp: at_ms + ms }).collect(),
+        exemplars: exemplars.iter().map(|ms| Exemplar { labels: Vec::new(), value: *ms as f64, timestamp: at_ms + ms }).collect(),
+        histograms: Vec::new(),
+    };
+    let timeseries = vec![series("traced", &[], &[2, 1]), series("traced", &[0], &[]), series("traced_never", &[], &[1])];
+    let first = compressed(&WriteRequest { timeseries, metadata: Vec::new() });
+    expect_status(&client.remote_write(RemoteWriteVersion::V1, first).await?, 204);
+    // A query waits until the node has applied the write.
+    assert_eq!(client.number("traced", at_ms as f64 / 1000.0).await?, Some(1.0));
+    let exemplars = vec![ExemplarV2 { labels_refs: Vec::new(), value: 3.0, timestamp: at_ms + 3 }];
+    let timeseries = vec![TimeSeriesV2 { labels_refs: vec![1, 2], exemplars, ..TimeSeriesV2::default() }];
+    let second = compressed(&RequestV2 { symbols: ["", "__name__", "traced"].map(str::to_string).to_vec(), timeseries });
+    expect_exemplars_written(&client.remote_write(RemoteWriteVersion::V2, second).await?, 204, "1");
+    let found = client.get("/api/v1/query_exemplars", &[("query", "traced or traced_never")]).await?.data()?;
+    let exemplars = found.as_array().into_iter().flatten().flat_map(|series| series["exemplars"].as_array().into_iter().flatten());
+    assert_eq!(exemplars.map(|exemplar| &exemplar["value"]).collect::<Vec<_>>(), ["1", "2", "3"], "{found}");
     cluster.finish()?;
     Ok(())
 }

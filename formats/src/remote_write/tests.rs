@@ -210,7 +210,7 @@ fn is_good(series: &TimeSeriesV2, symbols: usize) -> bool {
         && series.labels_refs.iter().all(known)
         && series.metadata.as_ref().is_none_or(metadata_known)
         && are_valid(&series.histograms)
-        && !(series.samples.is_empty() && series.histograms.is_empty())
+        && !(series.samples.is_empty() && series.histograms.is_empty() && series.exemplars.is_empty())
 }
 
 /// A request of a sender that repeats its series: most have one sample of these years, and some labels end as a series with a sample does.

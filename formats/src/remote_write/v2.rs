@@ -139,7 +139,8 @@ fn parse_series(
             other => series.skip(other)?,
         }
     }
-    let has_none = columns.sample_count() == before.samples;
+    // Prometheus sends each exemplar as a series without samples.
+    let has_none = columns.sample_count() == before.samples && attached.exemplars.is_empty();
     let problem = check_labels(columns).or(problem).or_else(|| has_none.then(no_samples));
     match problem {
         None => {

@@ -1,6 +1,8 @@
 //! Classic histograms (`_bucket`, `_sum`, `_count`), and what becomes of them as native ones with custom
 //! buckets (`convert_classic_histograms_to_nhcb`; Prometheus' `convertnhcb`).
 
+use std::collections::HashMap;
+
 use storage::Histogram;
 use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
 
@@ -9,6 +11,7 @@ use crate::labels::{Labels, METRIC_NAME};
 use super::feed::Attached;
 use super::number;
 use super::problem::EXEMPLARS_MAX;
+use super::sample::Exemplar;
 
 /// The numbers of one classic histogram.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -81,12 +84,14 @@ pub struct Collected {
     pub attached: Attached,
 }
 
-/// Joins consecutive samples of one histogram in a text.
+/// Joins the samples of the histograms of one family in a text. They may come in any order: Python's client with several processes
+/// writes all sums before the buckets.
 #[derive(Default)]
 pub struct Collector {
     /// The name on the last `TYPE` line. Others below it are no parts of it.
     pub family: String,
-    current: Option<Collected>,
+    /// By labels and time; each with its position in the family.
+    histograms: HashMap<(Labels, Option<i64>), (usize, Classic, Attached)>,
 }
 
 /// Which part of a histogram a sample is.
@@ -97,31 +102,32 @@ enum Part {
 }
 
 impl Collector {
-    /// Takes a sample under `TYPE histogram`. Answers whether it belongs to a histogram at all, and the
-    /// histogram before it if that is complete now.
-    pub fn take(&mut self, mut labels: Labels, value: f64, attached: &mut Attached) -> (bool, Option<Collected>) {
-        let Some(part) = part(&mut labels).filter(|_| labels.get(METRIC_NAME) == self.family) else { return (false, None) };
-        let is_same =
-            self.current.as_ref().is_some_and(|current| current.labels == labels && current.attached.timestamp_ms == attached.timestamp_ms);
-        let finished = if is_same { None } else { self.current.take() };
-        let current = self.current.get_or_insert_with(|| Collected {
-            labels,
-            classic: Classic::default(),
-            attached: Attached { timestamp_ms: attached.timestamp_ms, start_ms: attached.start_ms, exemplars: Vec::new() },
+    /// Takes a sample under `TYPE histogram`. Answers with the bytes of memory that keeping it takes; `None` if it is no part of a
+    /// histogram.
+    pub fn take(&mut self, mut labels: Labels, value: f64, attached: &Attached) -> Option<usize> {
+        let part = part(&mut labels).filter(|_| labels.get(METRIC_NAME) == self.family)?;
+        let (position, mut bytes) = (self.histograms.len(), size_of::<(f64, f64)>());
+        let (_, classic, kept) = self.histograms.entry((labels, attached.timestamp_ms)).or_insert_with_key(|(labels, _)| {
+            bytes += 2 * size_of::<Collected>() + labels.bytes();
+            (position, Classic::default(), attached.times())
         });
-        let room = EXEMPLARS_MAX.saturating_sub(current.attached.exemplars.len());
-        current.attached.exemplars.extend(attached.exemplars.iter().take(room).cloned());
-        match part {
-            Part::Bucket(bound) => current.classic.buckets.push((bound, value)),
-            Part::Sum => current.classic.sum = value,
-            Part::Count => current.classic.count = Some(value),
+        for exemplar in attached.exemplars.iter().take(EXEMPLARS_MAX - kept.exemplars.len()) {
+            bytes += size_of::<Exemplar>() + exemplar.labels.bytes();
+            kept.exemplars.push(exemplar.clone());
         }
-        (true, finished)
+        match part {
+            Part::Bucket(bound) => classic.buckets.push((bound, value)),
+            Part::Sum => classic.sum = value,
+            Part::Count => classic.count = Some(value),
+        }
+        Some(bytes)
     }
 
-    /// The last histogram: its family has ended.
-    pub fn finish(&mut self) -> Option<Collected> {
-        self.current.take()
+    /// The family has ended: its histograms in the order of their first samples.
+    pub fn finish(&mut self) -> impl Iterator<Item = Collected> + use<> {
+        let mut all: Vec<_> = std::mem::take(&mut self.histograms).into_iter().collect();
+        all.sort_unstable_by_key(|(_, (position, ..))| *position);
+        all.into_iter().map(|((labels, _), (_, classic, attached))| Collected { labels, classic, attached })
     }
 }
 

@@ -105,6 +105,7 @@ impl<S: Sink> Families<'_, S> {
     }
 
     fn metric(&mut self, header: &Header<'_>, metric: &Metric<'_>) -> Result<(), Problem> {
+        (0..metric.bad_exemplars).for_each(|_| self.feed.skip_exemplar());
         match &metric.numbers {
             Numbers::None => Ok(()),
             Numbers::Float(value) => self.part(header, metric, WHOLE, &metric.attached.float(*value)),

@@ -47,6 +47,16 @@ impl<'f, S: Sink> Feed<'f, S> {
         Ok(())
     }
 
+    /// See [`Sink::skip_exemplar`].
+    pub fn skip_exemplar(&mut self) {
+        self.sink.skip_exemplar();
+    }
+
+    /// See [`Sink::reserve`].
+    pub fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
+        self.sink.reserve(bytes).map_err(Problem::Refused)
+    }
+
     /// Shows the sink the text of a series. It may take it as it is.
     pub fn see_text(&mut self, text: &[u8], is_plain: bool) -> Result<Option<S::Handle>, Problem> {
         self.sink.see_text(text, is_plain).map_err(Problem::Refused)
@@ -90,6 +100,11 @@ pub struct Attached {
 }
 
 impl Attached {
+    /// The times without the exemplars.
+    pub fn times(&self) -> Attached {
+        Attached { timestamp_ms: self.timestamp_ms, start_ms: self.start_ms, exemplars: Vec::new() }
+    }
+
     pub fn float(&self, value: f64) -> Sample<'_> {
         self.sample(super::sample::Value::Float(value))
     }

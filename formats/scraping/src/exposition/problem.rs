@@ -2,7 +2,7 @@
 
 /// Labels of one series while it is read, empty ones and those of a target that are dropped later among them.
 pub(super) const LABELS_MAX: usize = 1024;
-/// Exemplars of one line.
+/// Exemplars of one line; further ones are left out.
 pub(super) const EXEMPLARS_MAX: usize = 256;
 /// Bytes of the labels of one series, of a histogram on one line, and of one metric of protobuf. Reading them takes many times as much.
 pub(super) const ENTRY_BYTES_MAX: usize = 1 << 20;
@@ -28,8 +28,6 @@ pub enum Problem {
     EntryTooLarge,
     #[error("the labels of all series, spelled out, are far larger than the body")]
     LabelsTooLarge,
-    #[error("more than {EXEMPLARS_MAX} exemplars on a line")]
-    TooManyExemplars,
     #[error("expected '=' after a label name")]
     NoEquals,
     #[error("expected a label value in double quotes")]

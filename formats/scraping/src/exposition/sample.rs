@@ -54,6 +54,14 @@ impl Sample<'_> {
 pub trait Sink {
     type Handle: Copy;
 
+    /// An exemplar that cannot be read, or one too many, is left out. Its sample follows all the same.
+    fn skip_exemplar(&mut self) {}
+
+    /// The reader is about to keep so many more bytes until a family ends. An error ends the reading.
+    fn reserve(&mut self, _bytes: usize) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Whether the sink wants to see the texts of series ([`Self::see_text`]).
     const SEES_TEXTS: bool = false;
 

@@ -15,6 +15,7 @@ struct Lines {
     lines: Vec<String>,
     histograms: Vec<Histogram>,
     exemplars: Vec<Exemplar>,
+    skipped_exemplars: usize,
     families: Vec<Option<Vec<Metadata>>>,
 }
 
@@ -40,6 +41,10 @@ impl Sink for Lines {
         self.lines.push(format!("{}: {value}{at}{start}", self.met[series as usize]));
         self.exemplars.extend(sample.exemplars.iter().cloned());
         Ok(())
+    }
+
+    fn skip_exemplar(&mut self) {
+        self.skipped_exemplars += 1;
     }
 
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
@@ -73,13 +78,36 @@ other 1
 #[test]
 fn classic_histograms_become_native_ones_or_are_lost() {
     let read = lines(Format::Text, CLASSIC.as_bytes(), CONVERTED);
-    assert_eq!(read.lines, ["h a=1: histogram -53", "h_created a=2: 7", "g_count: 8", "other: 1"]);
+    assert_eq!(read.lines, ["h_created a=2: 7", "g_count: 8", "h a=1: histogram -53", "other: 1"]);
     let first = &read.histograms[0];
     assert_eq!((first.schema, first.sum, &first.custom_values[..]), (CUSTOM_BUCKETS_SCHEMA, 4.0, &[1.0][..]));
     assert!(matches!(&first.counts, Counts::Integer { count: 3, positive, .. } if *positive == [2, 1]));
     let both = lines(Format::Text, CLASSIC.as_bytes(), HistogramOptions { classic_too: true, ..CONVERTED });
     assert_eq!((both.lines.len(), both.histograms.len()), (10, 1));
     assert_eq!(both.lines[0], "h_bucket a=1 le=1.0: 2");
+}
+
+#[test]
+fn the_parts_of_classic_histograms_may_come_in_any_order() {
+    let parts = [("sum{", 4), ("bucket{le=\"+Inf\",", 3), ("count{", 3), ("bucket{le=\"1\",", 2)];
+    let text: String = parts.iter().map(|(part, value)| format!("h_{part}a=\"x\"}} {value}\nh_{part}a=\"y\"}} {value}0\n")).collect();
+    let read = lines(Format::Text, format!("# TYPE h histogram\n{text}").as_bytes(), CONVERTED);
+    assert_eq!(read.lines, ["h a=x: histogram -53", "h a=y: histogram -53"]);
+    for (histogram, factor) in read.histograms.iter().zip([1, 10]) {
+        let counts = Counts::Integer { count: 3 * factor, zero_count: 0, positive: vec![2 * factor, factor], negative: Vec::new() };
+        assert_eq!((histogram.sum, &histogram.counts), (4.0 * factor as f64, &counts));
+    }
+}
+
+#[test]
+fn a_bad_exemplar_does_not_cost_its_sample() {
+    for bad in ["{t=\"1\"}", "{t=\"1} 2", "{t=\"1\",t=\"2\"} 2", "{2fa=\"1\"} 2", "{t=\"1\"} 2 soon", "{t=\"1\"} 2 3 4"] {
+        for format in [Format::OpenMetrics, Format::Text] {
+            let read = lines(format, format!("a 1 # {bad}\nb 2 # {{t=\"good\"}} 3 4.5\n# EOF\n").as_bytes(), PLAIN);
+            assert_eq!(read.lines, ["a: 1", "b: 2"], "{bad}");
+            assert_eq!((read.skipped_exemplars, read.exemplars.last().unwrap().timestamp_ms), (1, Some(4500)), "{bad}");
+        }
+    }
 }
 
 #[test]

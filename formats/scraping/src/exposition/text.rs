@@ -198,21 +198,34 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             let word = self.word();
             self.attached.timestamp_ms = Some(self.time(word)?);
         }
-        if !self.is_openmetrics {
-            return if self.is_line_end() { Ok(()) } else { Err(Problem::Trailing) };
-        }
-        if !self.is_line_end() && self.body[self.at..].starts_with(b"st@") {
+        if self.is_openmetrics && !self.is_line_end() && self.body[self.at..].starts_with(b"st@") {
             let word = self.word();
             self.attached.start_ms = Some(self.time(&word[3..])?);
         }
-        while !self.is_line_end() {
-            if self.attached.exemplars.len() == EXEMPLARS_MAX {
-                return Err(Problem::TooManyExemplars);
-            }
-            let exemplar = self.exemplar()?;
-            self.attached.exemplars.push(exemplar);
+        if self.is_line_end() {
+            return Ok(());
         }
+        // The text format has no exemplars, but targets that call their OpenMetrics `text/plain` do.
+        let is_exemplar = self.is_openmetrics || self.body.get(skip_blanks(self.body, self.at + 1)) == Some(&b'{');
+        if self.body[self.at] != b'#' || !is_exemplar {
+            return Err(Problem::Trailing);
+        }
+        self.exemplars();
         Ok(())
+    }
+
+    /// The sample before them was read whole, so it stands whatever they are. From a bad one on, the line is passed over.
+    fn exemplars(&mut self) {
+        let end = memchr(b'\n', &self.body[self.at..]).map_or(self.body.len(), |length| self.at + length);
+        while !self.is_line_end() {
+            match self.exemplar(end) {
+                Ok(exemplar) if self.attached.exemplars.len() < EXEMPLARS_MAX => self.attached.exemplars.push(exemplar),
+                _ => {
+                    self.feed.skip_exemplar();
+                    self.at = end;
+                }
+            }
+        }
     }
 
     fn time(&self, word: &[u8]) -> Result<i64, Problem> {
@@ -223,8 +236,8 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         milliseconds.ok_or_else(|| Problem::BadTime(excerpt(word)))
     }
 
-    /// `# {trace_id="a"} 0.67 1395066363.2`
-    fn exemplar(&mut self) -> Result<Exemplar, Problem> {
+    /// `# {trace_id="a"} 0.67 1395066363.2`, on a line that ends at `end`.
+    fn exemplar(&mut self, end: usize) -> Result<Exemplar, Problem> {
         if self.body[self.at] != b'#' {
             return Err(Problem::Trailing);
         }
@@ -232,14 +245,13 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         if self.body.get(self.at) != Some(&b'{') {
             return Err(Problem::BadExemplar);
         }
-        let end = memchr(b'\n', &self.body[self.at..]).map_or(self.body.len(), |length| self.at + length);
         let text = std::str::from_utf8(check_entry(&self.body[self.at + 1..end])?).map_err(|_| Problem::NotUtf8)?;
         let (labels, length) = series_text::exemplar_labels(text)?;
         self.at += 1 + length;
         let value = self.value()?;
         let has_time = !self.is_line_end() && self.body[self.at] != b'#';
         let word = if has_time { self.word() } else { b"" };
-        let timestamp_ms = if has_time { Some(self.time(word)?) } else { None };
+        let timestamp_ms = if has_time { Some(number::parse_seconds(word).ok_or(Problem::BadExemplar)?) } else { None };
         Ok(Exemplar { labels, value, timestamp_ms })
     }
 
@@ -252,15 +264,16 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         let labels = series_text::labels(text, self.is_openmetrics, self.context)?;
         let value = self.value()?;
         self.times_and_exemplars()?;
-        let (is_part, finished) = self.histograms.take(labels.clone(), value, &mut self.attached);
-        if !is_part || self.options.classic_too {
+        let kept_bytes = self.histograms.take(labels.clone(), value, &self.attached);
+        self.feed.reserve(kept_bytes.unwrap_or(0))?;
+        if kept_bytes.is_none() || self.options.classic_too {
             self.feed.composed(&labels, &self.attached.float(value))?;
         }
-        finished.map_or(Ok(()), |finished| self.native(&finished))
+        Ok(())
     }
 
     fn end_histogram(&mut self) -> Result<(), Problem> {
-        self.histograms.finish().map_or(Ok(()), |finished| self.native(&finished))
+        self.histograms.finish().try_for_each(|finished| self.native(&finished))
     }
 
     /// One that cannot be converted is lost, as in Prometheus; `always_scrape_classic_histograms` keeps its

@@ -365,6 +365,14 @@ impl<S: Copy> Sink for Reading<'_, S> {
         Ok(())
     }
 
+    fn skip_exemplar(&mut self) {
+        self.report.exemplars_refused += 1;
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), String> {
+        self.memory.take(bytes)
+    }
+
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
         // They stay until the target says otherwise. The copy has no capacity beyond its texts.
         self.metadata = families.map(|families| families.into_iter().map(|family| family.shortened().clone()).collect());

@@ -85,6 +85,8 @@ fn check(format: Format, case: &Node) -> Result<(), String> {
     match read_twice(format, &body(case)) {
         Err(_) if is_true(case, "fails") => Ok(()),
         Ok(_) if is_true(case, "fails") && is_true(case, "lenient") => Ok(()),
+        // Unlike in Prometheus, a bad exemplar does not cost its sample.
+        Ok(read) if is_true(case, "fails") && field(case, "name").starts_with("an exemplar") && read.len() == 1 => Ok(()),
         Ok(read) if is_true(case, "fails") => Err(format!("it was read: {read:?}")),
         Err(error) => Err(error),
         Ok(read) => {
@@ -100,9 +102,14 @@ fn small_texts_give_their_series() {
     all(cases("exposition/openmetrics.yaml"), |case| check(Format::OpenMetrics, case));
 }
 
-/// What Prometheus refuses and we read: only blanks, empty lines and comments are wrong in them.
-const HARMLESS: [&str; 25] = [
+/// What Prometheus refuses and we read: only blanks, empty lines, comments and exemplars are wrong in them.
+const HARMLESS: [&str; 30] = [
     "bad_blank_line",
+    "bad_exemplar_timestamp_1",
+    "bad_exemplar_timestamp_2",
+    "bad_exemplars_7",
+    "bad_exemplars_10",
+    "bad_exemplars_11",
     "bad_exemplars_2",
     "bad_exemplars_3",
     "bad_help_0",

@@ -22,6 +22,8 @@ pub struct Metric<'a> {
     pub labels: Vec<&'a [u8]>,
     pub attached: Attached,
     pub numbers: Numbers,
+    /// Exemplars that were left out because they cannot be read.
+    pub bad_exemplars: usize,
 }
 
 pub enum Numbers {
@@ -34,7 +36,7 @@ pub enum Numbers {
 
 impl<'a> Metric<'a> {
     pub fn read(bytes: &'a [u8], metric_type: MetricType) -> Result<Self, Problem> {
-        let mut metric = Metric { labels: Vec::new(), attached: Attached::default(), numbers: Numbers::None };
+        let mut metric = Metric { labels: Vec::new(), attached: Attached::default(), numbers: Numbers::None, bad_exemplars: 0 };
         let mut fields = Message(bytes);
         while let Some((number, field)) = fields.next()? {
             match number {
@@ -44,7 +46,7 @@ impl<'a> Metric<'a> {
                 4 => metric.summary(field)?,
                 6 => metric.attached.timestamp_ms = Some(field.unsigned() as i64).filter(|time| *time != 0),
                 7 => {
-                    let mut forms = native::read(field.bytes(), &mut metric.attached)?;
+                    let mut forms = native::read(field.bytes(), &mut metric.attached, &mut metric.bad_exemplars)?;
                     if let Some(native) = forms.native.as_mut().filter(|_| metric_type == MetricType::GaugeHistogram) {
                         native.reset_hint = ResetHint::Gauge;
                     }
@@ -62,7 +64,7 @@ impl<'a> Metric<'a> {
         while let Some((number, field)) = fields.next()? {
             match number {
                 1 => counted = ordinary(field.double()),
-                2 => self.attached.exemplars.push(exemplar(field)?),
+                2 => self.attached.exemplars.extend(exemplar(field, &mut self.bad_exemplars)),
                 3 => self.attached.start_ms = Some(timestamp_ms(field)?),
                 _ => {}
             }
@@ -96,13 +98,6 @@ impl<'a> Metric<'a> {
         }
         self.numbers = Numbers::Summary(summary);
         Ok(())
-    }
-}
-
-impl Attached {
-    /// The times without the exemplars.
-    pub fn times(&self) -> Attached {
-        Attached { timestamp_ms: self.timestamp_ms, start_ms: self.start_ms, exemplars: Vec::new() }
     }
 }
 

@@ -49,15 +49,16 @@ struct Fields {
     positive: Side,
 }
 
-/// Reads both forms. Start and exemplars go to `attached`.
-pub fn read(bytes: &[u8], attached: &mut Attached) -> Result<HistogramForms, Problem> {
+/// Reads both forms. Start and exemplars go to `attached`; without exemplars of its own, a native histogram has those of the
+/// classic buckets.
+pub fn read(bytes: &[u8], attached: &mut Attached, bad_exemplars: &mut usize) -> Result<HistogramForms, Problem> {
     let (mut fields, mut forms) = (Fields::default(), HistogramForms::default());
     let mut message = Message(bytes);
     while let Some((number, field)) = message.next()? {
         match number {
             1 => fields.count = field.unsigned(),
             2 => fields.sum = ordinary(field.double()),
-            3 => bucket(field, &mut forms)?,
+            3 => bucket(field, &mut forms, bad_exemplars)?,
             4 => fields.count_float = field.double(),
             5 => fields.schema = field.signed() as i32,
             6 => fields.zero_threshold = field.double(),
@@ -70,9 +71,12 @@ pub fn read(bytes: &[u8], attached: &mut Attached) -> Result<HistogramForms, Pro
             13 => field.push_signed(&mut fields.positive.deltas)?,
             14 => field.push_doubles(&mut fields.positive.counts),
             15 => attached.start_ms = Some(timestamp_ms(field)?),
-            16 => attached.exemplars.push(exemplar(field)?),
+            16 => attached.exemplars.extend(exemplar(field, bad_exemplars)),
             _ => {}
         }
+    }
+    if attached.exemplars.is_empty() {
+        attached.exemplars.extend(forms.bucket_exemplars.iter().flatten().filter(|exemplar| exemplar.timestamp_ms.is_some()).cloned());
     }
     forms.classic.sum = fields.sum;
     forms.classic.count = Some(if fields.count_float > 0.0 { fields.count_float } else { fields.count as f64 });
@@ -85,14 +89,14 @@ pub fn read(bytes: &[u8], attached: &mut Attached) -> Result<HistogramForms, Pro
     Ok(forms)
 }
 
-fn bucket(field: Field<'_>, forms: &mut HistogramForms) -> Result<(), Problem> {
+fn bucket(field: Field<'_>, forms: &mut HistogramForms, bad_exemplars: &mut usize) -> Result<(), Problem> {
     let (mut count, mut count_float, mut bound, mut found) = (0, 0.0, 0.0, None);
     let mut message = Message(field.bytes());
     while let Some((number, field)) = message.next()? {
         match number {
             1 => count = field.unsigned(),
             2 => bound = field.double(),
-            3 => found = Some(exemplar(field)?),
+            3 => found = exemplar(field, bad_exemplars),
             4 => count_float = field.double(),
             _ => {}
         }

@@ -37,7 +37,12 @@ pub fn ordinary(value: f64) -> f64 {
     if value.is_nan() { f64::from_bits(NORMAL_NAN_BITS) } else { value }
 }
 
-pub fn exemplar(field: Field<'_>) -> Result<Exemplar, Problem> {
+/// One that cannot be read is counted in `bad`, and does not cost its sample.
+pub fn exemplar(field: Field<'_>, bad: &mut usize) -> Option<Exemplar> {
+    read_exemplar(field).inspect_err(|_| *bad += 1).ok()
+}
+
+fn read_exemplar(field: Field<'_>) -> Result<Exemplar, Problem> {
     let (mut exemplar, mut pairs) = (Exemplar::default(), Vec::new());
     let mut fields = Message(field.bytes());
     while let Some((number, field)) = fields.next()? {

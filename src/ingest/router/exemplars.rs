@@ -1,0 +1,52 @@
+//! Which exemplars of a request go to the shards.
+//!
+//! A series comes to be by a sample, so that limits count it. Prometheus sends each exemplar as a series of its own without samples;
+//! that is stored if the series exists already, or gets a sample elsewhere in the request.
+
+use std::collections::HashSet;
+
+use storage::labels::SeriesHash;
+use storage::{Exemplar, UNKNOWN_SERIES};
+
+use super::Routed;
+
+/// The exemplars of one request.
+pub(super) struct Exemplars<'a> {
+    routed: &'a Routed,
+    /// Series that the cache did not know and that have a sample within the bounds.
+    sampled: HashSet<SeriesHash>,
+}
+
+impl<'a> Exemplars<'a> {
+    pub fn new(routed: &'a Routed) -> Exemplars<'a> {
+        let has_sample = |series: usize| {
+            let bounds = routed.bounds_of(series);
+            routed.columns.timestamps[routed.columns.samples(series)].iter().any(|timestamp_ms| bounds.contain(*timestamp_ms))
+        };
+        let mut sampled = HashSet::new();
+        if !routed.columns.exemplars.is_empty() {
+            let unknown = routed.resolved.series.iter().zip(&routed.resolved.hashes);
+            sampled.extend(unknown.filter(|(series, _)| has_sample(**series as usize)).map(|(_, hash)| *hash));
+        }
+        Exemplars { routed, sampled }
+    }
+
+    /// Those of a series within its bounds, oldest first: a shard takes them in that order only, and clients list them by value.
+    pub fn of(&self, series: usize) -> impl Iterator<Item = &'a Exemplar> + use<'a> {
+        let all = &self.routed.columns.exemplars;
+        let start = all.partition_point(|(owner, _)| (*owner as usize) < series);
+        let own = all[start..].iter().take_while(|(owner, _)| *owner as usize == series).map(|(_, exemplar)| exemplar);
+        let mut kept: Vec<&Exemplar> =
+            own.filter(|exemplar| self.routed.bounds_of(series).contain(exemplar.timestamp_ms) && self.exists(series)).collect();
+        kept.sort_by(|one, other| {
+            one.timestamp_ms.cmp(&other.timestamp_ms).then(one.value.total_cmp(&other.value)).then_with(|| one.labels.cmp(&other.labels))
+        });
+        kept.into_iter()
+    }
+
+    fn exists(&self, series: usize) -> bool {
+        let resolved = &self.routed.resolved;
+        self.routed.locations[series].series != UNKNOWN_SERIES
+            || resolved.series.binary_search(&(series as u32)).is_ok_and(|at| self.sampled.contains(&resolved.hashes[at]))
+    }
+}
