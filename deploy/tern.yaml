@@ -199,11 +199,13 @@ otlp:
   # Histograms with explicit bounds become native histograms with custom buckets instead of _bucket, _sum and _count.
   convert_histograms_to_nhcb: false
   # Name, version, schema URL and attributes of the instrumentation scope become labels otel_scope_….
+  # false: only for a metric that several scopes of one request have.
   promote_scope_metadata: false
   # With underscore escaping: an attribute _x becomes key_x; several underscores in a row stay several.
   label_name_underscore_sanitization: true
   label_name_preserve_multiple_underscores: true
-  # Sums and histograms of delta temporality are stored as they come, without a type. false: they are refused.
+  # Sums and histograms of delta temporality are stored as they come, without a type: query them with sum_over_time.
+  # false: they are refused, with the settings that make the sender cumulative.
   accept_delta: false
 
 # ---- InfluxDB line protocol ----
