@@ -76,7 +76,10 @@ fn other_second_points_are_refused_with_the_cure() {
     let of_resource = |metrics: Value| request(&json!({}), &metrics);
     let of_process = |id: &str, value| request(&json!({"process.pid": id}), &json!([gauge("m", &json!([point(value, &text)]))]));
     let processes = json!({"resourceMetrics": [of_process("1", 1)["resourceMetrics"][0], of_process("2", 2)["resourceMetrics"][0]]});
+    let of_scope =
+        |name: &str, value| json!({"scopeMetrics": [{"scope": {"name": name}, "metrics": [gauge("m", &json!([point(value, &text)]))]}]});
     for (request, cure) in [
+        (json!({"resourceMetrics": [of_scope("a", 1), of_scope("b", 2)]}), "otlp.promote_scope_metadata"),
         (of_resource(json!([gauge("m", &json!([point(1, &number), point(2, &text)]))])), "one name and one type"),
         (of_resource(json!([counter("m", &json!([point(1, &text), point(2, &text)]))])), "one millisecond"),
         (of_resource(json!([gauge("m.n", &json!([point(1, &text)])), gauge("m_n", &json!([point(2, &text)]))])), "rename one"),

@@ -61,8 +61,9 @@ fn each<'a>(mut message: Cursor<'a>, field: u32, mut visit: impl FnMut(Cursor<'a
 /// Where a point comes from.
 #[derive(Clone, Copy)]
 pub struct Origin<'a> {
-    /// Offsets of the messages in the request.
-    pub resource: usize,
+    /// Hash of the resource's message: a collector's batch may repeat one.
+    pub resource: u64,
+    /// Offset of the metric in the request.
     pub metric: usize,
     pub point: Cursor<'a>,
     /// The field of the point that holds attributes.
@@ -116,7 +117,9 @@ impl<'a> StagedPoints<'a> {
                  or list an attribute in which they differ in otlp.promote_resource_attributes",
             )
         } else if first.metric != origin.metric {
-            Fate::Refuse("two metrics write this series at one time; rename one of them, or name their scopes differently")
+            Fate::Refuse(
+                "two metrics write this series at one time; rename one of them, or set otlp.promote_scope_metadata if their scopes differ",
+            )
         } else if first.attributes_hash()? == origin.attributes_hash()? {
             Fate::Refuse("two points of this series fall into one millisecond; aggregate them before sending")
         } else if first.layout.is_some() && first.layout == origin.layout {

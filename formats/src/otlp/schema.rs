@@ -112,6 +112,7 @@ static SUMMARY: Message = Message { fields: &[many("dataPoints", 1, Kind::Messag
 
 static NUMBER_POINT: Message = Message {
     fields: &[
+        one("startTimeUnixNano", 2, Kind::Fixed64),
         one("timeUnixNano", 3, Kind::Fixed64),
         one("asDouble", 4, Kind::Double),
         many("exemplars", 5, Kind::Message(&EXEMPLAR)),
@@ -123,6 +124,7 @@ static NUMBER_POINT: Message = Message {
 
 static HISTOGRAM_POINT: Message = Message {
     fields: &[
+        one("startTimeUnixNano", 2, Kind::Fixed64),
         one("timeUnixNano", 3, Kind::Fixed64),
         one("count", 4, Kind::Fixed64),
         one("sum", 5, Kind::Double),
@@ -137,6 +139,7 @@ static HISTOGRAM_POINT: Message = Message {
 static EXPONENTIAL_POINT: Message = Message {
     fields: &[
         many("attributes", 1, Kind::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", 2, Kind::Fixed64),
         one("timeUnixNano", 3, Kind::Fixed64),
         one("count", 4, Kind::Fixed64),
         one("sum", 5, Kind::Double),

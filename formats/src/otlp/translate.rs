@@ -122,8 +122,8 @@ struct Translation<'t, 'a> {
 /// What the metrics of a resource share.
 struct Source<'a> {
     resource: Resource<'a>,
-    /// Where it stands in the request.
-    offset: usize,
+    /// Of its message.
+    hash: u64,
     /// See [`collisions::shared_metrics`].
     shared_metrics: HashSet<u64>,
 }
@@ -140,11 +140,11 @@ struct Context<'c, 'a> {
 impl<'a> Translation<'_, 'a> {
     fn resource_metrics(&mut self, whole: Cursor<'a>) -> Result<(), DecodeError> {
         let mut found = Vec::new();
-        let mut problem = None;
+        let (mut problem, mut hash) = (None, 0);
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {
-                PART => match attributes(parts.message()?, PART) {
+                PART => match attributes(parts.message().inspect(|resource| hash = xxh3_64(resource.rest()))?, PART) {
                     Ok(attributes) => found = attributes,
                     Err(Fault::Refused(reason)) => problem = Some(reason),
                     Err(Fault::Broken(error)) => return Err(error),
@@ -157,7 +157,7 @@ impl<'a> Translation<'_, 'a> {
             Err(Fault::Broken(error)) => return Err(error),
             Err(Fault::Refused(reason)) => return self.refuse_parts(whole, PARTS, PARTS, &reason),
         };
-        let source = Source { resource, offset: whole.at(), shared_metrics: collisions::shared_metrics(whole, &self.namer)? };
+        let source = Source { resource, hash, shared_metrics: collisions::shared_metrics(whole, &self.namer)? };
         let samples_before = self.writer.columns.sample_count();
         self.start_times_left = START_TIMES_MAX;
         let mut range = Range { first_ns: u64::MAX, last_ns: 0 };
@@ -310,7 +310,7 @@ impl<'a> Translation<'_, 'a> {
         }
         let (series, timestamp_ms) = (labels.hash(name), values.moment().timestamp_ms);
         let origin = Origin {
-            resource: source.offset,
+            resource: source.hash,
             metric: metric.data.at(),
             point,
             attributes: metric.kind.attributes(),
