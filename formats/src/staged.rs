@@ -83,6 +83,8 @@ pub enum RefusalCause {
     Downsampled,
     /// An exemplar that breaks the rules; its sample is stored.
     InvalidExemplar,
+    /// No sample is refused, but the sender should know: a text that is no sample, or series that are mixed up.
+    Warning,
 }
 
 /// Samples that a decoder left out. The rest of the request stands.

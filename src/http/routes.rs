@@ -84,6 +84,9 @@ fn writes(refusals: &Arc<RefusalLog>) -> Routes {
         .route("/api/v1/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
         .route("/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
         .route("/opentelemetry/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
+        // OTLP's own addresses, which exporters add to OTEL_EXPORTER_OTLP_ENDPOINT.
+        .route("/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
+        .route("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", of(Protocol::Otlp, post(otlp::export)))
         .route("/write", of(Protocol::Influx, post(influx::write_v1)))
         .route("/api/v2/write", of(Protocol::Influx, post(influx::write_v2)))
         .route("/influx/write", of(Protocol::Influx, post(influx::write_v1)))

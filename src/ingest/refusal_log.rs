@@ -34,7 +34,7 @@ const LOG_LINES_MAX: u32 = 30;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each cause with its name in metrics and answers, and what to change.
-const CAUSES: [(RefusalCause, &str, &str); 12] = [
+const CAUSES: [(RefusalCause, &str, &str); 13] = [
     (RefusalCause::Malformed, "malformed", "Correct what the example quotes."),
     (RefusalCause::InvalidLabels, "invalid_labels", "Rename or drop the label at the sender."),
     (RefusalCause::InvalidValue, "invalid_value", "Correct the value at the sender, or stop sending this metric."),
@@ -47,6 +47,7 @@ const CAUSES: [(RefusalCause, &str, &str); 12] = [
     (RefusalCause::Expired, "expired", "Keep these series longer (storage.retention_by_selector), or stop sending their past."),
     (RefusalCause::Downsampled, "already_downsampled", "To replace the aggregates, delete the time range first."),
     (RefusalCause::InvalidExemplar, "invalid_exemplar", "Keep the labels of an exemplar within 128 characters; the samples are stored."),
+    (RefusalCause::Warning, "warning", "No sample is refused; the example says what to change."),
 ];
 
 /// One a node.
@@ -267,7 +268,7 @@ mod tests {
     #[test]
     fn causes_stand_at_their_numbers() {
         assert!(CAUSES.iter().enumerate().all(|(at, (cause, ..))| *cause as usize == at));
-        assert_eq!(CAUSES.len(), RefusalCause::InvalidExemplar as usize + 1);
+        assert_eq!(CAUSES.len(), RefusalCause::Warning as usize + 1);
     }
 
     #[test]

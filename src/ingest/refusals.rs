@@ -29,7 +29,7 @@ pub struct RefusalGroup {
 
 /// Whether the sender is answered with an error. Other causes lose nothing that the cluster was meant to keep, and are warnings.
 pub fn is_error(cause: RefusalCause) -> bool {
-    !matches!(cause, RefusalCause::Expired | RefusalCause::Downsampled | RefusalCause::InvalidExemplar)
+    !matches!(cause, RefusalCause::Expired | RefusalCause::Downsampled | RefusalCause::InvalidExemplar | RefusalCause::Warning)
 }
 
 impl Refusals {

@@ -26,11 +26,16 @@ impl SampleColumns {
     /// of them has the same cause, which then counts these too.
     pub fn refuse(&mut self, cause: RefusalCause, samples: usize, reason: impl FnOnce() -> String) {
         self.refusal_count += 1;
-        let is_full = self.refused.len() >= REFUSED_LISTED_MAX;
-        match self.refused.iter_mut().rev().find(|listed| is_full && listed.cause == cause) {
+        let is_full = !self.wants_reason(cause);
+        match self.refused.iter_mut().rev().take_while(|_| is_full).find(|listed| listed.cause == cause) {
             Some(last) => last.samples += samples,
             None => self.refused.push(RefusedSeries { cause, samples, reason: reason() }),
         }
+    }
+
+    /// Whether [`Self::refuse`] would keep another reason of this cause.
+    pub fn wants_reason(&self, cause: RefusalCause) -> bool {
+        self.refused.len() < REFUSED_LISTED_MAX || self.refused.iter().rev().all(|listed| listed.cause != cause)
     }
 
     /// Notes a line or element that cannot be read. Errs when there are more of them than a request may have series.

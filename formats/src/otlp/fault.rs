@@ -1,5 +1,6 @@
 //! What can go wrong with a part of a request.
 
+use crate::columns::RefusalCause;
 use crate::decode_error::DecodeError;
 
 /// How far a fault reaches.
@@ -8,7 +9,17 @@ pub enum Fault {
     /// The bytes are no OTLP: the whole request is refused.
     Broken(DecodeError),
     /// This point, metric or resource cannot be stored; the others can.
-    Refused(String),
+    Refused(RefusalCause, String),
+}
+
+impl Fault {
+    pub fn labels(reason: String) -> Fault {
+        Fault::Refused(RefusalCause::InvalidLabels, reason)
+    }
+
+    pub fn value(reason: String) -> Fault {
+        Fault::Refused(RefusalCause::InvalidValue, reason)
+    }
 }
 
 impl From<DecodeError> for Fault {

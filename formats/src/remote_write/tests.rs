@@ -215,7 +215,7 @@ fn is_good(series: &TimeSeriesV2, symbols: usize) -> bool {
     series.labels_refs.len().is_multiple_of(2)
         && series.labels_refs.iter().all(known)
         && series.metadata.as_ref().is_none_or(metadata_known)
-        && series.samples.len() + valid_count(&series.histograms) > 0
+        && (series.samples.len() + valid_count(&series.histograms) > 0 || series.histograms.is_empty() && !series.exemplars.is_empty())
 }
 
 /// A request of a sender that repeats its series: most have one sample of these years, and some labels end as a series with a sample does.

@@ -139,7 +139,8 @@ fn parse_series(
             return Ok(());
         }
     }
-    let has_none = columns.sample_count() == first_sample;
+    // Prometheus sends each exemplar as a series without samples.
+    let has_none = columns.sample_count() == first_sample && attached.exemplars.is_empty();
     let problem = check_labels(columns).or(problem).or_else(|| has_none.then(no_samples));
     match problem {
         None => {

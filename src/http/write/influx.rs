@@ -1,7 +1,8 @@
 //! InfluxDB's write calls, versions 1 and 2, and what their clients ask beside them.
 //!
-//! A request is written whole or refused whole, with the number of the line that is at fault. Errors have the form that clients of
-//! the version read: `{"error": …}` for 1, `{"code": …, "message": …}` for 2.
+//! Good points are stored beside bad ones. The answer is then 400 with InfluxDB's words `partial write: … dropped=N`, by which clients
+//! know that they must not send the batch again. Errors have the form that clients of the version read: `{"error": …}` for 1,
+//! `{"code": …, "message": …}` for 2.
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use crate::http::App;
 use crate::http::failure::{Failure, add_retry_after};
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
+use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding, write};
 use crate::ingest::write_report::WriteReport;
 use crate::version;
@@ -66,9 +68,13 @@ pub async fn write_v2(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap,
 
 async fn handle(app: &App, api: Api, uri: &Uri, headers: &HeaderMap, body: Upload) -> Response {
     match try_write(app, uri, headers, body).await {
-        Ok(report) => match report.partial_write(crate::ingest::refusals::is_error) {
-            Some(text) => api.failure(StatusCode::BAD_REQUEST, &text),
-            None => StatusCode::NO_CONTENT.into_response(),
+        Ok(report) => match report.refusals.errors() {
+            Some(refused) => api.failure(StatusCode::BAD_REQUEST, &format!("partial write: {} dropped={}", refused.reasons, refused.samples)),
+            None => {
+                let mut response = StatusCode::NO_CONTENT.into_response();
+                log_entries::name(&mut response, &report);
+                response
+            }
         },
         Err(failure) => api.failure(failure.kind.status(), &failure.text),
     }
