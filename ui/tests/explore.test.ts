@@ -232,6 +232,30 @@ test('28: a dashboard of Grafana is drawn, and exported as it came', () => with_
   await page.getByRole('region', {name: 'timeseries of z0'}).locator('.legend', {hasText: 'api-2'}).waitFor()
 }))
 
+test('numbers, repeats and windows of a dashboard are those of Grafana', async () => {
+  const end = Math.floor(Date.now() / 60_000) * 60
+  const lines = Array.from({length: 30}, (_, ago) => ['a', 'b.c'].flatMap(queue => [`board_total{queue="${queue}"} ${6000 - 60 * ago}`, `board_length{queue="${queue}"} ${ago === 5 ? 9 : 1}`])
+    .map(line => `${line} ${(end - 60 * ago) * 1000}\n`).join(''))
+  await fetch(`http://${cluster.balancer}/api/v1/import/prometheus`, {method: 'POST', body: lines.join('')})
+  const panel = (type: string, title: string, expr: string, y: number, more = {}) => ({type, title, gridPos: {x: 0, y, w: 24, h: 4}, targets: [{expr, legendFormat: '{{queue}}'}], ...more})
+  const spec = {templating: {list: [{name: 'queue', type: 'query', query: 'label_values(board_total, queue)', includeAll: true, current: {value: '$__all'}}]}, panels: [
+    panel('stat', 'longest $queue', 'board_length{queue=~"$queue"}', 0, {repeat: 'queue', options: {reduceOptions: {calcs: ['max']}}}),
+    panel('stat', 'rate', 'sum(rate(board_total[$__rate_interval]))', 4), panel('piechart', 'shares', 'board_length', 8),
+  ]}
+  await fetch(`http://${cluster.balancer}/api/v1/saved/dashboard/numbers`, {method: 'PUT', body: JSON.stringify({kind: 'Dashboard', spec})})
+  await with_(`http://${cluster.balancer}/ui/dashboards/numbers?t=${end - 900}..${end}`, async page => {
+    await until('every panel is drawn', 30, async () => await page.locator('.board .values li').count() === 5)
+    const texts = (await page.locator('.board-panel').allInnerTexts()).map(text => text.replace(/\s+/g, ' '))
+    expect(texts).toEqual(['longest a 9', 'longest b.c 9', 'rate 2/s', 'shares ● a 1 50 % ● b.c 1 50 %'])
+    await shot(page, 'dashboard-numbers')
+    expect(await accessibility(page)).toEqual([])
+  })
+})
+
+test('a link to the silence form of Alertmanager opens the form', () => with_(`http://${cluster.balancer}/#/silences/new?filter=${encodeURIComponent('{alertname="A",host=~"db.*"}')}`, async page => {
+  expect(await page.getByLabel('Alerts with').inputValue()).toBe('alertname="A"\nhost=~"db.*"')
+}))
+
 test('an empty answer leads to where there are samples', () =>
   with_(explore({q: REQUESTS, t: `${range.start - 7200}..${range.start - 3600}`}), async page => {
     await page.getByText('has no samples in this range; the newest is from').waitFor()

@@ -16,9 +16,9 @@ export function author(): string {
   return account.value?.name?.replace(/^(user|token) /, '') ?? localStorage.getItem('tern.name') ?? ''
 }
 
-/** A new one for `labels`, or another length for `silence`. */
-export function SilenceForm({labels = {}, silence, onClose}: {labels?: Labels, silence?: Silence, onClose: () => void}) {
-  const [text, setText] = useState(matchersText(silence?.matchers ?? exactly(labels)))
+/** A new one for `labels` or the matchers of a link (`wanted`), or another length for `silence`. */
+export function SilenceForm({labels = {}, wanted, silence, onClose}: {labels?: Labels, wanted?: string, silence?: Silence, onClose: () => void}) {
+  const [text, setText] = useState(matchersText(silence?.matchers ?? readMatchers(wanted ?? '') ?? exactly(labels)) || wanted || '')
   const [hours, setHours] = useState('4')
   const [name, setName] = useState(silence?.createdBy ?? author())
   const [comment, setComment] = useState(silence?.comment ?? '')

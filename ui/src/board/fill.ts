@@ -10,34 +10,62 @@ export interface Variable {
   chosen: string[]
   isMulti: boolean
   isShown: boolean
+  /** Its values were written by people, not found in labels. */
+  isLiteral?: boolean
   /** What stands for all options; empty: the options themselves. */
   all: string
 }
 
 export type Intervals = Record<string, string>
 
-/** Those that a range and its step give. */
-export function intervals(range: Range, step: number): Intervals {
+/** Those that a range, its step and the time between two samples give, all in seconds. */
+export function intervals(range: Range, step: number, scrapeInterval = 15): Intervals {
   const seconds = Math.max(1, Math.round((range.endMs - range.startMs) / 1000))
+  const rate = Math.max(4 * scrapeInterval, step + scrapeInterval)
   return {
-    __interval: `${step}s`, __rate_interval: `${Math.max(60, step + 15)}s`, __interval_ms: String(step * 1000), __range: `${seconds}s`, __range_s: String(seconds),
-    __range_ms: String(seconds * 1000), __from: String(range.startMs), __to: String(range.endMs),
+    __interval: `${step}s`, __rate_interval: `${rate}s`, __interval_ms: String(step * 1000), __rate_interval_ms: String(rate * 1000), __range: `${seconds}s`,
+    __range_s: String(seconds), __range_ms: String(seconds * 1000), __from: String(range.startMs), __to: String(range.endMs),
   }
 }
 
-const escaped = (value: string) => value.replace(/[.*+?^${}()|[\]\\]/g, '\\$&').replaceAll('\\', '\\\\')
+/** The chosen values; for "all" the options. */
+export function valuesOf({chosen, options}: Variable): string[] {
+  return chosen.includes(ALL) ? options.filter(option => option !== ALL) : chosen
+}
+
+const inQuotes = (value: string) => value.replace(/[\\"]/g, '\\$&')
+const inPattern = (value: string) => value.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')
+const alternatives = (values: string[]) => values.length === 1 ? values[0] : `(${values.join('|')})`
+
+/** `${name:format}` */
+const FORMATS: Record<string, (values: string[]) => string> = {
+  raw: values => values.join(','), csv: values => values.join(','), pipe: values => values.join('|'), text: values => values.join(' + '),
+  regex: values => alternatives(values.map(value => inQuotes(inPattern(value)))), glob: values => values.length === 1 ? values[0] : `{${values.join(',')}}`,
+  doublequote: values => values.map(value => `"${inQuotes(value)}"`).join(','), singlequote: values => values.map(value => `'${value.replaceAll("'", "\\'")}'`).join(','),
+}
+
+function replaced(text: string, variables: Variable[], fixed: Intervals, write: (variable: Variable, format?: string) => string): string {
+  return text.replace(/\$(\w+)|\$\{(\w+)(?::(\w+))?\}|\[\[(\w+)(?::(\w+))?\]\]/g, (whole, plain?: string, braced?: string, format?: string, old?: string, oldFormat?: string) => {
+    const name = plain ?? braced ?? old ?? ''
+    if (Object.hasOwn(fixed, name)) return fixed[name]
+    const variable = variables.find(variable => variable.name === name)
+    return variable ? write(variable, format ?? oldFormat) : whole
+  })
+}
 
 /** A query with the chosen values: one as it is, several as alternatives of a pattern. */
 export function filled(text: string, variables: Variable[], fixed: Intervals = {}): string {
-  return text.replace(/\$(\w+)|\$\{(\w+)(?::\w+)?\}|\[\[(\w+)(?::\w+)?\]\]/g, (whole, plain?: string, braced?: string, old?: string) => {
-    const name = plain ?? braced ?? old ?? ''
-    if (name in fixed) return fixed[name]
-    const variable = variables.find(variable => variable.name === name)
-    if (!variable) return whole
-    const isAll = variable.chosen.includes(ALL)
-    if (isAll && variable.all) return variable.all
-    const values = isAll ? variable.options.filter(option => option !== ALL) : variable.chosen
-    if (!variable.isMulti && !isAll) return values[0] ?? ''
-    return values.length === 1 ? escaped(values[0]) : `(${values.map(escaped).join('|')})`
+  return replaced(text, variables, fixed, (variable, format = '') => {
+    if (variable.chosen.includes(ALL) && variable.all) return variable.all
+    const values = valuesOf(variable)
+    if (Object.hasOwn(FORMATS, format)) return FORMATS[format](values)
+    if (variable.isMulti || variable.options.includes(ALL)) return FORMATS.regex(values)
+    // What people type or list may be a part of a query, with quotes of its own.
+    return variable.isLiteral ? values[0] ?? '' : inQuotes(values[0] ?? '')
   })
+}
+
+/** A title, a legend or a text with the chosen values. */
+export function named(text: string, variables: Variable[]): string {
+  return replaced(text, variables, {}, ({chosen}) => chosen.includes(ALL) ? 'All' : chosen.join(' + '))
 }

@@ -1,51 +1,19 @@
 // Grafana's JSON as it is: what this page draws is read from it, and the text stays the document.
 import type {Measure} from '../parts/unit.ts'
+import {type RawField, type RawMapping, type RawOverride, type RawPanel, type RawTransformation, type RawVariable, classic} from './schema.ts'
 
-interface Target {expr?: string, legendFormat?: string, hide?: boolean}
-
-interface RawPanel {
-  type: string
-  title?: string
-  description?: string
-  gridPos?: {x: number, y: number, w: number, h: number}
-  targets?: Target[]
-  panels?: RawPanel[]
-  collapsed?: boolean
-  fieldConfig?: {defaults?: {
-    unit?: string, min?: number, max?: number, thresholds?: {steps?: {color: string, value: number | null}[]},
-    custom?: {stacking?: {mode?: string}},
-  }}
-  options?: {content?: string}
-  /** Before Grafana 8. */
-  content?: string
-  span?: number
-  stack?: boolean
-  yaxes?: {format?: string}[]
-  format?: string
-}
-
-export interface RawVariable {
-  name: string
-  type: string
-  label?: string
-  hide?: number
-  query?: string | {query?: string}
-  regex?: string
-  multi?: boolean
-  includeAll?: boolean
-  allValue?: string | null
-  current?: {value?: string | string[]}
-}
-
-interface RawBoard {
-  title?: string
-  panels?: RawPanel[]
-  rows?: {title?: string, height?: number | string, collapse?: boolean, panels?: RawPanel[]}[]
-  templating?: {list?: RawVariable[]}
+export interface Query {
+  expr: string
+  legend: string
+  refId: string
+  /** Asked for one moment only. */
+  isInstant: boolean
+  /** The least step, perhaps a variable; empty if there is none. */
+  interval: string
 }
 
 export interface Panel {
-  kind: 'graph' | 'number' | 'bar' | 'table' | 'text' | null
+  kind: 'graph' | 'number' | 'bar' | 'pie' | 'table' | 'text' | null
   /** As the file names its kind. */
   type: string
   title: string
@@ -55,38 +23,56 @@ export interface Panel {
   y: number
   width: number
   height: number
-  queries: {expr: string, legend: string}[]
-  unit: string
-  min: number | null
-  max: number | null
+  /** The variable for each of whose values it is drawn, and how many stand side by side; 1: below each other. */
+  repeat: {variable: string, perRow: number} | null
+  queries: Query[]
+  field: RawField
+  overrides: RawOverride[]
+  transformations: RawTransformation[]
+  /** How a series becomes one number, by Grafana's name. */
+  reducer: string
+  hasColour: boolean
   isStacked: boolean
   text: string
 }
 
 /** What stands below one title, and can be folded. */
-export interface Section {title: string, isOpen: boolean, panels: Panel[]}
+export interface Section {title: string, isOpen: boolean, repeat: string | null, panels: Panel[]}
 
 export interface Board {title: string, sections: Section[], variables: RawVariable[]}
 
 const KINDS: Record<string, Panel['kind']> = {
-  timeseries: 'graph', graph: 'graph', heatmap: 'graph', barchart: 'graph', stat: 'number', singlestat: 'number', gauge: 'bar', bargauge: 'bar', table: 'table', 'table-old': 'table', text: 'text',
+  timeseries: 'graph', graph: 'graph', heatmap: 'graph', barchart: 'graph', 'state-timeline': 'graph', 'status-history': 'graph', stat: 'number', singlestat: 'number',
+  gauge: 'bar', bargauge: 'bar', piechart: 'pie', 'grafana-piechart-panel': 'pie', table: 'table', 'table-old': 'table', text: 'text',
 }
+
+/** What `valueName` of a panel of before Grafana 8 means. */
+const OLD_REDUCERS: Record<string, string> = {current: 'lastNotNull', avg: 'mean', total: 'sum', first: 'firstNotNull'}
 
 function panelOf(raw: RawPanel, top: number): Panel {
   const {x = 0, y = top, w = 12, h = 8} = raw.gridPos ?? {}
   const defaults = raw.fieldConfig?.defaults ?? {}
+  const oldMappings = (raw.mappingType === 2 ? raw.rangeMaps : raw.valueMaps)?.map((old): RawMapping => ({...old, type: raw.mappingType ?? 1}))
+  const oldReducer = raw.type === 'singlestat' ? raw.valueName ?? 'avg' : raw.type === 'grafana-piechart-panel' ? raw.valueName : undefined
+  const targets = (raw.targets ?? []).map((target, at) => ({refId: String.fromCharCode(65 + at), ...target})).filter(target => target.expr && !target.hide)
   return {
     kind: KINDS[raw.type] ?? null, type: raw.type, title: raw.title ?? '', description: raw.description ?? '',
-    x, y: y - top, width: w, height: h,
-    queries: (raw.targets ?? []).filter(target => target.expr && !target.hide).map(target => ({expr: target.expr!, legend: target.legendFormat ?? ''})),
-    unit: defaults.unit ?? raw.yaxes?.[0]?.format ?? raw.format ?? '', min: defaults.min ?? null, max: defaults.max ?? null,
+    x, y: y - top, width: w, height: h, repeat: raw.repeat ? {variable: raw.repeat, perRow: raw.repeatDirection === 'v' ? 1 : raw.maxPerRow || 4} : null,
+    queries: targets.map(target => ({
+      expr: target.expr!, legend: target.legendFormat ?? '', refId: target.refId ?? '', isInstant: !!target.instant && !target.range, interval: target.interval || raw.interval || '',
+    })),
+    field: {...defaults, unit: defaults.unit ?? raw.yaxes?.[0]?.format ?? raw.format ?? '', mappings: defaults.mappings?.length ? defaults.mappings : oldMappings},
+    overrides: raw.fieldConfig?.overrides ?? [], transformations: (raw.transformations ?? []).filter(transformation => !transformation.disabled),
+    reducer: oldReducer ? OLD_REDUCERS[oldReducer] ?? oldReducer : (raw.options?.reduceOptions ?? raw.options?.fieldOptions)?.calcs?.[0] ?? 'lastNotNull',
+    hasColour: raw.options?.colorMode !== 'none',
     isStacked: raw.stack === true || ['normal', 'percent'].includes(defaults.custom?.stacking?.mode ?? ''), text: raw.options?.content ?? raw.content ?? '',
   }
 }
 
-function section(title: string, isOpen: boolean, panels: RawPanel[]): Section {
+function section({title, repeat}: {title?: string, repeat?: string | null}, isOpen: boolean, all: RawPanel[]): Section {
+  const panels = all.filter(panel => !panel.repeatPanelId)
   const top = Math.min(...panels.map(panel => panel.gridPos?.y ?? 0))
-  return {title, isOpen, panels: panels.map(panel => panelOf(panel, top))}
+  return {title: title ?? '', isOpen, repeat: repeat || null, panels: panels.map(panel => panelOf(panel, top))}
 }
 
 /** Panels of before Grafana 5 stand in rows of 12 columns without a place of their own. */
@@ -103,18 +89,17 @@ function placed(panels: RawPanel[], height: number): RawPanel[] {
 
 /** Throws when the text is no dashboard. */
 export function readBoard(text: string): Board {
-  const parsed = JSON.parse(text) as RawBoard & {dashboard?: RawBoard}
-  const raw = parsed.dashboard ?? parsed
-  if (!Array.isArray(raw.panels) && !Array.isArray(raw.rows)) throw new Error('This is no dashboard of Grafana: it has neither panels nor rows.')
-  const sections = (raw.rows ?? []).map(row =>
-    section(row.title ?? '', !row.collapse, placed(row.panels ?? [], Math.max(3, Math.round((parseInt(String(row.height ?? 250)) || 250) / 38)))))
-  let open: {title: string, panels: RawPanel[]} = {title: '', panels: []}
-  const close = () => { if (open.panels.length) sections.push(section(open.title, true, open.panels)) }
+  const raw = classic(JSON.parse(text))
+  if (!Array.isArray(raw.panels) && !Array.isArray(raw.rows)) throw new Error('This is no dashboard of Grafana: it has neither panels, rows nor elements.')
+  const sections = (raw.rows ?? []).filter(row => !row.repeatRowId).map(row =>
+    section(row, !row.collapse, placed(row.panels ?? [], Math.max(3, Math.round((parseInt(String(row.height ?? 250)) || 250) / 38)))))
+  let open: {row: Partial<RawPanel>, panels: RawPanel[]} = {row: {}, panels: []}
+  const close = () => { if (open.panels.length && !open.row.repeatPanelId) sections.push(section(open.row, true, open.panels)) }
   for (const panel of raw.panels ?? []) {
     if (panel.type !== 'row') { open.panels.push(panel); continue }
     close()
-    open = {title: panel.title ?? '', panels: []}
-    if (panel.panels?.length) sections.push(section(open.title, !panel.collapsed, panel.panels))
+    open = {row: panel, panels: []}
+    if (panel.panels?.length && !panel.repeatPanelId) sections.push(section(panel, !panel.collapsed, panel.panels))
   }
   close()
   return {title: raw.title ?? 'Dashboard', sections: sections.filter(one => one.panels.length), variables: raw.templating?.list ?? []}

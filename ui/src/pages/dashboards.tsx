@@ -6,6 +6,7 @@ import {ask} from '../ask.ts'
 import {ALL, type Variable} from '../board/fill.ts'
 import {type Board, readBoard} from '../board/model.ts'
 import {PanelView} from '../board/panel.tsx'
+import {repeated} from '../board/repeats.ts'
 import {resolve} from '../board/variables.ts'
 import {save} from '../graph/export.ts'
 import {whyNoWrite} from '../live.ts'
@@ -94,9 +95,9 @@ function Shown({name}: {name: string}) {
       {variables?.filter(variable => variable.isShown).map(variable => <Chooser key={variable.name} variable={variable} />)}
       <span class="space" /><Button off={text === null ? 'there is nothing yet' : null} onClick={() => save(`${name}.json`, new Blob([text!], {type: 'application/json'}))}>Export</Button></div>
     {fault && <Notice state="critical">{fault} <a href={to('dashboards')}>All dashboards</a></Notice>}
-    {board && variables && board.sections.map((section, at) => <details key={at} class="section" open={section.isOpen}>
+    {board && variables && repeated(board.sections, variables).map((section, at) => <details key={`${at} ${section.title}`} class="section" open={section.isOpen}>
       <summary class={section.title ? '' : 'hidden'}>{section.title || 'Panels'}</summary>
-      <div class="board">{section.panels.map((panel, at) => <PanelView key={at} panel={panel} variables={variables} range={range.value} onZoom={zoom} />)}</div>
+      <div class="board">{section.panels.map((shown, at) => <PanelView key={`${at} ${shown.panel.type} ${shown.panel.title}`} {...shown} range={range.value} onZoom={zoom} />)}</div>
     </details>)}
   </>
 }
@@ -113,6 +114,6 @@ function Chooser({variable}: {variable: Variable}) {
   const text = (value: string) => value === ALL ? 'all' : value
   return <label>{title} <select value={isMulti && chosen.length > 1 ? '' : chosen[0]} onChange={event => toggle(event.currentTarget.value)}>
     {isMulti && chosen.length > 1 && <option value="">{chosen.map(text).join(', ')}</option>}
-    {options.map(option => <option key={option} value={option}>{isMulti && chosen.length > 1 && chosen.includes(option) ? '✓ ' : ''}{text(option)}</option>)}
+    {[...new Set([...options, ...chosen])].map(option => <option key={option} value={option}>{isMulti && chosen.length > 1 && chosen.includes(option) ? '✓ ' : ''}{text(option)}</option>)}
   </select></label>
 }

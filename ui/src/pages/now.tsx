@@ -3,6 +3,7 @@ import {useEffect, useState} from 'preact/hooks'
 
 import {change, go, to} from '../address.ts'
 import {type Alert, type SentGroup, alerting, useAlerting} from '../alert/alerts.ts'
+import {placeOf} from '../alert/links.ts'
 import {AlertRows} from '../alert/rows.tsx'
 import {type Target, answering, reason, useTargets} from '../alert/targets.ts'
 import {type Episode, history, undelivered} from '../alert/history.ts'
@@ -35,6 +36,12 @@ export function Now() {
     ask<Notification[]>('api/v1/notifications').then(answer => setTold(answer.data), () => {})
   }
   useEffect(look, [])
+  useEffect(() => {
+    const follow = () => { const place = placeOf(location.hash); if (place) go(place, 'replace') }
+    follow()
+    addEventListener('hashchange', follow)
+    return () => removeEventListener('hashchange', follow)
+  }, [])
   useEffect(() => { history([], Date.now() - HOUR_MS).then(setEpisodes, () => {}) }, [changes.value])
   // A cluster may be only the alert manager of other servers.
   if (series === 0 && !alerting.value?.alerts.length) return <><Refused refusals={refusals} /><FirstSamples onSamples={() => { setWasEmpty(true); look() }} /></>

@@ -39,7 +39,7 @@ export function useRefusals(): Refusal[] {
 export function Refused({refusals}: {refusals: Refusal[]}) {
   if (!refusals.length) return null
   return <section class="panel"><h2>Refused</h2><ul>{refusals.slice(0, SHOWN_MAX).map(one => <li key={one.protocol + one.sender + one.cause}>
-    <Status state="warning">{one.cause.replaceAll('_', ' ')}</Status> <span class="mono">{one.sender}</span> by {one.protocol.replaceAll('_', ' ')}: {lost(one)},
+    <Status state="warning">{one.cause.replaceAll('_', ' ')}</Status> <span class="mono">{one.sender}</span> by {one.protocol.replaceAll('_', ' ')}: {lost(one) || 'no sample'},
     first {agoText(Date.parse(one.firstSeen))}. {one.advice}
     <div class="faint mono">{one.example}</div></li>)}</ul>
     {refusals.length > SHOWN_MAX && <p class="faint">And {refusals.length - SHOWN_MAX} more: <span class="mono">tern admin status --json</span></p>}

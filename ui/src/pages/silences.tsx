@@ -1,6 +1,7 @@
 // Silences: what each mutes now, and those that were forgotten.
 import {useState} from 'preact/hooks'
 
+import {change, params} from '../address.ts'
 import {alerting, refresh} from '../alert/alerts.ts'
 import {SilenceForm} from '../alert/silence-form.tsx'
 import {type Silence, endSilence, isAcknowledgement, matcherText} from '../alert/silences.ts'
@@ -42,6 +43,7 @@ export function Silences() {
     {fault && <Notice state="critical">{fault}</Notice>}
     {current.length > 0 && <section class="panel">{table(current, false)}</section>}
     {over.length > 0 && <details class="panel"><summary>{over.length} ended in the last 5 days</summary>{table(over, true)}</details>}
+    {params.value.has('silence') && <SilenceForm wanted={params.value.get('silence')!} onClose={() => change({silence: null}, 'replace')} />}
     {shown && <SilenceForm silence={shown === 'new' ? undefined : shown} onClose={() => setShown(null)} />}
   </>
 }

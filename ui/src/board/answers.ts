@@ -1,0 +1,67 @@
+// Asks the queries of a panel. Grafana is told the time between two samples; here it is read from the samples.
+import {type Freshness, read} from '../ask.ts'
+import {type Grid, type RawSeries, type Series, onGrid, toNumber} from '../graph/matrix.ts'
+import {extraFilters} from '../parts/filters.ts'
+import type {Labels} from '../parts/labels.ts'
+import {type Range, durationMs, grid as gridOf} from '../parts/time.ts'
+import {type Variable, filled, intervals} from './fill.ts'
+import type {Panel} from './model.ts'
+
+const SCRAPE_INTERVAL_DEFAULT = 15
+const SERIES_MAX = 1000
+/** The selector before `[$__interval]` or `[$__rate_interval]`. */
+const SELECTOR = /((?:[a-zA-Z_:][\w:]*\s*)?\{(?:[^}"]|"(?:[^"\\]|\\.)*")*\}|[a-zA-Z_:][\w:]*)\s*\[\s*\$\{?__(?:rate_)?interval\b/
+
+export interface Answers {
+  /** As they were asked. */
+  queries: string[]
+  /** For each query; one that was asked for a moment has one value. */
+  series: Series[][]
+  grid: Grid
+  freshness?: Freshness
+}
+
+const measured = new Map<string, Promise<number | null>>()
+
+/** The usual seconds between two samples of one series of the query; null where it does not depend on them, or they cannot be told. */
+function scrapeInterval(expr: string, range: Range): Promise<number | null> {
+  const selector = SELECTOR.exec(expr)?.[1]
+  if (!selector) return Promise.resolve(null)
+  const ask = async () => {
+    const {data} = await read<{result: RawSeries[]}>('api/v1/query', {query: `${selector}[15m]`, time: range.endMs / 1000, limit: 1})
+    const times = (data.result[0]?.values ?? data.result[0]?.histograms ?? []).map(([time]) => time)
+    const gaps = times.slice(1).map((time, at) => time - times[at]).sort((one, other) => one - other)
+    return gaps.length ? Math.round(gaps[gaps.length >> 1]) : null
+  }
+  if (!measured.has(selector)) measured.set(selector, ask().catch(() => null))
+  return measured.get(selector)!.then(seconds => {
+    if (seconds === null) measured.delete(selector)
+    return seconds
+  })
+}
+
+/** `width` is the panel's, in pixels. */
+export async function answers(panel: Panel, variables: Variable[], range: Range, width: number, signal: AbortSignal): Promise<Answers> {
+  const spacings = await Promise.all(panel.queries.map(async ({expr, interval}) => {
+    const least = (durationMs(filled(interval, variables).replace(/^>/, '')) ?? 0) / 1000
+    return Math.ceil(Math.max(least, await scrapeInterval(filled(expr, variables), range) ?? 0))
+  }))
+  const step = Math.max(gridOf(range, width).step, ...spacings)
+  // A line stands on multiples of the step, so that it does not tremble. A number must know the newest sample.
+  const end = panel.kind === 'graph' ? Math.floor(range.endMs / 1000 / step) * step : range.endMs / 1000
+  const grid = {start: end - Math.ceil(Math.max(0, end - range.startMs / 1000) / step) * step, end, step}
+  const queries = panel.queries.map(({expr}, at) => filled(expr, variables, intervals(range, step, Math.max(spacings[at], SCRAPE_INTERVAL_DEFAULT))))
+  const all = await Promise.all(queries.map(async (query, at) => {
+    const fields = {query, limit: SERIES_MAX, ...extraFilters.peek()}
+    if (panel.kind === 'graph' || !panel.queries[at].isInstant) {
+      const {data, freshness} = await read<{result: RawSeries[]}>('api/v1/query_range', {...fields, ...grid, columns: 'true'}, {signal})
+      // Fractions of seconds make the number of steps a matter of rounding.
+      return {freshness, series: data.result.map(raw => onGrid(raw, {...grid, end: end + step / 2}))}
+    }
+    const {data: {result}, freshness} = await read<{result: {metric: Labels, value?: [number, string]}[] | [number, string]}>('api/v1/query', {...fields, time: end}, {signal})
+    // A scalar is a time and a number.
+    const samples = typeof result[0] === 'number' ? [{metric: {}, value: result as [number, string]}] : result as {metric: Labels, value?: [number, string]}[]
+    return {freshness, series: samples.map(({metric, value}) => ({metric, values: value ? [toNumber(value[1])] : []}))}
+  }))
+  return {queries, grid, series: all.map(({series}) => series), freshness: all.find(({freshness}) => freshness?.consistency === 'eventual')?.freshness}
+}
