@@ -6,6 +6,8 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
+use crate::zone::Zone;
+
 const WEEKDAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
 const MONTHS: [&str; 12] =
     ["january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december"];
@@ -46,10 +48,9 @@ pub struct Location {
 }
 
 impl Location {
-    /// An IANA name such as `Europe/Berlin`; "" is UTC.
+    /// An IANA name such as `Europe/Berlin`, or `Local` for the zone of this process; "" is UTC.
     pub fn new(name: &str) -> Result<Self, String> {
-        let zone = if name.is_empty() || name == "UTC" { Ok(TimeZone::UTC) } else { TimeZone::get(name) };
-        zone.map(|zone| Location { name: name.to_owned(), zone }).map_err(|_| format!("unknown time zone {name}"))
+        Zone::named(name).map(|zone| Location { name: name.to_owned(), zone: zone.rules })
     }
 }
 

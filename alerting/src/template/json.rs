@@ -33,6 +33,8 @@ fn write_value(out: &mut Bounded, value: &Value) -> Result<(), Refusal> {
         Value::Nothing => out.push("null")?,
         Value::Boolean(truth) => out.push(if *truth { "true" } else { "false" })?,
         Value::Integer(number) | Value::Duration(number) => out.push(&number.to_string())?,
+        Value::Named(named) => out.push(&named.number.to_string())?,
+        Value::Zone(_) => out.push("{}")?,
         Value::Number(number) => out.push(&float(*number)?)?,
         Value::Text(text) | Value::Safe(_, text) => string(out, text)?,
         Value::Time(time) => string(out, &time.format("2006-01-02T15:04:05.999999999Z07:00"))?,

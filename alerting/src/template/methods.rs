@@ -4,6 +4,9 @@ use super::functions::{integer, texts, wrong_type};
 use super::print;
 use super::time::Time;
 use super::value::{LabelSet, Pair, Value};
+use crate::zone::Zone;
+
+const RFC_3339: &str = "2006-01-02T15:04:05.999999999Z07:00";
 
 /// `value.name` with arguments, which only methods take.
 pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
@@ -17,6 +20,8 @@ pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, St
         },
         Value::List(_) if name == "Join" => Some(join(value, arguments)?),
         Value::Time(time) => time_method(time, name, arguments)?,
+        Value::Named(named) if name == "String" => Some(named.name.into()),
+        Value::Zone(zone) if name == "String" => Some(zone.name().into()),
         Value::Duration(nanos) => duration_method(*nanos, name, arguments)?,
         _ => None,
     };
@@ -81,16 +86,16 @@ fn join(list: &Value, arguments: &[Value]) -> Result<Value, String> {
     Ok(texts(list)?.join(&**separator).into())
 }
 
+fn exactly<'a, const N: usize>(method: &str, arguments: &'a [Value]) -> Result<&'a [Value; N], String> {
+    arguments.try_into().map_err(|_| format!("wrong number of args for {method}: want {N} got {}", arguments.len()))
+}
+
 fn time_method(time: &Time, name: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
-    let other = || match arguments {
+    let other = || match exactly(name, arguments)? {
         [Value::Time(other)] => Ok(other),
         [other] => Err(wrong_type("time.Time", other)),
-        _ => Err(format!("wrong number of args for {name}: want 1 got {}", arguments.len())),
     };
-    let nanos = || match arguments {
-        [nanos] => integer(nanos),
-        _ => Err(format!("wrong number of args for {name}: want 1 got {}", arguments.len())),
-    };
+    let nanos = || exactly(name, arguments).and_then(|[nanos]| integer(nanos));
     let civil = time.civil();
     Ok(Some(match name {
         "Format" => match arguments {
@@ -102,9 +107,9 @@ fn time_method(time: &Time, name: &str, arguments: &[Value]) -> Result<Option<Va
         "UnixMicro" => time.moment().as_microsecond().into(),
         "UnixNano" => i64::try_from(time.moment().as_nanosecond()).unwrap_or_default().into(),
         "Year" => i64::from(civil.year()).into(),
-        "Month" => time.month().into(),
+        "Month" => Value::Named(time.month()),
         "Day" => i64::from(civil.day()).into(),
-        "Weekday" => time.weekday().into(),
+        "Weekday" => Value::Named(time.weekday()),
         "YearDay" => i64::from(civil.day_of_year()).into(),
         "Hour" => i64::from(civil.hour()).into(),
         "Minute" => i64::from(civil.minute()).into(),
@@ -112,25 +117,41 @@ fn time_method(time: &Time, name: &str, arguments: &[Value]) -> Result<Option<Va
         "Nanosecond" => i64::from(civil.subsec_nanosecond()).into(),
         "IsZero" => (time.moment() == Time::ZERO.moment()).into(),
         "String" => time.to_string().into(),
-        // The server's own zone says nothing about the reader's, so local time is UTC.
-        "UTC" | "Local" => time.in_zone("UTC")?.into(),
+        // Go gives bytes, which people print with `%s`.
+        "MarshalText" => time.format(RFC_3339).into(),
+        "MarshalJSON" => format!("\"{}\"", time.format(RFC_3339)).into(),
+        "UTC" => time.shown_in(Zone::UTC).into(),
+        "Local" => time.shown_in(Zone::local()).into(),
+        "Location" => Value::Zone(time.zone().clone()),
+        "In" => match exactly(name, arguments)? {
+            [Value::Zone(zone)] => time.shown_in(zone.clone()).into(),
+            [other] => return Err(wrong_type("*time.Location", other)),
+        },
+        "IsDST" => time.is_summer_time().into(),
+        "AddDate" => {
+            let [years, months, days] = exactly(name, arguments)?;
+            time.plus_date(integer(years)?, integer(months)?, integer(days)?)
+                .ok_or("AddDate: the year is not within -9999 and 9999")?
+                .into()
+        }
         "Add" => time.plus(nanos()?).into(),
         "Sub" => Value::Duration(time.since(other()?)),
         "Before" => (time.moment() < other()?.moment()).into(),
         "After" => (time.moment() > other()?.moment()).into(),
         "Equal" => (time.moment() == other()?.moment()).into(),
         "Compare" => (time.moment().cmp(&other()?.moment()) as i64).into(),
-        "Truncate" => time.plus(-remainder(time.since(&Time::ZERO), nanos()?)).into(),
+        "Truncate" => time.plus(-time.remainder(nanos()?)).into(),
+        "Round" => {
+            let (unit, rest) = (nanos()?, time.remainder(nanos()?));
+            time.plus(if unit <= 0 || rest < unit - rest { -rest } else { unit - rest }).into()
+        }
         _ => return Ok(None),
     }))
 }
 
 #[allow(clippy::cast_precision_loss)]
 fn duration_method(nanos: i64, name: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
-    let unit = || match arguments {
-        [unit] => integer(unit),
-        _ => Err(format!("wrong number of args for {name}: want 1 got {}", arguments.len())),
-    };
+    let unit = || exactly(name, arguments).and_then(|[unit]| integer(unit));
     Ok(Some(match name {
         "Hours" => (nanos as f64 / 3.6e12).into(),
         "Minutes" => (nanos as f64 / 6e10).into(),
@@ -145,7 +166,7 @@ fn duration_method(nanos: i64, name: &str, arguments: &[Value]) -> Result<Option
             let unit = unit()?;
             let rest = remainder(nanos, unit);
             let down = nanos - rest;
-            let up = rest.saturating_abs() >= unit - rest.saturating_abs() && unit > 0;
+            let up = unit > 0 && rest.saturating_abs() >= unit - rest.saturating_abs();
             Value::Duration(if up { down.saturating_add(unit * nanos.signum()) } else { down })
         }
         _ => return Ok(None),

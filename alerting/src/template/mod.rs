@@ -26,5 +26,7 @@ pub use context::{Context, Escaping, Limits, Query, RouteLabels, is_too_large};
 pub use error::TemplateError;
 pub use functions::{Call, Function, FunctionTable, table_link};
 pub use templates::{Template, Templates};
-pub use time::Time;
+pub use time::{Named, Time};
 pub use value::{Alert, LabelSet, List, Map, Pair, Record, SafeKind, Sample, Value};
+
+pub use crate::zone::Zone;

@@ -48,6 +48,8 @@ fn plain(value: &Value) -> Option<String> {
         Value::Number(number) => Some(general(*number)),
         Value::Text(text) | Value::Safe(_, text) => Some(text.to_string()),
         Value::Time(time) => Some(time.to_string()),
+        Value::Named(named) => Some(named.name.to_owned()),
+        Value::Zone(zone) => Some(zone.name().to_owned()),
         Value::Duration(nanos) => Some(duration(*nanos)),
         _ => None,
     }
@@ -256,12 +258,16 @@ fn leaf(verb: char, directive: Directive, value: &Value) -> Option<String> {
         ('v', Value::Number(number)) => float('g', directive, *number),
         ('v', Value::Integer(number)) => integer(verb, directive, *number)?,
         ('v', _) => return Some(pad(&shown(value), directive)),
-        ('s', Value::Text(_) | Value::Safe(..) | Value::Time(_) | Value::Duration(_)) => {
+        ('s', Value::Text(_) | Value::Safe(..) | Value::Time(_) | Value::Named(_) | Value::Zone(_) | Value::Duration(_)) => {
             let shown = shown(value);
             let cut: String = shown.chars().take(directive.precision.unwrap_or(usize::MAX)).collect();
             return Some(pad(&cut, directive));
         }
         ('q', Value::Text(text) | Value::Safe(_, text)) => return Some(pad(&quote(text), directive)),
+        ('q', Value::Time(_) | Value::Named(_) | Value::Zone(_) | Value::Duration(_)) => {
+            return Some(pad(&quote(&shown(value)), directive));
+        }
+        ('d' | 'o' | 'b', Value::Named(named)) => integer(verb, directive, named.number.into())?,
         ('q', Value::Integer(number)) => quote_char(u32::try_from(*number).ok().and_then(char::from_u32).unwrap_or('\u{fffd}')),
         ('x' | 'X', Value::Text(text) | Value::Safe(_, text)) => {
             let mut hex = String::new();

@@ -8,6 +8,7 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, Zoned};
 
 use super::layout::{Form, Piece, pieces};
+use crate::zone::Zone;
 
 const MONTHS: [&str; 12] =
     ["January", "February", "March", "April", "May", "June", "July", "August", "September", "October", "November", "December"];
@@ -16,30 +17,67 @@ const MONTHS: [&str; 12] =
 #[derive(Clone, Debug, PartialEq)]
 pub struct Time {
     moment: Timestamp,
-    zone: TimeZone,
+    zone: Zone,
+}
+
+/// A month or a day of the week: a number that is printed as its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Named {
+    pub number: i8,
+    pub name: &'static str,
+    pub is_month: bool,
 }
 
 impl Time {
     /// Go's zero time, 0001-01-01T00:00:00Z: "not yet".
-    pub const ZERO: Time = Time { moment: Timestamp::constant(-62_135_596_800, 0), zone: TimeZone::UTC };
+    pub const ZERO: Time = Time { moment: Timestamp::constant(-62_135_596_800, 0), zone: Zone::UTC };
 
     /// A Unix time in milliseconds, in UTC. Beyond the years -9999 to 9999 the nearest moment there.
     pub fn from_millis(unix_ms: i64) -> Time {
         let nearest = if unix_ms < 0 { Timestamp::MIN } else { Timestamp::MAX };
-        Time { moment: Timestamp::from_millisecond(unix_ms).unwrap_or(nearest), zone: TimeZone::UTC }
+        Time { moment: Timestamp::from_millisecond(unix_ms).unwrap_or(nearest), zone: Zone::UTC }
     }
 
     pub fn moment(&self) -> Timestamp {
         self.moment
     }
 
-    /// The same moment in the zone of this name, such as `Europe/Paris`.
+    pub fn zone(&self) -> &Zone {
+        &self.zone
+    }
+
+    /// The same moment in another zone.
+    pub fn shown_in(&self, zone: Zone) -> Time {
+        Time { moment: self.moment, zone }
+    }
+
+    /// The same moment in the zone of this name, see [`Zone::named`].
     pub fn in_zone(&self, name: &str) -> Result<Time, String> {
-        let zone = match name {
-            "" | "UTC" => TimeZone::UTC,
-            _ => TimeZone::get(name).map_err(|_| format!("unknown time zone {name}"))?,
-        };
-        Ok(Time { moment: self.moment, zone })
+        Zone::named(name).map(|zone| self.shown_in(zone))
+    }
+
+    /// Go's `AddDate`: the same time of day at another date. A day that the month lacks runs over into the next month. `None` beyond the
+    /// years -9999 to 9999.
+    pub fn plus_date(&self, years: i64, months: i64, days: i64) -> Option<Time> {
+        let civil = self.civil().datetime();
+        let months = jiff::Span::new().try_months(years.checked_mul(12)?.checked_add(months)?).ok()?;
+        let days = jiff::Span::new().try_days(days.checked_add(i64::from(civil.day()) - 1)?).ok()?;
+        let wall = civil.first_of_month().checked_add(months).ok()?.checked_add(days).ok()?;
+        // Where clocks were changed, Go takes the offset of the moment that the offset at the same time of UTC leads to.
+        let near = self.zone.rules.to_offset(Offset::UTC.to_timestamp(wall).ok()?);
+        let offset = self.zone.rules.to_offset(near.to_timestamp(wall).ok()?);
+        Some(Time { moment: offset.to_timestamp(wall).ok()?, zone: self.zone.clone() })
+    }
+
+    /// Nanoseconds since the last multiple of `unit` nanoseconds, counted from [`Time::ZERO`]; 0 unless the unit is positive.
+    pub fn remainder(&self, unit: i64) -> i64 {
+        let nanos = self.moment.as_nanosecond() - Time::ZERO.moment.as_nanosecond();
+        if unit <= 0 { 0 } else { i64::try_from(nanos.rem_euclid(unit.into())).unwrap_or(0) }
+    }
+
+    /// Whether its zone has daylight saving time at this moment.
+    pub fn is_summer_time(&self) -> bool {
+        self.zone.rules.to_offset_info(self.moment).dst().is_dst()
     }
 
     /// The moment so many nanoseconds later; the last possible one if there is none.
@@ -56,22 +94,24 @@ impl Time {
 
     /// The time as its zone's clocks and calendars show it.
     pub fn civil(&self) -> Zoned {
-        self.moment.to_zoned(self.zone.clone())
+        self.moment.to_zoned(self.zone.rules.clone())
     }
 
-    /// The name of the month.
-    pub fn month(&self) -> &'static str {
-        month_name(self.civil().month())
+    /// From 1, January.
+    pub fn month(&self) -> Named {
+        let month = self.civil().month();
+        Named { number: month, name: month_name(month), is_month: true }
     }
 
-    /// The name of the day.
-    pub fn weekday(&self) -> &'static str {
-        weekday_name(self.civil().weekday())
+    /// From 0, Sunday.
+    pub fn weekday(&self) -> Named {
+        let day = self.civil().weekday();
+        Named { number: day.to_sunday_zero_offset(), name: weekday_name(day), is_month: false }
     }
 
     /// The zone's abbreviation at this moment, such as `CET`.
     fn zone_name(&self) -> String {
-        self.zone.to_offset_info(self.moment).abbreviation().to_owned()
+        self.zone.rules.to_offset_info(self.moment).abbreviation().to_owned()
     }
 
     /// The time as `layout` has it.
@@ -287,7 +327,7 @@ impl Parts {
         };
         let civil = DateTime::new(date.year(), date.month(), date.day(), hour, self.minute, self.second, self.nanos).ok()?;
         let offset = self.offset.unwrap_or(Offset::UTC);
-        let zone = if offset.is_zero() { TimeZone::UTC } else { TimeZone::fixed(offset) };
+        let zone = if offset.is_zero() { Zone::UTC } else { Zone::of(TimeZone::fixed(offset)) };
         Some(Time { moment: offset.to_timestamp(civil).ok()?, zone })
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use promql::labels::Labels;
 
-use super::time::Time;
+use super::time::{Named, Time};
+use crate::zone::Zone;
 
 /// A value of a template. Cloning copies at most a pointer and a counter.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +34,8 @@ pub enum Value {
     /// With the methods `Firing` and `Resolved`.
     Alerts(Arc<[Arc<Alert>]>),
     Time(Time),
+    Named(Named),
+    Zone(Zone),
     /// Nanoseconds.
     Duration(i64),
     Sample(Arc<Sample>),
@@ -100,6 +103,7 @@ impl Value {
             Value::Nothing => false,
             Value::Boolean(truth) => *truth,
             Value::Integer(number) | Value::Duration(number) => *number != 0,
+            Value::Named(named) => named.number != 0,
             Value::Number(number) => *number != 0.0,
             Value::Text(text) | Value::Safe(_, text) => !text.is_empty(),
             Value::List(list) => !list.elements.is_empty(),
@@ -107,7 +111,7 @@ impl Value {
             Value::TextMap(set) | Value::LabelSet(set) => !set.0.is_empty(),
             Value::Pairs(pairs) => !pairs.is_empty(),
             Value::Alerts(alerts) => !alerts.is_empty(),
-            Value::Record(_) | Value::Pair(_) | Value::Alert(_) | Value::Time(_) | Value::Sample(_) => true,
+            Value::Record(_) | Value::Pair(_) | Value::Alert(_) | Value::Time(_) | Value::Zone(_) | Value::Sample(_) => true,
         }
     }
 
@@ -129,6 +133,9 @@ impl Value {
             Value::Alert(_) => "template.Alert",
             Value::Alerts(_) => "template.Alerts",
             Value::Time(_) => "time.Time",
+            Value::Named(Named { is_month: true, .. }) => "time.Month",
+            Value::Named(_) => "time.Weekday",
+            Value::Zone(_) => "*time.Location",
             Value::Duration(_) => "time.Duration",
             Value::Sample(_) => "*template.sample",
         }

@@ -51,6 +51,39 @@ fn times_have_zones_and_layouts() {
     assert!(expand("{{ mustToDate \"2006\" \"x\" }}").is_err());
 }
 
+/// The texts are those that Alertmanager 0.33.1 sent for the same templates.
+#[test]
+fn times_have_the_methods_of_go() {
+    check(
+        |text| expand(&format!("{{{{ $t := (index .Alerts 0).StartsAt }}}}{text}")),
+        &[
+            ("{{ eq $t.Month 1 }} {{ lt $t.Weekday 2 }} {{ $t.Month }} {{ $t.Weekday.String }}", "true false January Tuesday"),
+            (
+                r#"{{ printf "%02d %.3s %v %q" $t.Month $t.Month $t.Weekday $t.Month }} {{ toJson $t.Weekday }}"#,
+                r#"01 Jan Tuesday "January" 2"#,
+            ),
+            ("{{ if ($t.AddDate 0 0 -2).Weekday }}no{{ end }}{{ index (list 0 1 2 3) $t.Weekday }}", "2"),
+            (
+                r#"{{ (($t.AddDate 0 0 6).AddDate 0 1 0).Format "Jan 2" }} {{ ($t.AddDate 1 -14 40).Format "2006-01-02" }}"#,
+                "Mar 3 2022-01-04",
+            ),
+            (
+                r#"{{ $p := tz "Europe/Paris" $t }}{{ $p.AddDate 0 6 0 }} {{ ($p.AddDate 0 6 0).IsDST }}"#,
+                "2022-07-25 13:36:43.5 +0200 CEST true",
+            ),
+            (r#"{{ $p := tz "Europe/Paris" ($t.Add -39600e9) }}{{ ($p.AddDate 0 2 2).Format "15:04 MST" }}"#, "03:36 CEST"),
+            (r#"{{ $p := tz "Europe/Paris" ($t.Add -39600e9) }}{{ ($p.AddDate 0 9 5).Format "15:04 MST" }}"#, "02:36 CET"),
+            (
+                r#"{{ $p := tz "Asia/Tokyo" $t }}{{ ($t.In $p.Location).Hour }} {{ $p.Location }} {{ $t.UTC.Location }}"#,
+                "21 Asia/Tokyo UTC",
+            ),
+            ("{{ $t.Truncate 3600e9 }} {{ ($t.Round 3600e9).Hour }} {{ ($t.Round 1e9).Second }}", "2022-01-25 12:00:00 +0000 UTC 13 44"),
+            (r#"{{ printf "%s" $t.MarshalText }} {{ (tz "Local" $t).Equal $t }}"#, "2022-01-25T12:36:43.5Z true"),
+        ],
+    );
+    assert!(expand("{{ now.AddDate 9000000000000000000 0 0 }}").unwrap_err().contains("AddDate"));
+}
+
 #[test]
 fn data_are_built_and_written() {
     check(

@@ -44,6 +44,7 @@ pub fn text(value: &Value) -> Result<&Arc<str>, String> {
 pub fn integer(value: &Value) -> Result<i64, String> {
     match value {
         Value::Integer(number) | Value::Duration(number) => Ok(*number),
+        Value::Named(named) => Ok(named.number.into()),
         // Exact up to the bounds of the type.
         #[allow(clippy::cast_possible_truncation)]
         Value::Number(number) if number.fract() == 0.0 && number.abs() < 9.2e18 => Ok(*number as i64),

@@ -38,6 +38,7 @@ fn equal(left: &Value, right: &Value) -> Result<bool, String> {
     match (left, right) {
         (Value::Boolean(left), Value::Boolean(right)) => Ok(left == right),
         (Value::Time(left), Value::Time(right)) => Ok(left == right),
+        (Value::Zone(left), Value::Zone(right)) => Ok(left == right),
         (Value::Pair(left), Value::Pair(right)) => Ok(left == right),
         (Value::Nothing, Value::Nothing) => Ok(true),
         (Value::Nothing, _) | (_, Value::Nothing) => Ok(false),
@@ -58,6 +59,7 @@ fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, String> {
     }
     let whole = |value: &Value| match value {
         Value::Integer(number) | Value::Duration(number) => Some(*number),
+        Value::Named(named) => Some(named.number.into()),
         _ => None,
     };
     let float = |value: &Value| match value {
@@ -73,5 +75,6 @@ fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, String> {
 }
 
 fn is_basic(value: &Value) -> bool {
-    matches!(value, Value::Integer(_) | Value::Number(_) | Value::Text(_) | Value::Safe(..) | Value::Duration(_) | Value::Boolean(_))
+    value.as_text().is_some()
+        || matches!(value, Value::Integer(_) | Value::Number(_) | Value::Named(_) | Value::Duration(_) | Value::Boolean(_))
 }

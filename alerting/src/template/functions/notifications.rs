@@ -14,6 +14,7 @@ use crate::template::context::RouteLabels;
 use crate::template::json;
 use crate::template::time::Time;
 use crate::template::value::{SafeKind, Value};
+use crate::zone::Zone;
 
 pub const FUNCTIONS: [(&str, Function); 25] = [
     ("append", append),
@@ -26,7 +27,7 @@ pub const FUNCTIONS: [(&str, Function); 25] = [
     ("list", |call| Ok(call.arguments.to_vec().into())),
     ("match", matches),
     ("mustToDate", |call| parse_date(call)?.map(Value::Time)),
-    ("now", |call| call.exactly::<0>().map(|_| Time::from_millis(call.context.now_ms).into())),
+    ("now", |call| call.exactly::<0>().map(|_| Time::from_millis(call.context.now_ms).shown_in(Zone::local()).into())),
     ("reReplaceAll", replace_all),
     ("routeLabels", route_label),
     ("safeHtml", safe_html),
