@@ -253,3 +253,21 @@ fn who_may_have_been_told_the_beginning_is_told_the_end() {
     let told = told(&world);
     assert!(told.len() == 1 && told[0].ends_with(" -A"), "{told:?}");
 }
+
+#[test]
+fn a_silence_may_only_exclude() {
+    let silence = |world: &mut World, value: &str, is_regex: bool, is_equal: bool| {
+        let matchers = [serde_json::json!({"name": "alertname", "value": value, "isRegex": is_regex, "isEqual": is_equal})];
+        let (starts, ends) = ("2027-01-15T08:00:00Z", "2027-01-15T09:00:00Z");
+        let body = serde_json::json!({"matchers": matchers, "startsAt": starts, "endsAt": ends, "createdBy": "a", "comment": "b"});
+        world.call("a", "POST", "/silences", &body).0
+    };
+    for (value, is_regex) in [("Kept", false), ("Kept|Watchdog", true)] {
+        let mut world = World::new(HOURLY);
+        assert_eq!((silence(&mut world, value, is_regex, false), silence(&mut world, "", is_regex, true)), (200, 400));
+        post(&mut world, 0.0, "Kept", false);
+        post(&mut world, 0.0, "Other", false);
+        at(&mut world, 2.0);
+        assert_eq!(world.received[0].body["commonLabels"]["alertname"], "Kept");
+    }
+}

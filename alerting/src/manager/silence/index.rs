@@ -1,8 +1,9 @@
 //! All silences, and an index that finds those which can match an alert.
 //!
 //! A silence that is not over has a slot, a small number. An alert remembers the slots of the silences that match it, so matchers run once
-//! for each pair. Every silence has a matcher that needs its label to be present; it is indexed by that label and the prefix that the
-//! matcher asks for, or, for a pattern such as `.*disk.*`, by three bytes that the value must contain.
+//! for each pair. Most silences have a matcher that needs its label to be present; they are indexed by that label and the prefix that the
+//! matcher asks for, or, for a pattern such as `.*disk.*`, by three bytes that the value must contain. Those that only exclude, such as
+//! `env!="production"`, stand under the empty name and are matched against every alert.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -98,7 +99,7 @@ impl Silences {
 
     /// Adds the silences that match these labels to `found`. After an error it has those that were reached.
     pub fn find(&self, labels: &LabelSet, found: &mut Slots, work: &mut Work) -> Result<(), TooMuchWork> {
-        for (name, value) in labels {
+        for (name, value) in labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain([("", "")]) {
             let Some([by_prefix, by_trigram]) = self.by_label.get(name) else { continue };
             let value = value.as_bytes();
             let mut trigrams = BTreeMap::new();
@@ -139,7 +140,8 @@ impl Silences {
         let silence = Arc::clone(&self.by_id.get(id).filter(|(_, slot)| slot.is_none())?.0);
         let neighbours = |key: &IndexKey| self.by_label.get(&key.name)?[key.part as usize].get(&key.bytes).map(BTreeSet::len);
         let keys = silence.matchers.iter().filter(|matcher| !matcher.matches("")).flat_map(keys_of);
-        let key = keys.min_by_key(|key| (key.bytes.is_empty(), neighbours(key)))?;
+        let key = keys.min_by_key(|key| (key.bytes.is_empty(), neighbours(key)));
+        let key = key.unwrap_or(IndexKey { name: String::new(), part: Part::Prefix, bytes: Vec::new() });
         let slot = self.slots.iter().position(Option::is_none).unwrap_or(self.slots.len());
         self.by_label.entry(key.name.clone()).or_default()[key.part as usize].entry(key.bytes.clone()).or_default().insert(slot);
         self.slots.resize(self.slots.len().max(slot + 1), None);

@@ -129,7 +129,8 @@ impl Silence {
         if self.matchers.iter().any(|matcher| matcher.name.is_empty()) {
             return refuse("invalid silence: invalid label matcher: invalid label name \"\"");
         }
-        if self.matchers.iter().all(|matcher| matcher.matches("")) {
+        // As in Alertmanager, a matcher that excludes something is enough: `env!="production"`.
+        if self.matchers.iter().all(|matcher| matcher.operator.is_equal() && matcher.matches("")) {
             return refuse("invalid silence: at least one matcher must not match the empty string");
         }
         if self.bytes(now_ms) > SILENCES_BYTES_MAX / 4 {
