@@ -223,7 +223,7 @@ impl Evaluator {
         };
         let is_small = samples + state.alerts.len() <= SAMPLES_IN_PLACE;
         let external_labels = self.external_labels();
-        if is_small && (samples == 0 || !has_in_templates(rule, "{{")) {
+        if is_small && !rule.asks_for_targets(&state) && (samples == 0 || !has_in_templates(rule, "{{")) {
             let reserve = |bytes| allowance.reserve(bytes);
             let step =
                 rule.step(state, result, &Slot { reserve: Some(&reserve), ..self.slot(group, &external_labels, slot_ms, is_settling) });

@@ -66,7 +66,12 @@ impl NativeRule {
         };
         let mut labels = self.labels.clone();
         labels.extend(self.notify.iter().map(|notify| (NOTIFY_LABEL.to_owned(), notify.trim().to_owned())));
-        let kind = RuleKind::Alert { for_ms: self.for_ms()?, keep_firing_for_ms: 0, annotations: self.annotations.clone() };
+        let kind = RuleKind::Alert {
+            for_ms: self.for_ms()?,
+            keep_firing_for_ms: 0,
+            keep_firing_unscraped_for_ms: 0,
+            annotations: self.annotations.clone(),
+        };
         Ok(GroupDefinition {
             name: id.to_owned(),
             interval_ms: Some(INTERVAL.as_millis() as i64),
@@ -162,7 +167,8 @@ mod tests {
             let group = group(&format!(r#"{{"name": "a", "expr": "a > 1", "for": {text}}}"#));
             group.map(|group| group.rules[0].kind.clone()).map_err(|mistake| mistake.error)
         };
-        let expected = |for_ms| Ok(RuleKind::Alert { for_ms, keep_firing_for_ms: 0, annotations: Texts::new() });
+        let expected =
+            |for_ms| Ok(RuleKind::Alert { for_ms, keep_firing_for_ms: 0, keep_firing_unscraped_for_ms: 0, annotations: Texts::new() });
         assert_eq!((for_ms("90"), for_ms("\"1m30s\""), for_ms("null")), (expected(90_000), expected(90_000), expected(0)));
         assert!(for_ms("\"soon\"").expect_err("no duration").contains("soon"));
     }

@@ -11,6 +11,7 @@ use super::group::Rule;
 use super::state::{Alert, AlertState, RuleState};
 use super::step::{OutgoingAlert, Slot, Step, stale_markers, texts};
 use super::templates::templates;
+use super::unscraped::{Targets, UNSCRAPED};
 use crate::template::{Context, LabelSet, Record, Template, Value};
 
 /// The label that holds an alert's name.
@@ -76,6 +77,7 @@ fn pair_bytes(name: &str, text: &str) -> usize {
 pub(super) struct HoldDurations {
     pub for_ms: i64,
     pub keep_firing_for_ms: i64,
+    pub keep_firing_unscraped_for_ms: i64,
 }
 
 /// What the query says about one label set.
@@ -89,6 +91,8 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
     let mut findings = findings(rule, vector, slot, &mut scale)?;
     let mut alerts = Vec::with_capacity(state.alerts.len().max(findings.len()));
     let mut kept = Vec::new();
+    let missing = state.alerts.iter().filter(|old| old.state == AlertState::Firing && !findings.contains_key(&old.labels));
+    let targets = (holds.keep_firing_unscraped_for_ms > 0).then(|| Targets::ask(rule, missing, holds.for_ms, slot));
     for old in &state.alerts {
         match findings.remove(&old.labels) {
             Some(finding) if old.is_active() => {
@@ -103,7 +107,7 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
                 kept.push(old.clone());
             }
             None => {
-                let Some(alert) = without_condition(old, slot.time_ms, holds) else { continue };
+                let Some(alert) = without_condition(old, slot.time_ms, holds, targets.as_ref()) else { continue };
                 scale.add_kept(&alert)?;
                 alerts.push(alert);
             }
@@ -194,7 +198,7 @@ fn begun(labels: Labels, finding: Finding, time_ms: i64) -> Alert {
 }
 
 /// What becomes of an alert that the query no longer names.
-fn without_condition(old: &Alert, time_ms: i64, holds: HoldDurations) -> Option<Alert> {
+fn without_condition(old: &Alert, time_ms: i64, holds: HoldDurations, targets: Option<&Targets>) -> Option<Alert> {
     match old.state {
         AlertState::Pending => None,
         AlertState::Inactive => {
@@ -203,10 +207,20 @@ fn without_condition(old: &Alert, time_ms: i64, holds: HoldDurations) -> Option<
         }
         AlertState::Firing => {
             let since_ms = old.keep_firing_since_ms.unwrap_or(time_ms);
-            if time_ms - since_ms < holds.keep_firing_for_ms {
-                return Some(Alert { keep_firing_since_ms: Some(since_ms), ..old.clone() });
+            let (mut alert, mut hold_ms) = (old.clone(), holds.keep_firing_for_ms);
+            if let Some(targets) = targets {
+                let cause = targets.why_unscraped(old);
+                // The stale markers of a failed scrape may be stored a moment before its `up`, so the first evaluation proves nothing.
+                if cause.is_some() || since_ms == time_ms {
+                    hold_ms = hold_ms.max(holds.keep_firing_unscraped_for_ms);
+                }
+                alert.annotations.remove(UNSCRAPED);
+                alert.annotations.extend(cause.map(|cause| (UNSCRAPED.to_owned(), cause.to_owned())));
             }
-            Some(Alert { state: AlertState::Inactive, resolved_ms: Some(time_ms), ..old.clone() })
+            if time_ms - since_ms < hold_ms {
+                return Some(Alert { keep_firing_since_ms: Some(since_ms), ..alert });
+            }
+            Some(Alert { state: AlertState::Inactive, resolved_ms: Some(time_ms), ..alert })
         }
     }
 }

@@ -42,7 +42,13 @@ pub struct RuleDefinition {
 #[derive(Clone, Debug, PartialEq)]
 pub enum RuleKind {
     Record,
-    Alert { for_ms: i64, keep_firing_for_ms: i64, annotations: Texts },
+    Alert {
+        for_ms: i64,
+        keep_firing_for_ms: i64,
+        /// Tern's own: for how long at most an alert goes on while its target is not scraped; 0 is not at all.
+        keep_firing_unscraped_for_ms: i64,
+        annotations: Texts,
+    },
 }
 
 impl RuleDefinition {
@@ -63,6 +69,8 @@ struct Written<'r> {
     for_ms: Option<i64>,
     #[serde(rename = "keep_firing_for", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     keep_firing_for_ms: Option<i64>,
+    #[serde(rename = "keep_firing_unscraped_for", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
+    keep_firing_unscraped_for_ms: Option<i64>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     labels: &'r Texts,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,15 +82,23 @@ impl Serialize for RuleDefinition {
         let given = |millis: i64| (millis != 0).then_some(millis);
         let (name, expr, labels) = (Some(&*self.name), &*self.expr, &self.labels);
         let written = match &self.kind {
-            RuleKind::Record => {
-                Written { record: name, alert: None, expr, for_ms: None, keep_firing_for_ms: None, labels, annotations: None }
-            }
-            RuleKind::Alert { for_ms, keep_firing_for_ms, annotations } => Written {
+            RuleKind::Record => Written {
+                record: name,
+                alert: None,
+                expr,
+                for_ms: None,
+                keep_firing_for_ms: None,
+                keep_firing_unscraped_for_ms: None,
+                labels,
+                annotations: None,
+            },
+            RuleKind::Alert { for_ms, keep_firing_for_ms, keep_firing_unscraped_for_ms, annotations } => Written {
                 record: None,
                 alert: name,
                 expr,
                 for_ms: given(*for_ms),
                 keep_firing_for_ms: given(*keep_firing_for_ms),
+                keep_firing_unscraped_for_ms: given(*keep_firing_unscraped_for_ms),
                 labels,
                 annotations: Some(annotations).filter(|annotations| !annotations.is_empty()),
             },

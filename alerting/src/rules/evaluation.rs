@@ -6,7 +6,7 @@ use promql::value::Value;
 
 use super::definition::RuleKind;
 use super::group::Rule;
-use super::state::RuleState;
+use super::state::{AlertState, RuleState};
 use super::step::{OutgoingAlert, Slot, Step, vector};
 use super::{alerting, recording};
 
@@ -19,8 +19,8 @@ impl Rule {
     pub fn step(&self, state: RuleState, result: Result<Value, String>, slot: &Slot<'_>) -> Step {
         let outcome = result.and_then(vector).and_then(|vector| match self.definition.kind {
             RuleKind::Record => recording::step(self, &state, vector, slot),
-            RuleKind::Alert { for_ms, keep_firing_for_ms, .. } => {
-                let holds = alerting::HoldDurations { for_ms, keep_firing_for_ms };
+            RuleKind::Alert { for_ms, keep_firing_for_ms, keep_firing_unscraped_for_ms, .. } => {
+                let holds = alerting::HoldDurations { for_ms, keep_firing_for_ms, keep_firing_unscraped_for_ms };
                 alerting::step(self, &state, vector, slot, holds)
             }
         });
@@ -29,6 +29,12 @@ impl Rule {
             outcome.unwrap_or_else(|error| Step { state: RuleState { error: Some(error), ..state }, has_failed: true, ..Step::default() });
         step.state.evaluated_ms = Some(slot.time_ms);
         step
+    }
+
+    /// Whether [`Rule::step`] may ask [`Slot::query`] about the targets of alerts in this state.
+    pub fn asks_for_targets(&self, state: &RuleState) -> bool {
+        matches!(self.definition.kind, RuleKind::Alert { keep_firing_unscraped_for_ms: 1.., .. })
+            && state.alert_state() == AlertState::Firing
     }
 
     /// What the alert manager is to be told of the rule's alerts when the rule cannot be evaluated: that they go on. Else it would take them

@@ -164,6 +164,7 @@ impl Reader<'_> {
             RuleKind::Alert {
                 for_ms: written.for_ms,
                 keep_firing_for_ms: written.keep_firing_for_ms,
+                keep_firing_unscraped_for_ms: written.keep_firing_unscraped_for_ms,
                 annotations: plain(written.annotations),
             }
         };
@@ -185,6 +186,7 @@ impl Reader<'_> {
             ("annotations", !written.annotations.is_empty()),
             ("for", written.for_ms != 0),
             ("keep_firing_for", written.keep_firing_for_ms != 0),
+            ("keep_firing_unscraped_for", written.keep_firing_unscraped_for_ms != 0),
         ];
         for (field, _) in given.iter().filter(|(_, given)| *given) {
             causes.push(YamlError::new(*position, format!("invalid field '{field}' in recording rule")));
@@ -234,6 +236,7 @@ struct Written {
     expr: (String, Position),
     for_ms: i64,
     keep_firing_for_ms: i64,
+    keep_firing_unscraped_for_ms: i64,
     labels: PlacedTexts,
     annotations: PlacedTexts,
 }
@@ -248,10 +251,11 @@ impl Written {
         let (record, alert, expr) = (text("record")?, text("alert")?, text("expr")?);
         let mut duration = |name| fields.take(name).map(duration_ms).transpose().map(Option::unwrap_or_default);
         let (for_ms, keep_firing_for_ms) = (duration("for")?, duration("keep_firing_for")?);
+        let keep_firing_unscraped_for_ms = duration("keep_firing_unscraped_for")?;
         let mut map = |name| fields.take(name).map(texts).transpose().map(Option::unwrap_or_default);
         let (labels, annotations) = (map("labels")?, map("annotations")?);
         fields.finish()?;
-        Ok(Written { record, alert, expr, for_ms, keep_firing_for_ms, labels, annotations })
+        Ok(Written { record, alert, expr, for_ms, keep_firing_for_ms, keep_firing_unscraped_for_ms, labels, annotations })
     }
 }
 

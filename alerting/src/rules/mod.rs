@@ -37,6 +37,7 @@ mod group;
 mod state;
 mod step;
 mod recording;
+mod unscraped;
 mod alerting;
 mod evaluation;
 mod reload;

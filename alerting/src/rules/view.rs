@@ -53,7 +53,7 @@ pub fn rule_json_without_alerts(rule: &Rule, state: &RuleState, evaluation_secon
     if let Some(error) = &state.error {
         shown["lastError"] = error.as_str().into();
     }
-    if let RuleKind::Alert { for_ms, keep_firing_for_ms, annotations } = kind {
+    if let RuleKind::Alert { for_ms, keep_firing_for_ms, annotations, .. } = kind {
         shown["state"] = if state.evaluated_ms.is_some() { state.alert_state().name() } else { "unknown" }.into();
         shown["duration"] = seconds(*for_ms);
         shown["keepFiringFor"] = seconds(*keep_firing_for_ms);

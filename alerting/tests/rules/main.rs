@@ -12,6 +12,7 @@ mod scenarios;
 mod life;
 mod memory;
 mod restarts;
+mod unscraped;
 
 use std::path::{Path, PathBuf};
 

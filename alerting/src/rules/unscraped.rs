@@ -1,0 +1,139 @@
+//! `keep_firing_unscraped_for`: whether the condition of an alert is over, or only its samples are missing.
+//!
+//! A failed scrape or a replaced pod ends all series of a target, and so its alerts. The series `up` tells the two apart, whoever scrapes.
+//! The targets of an alert are those with its labels `job` and `instance`; without `job`, those of the jobs whose series the rule selects.
+//! Series that nobody scrapes have no `up`, and their alerts end as usual. All of this is asked anew at each evaluation, so a failover
+//! loses nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use promql::quote::quote;
+
+use super::group::Rule;
+use super::state::Alert;
+use super::step::Slot;
+
+/// The annotation that says why an alert goes on without its condition. It stays on an alert that ends because its time ran out.
+pub const UNSCRAPED: &str = "unscraped";
+
+const DOWN: &str = "its target cannot be scraped, so it is not known whether this is over";
+const REPLACED: &str = "its target is gone, and it is not known yet whether this is over at the targets that took its place";
+const UNKNOWN: &str = "the state of its target could not be read, so it is not known whether this is over";
+
+/// Targets count that were scraped this long before an alert lost its condition: a `rate` outlasts its series. Also the longest interval
+/// of scrapes for which two in a row are found.
+const LOOKBACK_MS: i64 = 15 * 60_000;
+
+/// Every state of a target implies those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Health {
+    /// It was a target, and may be no more.
+    Gone,
+    /// It is a target, perhaps one that cannot be scraped.
+    Down,
+    /// Its last two scrapes have succeeded, which is what a `rate` needs.
+    Scraped,
+    /// It has been scraped for long enough that the rule would fire for it.
+    Steady,
+}
+
+/// The targets of one job.
+#[derive(Default)]
+struct Job {
+    by_instance: BTreeMap<Arc<str>, Health>,
+    best: Option<Health>,
+    /// Of those that are not gone.
+    worst: Option<Health>,
+}
+
+/// The targets of the alerts that have lost their condition, at one slot.
+pub(super) struct Targets {
+    /// `None` if a query has failed.
+    jobs: Option<BTreeMap<Arc<str>, Job>>,
+    /// The jobs whose series the rule selects; only asked for alerts without the label.
+    selected: BTreeSet<Arc<str>>,
+    time_ms: i64,
+    /// After so long a new target has made the rule fire, if it ever does.
+    takeover_ms: i64,
+}
+
+impl Targets {
+    /// Asks for the targets of the firing alerts that the rule's query has not given. Without such alerts nothing is asked.
+    pub fn ask<'a>(rule: &Rule, missing: impl Iterator<Item = &'a Alert>, for_ms: i64, slot: &Slot<'_>) -> Targets {
+        let missing: Vec<&Alert> = missing.collect();
+        let takeover_ms = for_ms.saturating_add(slot.interval_ms.saturating_mul(2));
+        let mut targets = Targets { jobs: None, selected: BTreeSet::new(), time_ms: slot.time_ms, takeover_ms };
+        if let Some(since_ms) = missing.iter().map(|alert| targets.missing_since_ms(alert)).min() {
+            targets.jobs = targets.find(rule, &missing, (slot.time_ms - since_ms).max(0) + LOOKBACK_MS, slot);
+        }
+        targets
+    }
+
+    fn find(&mut self, rule: &Rule, missing: &[&Alert], window_ms: i64, slot: &Slot<'_>) -> Option<BTreeMap<Arc<str>, Job>> {
+        let ask = |query: &str| slot.query?(query).ok();
+        let ago = |millis: i64| match millis.saturating_add(slot.query_offset_ms) {
+            0 => String::new(),
+            millis => format!(" offset {millis}ms"),
+        };
+        let now = ago(0);
+        if missing.iter().any(|alert| alert.labels.get("job").is_empty()) {
+            for selector in rule.expr.selectors() {
+                let matchers: Vec<String> = selector.matchers.iter().map(ToString::to_string).collect();
+                let found = ask(&format!("group by (job) (last_over_time({{{}}}[{window_ms}ms]{now}))", matchers.join(",")))?;
+                self.selected.extend(found.iter().filter_map(|sample| sample.labels.get("job").cloned()));
+            }
+        }
+        let named = missing.iter().map(|alert| alert.labels.get("job")).filter(|job| !job.is_empty());
+        let names: BTreeSet<String> = named.chain(self.selected.iter().map(|job| &**job)).map(regex_syntax::escape).collect();
+        let mut jobs: BTreeMap<Arc<str>, Job> = BTreeMap::new();
+        if names.is_empty() {
+            return Some(jobs);
+        }
+        let up = format!("up{{job=~{}}}", quote(&Vec::from_iter(names).join("|")));
+        let scraped = |then: &str| format!("{up}{then} == 1 and idelta({up}[{LOOKBACK_MS}ms]{then}) == 0");
+        let without_failure = format!("{up}{now} unless min_over_time({up}[{}ms]{now}) == 0", self.takeover_ms);
+        for (health, query) in [
+            (Health::Gone, format!("last_over_time({up}[{window_ms}ms]{now})")),
+            (Health::Down, format!("{up}{now}")),
+            (Health::Scraped, scraped(&now)),
+            (Health::Steady, format!("{} and ({without_failure})", scraped(&ago(self.takeover_ms)))),
+        ] {
+            for sample in ask(&format!("group by (job, instance) ({query})"))? {
+                let [job, instance] = ["job", "instance"].map(|name| sample.labels.get(name).cloned().unwrap_or_default());
+                jobs.entry(job).or_default().by_instance.insert(instance, health);
+            }
+        }
+        for job in jobs.values_mut() {
+            job.best = job.by_instance.values().copied().max();
+            job.worst = job.by_instance.values().copied().filter(|health| *health > Health::Gone).min();
+        }
+        Some(jobs)
+    }
+
+    fn missing_since_ms(&self, alert: &Alert) -> i64 {
+        alert.keep_firing_since_ms.unwrap_or(self.time_ms)
+    }
+
+    /// Why it is not known whether an alert is over; `None` if one of its targets is scraped, or it has none.
+    pub fn why_unscraped(&self, alert: &Alert) -> Option<&'static str> {
+        let Some(all) = &self.jobs else { return Some(UNKNOWN) };
+        let jobs: Vec<&Job> = match alert.labels.get("job") {
+            "" => self.selected.iter().filter_map(|name| all.get(name)).collect(),
+            name => all.get(name).into_iter().collect(),
+        };
+        // An exporter may give `instance` values of its own: such an alert has all targets of its job.
+        let own = |job: &Job| job.by_instance.get(alert.labels.get("instance")).copied();
+        let health = jobs.iter().filter_map(|job| own(job)).max().or_else(|| jobs.iter().filter_map(|job| job.best).max())?;
+        let has_waited = self.time_ms - self.missing_since_ms(alert) >= self.takeover_ms;
+        let is_steady = jobs.iter().filter_map(|job| job.worst).min() == Some(Health::Steady);
+        match health {
+            Health::Gone if has_waited && is_steady => None,
+            Health::Gone => Some(REPLACED),
+            Health::Down => Some(DOWN),
+            // One that is new may be the successor of the target that the alert was about.
+            Health::Scraped if jobs.iter().all(|job| own(job).is_none()) => Some(REPLACED),
+            Health::Scraped | Health::Steady => None,
+        }
+    }
+}
