@@ -352,6 +352,7 @@ web:
   # Whether /api/v1/admin/tsdb/* (delete_series, clean_tombstones, snapshot) answers, to whom web.admin allows.
   enable_admin_api: false
   # Whether POST /-/quit stops this node and POST /-/reload reads the rule files, and checks the configuration file, again.
+  # A node with alertmanager.config_file always takes POST /-/reload, as Alertmanager does.
   lifecycle: false
   # Pages whose scripts may read answers of queries and status calls: a regular expression for the whole origin,
   # such as https?://(grafana|intern)\.example. None: write a pattern that matches nothing, such as -.

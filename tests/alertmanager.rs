@@ -114,6 +114,39 @@ async fn a_leader_that_dies_while_it_tells_costs_one_repetition_with_the_same_ke
 }
 
 #[tokio::test]
+async fn a_fallback_receiver_gets_the_default_text_though_the_leader_dies_while_it_tells() -> TestResult {
+    let (sink, folder) = (Sink::start().await?, tempfile::tempdir()?);
+    let config = folder.path().join("alertmanager.yml");
+    let text = "
+route: {receiver: chat, group_wait: 0s, group_interval: 1h, resolved_at_once: true}
+receivers:
+- {name: chat, fallback_receiver: next, webhook_configs: [{url: 'SINK/revoked'}]}
+- {name: next, webhook_configs: [{url: 'SINK/next', payload: {status: '{{ .Status }}', text: '{{ .NoSuchField }}'}}]}";
+    std::fs::write(&config, text.replace("SINK", &sink.url()))?;
+    let mut cluster = Cluster::start_with(TERN, 3, &["--alertmanager-config-file", &config.to_string_lossy()]).await?;
+    sink.set_trouble("revoked", Trouble { answer: Some(403), delay_ms: 0, until_ms: i64::MAX });
+    sink.set_trouble("next", Trouble { answer: None, delay_ms: 60_000, until_ms: i64::MAX });
+    let survivor = cluster.client(meta_leader(&cluster.client(1)).await? % 3 + 1);
+    // Answered once the configuration holds, and without `web.lifecycle`.
+    assert_eq!(survivor.post("/-/reload", &[], String::new()).await?.status, 200);
+    post_alerts(&survivor, json!([{"labels": {"alertname": "Full"}}])).await?;
+    let first = wait_for(&sink, "the first attempt", |received| received.sink == "next").await?.remove(0);
+    let text = first.body["text"].as_str().context("a text")?;
+    assert!(["[FIRING:1] Full", "NoSuchField", "status code 403"].iter().all(|part| text.contains(part)), "{text}");
+
+    sink.set_trouble("next", Trouble::default());
+    let leader = meta_leader(&survivor).await?;
+    cluster.kill(leader)?;
+    let again = wait_for(&sink, "the repetition", |received| received.counts).await?;
+    assert_eq!(again[0].key, first.key);
+    cluster.start_node(leader)?;
+    cluster.wait_ready().await?;
+    post_alerts(&survivor, json!([{"labels": {"alertname": "Full"}, "endsAt": "2020-01-01T00:00:00Z"}])).await?;
+    wait_for(&sink, "the end, an hour before the next flush", |received| received.body["status"] == "resolved").await?;
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn silences_and_history_survive_a_restart_of_all_nodes() -> TestResult {
     let (sink, folder) = (Sink::start().await?, tempfile::tempdir()?);
     let mut cluster = telling(&sink, folder.path()).await?;

@@ -15,7 +15,7 @@ use raft::meta::kv::{Kv, KvChange, VALUE_BYTES_MAX};
 
 use super::configuration::{Configuration, Document};
 use super::history::{History, Told, ToldResult};
-use super::metrics::ManagerMetrics;
+use super::metrics::{Detours, ManagerMetrics};
 use super::secret_files::SecretFiles;
 use super::store::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
 
@@ -71,6 +71,7 @@ impl Desk {
         let documents = documents.chain(kv.list(&updates).map(|(key, entry)| (&key[ROOT.len()..], entry.value.as_slice())));
         let manager = Manager::load(setup.clone(), documents, now_ms).map_err(|error| error.to_string())?;
         let history = History::load(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())));
+        world.metrics.configured(&setup.config);
         Ok(Desk { manager, world, history, observed_ms: 0, config_version, config, setup, files, direct, direct_changed: false })
     }
 
@@ -94,6 +95,7 @@ impl Desk {
 
     fn reload(&mut self, now_ms: i64) {
         self.setup.config = with_direct(&self.config, &self.direct);
+        self.world.metrics.configured(&self.setup.config);
         self.manager.reload(self.setup.clone(), now_ms);
     }
 
@@ -159,11 +161,16 @@ impl Desk {
     pub fn note_outcome(&mut self, notification: &Notification, outcome: Outcome, now_ms: i64) {
         let mut told = entry_of(notification);
         (told.result, told.error) = match &outcome {
-            Outcome::Done { .. } => (ToldResult::Delivered, String::new()),
+            Outcome::Done { .. } => {
+                let note = notification.text_fault.as_ref().map(|fault| format!("sent with the default text: {fault}"));
+                (ToldResult::Delivered, note.unwrap_or_default())
+            }
             Outcome::Retry { cause, .. } => (ToldResult::Failed, cause.clone()),
             Outcome::Refused { cause } => (ToldResult::Refused, cause.clone()),
         };
-        self.manager.outcome(&notification.id, outcome, now_ms);
+        if self.manager.outcome(&notification.id, outcome.clone(), now_ms) {
+            self.world.metrics.ended(notification.settings.kind(), &outcome, Detours::of(notification));
+        }
         told.at_ms = now_ms;
         told.next_ms = self.manager.next_notification(&notification.id);
         self.history.told(told);

@@ -27,6 +27,11 @@ use crate::clock;
 
 /// How often a leader looks whether it still is one, and the clock whether it jumped.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// Counting looks at every alert, and finding the next flush at every group. With many of them both are done less often, and not after
+/// every batch of alerts. A flush whose time is known does not wait for that.
+const COUNT_PAUSE_PER_ALERT: Duration = Duration::from_micros(100);
+const COUNT_PAUSE_MAX: Duration = Duration::from_secs(5);
+const FLUSH_PAUSE_PER_GROUP: Duration = Duration::from_micros(10);
 /// When the process ends, notifications on their way have this long to get their outcomes.
 const FAREWELL: Duration = Duration::from_secs(2);
 
@@ -54,7 +59,7 @@ pub struct Leadership {
     /// The thread of the desk ends when this is dropped. It has one job of each line at most.
     desk: mpsc::Sender<Job>,
     lines: [Arc<FairMutex<()>>; Line::Readers as usize + 1],
-    /// For metrics; at most [`LOOK_INTERVAL`] old.
+    /// For metrics; at most [`COUNT_PAUSE_MAX`] old.
     counts: Mutex<AlertCounts>,
     world: World,
     /// There may be something to commit.
@@ -189,11 +194,13 @@ impl Leadership {
     }
 
     async fn count_alerts(&self) {
-        while let Ok(snapshot) = self.at_desk(Line::Readers, |counted| counted.desk.manager.snapshot()).await {
+        let look = |counted: &mut Counted| (counted.desk.manager.snapshot(), counted.desk.manager.group_count());
+        while let Ok((snapshot, groups)) = self.at_desk(Line::Readers, look).await {
+            let pause = times(COUNT_PAUSE_PER_ALERT, snapshot.alert_count()).clamp(LOOK_INTERVAL, COUNT_PAUSE_MAX);
             if let Ok(counts) = tokio::task::spawn_blocking(move || snapshot.counts(clock::now_ms())).await {
-                *self.counts.lock() = counts;
+                *self.counts.lock() = AlertCounts { groups, ..counts };
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -215,11 +222,13 @@ impl Leadership {
     async fn flush_groups(self: &Arc<Self>, sender: &Arc<Sender>) {
         let mut meta = self.node.watch_meta();
         loop {
-            let Ok(wakeup_ms) = self.at_desk(Line::Flushes, |counted| counted.desk.manager.next_wakeup()).await else { return };
+            let look = |counted: &mut Counted| (counted.desk.manager.next_wakeup(), counted.desk.manager.group_count());
+            let Ok((wakeup_ms, groups)) = self.at_desk(Line::Flushes, look).await else { return };
             let wait_ms = wakeup_ms.saturating_sub(clock::now_ms());
             let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(LOOK_INTERVAL);
             // Whatever is committed may bring the next flush forward.
-            let _ = tokio::time::timeout(wait, meta.changed()).await;
+            let pause = times(FLUSH_PAUSE_PER_GROUP, groups);
+            let _ = tokio::time::timeout(wait, async { tokio::join!(meta.changed(), tokio::time::sleep(pause)) }).await;
             let Ok((notifications, files)) =
                 self.work(Line::Flushes, |desk, now_ms| (desk.tick(now_ms, clock::earliest_now_ms()), desk.files.clone())).await
             else {
@@ -232,8 +241,8 @@ impl Leadership {
     }
 
     async fn notify(self: Arc<Self>, sender: Arc<Sender>, notification: Notification, files: SecretFiles) {
-        let (notification, start) = (Arc::new(notification), Instant::now());
-        let sent = self.over.run_until_cancelled(sender.send(Arc::clone(&notification), files, || self.may_send())).await;
+        let (mut notification, start) = (Arc::new(notification), Instant::now());
+        let sent = self.over.run_until_cancelled(sender.send(&mut notification, files, || self.may_send())).await;
         let Some(outcome) = sent else { return };
         // Without a majority for a moment, this node may go on to lead.
         let outcome = outcome.unwrap_or_else(|| Outcome::Retry { cause: "no majority of the cluster answers".to_string(), after_ms: None });
@@ -248,21 +257,14 @@ impl Leadership {
     }
 
     fn report(&self, notification: &Notification, duration: Duration, outcome: &Outcome) {
-        let (reason, cause) = match outcome {
-            Outcome::Done { .. } => (None, ""),
-            Outcome::Retry { cause, .. } if cause.contains("status code 5") => (Some("serverError"), cause.as_str()),
-            Outcome::Retry { cause, .. } => (Some("other"), cause.as_str()),
-            Outcome::Refused { cause } => (Some("clientError"), cause.as_str()),
-        };
-        if reason.is_some() {
-            tracing::warn!(
-                receiver = notification.receiver,
-                integration = notification.id.integration,
-                cause,
-                "a notification did not arrive"
-            );
+        let (receiver, integration) = (&notification.receiver, &notification.id.integration);
+        if let Some(cause) = &notification.text_fault {
+            tracing::warn!(receiver, integration, cause, "the configured text of a notification could not be sent; the default text is");
         }
-        self.world.metrics.notified(notification.settings.kind(), duration, reason);
+        if let Outcome::Retry { cause, .. } | Outcome::Refused { cause } = outcome {
+            tracing::warn!(receiver, integration, cause, "a notification did not arrive");
+        }
+        self.world.metrics.attempted(notification.settings.kind(), duration, outcome);
     }
 
     async fn until_replaced(&self) {
@@ -270,6 +272,10 @@ impl Leadership {
             tokio::time::sleep(LOOK_INTERVAL / 5).await;
         }
     }
+}
+
+fn times(each: Duration, count: usize) -> Duration {
+    each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
 /// Loads the desk on a new thread, which then runs jobs in their order. A panic ends the thread, so nothing half changed is committed.

@@ -15,16 +15,19 @@ use lettre::transport::smtp::extension::ClientId;
 use super::secret_files::SecretFiles;
 use crate::web_client::destinations::Destinations;
 
+/// With these a server refuses a mail for its size, or for what a filter found in it.
+const CONTENT_CODES: [&str; 3] = ["550", "552", "554"];
+
 /// Delivers one mail.
 pub async fn send(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Answer {
     match tokio::time::timeout(timeout, deliver(mail, tls, files, destinations, timeout)).await {
-        Ok(Ok(())) => Answer::MailTaken,
+        Ok(Ok(answer)) => answer,
         Ok(Err(cause)) => Answer::NoAnswer(cause),
         Err(_) => Answer::NoAnswer(format!("the mail server did not take the mail within {timeout:?}")),
     }
 }
 
-async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Result<(), String> {
+async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Result<Answer, String> {
     let envelope = envelope(mail)?;
     let port = mail.port.parse().map_err(|_| format!("{:?} is no port of a mail server; write host:port with a number", mail.port))?;
     let hello = ClientId::Domain(mail.hello.clone());
@@ -40,13 +43,21 @@ async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Dest
         let upgraded = connection.starttls(parameters, &hello).await;
         upgraded.map_err(|error| described("encrypt with STARTTLS (require_tls: false does without)", &error))?;
     }
+    let mut deed = "hand the mail over";
     if let Some(login) = &mail.login {
-        log_in(&mut connection, login, &mail.hello).await?;
+        // As Alertmanager: a relay that trusts its network offers no login, and gets the mail without one.
+        match offered(&mut connection, login, &mail.hello).await?.as_str() {
+            "" => deed = "hand the mail over without a login, as the server offers none (many do only with require_tls: true)",
+            mechanisms => log_in(&mut connection, login, mechanisms).await?,
+        }
     }
-    connection.send(&envelope, &mail.message).await.map_err(|error| described("hand the mail over", &error))?;
+    if let Err(error) = connection.send(&envelope, &mail.message).await {
+        let is_about_content = error.status().is_some_and(|code| CONTENT_CODES.contains(&code.to_string().as_str()));
+        return if is_about_content { Ok(Answer::MailRefused(described(deed, &error))) } else { Err(described(deed, &error)) };
+    }
     // The mail is taken; how the server says goodbye does not matter.
     let _ = connection.quit().await;
-    Ok(())
+    Ok(Answer::MailTaken)
 }
 
 fn envelope(mail: &Mail) -> Result<Envelope, String> {
@@ -75,8 +86,8 @@ fn tls_parameters(mail: &Mail, tls: &Tls, files: &SecretFiles) -> Result<TlsPara
     parameters.build().map_err(|error| described("read tls_config", &error))
 }
 
-async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, hello: &str) -> Result<(), String> {
-    let answer = match login.choose(&offered(connection, login, hello).await?)? {
+async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms: &str) -> Result<(), String> {
+    let answer = match login.choose(mechanisms)? {
         Mechanism::Plain => {
             let proof = STANDARD.encode(format!("{}\0{}\0{}", login.identity, login.user, login.password));
             connection.command(format!("AUTH PLAIN {proof}\r\n")).await
@@ -93,18 +104,84 @@ async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, hello: &str
     answer.map(drop).map_err(|error| described("log in at the mail server", &error))
 }
 
-/// The mechanisms that the server offers. The library does not know CRAM-MD5, so for that the server is greeted once more.
+/// The mechanisms that the server offers; empty if it offers no login. The library only tells of those that it knows, so for others the
+/// server is greeted once more.
 async fn offered(connection: &mut AsyncSmtpConnection, login: &Login, hello: &str) -> Result<String, String> {
-    if !login.secret.is_empty() {
-        let greeted = connection.command(format!("EHLO {hello}\r\n")).await.map_err(|error| described("greet the mail server", &error))?;
-        let mechanisms = greeted.message().find_map(|line| line.strip_prefix("AUTH ").map(str::to_owned));
-        return Ok(mechanisms.unwrap_or_default());
-    }
     let known = [(Offered::Plain, "PLAIN"), (Offered::Login, "LOGIN")];
-    let offered = known.iter().filter(|(mechanism, _)| connection.server_info().supports_auth_mechanism(*mechanism));
-    Ok(offered.map(|(_, name)| *name).collect::<Vec<_>>().join(" "))
+    let known = known.iter().filter(|(mechanism, _)| connection.server_info().supports_auth_mechanism(*mechanism));
+    let known: Vec<&str> = known.map(|(_, name)| *name).collect();
+    if login.secret.is_empty() && !known.is_empty() {
+        return Ok(known.join(" "));
+    }
+    let greeted = connection.command(format!("EHLO {hello}\r\n")).await.map_err(|error| described("greet the mail server", &error))?;
+    // The first line is the server's name.
+    let mechanisms = greeted.message().skip(1).find_map(|line| line.strip_prefix("AUTH ").map(|names| names.trim().to_owned()));
+    Ok(mechanisms.unwrap_or_default())
 }
 
 fn described(deed: &str, error: &lettre::transport::smtp::Error) -> String {
     format!("{deed}: {error}")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// A server with these lines after `EHLO` and this answer to a mail. Answers the first words of the commands that it got.
+    async fn serve(listener: TcpListener, greeting: &str, verdict: &str) -> Vec<String> {
+        let (reader, mut writer) = listener.accept().await.unwrap().0.into_split();
+        let (mut lines, mut commands, mut is_in_mail) = (BufReader::new(reader).lines(), Vec::new(), false);
+        writer.write_all(b"220 relay\r\n").await.unwrap();
+        while let Ok(Some(line)) = lines.next_line().await {
+            let word = line.split(' ').next().unwrap().to_owned();
+            let answer = match (is_in_mail, word.as_str()) {
+                (true, ".") => verdict,
+                (true, _) => continue,
+                (false, "EHLO") => greeting,
+                (false, "AUTH") => "235 welcome",
+                (false, "DATA") => "354 go on",
+                (false, _) => "250 fine",
+            };
+            is_in_mail = word == "DATA";
+            commands.push(word);
+            let _ = writer.write_all(format!("{answer}\r\n").as_bytes()).await;
+        }
+        commands
+    }
+
+    /// The answer, and whether there was a login.
+    async fn send_with_password(greeting: &str, verdict: &str) -> (Answer, bool) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mail = Mail {
+            host: "127.0.0.1".into(),
+            port: listener.local_addr().unwrap().port().to_string(),
+            hello: "localhost".into(),
+            encryption: Encryption::None,
+            login: Some(Login { user: "tern".into(), password: "secret".into(), secret: String::new(), identity: String::new() }),
+            from: "a@example.org".into(),
+            to: vec!["b@example.org".into()],
+            message: b"Subject: a\r\n\r\nb".to_vec(),
+        };
+        let (tls, files, destinations) = (Tls::default(), SecretFiles::Refused, Destinations { allow_link_local: false });
+        let (answer, commands) =
+            tokio::join!(send(&mail, &tls, &files, destinations, Duration::from_secs(60)), serve(listener, greeting, verdict));
+        (answer, commands.iter().any(|command| command == "AUTH"))
+    }
+
+    #[tokio::test]
+    async fn there_is_a_login_only_where_the_server_offers_one() {
+        assert_eq!(send_with_password("250-relay\r\n250 AUTH PLAIN", "250 taken").await, (Answer::MailTaken, true));
+        assert_eq!(send_with_password("250-relay\r\n250 STARTTLS", "250 taken").await, (Answer::MailTaken, false));
+        let (answer, _) = send_with_password("250-relay\r\n250 AUTH NTLM", "250 taken").await;
+        assert!(matches!(&answer, Answer::NoAnswer(cause) if cause.contains("NTLM")), "{answer:?}");
+    }
+
+    #[tokio::test]
+    async fn a_refusal_of_the_content_is_told_from_other_failures() {
+        assert!(matches!(send_with_password("250 relay", "552 too large").await.0, Answer::MailRefused(_)));
+        assert!(matches!(send_with_password("250 relay", "451 later").await.0, Answer::NoAnswer(_)));
+    }
 }

@@ -4,10 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use alerting::manager::{AlertCounts, Figures};
+use alerting::manager::api::VERSION;
+use alerting::manager::config::Config;
+use alerting::manager::notification::Notification;
+use alerting::manager::{AlertCounts, Figures, Outcome};
 use parking_lot::Mutex;
 
 use crate::self_metrics::{Counter, DurationHistogram, Page};
+use crate::version;
+
+/// Why notifications fail, in the words of Alertmanager's label `reason`.
+const REASONS: [&str; 3] = ["clientError", "serverError", "other"];
 
 /// Counters and gauges of one node.
 #[derive(Default)]
@@ -17,6 +24,8 @@ pub struct ManagerMetrics {
     /// By the kind of receiver.
     integrations: Mutex<BTreeMap<&'static str, IntegrationFigures>>,
     figures: Mutex<Figures>,
+    /// Receivers, integrations and inhibition rules of the configuration that this node ran last.
+    configured: Mutex<[usize; 3]>,
     reload_failed: AtomicBool,
     reloaded_ms: AtomicI64,
 }
@@ -24,10 +33,39 @@ pub struct ManagerMetrics {
 #[derive(Default)]
 struct IntegrationFigures {
     attempts: u64,
-    /// By the reasons `clientError`, `serverError` and `other`.
-    failed: BTreeMap<&'static str, u64>,
+    attempts_failed: u64,
+    /// Those that have had their last attempt.
+    notifications: u64,
+    /// In the order of [`REASONS`].
+    failed: [u64; REASONS.len()],
+    default_texts: u64,
+    fallbacks: u64,
     latency: DurationHistogram,
 }
+
+/// How a notification differs from the configured one.
+#[derive(Clone, Copy, Default)]
+pub struct Detours {
+    has_default_text: bool,
+    is_for_fallback: bool,
+}
+
+impl Detours {
+    pub fn of(notification: &Notification) -> Detours {
+        Detours { has_default_text: notification.text_fault.is_some(), is_for_fallback: notification.fallback_reason.is_some() }
+    }
+}
+
+/// The name, the help and the value of a counter that each kind of integration has.
+type IntegrationCounter = (&'static str, &'static str, fn(&IntegrationFigures) -> u64);
+
+const INTEGRATION_COUNTERS: [IntegrationCounter; 5] = [
+    ("alertmanager_notifications_total", "Notifications, however many attempts each took.", |figures| figures.notifications),
+    ("alertmanager_notification_requests_total", "Attempts to notify.", |figures| figures.attempts),
+    ("alertmanager_notification_requests_failed_total", "Attempts to notify that failed.", |figures| figures.attempts_failed),
+    ("tern_alertmanager_default_texts_total", "Notifications that arrived with the default text only.", |figures| figures.default_texts),
+    ("tern_alertmanager_fallbacks_total", "Notifications to a fallback receiver in the place of another.", |figures| figures.fallbacks),
+];
 
 /// What is asked for when the page is.
 pub struct Present {
@@ -42,14 +80,38 @@ pub struct Present {
 }
 
 impl ManagerMetrics {
-    /// Counts an attempt to notify; `failure` is the reason.
-    pub fn notified(&self, kind: &'static str, duration: Duration, failure: Option<&'static str>) {
+    /// Notes the configuration that this node runs. The counters of its integrations begin at 0, so that `increase()` sees a first failure.
+    pub fn configured(&self, config: &Config) {
+        let all = || config.receivers.iter().flat_map(|receiver| &receiver.integrations);
+        *self.configured.lock() = [config.receivers.len(), all().count(), config.inhibit_rules.len()];
+        let mut integrations = self.integrations.lock();
+        for integration in all() {
+            integrations.entry(integration.settings.kind()).or_default();
+        }
+    }
+
+    /// Counts an attempt to notify.
+    pub fn attempted(&self, kind: &'static str, duration: Duration, outcome: &Outcome) {
         let mut integrations = self.integrations.lock();
         let figures = integrations.entry(kind).or_default();
         figures.attempts += 1;
+        figures.attempts_failed += u64::from(!matches!(outcome, Outcome::Done { .. }));
         figures.latency.observe(duration);
-        if let Some(reason) = failure {
-            *figures.failed.entry(reason).or_default() += 1;
+    }
+
+    /// Counts a notification by the outcome of its last attempt.
+    pub fn ended(&self, kind: &'static str, outcome: &Outcome, detours: Detours) {
+        let mut integrations = self.integrations.lock();
+        let figures = integrations.entry(kind).or_default();
+        figures.notifications += 1;
+        figures.default_texts += u64::from(detours.has_default_text && matches!(outcome, Outcome::Done { .. }));
+        figures.fallbacks += u64::from(detours.is_for_fallback);
+        let [client_errors, server_errors, others] = &mut figures.failed;
+        match outcome {
+            Outcome::Done { .. } => {}
+            Outcome::Refused { .. } => *client_errors += 1,
+            Outcome::Retry { cause, .. } if cause.contains("status code 5") => *server_errors += 1,
+            Outcome::Retry { .. } => *others += 1,
         }
     }
 
@@ -82,6 +144,11 @@ impl ManagerMetrics {
         page.gauge("alertmanager_cluster_failed_peers", "Nodes of the cluster that do not answer.", failed as f64);
         let help = "Hash of the configuration that the whole cluster has.";
         page.gauge("alertmanager_config_hash", help, present.config_hash as f64);
+        page.gauge("alertmanager_cluster_enabled", "1 if the cluster has more than one node.", number(present.members > 1));
+        let name = "alertmanager_build_info";
+        page.family(name, "gauge", "The version of Alertmanager that this one behaves like; the revision is Tern's version.");
+        page.sample(name, &format!("version=\"{VERSION}\",revision=\"{}\"", version::TERN), 1.0);
+        self.write_sizes(page, present.counts);
         self.write_alerts(page, present.counts);
         self.write_notifications(page);
     }
@@ -94,13 +161,31 @@ impl ManagerMetrics {
         page.gauge("alertmanager_config_last_reload_success_timestamp_seconds", "When that last succeeded.", seconds);
     }
 
+    /// Only the node that runs the alert manager has values.
+    fn write_sizes(&self, page: &mut Page, counts: Option<AlertCounts>) {
+        let [receivers, integrations, inhibit_rules] = *self.configured.lock();
+        for (name, help, size) in [
+            ("alertmanager_receivers", "Receivers of the configuration.", receivers),
+            ("alertmanager_integrations", "Integrations of all receivers.", integrations),
+            ("alertmanager_inhibition_rules", "Inhibition rules of the configuration.", inhibit_rules),
+            ("alertmanager_dispatcher_aggregation_groups", "Groups of alerts.", counts.map_or(0, |counts| counts.groups)),
+        ] {
+            match counts {
+                Some(_) => page.gauge(name, help, size as f64),
+                None => page.family(name, "gauge", help),
+            }
+        }
+    }
+
     fn write_alerts(&self, page: &mut Page, counts: Option<AlertCounts>) {
         let figures = *self.figures.lock();
         let name = "alertmanager_alerts_received_total";
         page.family(name, "counter", "Alerts that came in, by status.");
-        page.sample(name, "status=\"firing\"", figures.firing as f64);
-        page.sample(name, "status=\"resolved\"", figures.resolved as f64);
-        page.counter("alertmanager_alerts_invalid_total", "Alerts that were refused.", figures.invalid);
+        page.sample(name, "status=\"firing\",version=\"v2\"", figures.firing as f64);
+        page.sample(name, "status=\"resolved\",version=\"v2\"", figures.resolved as f64);
+        let name = "alertmanager_alerts_invalid_total";
+        page.family(name, "counter", "Alerts that were refused.");
+        page.sample(name, "version=\"v2\"", figures.invalid as f64);
         let help = "Alerts of the largest sender that were dropped to make room for those of others.";
         page.counter("tern_alertmanager_dropped_total", help, figures.alerts_dropped);
         let Some(counts) = counts else { return };
@@ -117,15 +202,16 @@ impl ManagerMetrics {
 
     fn write_notifications(&self, page: &mut Page) {
         let integrations = self.integrations.lock();
-        let name = "alertmanager_notifications_total";
-        page.family(name, "counter", "Attempts to notify.");
-        for (kind, figures) in integrations.iter() {
-            page.sample(name, &format!("integration=\"{kind}\""), figures.attempts as f64);
+        for (name, help, count) in INTEGRATION_COUNTERS {
+            page.family(name, "counter", help);
+            for (kind, figures) in integrations.iter() {
+                page.sample(name, &format!("integration=\"{kind}\""), count(figures) as f64);
+            }
         }
         let name = "alertmanager_notifications_failed_total";
-        page.family(name, "counter", "Attempts to notify that failed.");
+        page.family(name, "counter", "Notifications that were refused, or given up after their last attempt.");
         for (kind, figures) in integrations.iter() {
-            for (reason, count) in &figures.failed {
+            for (reason, count) in REASONS.iter().zip(&figures.failed) {
                 page.sample(name, &format!("integration=\"{kind}\",reason=\"{reason}\""), *count as f64);
             }
         }
@@ -155,8 +241,14 @@ mod tests {
     #[test]
     fn attempts_and_failures_are_counted_by_kind() {
         let metrics = ManagerMetrics::default();
-        metrics.notified("webhook", Duration::from_millis(3), None);
-        metrics.notified("webhook", Duration::from_millis(3), Some("serverError"));
+        let config = "route: {receiver: a}\nreceivers: [{name: a, slack_configs: [{api_url: 'http://a.test'}]}]";
+        metrics.configured(&Config::parse("test", config).unwrap());
+        let busy = Outcome::Retry { cause: "unexpected status code 503: busy".to_owned(), after_ms: None };
+        for outcome in [&Outcome::Done { memory: BTreeMap::new() }, &busy] {
+            metrics.attempted("webhook", Duration::from_millis(3), &busy);
+            metrics.attempted("webhook", Duration::from_millis(3), outcome);
+            metrics.ended("webhook", outcome, Detours::default());
+        }
         let mut page = Page::default();
         metrics
             .write(&mut page, &Present { counts: Some(AlertCounts::default()), members: 3, living: 2, config_hash: 7, has_majority: true });
@@ -164,7 +256,11 @@ mod tests {
         for line in [
             "alertmanager_notifications_total{integration=\"webhook\"} 2\n",
             "alertmanager_notifications_failed_total{integration=\"webhook\",reason=\"serverError\"} 1\n",
-            "alertmanager_notification_latency_seconds_count{integration=\"webhook\"} 2\n",
+            "alertmanager_notification_requests_total{integration=\"webhook\"} 4\n",
+            "alertmanager_notification_requests_failed_total{integration=\"webhook\"} 3\n",
+            "alertmanager_notifications_failed_total{integration=\"slack\",reason=\"clientError\"} 0\n",
+            "alertmanager_integrations 1\n",
+            "alertmanager_notification_latency_seconds_count{integration=\"webhook\"} 4\n",
             "alertmanager_config_last_reload_successful 1\n",
             "alertmanager_cluster_failed_peers 1\n",
             "alertmanager_alerts{state=\"active\"} 0\n",

@@ -66,7 +66,8 @@ impl Sender {
     }
 
     /// Sends a notification. `may_send` is asked before every request; when it says no there is no outcome, for another node takes over.
-    pub async fn send(&self, notification: Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
+    /// If its text cannot be sent, `notification` becomes the one with the default text.
+    pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let kib = u32::try_from(notification.rendering_bytes() >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
         let large = match kib > SMALL_KIB {
             true => Some((self.large_places.acquire().await.ok()?, self.memory_kib.acquire_many(kib).await.ok()?)),
@@ -76,7 +77,7 @@ impl Sender {
         let mut answers: Vec<Answer> = Vec::new();
         loop {
             let turn = if large.is_some() { self.large_rendering.acquire().await.ok() } else { None };
-            let next = next_step(&notification, &answers, &files).await;
+            let next = next_step(notification, &answers, &files).await;
             drop(turn);
             if let Step::End(outcome) = next {
                 return Some(outcome);
@@ -88,11 +89,16 @@ impl Sender {
                 return Some(Outcome::Retry { cause: "the time of the flush is over".to_string(), after_ms: None });
             };
             let left = Duration::from_millis(left_ms);
-            answers.push(match next {
-                Step::Request(request) => self.request(&notification, answers.is_empty(), &files, request, left).await,
-                Step::Mail(mail) => self.mail(&notification, &files, &mail, left).await,
+            let answer = match next {
+                Step::Request(request) => self.request(notification, answers.is_empty(), &files, request, left).await,
+                Step::Mail(mail) => self.mail(notification, &files, &mail, left).await,
+                Step::DefaultText(fault) => {
+                    (*notification, answers) = (Arc::new(notification.with_default_text(fault)), Vec::new());
+                    continue;
+                }
                 Step::End(outcome) => return Some(outcome),
-            });
+            };
+            answers.push(answer);
         }
     }
 

@@ -49,7 +49,7 @@ pub async fn play(scenario: &Scenario, nodes: u64) -> anyhow::Result<()> {
     let config = folder.path().join("alertmanager.yml");
     write_config(&config, &scenario.yaml["config"], &sink)?;
     let file = config.to_string_lossy();
-    let cluster = Cluster::start_with(TERN, nodes, &["--alertmanager-config-file", &file, "--web-lifecycle", "true"]).await?;
+    let cluster = Cluster::start_with(TERN, nodes, &["--alertmanager-config-file", &file]).await?;
     let status = async || cluster.client(1).get("/api/v2/status", &[]).await.is_ok_and(|answer| answer.text().contains("webhook_configs"));
     while !status().await {
         tokio::time::sleep(Duration::from_millis(50)).await;

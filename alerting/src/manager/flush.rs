@@ -1,12 +1,14 @@
 //! Flushes, attempts and their outcomes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use super::alert::Alert;
 use super::documents::Key;
-use super::group::{AlertGroupId, Group};
+use super::group::Group;
 use super::hash::{hex, sha256};
-use super::notification::{Notification, NotificationId, World, notified_alerts};
+use super::notification::{FALLBACK_REASON, Notification, NotificationId, World, notified_alerts};
+use super::recipient::{News, Occasion, Recipient, recipient, recipients};
 use super::silence::Slots;
 use super::state::{Manager, RESOLVED_KEPT_MS, UPKEEP_MS, View};
 use super::told::{Fingerprints, Intent, Reason, Told, Visible};
@@ -38,10 +40,10 @@ impl Manager {
         }
         self.go_on_matching();
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
-        let due = self.groups.iter().filter(|(_, group)| group.due_ms <= now_ms && !waits(group)).map(|(id, _)| id.clone());
+        let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group)).map(|(id, _)| id.clone());
         let active = self.current.silences.active(now_ms);
         for id in due.collect::<Vec<_>>() {
-            self.flush(&id, &active, now_ms);
+            self.look_at(&id, &active, now_ms);
         }
         self.start_attempts(now_ms)
     }
@@ -65,28 +67,44 @@ impl Manager {
         }
     }
 
-    fn flush(&mut self, id: &str, active: &Slots, now_ms: i64) {
+    /// Does what is due in a group: a fallback receiver takes over, a flush is made, or ends are told at once.
+    fn look_at(&mut self, id: &str, active: &Slots, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
         let View { visible, muted_ends, suppressed } = self.view(&group, active, now_ms);
-        self.figures.add(suppressed);
-        let mut changed = false;
-        if !group.is_sending() {
-            changed |= std::mem::take(&mut group.failed);
+        let (config, is_flush) = (Arc::clone(&self.current.setup.config), group.due_ms <= now_ms);
+        let are_ends_due = group.ends_due_ms.is_some_and(|due_ms| due_ms <= now_ms);
+        let in_charge_before = recipients(&config, &group).iter().filter(|recipient| recipient.is_in_charge).count();
+        let mut changed = end_waits_for_fallbacks(&mut group, now_ms);
+        if is_flush {
+            self.figures.add(suppressed);
+            changed |= !group.is_sending() && std::mem::take(&mut group.failed);
+            group.flushed_ms = Some(now_ms);
+            group.due_ms = group.flush_after(now_ms);
         }
-        for (name, send_resolved) in self.integrations(&group) {
-            let mut told = group.told.remove(&name).unwrap_or_default();
+        let recipients = recipients(&config, &group);
+        for (index, recipient) in recipients.iter().enumerate() {
+            let takes_over = recipient.is_in_charge && index >= in_charge_before;
+            let mut told = group.told.remove(&recipient.name).unwrap_or_default();
+            if takes_over && recipient.send_resolved() {
+                let before = recipients.iter().filter(|other| other.place + 1 == recipient.place);
+                owe_missed_alerts(&mut told, before.filter_map(|other| group.told.get(&other.name)), &visible);
+            }
             for fingerprint in &muted_ends {
                 changed |= told.note_muted_end(*fingerprint);
             }
-            if told.intent.is_some() {
-                told.missed_flush = true;
-            } else {
-                changed |= self.decide(&group, (id, &name), &mut told, &visible, send_resolved, now_ms);
+            let occasion = if is_flush || takes_over { Some(Occasion::Flush) } else { are_ends_due.then_some(Occasion::Ends) };
+            match occasion {
+                Some(occasion) if told.intent.is_some() => told.missed_flush |= occasion == Occasion::Flush,
+                Some(occasion) => changed |= self.decide((id, &group), recipient, &mut told, &visible, occasion, now_ms),
+                None => {}
             }
-            group.told.insert(name, told);
+            if recipient.place == 0 || told != Told::default() {
+                group.told.insert(recipient.name.clone(), told);
+            }
         }
-        group.flushed_ms = Some(now_ms);
-        group.due_ms = group.flush_after(now_ms);
+        if is_flush || are_ends_due {
+            self.expect_next_end(&mut group, now_ms);
+        }
         if changed {
             self.changed.insert(Key::Group(id.to_owned()));
         }
@@ -94,22 +112,40 @@ impl Manager {
         self.settle(id, now_ms);
     }
 
-    /// Opens an intent if there is news for an integration. Answers whether anything has changed.
-    fn decide(&self, group: &Group, name: (&str, &str), told: &mut Told, visible: &Visible, send_resolved: bool, now_ms: i64) -> bool {
-        let Some(reason) = told.decide(visible, send_resolved, self.repeat_interval_ms(group), now_ms) else { return false };
-        let (firing, resolved) = (Fingerprints(visible.firing.clone()), Fingerprints(visible.resolved.clone()));
-        if !send_resolved && firing.0.is_empty() {
-            told.succeed(firing, resolved, send_resolved, now_ms);
+    /// Notes that the ends up to now have been looked at, and when the next alert runs out.
+    fn expect_next_end(&self, group: &mut Group, now_ms: i64) {
+        group.ends_due_ms = None;
+        if !self.timing(group).resolved_at_once {
+            return;
+        }
+        group.ends_seen_ms = Some(now_ms);
+        let ends = group.members.iter().filter_map(|fingerprint| self.current.alerts.get(fingerprint)).map(|record| record.alert.ends_ms);
+        if let Some(ends_ms) = ends.filter(|ends_ms| *ends_ms > now_ms).min() {
+            group.expect_end(ends_ms, now_ms);
+        }
+    }
+
+    /// Opens an intent if there is news for a recipient. Answers whether anything has changed.
+    fn decide(&self, (id, group): (&str, &Group), to: &Recipient, told: &mut Told, visible: &Visible, why: Occasion, now_ms: i64) -> bool {
+        let Some(News { reason, alerts, is_apart }) = to.news(told, visible, self.timing(group), why, now_ms) else {
+            // Who misses nothing needs no fallback.
+            return why == Occasion::Flush && told.failure.take().is_some();
+        };
+        let (firing, resolved) = (Fingerprints(alerts.firing), Fingerprints(alerts.resolved));
+        if !to.send_resolved() && firing.0.is_empty() {
+            told.succeed(firing, resolved, false, now_ms);
+            told.failure = None;
             return true;
         }
         if reason == Reason::FirstNotification {
             told.memory.clear();
         }
         told.intent = Some(Intent {
-            key: idempotency_key(name, (group.phase_ms, told.count), &firing, &resolved),
+            key: idempotency_key((id, &to.name), (group.phase_ms, told.count), &firing, &resolved),
             reason,
             firing,
             resolved,
+            is_apart,
             attempts: 0,
             next_attempt_ms: now_ms,
             deadline_ms: now_ms + group.patience_ms(),
@@ -121,12 +157,9 @@ impl Manager {
     /// Lets resolved alerts leave a group once nobody there waits for their end, and ends a group without alerts.
     fn settle(&mut self, id: &str, now_ms: i64) {
         let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_sending() && !group.failed) else { return };
-        let wants_ends: BTreeSet<String> = {
-            let receiver = self.current.setup.config.receiver(&group.route.receiver);
-            let integrations = receiver.map_or(&[][..], |receiver| &receiver.integrations);
-            integrations.iter().filter(|integration| integration.settings.send_resolved()).map(|integration| integration.name()).collect()
-        };
-        let flushed_ms = group.flushed_ms.unwrap_or(now_ms);
+        let recipients = recipients(&self.current.setup.config, group).into_iter();
+        let wants_ends: BTreeSet<String> = recipients.filter(Recipient::send_resolved).map(|recipient| recipient.name).collect();
+        let flushed_ms = group.flushed_ms.max(group.ends_seen_ms).unwrap_or(now_ms);
         for fingerprint in group.members.union(&group.former).copied().collect::<Vec<_>>() {
             let record = self.current.alerts.get(&fingerprint);
             // An end after the last flush has not been looked at yet.
@@ -178,15 +211,18 @@ impl Manager {
         let group = self.groups.get(id)?;
         let told = group.told.get(name)?;
         let intent = told.intent.as_ref()?;
-        let receiver = self.current.setup.config.receiver(&group.route.receiver)?;
-        let settings = &receiver.integration(name)?.settings;
+        let Recipient { receiver, integration, fallback_reason, .. } = recipient(self.config(), group, name)?;
+        let settings = &integration.settings;
         let resolved = if settings.send_resolved() { &intent.resolved.0 } else { &BTreeSet::new() };
         let members =
             intent.firing.0.iter().map(|fingerprint| (fingerprint, true)).chain(resolved.iter().map(|fingerprint| (fingerprint, false)));
         let known = members.filter_map(|(fingerprint, firing)| {
             self.current.alerts.get(fingerprint).map(|record| (*fingerprint, &record.alert, record.bytes, firing))
         });
-        let (alerts, left_out) = notified_alerts(known.collect());
+        let (mut alerts, left_out) = notified_alerts(known.collect());
+        if let Some((first, reason)) = alerts.first_mut().zip(fallback_reason.clone()) {
+            Arc::make_mut(&mut first.alert).annotations.insert(FALLBACK_REASON.to_owned(), reason);
+        }
         Some(Notification {
             id: NotificationId { group: id.to_owned(), integration: name.to_owned(), key: intent.key.clone() },
             receiver: receiver.name.clone(),
@@ -200,57 +236,85 @@ impl Manager {
             attempt: intent.attempts,
             deadline_ms: intent.deadline_ms,
             memory: told.memory.clone(),
+            fallback_reason,
+            text_fault: None,
             world: World { templates: self.current.setup.templates.clone(), external_url: self.current.setup.external_url.clone(), now_ms },
         })
     }
 
-    /// Notes how an attempt ended. Commit [`Manager::changes`] afterwards. An outcome that nobody waits for any more is ignored.
-    pub fn outcome(&mut self, id: &NotificationId, outcome: Outcome, now_ms: i64) {
-        let Some(group) = self.groups.get_mut(&id.group) else { return };
-        let Some(told) = group.told.get_mut(&id.integration) else { return };
-        let Some(intent) = told.intent.as_mut().filter(|intent| intent.key == id.key) else { return };
+    /// Notes how an attempt ended, and answers whether that was the last one of its notification. Commit [`Manager::changes`] afterwards. An
+    /// outcome that nobody waits for any more is ignored.
+    pub fn outcome(&mut self, id: &NotificationId, outcome: Outcome, now_ms: i64) -> bool {
+        let config = Arc::clone(&self.current.setup.config);
+        let resolved_at_once = self.groups.get(&id.group).is_some_and(|group| self.timing(group).resolved_at_once);
+        let Some(group) = self.groups.get_mut(&id.group) else { return true };
+        let Some(recipient) = recipient(&config, group, &id.integration) else { return true };
+        let Some(told) = group.told.get_mut(&id.integration) else { return true };
+        let Some(intent) = told.intent.as_mut().filter(|intent| intent.key == id.key) else { return true };
         self.changed.insert(Key::Group(id.group.clone()));
-        let receiver = self.current.setup.config.receiver(&group.route.receiver);
-        let integration = receiver.and_then(|receiver| receiver.integration(&id.integration));
-        let send_resolved = integration.is_none_or(|integration| integration.settings.send_resolved());
+        let (has_fallback, is_done) = (recipient.receiver.fallback_receiver.is_some(), matches!(outcome, Outcome::Done { .. }));
         match outcome {
             Outcome::Done { memory } => {
-                if let Some(intent) = told.intent.take() {
-                    told.succeed(intent.firing, intent.resolved, send_resolved, now_ms);
-                }
+                told.arrive(recipient.send_resolved(), now_ms);
                 told.memory.extend(memory);
             }
-            Outcome::Retry { after_ms, .. } => {
+            Outcome::Retry { cause, after_ms } => {
                 let pause_ms = pause_ms(&intent.key, intent.attempts).max(after_ms.unwrap_or(0));
                 intent.next_attempt_ms = now_ms + pause_ms;
                 intent.in_flight = false;
-                if intent.next_attempt_ms < intent.deadline_ms {
-                    return;
+                let goes_on = intent.next_attempt_ms < intent.deadline_ms;
+                if has_fallback {
+                    told.fail(&cause, now_ms.saturating_add(recipient.receiver.fallback_after_ms));
+                }
+                if goes_on {
+                    return false;
                 }
                 told.give_up(true);
-                group.failed = true;
             }
-            Outcome::Refused { .. } => {
+            Outcome::Refused { cause } => {
+                if has_fallback {
+                    told.fail(&cause, now_ms);
+                }
                 told.give_up(false);
-                group.failed = true;
             }
         }
-        if std::mem::take(&mut told.missed_flush) {
-            self.flush_one(&id.group, &id.integration, now_ms);
+        let missed_flush = std::mem::take(&mut told.missed_flush);
+        group.failed |= !is_done;
+        // Alerts may have ended while this was on its way.
+        if resolved_at_once && is_done {
+            group.expect_end(now_ms, now_ms);
+        }
+        if missed_flush {
+            self.flush_one(&id.group, &recipient, now_ms);
         }
         self.settle(&id.group, now_ms);
+        true
     }
 
-    /// The flush that an integration missed while it was still busy with the one before.
-    fn flush_one(&mut self, id: &AlertGroupId, name: &str, now_ms: i64) {
+    /// The flush that a recipient missed while it was still busy with the one before.
+    fn flush_one(&mut self, id: &str, recipient: &Recipient, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
         let visible = self.view(&group, &self.current.silences.active(now_ms), now_ms).visible;
-        let send_resolved = self.integrations(&group).find(|(known, _)| known == name).map(|(_, send_resolved)| send_resolved);
-        if let (Some(mut told), Some(send_resolved)) = (group.told.remove(name), send_resolved) {
-            self.decide(&group, (id, name), &mut told, &visible, send_resolved, now_ms);
-            group.told.insert(name.to_owned(), told);
+        if let Some(mut told) = group.told.remove(&recipient.name) {
+            self.decide((id, &group), recipient, &mut told, &visible, Occasion::Flush, now_ms);
+            group.told.insert(recipient.name.clone(), told);
         }
-        self.groups.insert(id.clone(), group);
+        self.groups.insert(id.to_owned(), group);
+    }
+}
+
+/// Puts the fallback receivers in charge whose time has come. Answers whether there were any.
+fn end_waits_for_fallbacks(group: &mut Group, now_ms: i64) -> bool {
+    let failures = group.told.values_mut().filter_map(|told| told.failure.as_mut());
+    failures.filter_map(|failure| failure.fallback_ms.take_if(|due_ms| *due_ms <= now_ms)).count() > 0
+}
+
+/// Alerts that came and went while the receiver `before` did not answer are told to its fallback receiver as ends.
+fn owe_missed_alerts<'a>(told: &mut Told, before: impl Iterator<Item = &'a Told>, visible: &Visible) {
+    for failing in before.filter(|told| told.failure.is_some()) {
+        let offered = failing.intent.iter().flat_map(|intent| &intent.firing.0).chain(&failing.owed.0);
+        let missed = offered.filter(|alert| visible.resolved.contains(alert) && !told.resolved.0.contains(alert));
+        told.owed.0.extend(missed);
     }
 }
 

@@ -9,6 +9,9 @@ use super::labels::{LabelSet, label_set_text};
 use super::routing::Node;
 use super::told::Told;
 
+/// Ends that are told at once wait this long for others: one evaluation may end thousands of alerts, which arrive in batches.
+const ENDS_WAIT_MS: i64 = 1000;
+
 /// Names a group in the store: 32 hexadecimal digits.
 pub type AlertGroupId = String;
 
@@ -25,7 +28,7 @@ pub struct Group {
     /// A notification of the last flush was refused: everything stays for the next one.
     #[serde(default)]
     pub failed: bool,
-    /// By the names of integrations, such as `webhook[0]`.
+    /// By the names of integrations, such as `webhook[0]`, and `backup/webhook[0]` for those of fallback receivers.
     pub told: BTreeMap<String, Told>,
     /// Only of use in documents: their number in the group's log, and for an update that of the whole document which it follows.
     #[serde(default)]
@@ -39,6 +42,11 @@ pub struct Group {
     pub former: BTreeSet<u64>,
     #[serde(skip)]
     pub due_ms: i64,
+    /// With `resolved_at_once`: when to look for alerts that have ended, and when that was last done.
+    #[serde(skip)]
+    pub ends_due_ms: Option<i64>,
+    #[serde(skip)]
+    pub ends_seen_ms: Option<i64>,
     /// The node of the tree; `None` when no route leads here any more.
     #[serde(skip)]
     pub node: Option<usize>,
@@ -76,6 +84,8 @@ impl Group {
             members: BTreeSet::new(),
             former: BTreeSet::new(),
             due_ms: phase_ms,
+            ends_due_ms: None,
+            ends_seen_ms: None,
             node: None,
         }
     }
@@ -100,6 +110,18 @@ impl Group {
             self.phase_ms = self.phase_ms.min(now_ms.saturating_add(wait_ms));
         }
         self.due_ms = self.due_ms.min(self.flush_after(now_ms));
+        self.ends_seen_ms = self.ends_seen_ms.filter(|seen_ms| *seen_ms <= now_ms);
+    }
+
+    /// Makes sure that a route with `resolved_at_once` looks at the group soon after an end.
+    pub fn expect_end(&mut self, ends_ms: i64, now_ms: i64) {
+        let due_ms = ends_ms.max(now_ms).saturating_add(ENDS_WAIT_MS);
+        self.ends_due_ms = Some(self.ends_due_ms.map_or(due_ms, |known_ms| known_ms.min(due_ms)));
+    }
+
+    /// When it has to be looked at next: for a flush, for ends, or for a fallback receiver.
+    pub fn next_ms(&self) -> i64 {
+        self.told.values().filter_map(Told::fallback_ms).chain(self.ends_due_ms).fold(self.due_ms, i64::min)
     }
 
     /// The newest flush at or before a time.
@@ -160,6 +182,8 @@ mod tests {
             members,
             former,
             due_ms,
+            ends_due_ms: None,
+            ends_seen_ms: None,
             node,
         }
     }

@@ -100,8 +100,9 @@ impl Manager {
                 record.left.clear();
             }
         }
+        let ends_earlier = !is_resolved && record.alert.ends_ms < old.alert.ends_ms;
         self.put_alert(fingerprint, record);
-        if is_news {
+        if is_news || ends_earlier {
             self.join_groups(fingerprint, now_ms);
         }
         Ok(())

@@ -22,13 +22,14 @@
 //! let _commit = manager.changes();
 //!
 //! assert_eq!(manager.next_wakeup(), 5_000);
-//! for notification in manager.tick(5_000) {
+//! for mut notification in manager.tick(5_000) {
 //!     let _commit = manager.changes();
 //!     let mut answers = Vec::new();
 //!     let outcome = loop {
 //!         match receivers::step(&notification, &answers, &|file| std::fs::read_to_string(file).map_err(|error| error.to_string())) {
 //!             Step::Request(_request) => answers.push(Answer::Http(HttpAnswer { status: 200, ..HttpAnswer::default() })),
 //!             Step::Mail(_mail) => answers.push(Answer::MailTaken),
+//!             Step::DefaultText(fault) => (notification, answers) = (notification.with_default_text(fault), Vec::new()),
 //!             Step::End(outcome) => break outcome,
 //!         }
 //!     };
@@ -54,6 +55,7 @@ pub mod group;
 pub mod notification;
 pub mod documents;
 mod default_templates;
+mod recipient;
 mod snapshot;
 mod state;
 mod silencing;

@@ -22,7 +22,7 @@ const COPIES: usize = 3;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NotificationId {
     pub group: AlertGroupId,
-    /// Such as `webhook[0]`.
+    /// Such as `webhook[0]`; `backup/webhook[0]` for one of the fallback receiver `backup`.
     pub integration: String,
     /// A receiver that gets the same key twice got the same notification twice.
     pub key: String,
@@ -49,6 +49,10 @@ pub struct Notification {
     pub deadline_ms: i64,
     /// What earlier notifications of this group remembered.
     pub memory: BTreeMap<String, String>,
+    /// For a fallback receiver: who did not get the notification, and why.
+    pub fallback_reason: Option<String>,
+    /// Why it has the default text in the place of the configured one.
+    pub text_fault: Option<String>,
     pub world: World,
 }
 
@@ -75,8 +79,20 @@ pub struct World {
 
 /// The annotation that says how many alerts a text leaves out.
 const LEFT_OUT: &str = "left_out";
+/// The annotation with [`Notification::fallback_reason`]: of the first alert, and among the common ones.
+pub const FALLBACK_REASON: &str = "fallback_reason";
 
 impl Notification {
+    /// The same with the default text, which names the fault of the configured one.
+    pub fn with_default_text(&self, fault: String) -> Notification {
+        Notification { text_fault: Some(fault), ..self.clone() }
+    }
+
+    /// The key that its requests carry. The default text has its own, for a service may remember what it answered to the other.
+    pub fn key(&self) -> String {
+        format!("{}{}", self.id.key, if self.text_fault.is_some() { "-default" } else { "" })
+    }
+
     /// The same about so many of its alerts, at least one: firing ones first. The last of them says how many are missing.
     pub fn with_first_alerts(&self, count: usize) -> Notification {
         let mut alerts = self.alerts.clone();
@@ -113,7 +129,9 @@ impl Notification {
     }
 
     pub fn common_annotations(&self) -> LabelSet {
-        common(self.alerts.iter().map(|alert| &alert.alert.annotations))
+        let mut annotations = common(self.alerts.iter().map(|alert| &alert.alert.annotations));
+        annotations.extend(self.fallback_reason.clone().map(|reason| (FALLBACK_REASON.to_owned(), reason)));
+        annotations
     }
 
     /// The receiver's name with the characters escaped that mean something in an expression, as templates and webhooks see it.

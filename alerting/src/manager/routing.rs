@@ -26,6 +26,7 @@ pub struct Node {
     pub group_wait_ms: i64,
     pub group_interval_ms: i64,
     pub repeat_interval_ms: i64,
+    pub resolved_at_once: bool,
     pub mute_time_intervals: Vec<String>,
     pub active_time_intervals: Vec<String>,
     /// Templates over the group.
@@ -53,6 +54,7 @@ impl RoutingTree {
             group_wait_ms: GROUP_WAIT_MS,
             group_interval_ms: GROUP_INTERVAL_MS,
             repeat_interval_ms: REPEAT_INTERVAL_MS,
+            resolved_at_once: false,
             mute_time_intervals: Vec::new(),
             active_time_intervals: Vec::new(),
             labels: LabelSet::new(),
@@ -89,6 +91,7 @@ impl RoutingTree {
             group_wait_ms: route.group_wait_ms.unwrap_or(parent.group_wait_ms),
             group_interval_ms: route.group_interval_ms.unwrap_or(parent.group_interval_ms),
             repeat_interval_ms: route.repeat_interval_ms.unwrap_or(parent.repeat_interval_ms),
+            resolved_at_once: route.resolved_at_once.unwrap_or(parent.resolved_at_once),
             mute_time_intervals: route.mute_time_intervals.clone(),
             active_time_intervals: route.active_time_intervals.clone(),
             labels,
@@ -212,6 +215,20 @@ receivers: [{name: a}, {name: b}]",
         let found = tree.route(&labels(&[("x", "1")]));
         let names: Vec<_> = found.iter().map(|node| (node.key.as_str(), node.receiver.as_str(), node.ordinal)).collect();
         assert_eq!(names, [(r#"{}/{x="1"}"#, "a", 0), (r#"{}/{x="1"}"#, "a", 1), (r#"{}/{x="1"}"#, "b", 0)]);
+    }
+
+    /// The keys are those that Alertmanager 0.33.1 sent for the same routes.
+    #[test]
+    fn expressions_of_match_re_are_anchored_in_keys() {
+        let tree = tree(
+            r"route:
+  receiver: a
+  routes: [{match_re: {team: db|web}, matchers: ['team=~d.*', 'team!=Z'], routes: [{match_re: {host: '^a\.b$', x: ''}, match: {y: z}}]}]
+receivers: [{name: a}]",
+        );
+        let key = &tree.route(&labels(&[("team", "db"), ("host", "a.b"), ("y", "z")]))[0].key;
+        assert_eq!(key, r#"{}/{team!="Z",team=~"^(?:db|web)$",team=~"d.*"}/{host=~"^(?:^a\\.b$)$",x=~"^(?:)$",y="z"}"#);
+        assert_eq!(tree.route(&labels(&[("team", "dba")]))[0].key, "{}");
     }
 
     #[test]

@@ -78,6 +78,11 @@ impl Snapshot {
         silences
     }
 
+    /// How many alerts are kept, resolved ones included.
+    pub fn alert_count(&self) -> usize {
+        self.alerts.len()
+    }
+
     /// Counts for metrics: alerts that fire and are active, alerts that are muted, and silences by state.
     pub fn counts(&self, now_ms: i64) -> AlertCounts {
         let (mut counts, active) = (AlertCounts::default(), self.silences.active(now_ms));
@@ -99,6 +104,8 @@ impl Snapshot {
 /// What the gauges `alertmanager_alerts` and `alertmanager_silences` show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AlertCounts {
+    /// Snapshots do not know groups: see [`Manager::group_count`](super::Manager::group_count).
+    pub groups: usize,
     pub alerts_active: usize,
     pub alerts_suppressed: usize,
     pub silences_active: usize,

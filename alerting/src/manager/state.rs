@@ -8,11 +8,12 @@ use super::config::Config;
 use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, alert_change, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::notification::NotificationId;
+use super::recipient::{Occasion, Timing, recipient, recipients};
 use super::room::Room;
 use super::routing::RoutingTree;
 use super::silence::{SILENCES_BYTES_MAX, Slots};
 use super::snapshot::{Setup, Snapshot};
-use super::told::Visible;
+use super::told::{Told, Visible};
 
 /// The room for all alerts, in bytes: about 130 000 usual ones. The store is for more than them.
 const ALERTS_BYTES_MAX: usize = 96 << 20;
@@ -124,6 +125,11 @@ impl Manager {
         self.current.alerts.get(&fingerprint).map(|record| &*record.alert)
     }
 
+    /// How many groups there are.
+    pub fn group_count(&self) -> usize {
+        self.groups.len()
+    }
+
     /// What readers work on. It copies one pointer for each alert.
     pub fn snapshot(&self) -> Snapshot {
         self.current.clone()
@@ -144,7 +150,8 @@ impl Manager {
         if group.failed {
             return Some(group.due_ms);
         }
-        let repeat_ms = told.at_ms.filter(|_| !told.firing.0.is_empty())?.checked_add(self.repeat_interval_ms(group))?;
+        let is_repeated = !told.firing.0.is_empty() && recipient(self.config(), group, &id.integration)?.is_in_charge;
+        let repeat_ms = told.at_ms.filter(|_| is_repeated)?.checked_add(self.timing(group).repeat_interval_ms)?;
         Some(group.flush_after(repeat_ms))
     }
 
@@ -182,7 +189,7 @@ impl Manager {
         }
         let attempts = self.groups.values().flat_map(|group| group.told.values()).filter_map(|told| told.intent.as_ref());
         let attempts = attempts.filter(|intent| !intent.in_flight).map(|intent| intent.next_attempt_ms);
-        let flushes = self.groups.values().map(|group| group.due_ms);
+        let flushes = self.groups.values().map(Group::next_ms);
         attempts.chain(flushes).min().unwrap_or(i64::MAX).min(self.upkeep_ms + UPKEEP_MS)
     }
 
@@ -200,11 +207,11 @@ impl Manager {
             }
             group.follow_clock_back(node.map(|node| node.group_wait_ms), now_ms);
             // Nobody is left who could report how these ended.
-            let receiver = self.current.setup.config.receiver(&group.route.receiver);
-            let is_known = |name: &str| receiver.is_some_and(|receiver| receiver.integration(name).is_some());
-            for (_, told) in group.told.iter_mut().filter(|(name, _)| !is_known(name)) {
-                told.intent = None;
+            let known = recipients(&self.current.setup.config, group);
+            for (_, told) in group.told.iter_mut().filter(|(name, _)| !known.iter().any(|recipient| recipient.name == **name)) {
+                (told.intent, told.failure) = (None, None);
             }
+            group.ends_due_ms = None;
         }
         self.current.inhibition = Arc::default();
         for (fingerprint, record) in std::mem::take(&mut self.current.alerts) {
@@ -271,6 +278,9 @@ impl Manager {
             group.members.insert(fingerprint);
             // When the clock was set back, news waits for one interval at most.
             group.due_ms = group.due_ms.min(group.flush_after(now_ms));
+            if node.resolved_at_once {
+                group.expect_end(record.alert.ends_ms, now_ms);
+            }
         }
     }
 
@@ -320,9 +330,10 @@ impl Manager {
         let is_later = |fingerprint: &u64| self.current.alerts.get(fingerprint).is_some_and(|record| record.changed_ms > then_ms);
         view.firing.retain(|fingerprint| !is_later(fingerprint));
         view.resolved.retain(|fingerprint| !is_later(fingerprint));
-        self.integrations(group).any(|(name, send_resolved)| {
-            let told = group.told.get(&name).cloned().unwrap_or_default();
-            told.intent.is_none() && told.decide(&view, send_resolved, self.repeat_interval_ms(group), then_ms).is_some()
+        let nothing = Told::default();
+        recipients(self.config(), group).iter().any(|recipient| {
+            let told = group.told.get(&recipient.name).unwrap_or(&nothing);
+            told.intent.is_none() && recipient.news(told, &view, self.timing(group), Occasion::Flush, then_ms).is_some()
         })
     }
 
@@ -332,15 +343,12 @@ impl Manager {
         !self.unmatched.is_empty() && group.members.iter().chain(&group.former).any(is_unmatched)
     }
 
-    /// The integrations that a group tells, by name, and whether they want to know ends.
-    pub(super) fn integrations(&self, group: &Group) -> impl Iterator<Item = (String, bool)> + use<> {
-        let receiver = self.current.setup.config.receiver(&group.route.receiver);
-        let integrations = receiver.map_or(&[][..], |receiver| &receiver.integrations);
-        integrations.iter().map(|integration| (integration.name(), integration.settings.send_resolved())).collect::<Vec<_>>().into_iter()
-    }
-
-    pub(super) fn repeat_interval_ms(&self, group: &Group) -> i64 {
-        group.node.map_or(i64::MAX, |index| self.current.tree.nodes()[index].repeat_interval_ms)
+    pub(super) fn timing(&self, group: &Group) -> Timing {
+        let node = group.node.map(|index| &self.current.tree.nodes()[index]);
+        Timing {
+            repeat_interval_ms: node.map_or(i64::MAX, |node| node.repeat_interval_ms),
+            resolved_at_once: node.is_some_and(|node| node.resolved_at_once),
+        }
     }
 
     /// What a flush at a time sees of a group; `active` are the silences of that time. An alert whose silences are not known yet is muted.

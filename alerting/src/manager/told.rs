@@ -6,6 +6,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+/// So much is kept of why an attempt failed.
+const CAUSE_BYTES_MAX: usize = 200;
+
 /// Fingerprints of alerts. In the store they are base64 of 8 bytes each, for a group may hold thousands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprints(pub BTreeSet<u64>);
@@ -57,9 +60,20 @@ pub struct Told {
     /// What is being sent. It is committed before the first request goes out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub intent: Option<Intent>,
+    /// Since the last notification that arrived, an attempt has failed. Only noted where there is a fallback receiver.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
     /// A flush fell into the time of the intent; it is made up for when that ends.
     #[serde(skip)]
     pub missed_flush: bool,
+}
+
+/// An integration does not get its notification.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Failure {
+    /// When the fallback receiver takes over; `None` once it has.
+    pub fallback_ms: Option<i64>,
+    pub cause: String,
 }
 
 /// A notification on its way.
@@ -70,6 +84,9 @@ pub struct Intent {
     pub reason: Reason,
     pub firing: Fingerprints,
     pub resolved: Fingerprints,
+    /// It tells of some ends only, and says nothing of the other alerts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_apart: bool,
     pub attempts: u32,
     pub next_attempt_ms: i64,
     /// After this there is no further attempt; the next flush decides anew.
@@ -156,6 +173,35 @@ impl Told {
         self.count += 1;
     }
 
+    /// The intent has arrived.
+    pub fn arrive(&mut self, send_resolved: bool, now_ms: i64) {
+        self.failure = None;
+        let Some(intent) = self.intent.take() else { return };
+        if !intent.is_apart {
+            return self.succeed(intent.firing, intent.resolved, send_resolved, now_ms);
+        }
+        for fingerprint in &intent.resolved.0 {
+            self.forget(*fingerprint);
+        }
+        self.resolved = intent.resolved;
+        self.count += 1;
+    }
+
+    /// Notes a failed attempt, after which the fallback receiver takes over at `fallback_ms` at the latest. From then on the cause stays,
+    /// so that its notifications with the same key are the same.
+    pub fn fail(&mut self, cause: &str, fallback_ms: i64) {
+        let due_ms = self.failure.as_ref().map_or(Some(fallback_ms), |failure| failure.fallback_ms);
+        if let Some(due_ms) = due_ms {
+            let cause = cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].replace(char::is_control, " ");
+            self.failure = Some(Failure { fallback_ms: Some(due_ms.min(fallback_ms)), cause });
+        }
+    }
+
+    /// When the fallback receiver is to take over, if it has not yet.
+    pub fn fallback_ms(&self) -> Option<i64> {
+        self.failure.as_ref()?.fallback_ms
+    }
+
     /// Gives the intent up. If the notification may have arrived though no answer did, its alerts will be told to be over all the same.
     pub fn give_up(&mut self, may_have_arrived: bool) {
         if let Some(intent) = self.intent.take().filter(|_| may_have_arrived) {
@@ -227,6 +273,7 @@ mod tests {
             reason: Reason::FirstNotification,
             firing: set(&[1]),
             resolved: set(&[]),
+            is_apart: false,
             attempts: 1,
             next_attempt_ms: 0,
             deadline_ms: 0,

@@ -9,6 +9,8 @@ mod configuration;
 mod scenarios;
 mod muting;
 mod receivers;
+mod default_text;
+mod fallback;
 mod bounds;
 mod storage;
 

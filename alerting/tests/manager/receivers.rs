@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::world::{START_MS, World};
 
 /// The notification that a receiver with these settings gets about one alert; `is_over`: when the alert has ended.
-fn notification(list: &str, settings: &str, is_over: bool) -> Notification {
+pub fn notification(list: &str, settings: &str, is_over: bool) -> Notification {
     let config = format!(
         "route: {{receiver: r, group_by: [alertname], group_wait: 1s, group_interval: 1s}}\nreceivers: [{{name: r, {list}: [{settings}]}}]"
     );
@@ -60,7 +60,7 @@ fn a_mail_about_very_many_alerts_is_about_some_of_them() {
     assert!(text.contains("more alerts of this group are not shown here"));
 }
 
-fn no_file(name: &str) -> Result<String, String> {
+pub fn no_file(name: &str) -> Result<String, String> {
     Err(format!("there is no {name}"))
 }
 
@@ -86,7 +86,7 @@ fn outcome(notification: &Notification, answers: &[Answer]) -> Outcome {
     }
 }
 
-fn answer(status: u16, body: &Value) -> Answer {
+pub fn answer(status: u16, body: &Value) -> Answer {
     let headers = BTreeMap::from([("content-type".to_owned(), "application/json; charset=utf-8".to_owned())]);
     Answer::Http(HttpAnswer { status, headers, body: body.to_string().into_bytes() })
 }
@@ -253,7 +253,7 @@ fn telegram() {
     assert!(message["text"].as_str().unwrap().contains("&lt;full&gt;"), "{message}");
     let busy = answer(429, &json!({"ok": false, "parameters": {"retry_after": 3}}));
     assert!(matches!(outcome(&fires, &[busy]), Outcome::Retry { after_ms: Some(3000), .. }));
-    assert!(is_retried(&outcome(&fires, &[answer(400, &json!({}))])));
+    assert!(is_retried(&outcome(&fires.with_default_text("refused".to_owned()), &[answer(400, &json!({}))])));
 }
 
 #[test]

@@ -131,11 +131,12 @@ impl World {
     }
 
     fn send(&mut self, notification: &Notification) -> (i64, Outcome) {
-        let mut answers = Vec::new();
+        let (mut notification, mut answers) = (notification.clone(), Vec::new());
         let mut at_ms = self.now_ms;
         loop {
-            match step(notification, &answers, &|file| Err(format!("there is no {file}"))) {
+            match step(&notification, &answers, &|file| Err(format!("there is no {file}"))) {
                 Step::End(outcome) => return (at_ms, outcome),
+                Step::DefaultText(fault) => (notification, answers) = (notification.with_default_text(fault), Vec::new()),
                 Step::Mail(_) => answers.push(Answer::MailTaken),
                 Step::Request(request) => {
                     let (answer, delay_ms) = self.receive(&request);

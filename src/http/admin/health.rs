@@ -52,10 +52,11 @@ pub async fn quit(State(app): State<Arc<App>>) -> Response {
     "Requesting termination... Goodbye!".into_response()
 }
 
-/// `POST /-/reload` (needs `web.lifecycle`): reads the files of scraping, rules and the alert manager again. The other settings are read once,
+/// `POST /-/reload` (needs `web.lifecycle` or `alertmanager.config_file`): reads the files of scraping, rules and the alert manager again. The other settings are read once,
 /// at the start; of them this says whether the file still is what runs, so that a mistyped one is not found out by the next restart.
 pub async fn reload(State(app): State<Arc<App>>) -> Response {
-    if !app.settings.web.lifecycle {
+    // Alertmanager needs no flag for this call, and the programs that watch its file rely on it.
+    if !app.settings.web.lifecycle && app.settings.alertmanager.config_file.is_none() {
         return lifecycle_is_off();
     }
     match reload_files(&app).await {

@@ -190,6 +190,8 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]
         attempt: 0,
         deadline_ms: now_ms,
         memory: Default::default(),
+        fallback_reason: None,
+        text_fault: None,
         world: World { templates: setup.templates.clone(), external_url: setup.external_url.clone(), now_ms },
     };
     notification.rendered_route_labels()

@@ -21,7 +21,7 @@ use super::snapshot::Snapshot;
 use super::state::Manager;
 
 /// amtool compares major and minor with its own and warns if they differ.
-const VERSION: &str = "0.34.0";
+pub const VERSION: &str = "0.34.0";
 
 /// What `/status` says about the server around the manager.
 #[derive(Clone, Debug, Default)]

@@ -91,6 +91,17 @@ kinds! {
     Mattermost "mattermost" "mattermost_configs",
 }
 
+impl Settings {
+    /// Whether the service keeps one incident, issue or message for a group, which a notification without firing alerts closes.
+    pub fn has_incident(&self) -> bool {
+        match self {
+            Settings::PagerDuty(_) | Settings::OpsGenie(_) | Settings::VictorOps(_) | Settings::Jira(_) | Settings::IncidentIo(_) => true,
+            Settings::Slack(slack) => slack.update_message,
+            _ => false,
+        }
+    }
+}
+
 /// An element of `KIND_configs`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Integration {

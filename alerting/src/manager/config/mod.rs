@@ -23,17 +23,21 @@ use yaml::{Kind, Node, YamlError, load};
 use self::global::Global;
 use self::integration::Integration;
 use self::route::{InhibitRule, Route, print_time_interval, read_time_intervals};
-use self::setting::Setting;
+use self::setting::{DurationMs, Setting};
 use self::url::Url;
 use super::hash::{hex, sha256};
 use super::labels::LabelSet;
 use super::time_interval::TimeInterval;
-use crate::fields::Fields;
+use crate::fields::{Fields, duration_ms};
 use crate::template::Templates;
 
 /// The configuration of a server without a file: alerts are shown and nobody is told, but for receivers that are added by
 /// [`Config::add_direct`].
 pub const WITHOUT_FILE: &str = "route: {receiver: nobody, group_by: [alertname]}\nreceivers: [{name: nobody}]";
+
+const FALLBACK_AFTER_MS: i64 = 60_000;
+/// A receiver has at most this many others in line behind it.
+const FALLBACKS_MAX: usize = 4;
 
 /// A whole configuration that has passed all checks.
 #[derive(Clone, Debug)]
@@ -57,6 +61,9 @@ pub struct Receiver {
     /// For filters of the API; `name` is always there.
     pub labels: LabelSet,
     pub integrations: Vec<Integration>,
+    /// Who is told when one of the integrations refuses a notification, or has not taken it for `fallback_after_ms`.
+    pub fallback_receiver: Option<String>,
+    pub fallback_after_ms: i64,
 }
 
 /// Why a configuration is refused. Prints `FILE:LINE:COLUMN: MESSAGE`.
@@ -89,6 +96,11 @@ impl Config {
 
     pub fn receiver(&self, name: &str) -> Option<&Receiver> {
         self.receivers.iter().find(|receiver| receiver.name == name)
+    }
+
+    /// A receiver, its fallback receiver, the fallback receiver of that, and so on. Empty for an unknown name.
+    pub fn line(&self, name: &str) -> impl Iterator<Item = &Receiver> + use<'_> {
+        std::iter::successors(self.receiver(name), |receiver| self.receiver(receiver.fallback_receiver.as_ref()?)).take(1 + FALLBACKS_MAX)
     }
 
     /// Texts of receivers that are no templates, with the receiver and what is wrong. Alertmanager takes such a file and fails when it
@@ -193,6 +205,7 @@ fn read(text: &str) -> Result<Config, YamlError> {
             return Err(node.error(format!("notification config name {:?} is not unique", receiver.name)));
         }
     }
+    check_fallbacks(&receivers, &receiver_nodes)?;
     let route = route.map(Route::read).transpose()?.ok_or_else(|| root.error("no route provided in config"))?;
     check_routes(&route, &names, &time_intervals)?;
     Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings })
@@ -210,6 +223,23 @@ fn read_unused(section: &'static str, node: &Node) -> Result<(), YamlError> {
         fields.take(name);
     }
     fields.finish()
+}
+
+/// Every line of fallback receivers ends, and each of them tells somebody.
+fn check_fallbacks(receivers: &[Receiver], nodes: &[Node]) -> Result<(), YamlError> {
+    let by_name: BTreeMap<&String, &Receiver> = receivers.iter().map(|receiver| (&receiver.name, receiver)).collect();
+    for (receiver, node) in receivers.iter().zip(nodes) {
+        let Some(name) = &receiver.fallback_receiver else { continue };
+        let next = by_name.get(name).ok_or_else(|| node.error(format!("undefined fallback_receiver {name:?}; add it to `receivers`")))?;
+        if let Some(empty) = [receiver, *next].iter().find(|receiver| receiver.integrations.is_empty()) {
+            return Err(node.error(format!("receiver {:?} tells nobody, so it can neither have nor be a fallback_receiver", empty.name)));
+        }
+        let mut line = std::iter::successors(Some(next), |receiver| by_name.get(receiver.fallback_receiver.as_ref()?));
+        if line.nth(FALLBACKS_MAX).is_some() {
+            return Err(node.error(format!("fallback_receiver leads in a circle, or to more than {FALLBACKS_MAX} receivers; end the line")));
+        }
+    }
+    Ok(())
 }
 
 /// What holds for the tree as a whole.
@@ -248,14 +278,19 @@ impl Receiver {
         let name = fields.take("name").map_or(Ok(""), Node::text)?.to_owned();
         let mut labels = fields.take("labels").map_or(Ok(LabelSet::new()), LabelSet::read)?;
         let integrations = integration::read_all(&mut fields, global)?;
+        let fallback_receiver = fields.take("fallback_receiver").map(Node::text).transpose()?.map(str::to_owned);
+        let fallback_after_ms = fields.take("fallback_after").map(duration_ms).transpose()?;
         fields.finish()?;
+        if fallback_receiver.is_none() && fallback_after_ms.is_some() {
+            return Err(node.error("fallback_after needs a fallback_receiver"));
+        }
         if name.is_empty() {
             return Err(node.error("missing name in receiver"));
         }
         if let Some(given) = labels.insert("name".to_owned(), name.clone()).filter(|given| *given != name) {
             return Err(node.error(format!("receiver label \"name\" must match receiver name {name:?}, got {given:?}")));
         }
-        Ok(Receiver { name, labels, integrations })
+        Ok(Receiver { name, labels, integrations, fallback_receiver, fallback_after_ms: fallback_after_ms.unwrap_or(FALLBACK_AFTER_MS) })
     }
 
     fn print(&self) -> Value {
@@ -265,6 +300,10 @@ impl Receiver {
             self.labels.iter().filter(|(name, _)| *name != "name").map(|(name, value)| (name.clone(), value.clone())).collect();
         if let Some(labels) = own.print() {
             map.insert("labels".into(), labels);
+        }
+        if let Some(name) = &self.fallback_receiver {
+            map.insert("fallback_receiver".into(), name.as_str().into());
+            map.insert("fallback_after".into(), DurationMs(self.fallback_after_ms).print().unwrap_or_else(|| "0s".into()));
         }
         for (name, list) in integration::print_all(&self.integrations) {
             map.insert(name.into(), list);

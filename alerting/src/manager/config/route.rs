@@ -35,6 +35,8 @@ pub struct Route {
     pub group_wait_ms: Option<i64>,
     pub group_interval_ms: Option<i64>,
     pub repeat_interval_ms: Option<i64>,
+    /// Tern's own: ends do not wait for `group_interval`, and come in notifications of their own.
+    pub resolved_at_once: Option<bool>,
     /// Templates over the group, for receivers.
     pub labels: LabelSet,
     pub routes: Vec<Route>,
@@ -54,6 +56,7 @@ impl Route {
         route.group_wait_ms = fields.take("group_wait").map(duration_ms).transpose()?;
         route.group_interval_ms = read_interval(&mut fields, "group_interval")?;
         route.repeat_interval_ms = read_interval(&mut fields, "repeat_interval")?;
+        route.resolved_at_once = fields.take("resolved_at_once").map(Node::boolean).transpose()?;
         route.labels = fields.take("labels").map_or(Ok(LabelSet::new()), LabelSet::read)?;
         if route.labels.contains_key("") {
             return Err(node.error("invalid label name \"\" in route labels"));
@@ -93,6 +96,7 @@ impl Route {
         add("group_wait", self.group_wait_ms.and_then(|millis| DurationMs(millis).print()));
         add("group_interval", self.group_interval_ms.and_then(|millis| DurationMs(millis).print()));
         add("repeat_interval", self.repeat_interval_ms.and_then(|millis| DurationMs(millis).print()));
+        add("resolved_at_once", self.resolved_at_once.map(Value::Bool));
         add("labels", self.labels.print());
         Value::Mapping(map)
     }
@@ -137,7 +141,7 @@ fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str
             if operator == Operator::Regex && value.is_null() {
                 return Err(value.error(format!("invalid regexp value for {name:?}; write an expression, or \"\" for a missing label")));
             }
-            matchers.push(AlertMatcher::new(name, operator, value.text()?).map_err(|message| value.error(message))?);
+            matchers.push(old_matcher(name, operator, value.text()?).map_err(|message| value.error(message))?);
         }
     }
     for node in fields.take(list).map_or(Ok(&[][..]), Node::list)? {
@@ -145,6 +149,12 @@ fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str
     }
     matchers.sort_by(AlertMatcher::order);
     Ok(matchers)
+}
+
+/// Alertmanager keeps an expression of `match_re` anchored. That text is in the keys of groups, by which services recognise incidents.
+fn old_matcher(name: &str, operator: Operator, value: &str) -> Result<AlertMatcher, String> {
+    let written = AlertMatcher::new(name, operator, value)?;
+    if operator.is_regex() { AlertMatcher::new(name, operator, format!("^(?:{value})$")) } else { Ok(written) }
 }
 
 fn print_matchers(matchers: &[AlertMatcher]) -> Option<Value> {

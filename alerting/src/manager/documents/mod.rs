@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::group_log::{GroupLog, write_group};
 
 use super::alert::Alert;
-use super::config::Config;
+use super::config::{Config, Receiver};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::inhibition::{Role, roles};
 use super::labels::{fingerprint, pairs_bytes, value};
@@ -93,7 +93,9 @@ impl AlertRecord {
             if groups.get(&id).is_some_and(|group| !group.is_empty()) {
                 return MEMBER_BYTES + pairs_bytes(node.group_pairs(labels));
             }
-            let integrations = config.receiver(&node.receiver).map_or(0, |receiver| receiver.integrations.len());
+            // The entry of an integration with a fallback receiver may hold why it fails.
+            let entries = |receiver: &Receiver| receiver.integrations.len() * (1 + usize::from(receiver.fallback_receiver.is_some()));
+            let integrations: usize = config.line(&node.receiver).map(entries).sum();
             MEMBER_BYTES + pairs_bytes(node.group_pairs(labels)) + node.key.len() + GROUP_BYTES * (1 + integrations)
         };
         self.group_bytes = self.routes.iter().map(|index| bytes_in(&tree.nodes()[*index])).sum();

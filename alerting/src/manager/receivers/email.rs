@@ -16,7 +16,7 @@ pub fn step(email: &Email, texts: &Texts, answers: &[Answer]) -> Result<Step, Ou
     match answers.first() {
         None => Ok(Step::Mail(Box::new(mail(email, texts)?))),
         Some(Answer::MailTaken) => Ok(done()),
-        Some(Answer::NoAnswer(cause)) => Err(Outcome::Retry { cause: cause.clone(), after_ms: None }),
+        Some(Answer::NoAnswer(cause) | Answer::MailRefused(cause)) => Err(Outcome::Retry { cause: cause.clone(), after_ms: None }),
         Some(Answer::Http(_)) => Err(refused("a request's answer came for a mail")),
     }
 }
@@ -68,7 +68,7 @@ fn message(email: &Email, texts: &Texts, from: &str) -> Result<String, Outcome> 
     if !email.headers.contains_key("Message-Id") {
         // Made of the key, so that a mail that is sent twice is one mail for those who look.
         let host = from.rsplit('@').next().unwrap_or_default();
-        message.push_str(&header("Message-Id", &format!("<{}@{host}>", notification.id.key)));
+        message.push_str(&header("Message-Id", &format!("<{}@{host}>", notification.key())));
     }
     if email.threading.enabled {
         let day = if email.threading.thread_by_date == "none" { String::new() } else { now.strftime("%Y-%m-%d").to_string() };

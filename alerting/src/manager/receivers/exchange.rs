@@ -22,6 +22,9 @@ pub enum Step {
     Request(Request),
     /// Hand over this mail and come back with what the server said.
     Mail(Box<Mail>),
+    /// The configured text cannot be sent, for this reason. Begin anew, without answers, with
+    /// [`Notification::with_default_text`](crate::manager::notification::Notification::with_default_text).
+    DefaultText(String),
     /// Report this.
     End(Outcome),
 }
@@ -81,6 +84,8 @@ pub enum Answer {
     NoAnswer(String),
     /// The mail server took the mail.
     MailTaken,
+    /// The mail server refused the mail with a code that may be about its content.
+    MailRefused(String),
 }
 
 /// An HTTP answer. The body may be cut off where the driver's limit is.
@@ -116,7 +121,7 @@ impl Answer {
         let answer = match self {
             Answer::Http(answer) => answer,
             Answer::NoAnswer(cause) => return Err(Outcome::Retry { cause: cause.clone(), after_ms: None }),
-            Answer::MailTaken => return Err(refused("a mail's answer came for a request")),
+            Answer::MailTaken | Answer::MailRefused(_) => return Err(refused("a mail's answer came for a request")),
         };
         if answer.status / 100 == 2 {
             return Ok(answer);

@@ -36,12 +36,10 @@ pub fn telegram(telegram: &Telegram, texts: &Texts, answers: &[Answer]) -> Resul
     let text = if telegram.parse_mode == "HTML" {
         let text = texts.html(&telegram.message)?;
         // HTML that is cut off is broken HTML.
-        let too_long = text.chars().count() > TELEGRAM_CHARACTERS_MAX;
-        if too_long {
-            "The notification is longer than Telegram allows. Please check the template that makes the message.".to_owned()
-        } else {
-            text
+        if text.chars().count() > TELEGRAM_CHARACTERS_MAX {
+            return Ok(Step::DefaultText(format!("it is longer than the {TELEGRAM_CHARACTERS_MAX} characters that Telegram allows")));
         }
+        text
     } else {
         cut_characters(&texts.text(&telegram.message)?, TELEGRAM_CHARACTERS_MAX)
     };

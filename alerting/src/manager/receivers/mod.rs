@@ -20,6 +20,7 @@ mod wechat;
 mod sigv4;
 mod sns;
 mod jira;
+mod default_text;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -33,12 +34,24 @@ use super::notification::Notification;
 use crate::template;
 
 use self::exchange::{Answer, IDEMPOTENCY_HEADER, Request, Step, refused};
-use self::texts::{ReadFile, Texts};
+use self::texts::{ReadFile, TEMPLATE_FAILED, Texts};
 
 /// The next step of a notification, given the answers to the steps before.
 ///
 /// Texts over thousands of alerts may be too large: then they are about half of them, or a quarter, and say how many are missing.
+/// [`Step::DefaultText`] comes at most once: never for a notification that has the default text already.
 pub fn step(notification: &Notification, answers: &[Answer], read_file: ReadFile) -> Step {
+    let Some(fault) = &notification.text_fault else {
+        return match step_that_fits(notification, answers, read_file) {
+            Step::End(Outcome::Refused { cause }) if cause.starts_with(TEMPLATE_FAILED) => Step::DefaultText(cause),
+            step => step,
+        };
+    };
+    let settings = default_text::settings(&Texts::new(notification, read_file), fault);
+    step_that_fits(&Notification { settings, ..notification.clone() }, answers, read_file)
+}
+
+fn step_that_fits(notification: &Notification, answers: &[Answer], read_file: ReadFile) -> Step {
     let mut alerts = notification.alerts.len();
     let mut next_step = next(&Texts::new(notification, read_file), answers);
     while alerts > 1 && matches!(&next_step, Err(Outcome::Refused { cause }) if template::is_too_large(cause)) {
@@ -66,10 +79,13 @@ fn next(texts: &Texts, mut answers: &[Answer]) -> Result<Step, Outcome> {
     // What the kind sets itself, such as a signature, wins.
     headers.retain(|(name, _)| request.header(name).is_none());
     request.headers.extend(headers);
-    Ok(Step::Request(request.with_header(IDEMPOTENCY_HEADER, &texts.notification.id.key)))
+    Ok(Step::Request(request.with_header(IDEMPOTENCY_HEADER, texts.notification.key())))
 }
 
 fn step_of_kind(settings: &Settings, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+    if let Some(fault) = default_text::refused_content(texts.notification, answers) {
+        return Ok(Step::DefaultText(fault));
+    }
     match settings {
         Settings::Webhook(webhook) => webhook::step(webhook, texts, answers),
         Settings::Email(email) => email::step(email, texts, answers),

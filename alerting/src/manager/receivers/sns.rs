@@ -69,7 +69,7 @@ fn parameters(sns: &Sns, texts: &Texts) -> Result<Vec<(String, String)>, Outcome
             if name == "TopicArn" && value.ends_with(".fifo") {
                 // The group orders its messages. The key tells a repeated message from the next one within Amazon's five minutes.
                 add("MessageGroupId", texts.notification.incident());
-                add("MessageDeduplicationId", texts.notification.id.key.clone());
+                add("MessageDeduplicationId", texts.notification.key());
             }
             add(name, value);
         }

@@ -14,6 +14,9 @@ use crate::template::{Escaping, Value};
 
 use super::exchange::refused;
 
+/// How the cause of a refusal begins when a template has failed.
+pub const TEMPLATE_FAILED: &str = "template: ";
+
 /// Reads a file with a secret. The text is trimmed here.
 pub type ReadFile<'a> = &'a dyn Fn(&str) -> Result<String, String>;
 
@@ -32,7 +35,7 @@ impl<'a> Texts<'a> {
         Texts { notification, route_labels, data: OnceCell::new(), read_file }
     }
 
-    /// Renders a template. One that fails ends the notification, for another attempt would fail as well.
+    /// Renders a template. One that fails is a refusal, for another attempt would fail as well.
     pub fn text(&self, template: &str) -> Result<String, Outcome> {
         self.expand(template, Escaping::None)
     }
@@ -47,7 +50,9 @@ impl<'a> Texts<'a> {
             return Ok(template.to_owned());
         }
         let (world, data) = (&self.notification.world, self.data.get_or_init(|| self.notification.data(&self.route_labels)));
-        world.expand(self.notification.settings.kind(), template, data, escaping).map_err(|error| refused(format!("template: {error}")))
+        world
+            .expand(self.notification.settings.kind(), template, data, escaping)
+            .map_err(|error| refused(format!("{TEMPLATE_FAILED}{error}")))
     }
 
     pub fn texts(&self, templates: &[String]) -> Result<Vec<String>, Outcome> {

@@ -63,7 +63,7 @@ fn code(answer: &Answer) -> Result<(i64, String), Outcome> {
         Answer::Http(answer) if answer.status == 200 => answer,
         Answer::Http(answer) => return Err(retry(format!("unexpected status code {}", answer.status))),
         Answer::NoAnswer(cause) => return Err(retry(cause.clone())),
-        Answer::MailTaken => return Err(refused("a mail's answer came for a request")),
+        Answer::MailTaken | Answer::MailRefused(_) => return Err(refused("a mail's answer came for a request")),
     };
     let body = answer.json().ok_or_else(|| retry(format!("could not read the answer {}", answer.shown())))?;
     Ok((body["errcode"].as_i64().unwrap_or(0), body["errmsg"].as_str().unwrap_or_default().to_owned()))

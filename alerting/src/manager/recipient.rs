@@ -1,0 +1,102 @@
+//! Whom a group tells, and what: the integrations of its receiver, and those of the fallback receivers in line behind it.
+//!
+//! Each has an entry of its own in the group, so intents, keys and failovers are the same for all. A fallback receiver is *in charge* while
+//! an integration of the receiver before it fails, and then hears all that this one should. Otherwise it only hears the ends of alerts that
+//! it was told of, so that no incident stays open there.
+
+use std::collections::BTreeSet;
+
+use super::config::integration::Integration;
+use super::config::{Config, Receiver};
+use super::group::Group;
+use super::told::{Reason, Told, Visible};
+
+/// One integration that a group may tell.
+pub struct Recipient<'a> {
+    /// Of its entry in the group: `webhook[0]`, or `backup/webhook[0]` for a fallback receiver.
+    pub name: String,
+    pub receiver: &'a Receiver,
+    pub integration: &'a Integration,
+    /// 0 for the receiver of the route, 1 for its fallback receiver, and so on.
+    pub place: usize,
+    pub is_in_charge: bool,
+    /// Why a fallback receiver is in charge, for people.
+    pub fallback_reason: Option<String>,
+}
+
+/// Why a group is looked at.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Occasion {
+    Flush,
+    /// Between two flushes of a route with `resolved_at_once`: alerts may have ended.
+    Ends,
+}
+
+/// What a recipient has to be told.
+pub struct News {
+    pub reason: Reason,
+    pub alerts: Visible,
+    /// See [`Intent::is_apart`](super::told::Intent::is_apart).
+    pub is_apart: bool,
+}
+
+/// What a route says about when to tell.
+#[derive(Clone, Copy)]
+pub struct Timing {
+    pub repeat_interval_ms: i64,
+    pub resolved_at_once: bool,
+}
+
+/// The recipients of a group, in the order of their line.
+pub fn recipients<'a>(config: &'a Config, group: &Group) -> Vec<Recipient<'a>> {
+    let (mut found, mut fallback_reason) = (Vec::new(), None);
+    for (place, receiver) in config.line(&group.route.receiver).enumerate() {
+        let reason: Option<String> = fallback_reason.take();
+        let is_in_charge = place == 0 || reason.is_some();
+        for integration in &receiver.integrations {
+            let name = if place == 0 { integration.name() } else { format!("{}/{}", receiver.name, integration.name()) };
+            let failure = group.told.get(&name).and_then(|told| told.failure.as_ref());
+            if let Some(failure) = failure.filter(|failure| is_in_charge && failure.fallback_ms.is_none() && fallback_reason.is_none()) {
+                fallback_reason = Some(format!("{} of receiver {} was not notified: {}", integration.name(), receiver.name, failure.cause));
+            }
+            found.push(Recipient { name, receiver, integration, place, is_in_charge, fallback_reason: reason.clone() });
+        }
+    }
+    found
+}
+
+/// The recipient of an entry of a group; `None` when the configuration has it no more.
+pub fn recipient<'a>(config: &'a Config, group: &Group, name: &str) -> Option<Recipient<'a>> {
+    recipients(config, group).into_iter().find(|recipient| recipient.name == name)
+}
+
+impl Recipient<'_> {
+    pub fn send_resolved(&self) -> bool {
+        self.integration.settings.send_resolved()
+    }
+
+    /// What it has to be told now, given what it was told.
+    pub fn news(&self, told: &Told, visible: &Visible, timing: Timing, occasion: Occasion, now_ms: i64) -> Option<News> {
+        let known = |alerts: &BTreeSet<u64>| -> BTreeSet<u64> { alerts.iter().copied().filter(|alert| told.awaits_end(*alert)).collect() };
+        let together = |alerts: &Visible, repeat_interval_ms: i64| {
+            let reason = told.decide(alerts, self.send_resolved(), repeat_interval_ms, now_ms)?;
+            Some(News { reason, alerts: alerts.clone(), is_apart: false })
+        };
+        // At a service with incidents, ends alone would close the incident of alerts that still fire.
+        if timing.resolved_at_once && self.send_resolved() && !self.integration.settings.has_incident() {
+            let firing = (self.is_in_charge && occasion == Occasion::Flush)
+                .then(|| Visible { firing: visible.firing.clone(), ..Visible::default() });
+            return firing.and_then(|firing| together(&firing, timing.repeat_interval_ms)).or_else(|| {
+                let reason = if visible.firing.is_empty() { Reason::AllResolved } else { Reason::SomeResolved };
+                let alerts = Visible { resolved: known(&visible.resolved), ..Visible::default() };
+                (!alerts.resolved.is_empty()).then_some(News { reason, alerts, is_apart: true })
+            });
+        }
+        let is_due = |alerts: &Visible| occasion == Occasion::Flush || alerts.firing.is_empty();
+        if self.is_in_charge {
+            return is_due(visible).then(|| together(visible, timing.repeat_interval_ms))?;
+        }
+        let own = Visible { firing: known(&visible.firing), resolved: known(&visible.resolved) };
+        (!own.resolved.is_empty() && is_due(&own)).then(|| together(&own, i64::MAX))?
+    }
+}
