@@ -96,6 +96,22 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The alert manager cannot write its state, so nobody is notified of anything."
+      - alert: TernNotificationsFail
+        expr: sum by (integration) (increase(alertmanager_notifications_failed_total{job="tern"}[15m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Notifications by {{ $labels.integration }} were refused or given up. Route this alert to a receiver of another kind."
+      - alert: TernTextsNotUsed
+        expr: sum by (integration) (increase(tern_alertmanager_default_texts_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Notifications by {{ $labels.integration }} went out with the default text: a template fails, or the service refuses its text."
+      - alert: TernRulesFail
+        expr: sum by (rule_group) (increase(prometheus_rule_evaluation_failures_total{job="tern"}[15m])) > 0
+        for: 20m
+        labels: {severity: critical}
+        annotations:
+          summary: "Rules of group {{ $labels.rule_group }} fail: their alerts neither begin nor end, and their series have gaps."
       - alert: TernVersionsDiffer
         expr: count(count by (version) (tern_build_info)) > 1
         for: 1h

@@ -105,6 +105,21 @@ tests:
           - {labels: '{alertname="TernFileNotUsed"}', value: 1}
           - {labels: '{alertname="TernNobodyIsTold"}', value: 1}
 
+  - name: a token was revoked, a template fails, and so does one rule; another failed once
+    interval: 1m
+    input_series:
+      - {series: 'alertmanager_notifications_failed_total{job="tern",instance="a",integration="slack",reason="clientError"}', values: '0x20 1x10'}
+      - {series: 'tern_alertmanager_default_texts_total{instance="a",integration="email"}', values: '0x20 1x10'}
+      - {series: 'prometheus_rule_evaluation_failures_total{job="tern",instance="a",rule_group="shop"}', values: '0+1x30'}
+      - {series: 'prometheus_rule_evaluation_failures_total{job="tern",instance="a",rule_group="other"}', values: '0x5 1x25'}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing",alertname!="Watchdog"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="TernNotificationsFail"}', value: 1}
+          - {labels: '{alertname="TernTextsNotUsed"}', value: 1}
+          - {labels: '{alertname="TernRulesFail"}', value: 1}
+
   - name: an upgrade is left half done
     interval: 1m
     input_series:
