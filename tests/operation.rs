@@ -120,7 +120,9 @@ async fn nodes_have_the_metrics_that_alerts_and_the_dashboard_ask_for() -> TestR
         let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
         let is_metric = |word: &&str| ["tern_", "process_", "prometheus_", "alertmanager_"].iter().any(|start| word.starts_with(start));
         for metric in words.filter(is_metric) {
-            ensure!(page.contains(&format!("\n{metric}")), "{file} asks for {metric}, which no node has");
+            // Metrics of rule groups and of integrations have no samples on a node without any.
+            let is_known = page.contains(&format!("\n{metric}")) || page.contains(&format!("\n# TYPE {metric} "));
+            ensure!(is_known, "{file} asks for {metric}, which no node has");
         }
     }
     cluster.finish()

@@ -259,7 +259,7 @@ impl Leadership {
     fn report(&self, notification: &Notification, duration: Duration, outcome: &Outcome) {
         let (receiver, integration) = (&notification.receiver, &notification.id.integration);
         if let Some(cause) = &notification.text_fault {
-            tracing::warn!(receiver, integration, cause, "the configured text of a notification could not be sent; the default text is");
+            tracing::warn!(receiver, integration, cause, "the configured text of a notification could not be sent; used the default text");
         }
         if let Outcome::Retry { cause, .. } | Outcome::Refused { cause } = outcome {
             tracing::warn!(receiver, integration, cause, "a notification did not arrive");

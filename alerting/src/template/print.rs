@@ -267,6 +267,7 @@ fn leaf(verb: char, directive: Directive, value: &Value) -> Option<String> {
         ('q', Value::Time(_) | Value::Named(_) | Value::Zone(_) | Value::Duration(_)) => {
             return Some(pad(&quote(&shown(value)), directive));
         }
+        ('x' | 'X', Value::Named(named)) => return leaf(verb, directive, &named.name.into()),
         ('d' | 'o' | 'b', Value::Named(named)) => integer(verb, directive, named.number.into())?,
         ('q', Value::Integer(number)) => quote_char(u32::try_from(*number).ok().and_then(char::from_u32).unwrap_or('\u{fffd}')),
         ('x' | 'X', Value::Text(text) | Value::Safe(_, text)) => {

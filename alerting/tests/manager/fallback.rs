@@ -1,8 +1,9 @@
 //! `fallback_receiver` and `resolved_at_once`, each with one leader and with leaders that change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use alerting::manager::config::Config;
+use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use crate::scenario_file::Trouble;
@@ -109,7 +110,7 @@ fn an_alert_that_came_and_went_unheard_is_told_as_an_end() {
 }
 
 #[test]
-fn lines_that_cannot_work_are_refused_and_others_are_printed_as_they_are_read() {
+fn lines_that_cannot_work_are_refused_and_own_fields_are_printed_as_comments() {
     let hook = "webhook_configs: [{url: 'http://a.test'}]";
     let read =
         |receivers: &str| Config::parse("test", &format!("route: {{receiver: a}}\nreceivers: [{}]", receivers.replace("HOOK", hook)));
@@ -123,8 +124,10 @@ fn lines_that_cannot_work_are_refused_and_others_are_printed_as_they_are_read() 
         assert!(read(receivers).is_err_and(|found| found.to_string().contains(error)), "{receivers}");
     }
     let printed = read("{name: a, fallback_receiver: b, HOOK}, {name: b, HOOK}").unwrap().print();
-    assert!(printed.contains("fallback_receiver: b\n  fallback_after: 1m\n"), "{printed}");
-    assert!(!read("{name: a, HOOK}").unwrap().print().contains("fallback"), "amtool does not know the field");
+    assert!(printed.contains("  # fallback_receiver: b\n  # fallback_after: 1m\n"), "{printed}");
+    let printed =
+        Config::parse("test", "route: {receiver: a, routes: [{resolved_at_once: true}]}\nreceivers: [{name: a}]").unwrap().print();
+    assert!(printed.contains("  - continue: false\n    # resolved_at_once: true\n"), "{printed}");
 }
 
 #[test]
@@ -147,4 +150,53 @@ fn an_alert_that_returns_after_its_end_was_told_waits_no_interval() {
 fn an_end_that_is_refused_is_tried_again_at_the_next_flush() {
     let (told, _) = play(AT_ONCE, &[(0, Fires("A", NEVER)), (0, Fires("B", NEVER)), (10, Fails("hook", 403, 100)), (12, Ends("A"))]);
     assert_eq!(told.iter().filter(|told| told.contains("hook")).collect::<Vec<_>>(), ["1 hook +A +B", "101 hook -A"]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(200))]
+    /// Receivers fail and come back, alerts come and go, leaders die between sending and the answer. The last in line always answers.
+    #[test]
+    fn somebody_hears_every_alert_and_who_heard_it_hears_its_end(
+        is_at_once: bool,
+        steps in prop::collection::vec((0..60i64, 0..7, 0..3usize, 1..400i64), 1..25),
+    ) {
+        let config = LINE.replace("group_by: []", &format!("group_by: [], resolved_at_once: {is_at_once}"));
+        let (mut world, mut second, names) = (World::new(&config), 0, ["A", "B", "C"]);
+        let (mut firing, mut deaths) = (BTreeSet::new(), 0);
+        for (pause, kind, which, lasts) in steps {
+            second += pause;
+            world.run_until(START_MS + second * 1000);
+            match kind {
+                0 | 1 => { firing.insert(names[which]); act(&mut world, Fires(names[which], NEVER)) }
+                2 if firing.remove(names[which]) && second > 0 => act(&mut world, Ends(names[which])),
+                3 | 4 => act(&mut world, Fails(["first", "second", "first"][which], if kind == 3 { 403 } else { 503 }, second + lasts)),
+                _ => {
+                    world.now_ms = world.next_ms();
+                    world.happen();
+                    world.fail_over();
+                    (second, deaths) = ((world.now_ms - START_MS) / 1000 + 1, deaths + 1);
+                }
+            }
+        }
+        let believed = |world: &World| {
+            let mut believed = BTreeSet::new();
+            for received in world.received.iter().filter(|received| received.counts) {
+                for alert in received.body["alerts"].as_array().unwrap() {
+                    let belief = (alert["labels"]["alertname"].as_str().unwrap().to_owned(), received.sink.clone());
+                    if alert["status"] == "firing" { believed.insert(belief) } else { believed.remove(&belief) };
+                }
+            }
+            believed
+        };
+        // Two intervals: a flush that was missed is not made up for by a new leader.
+        world.run_until(START_MS + (second + 230) * 1000);
+        let heard = believed(&world);
+        prop_assert!(firing.iter().all(|name| heard.iter().any(|(alert, _)| alert == name)), "{firing:?}: {heard:?}");
+        names.into_iter().for_each(|name| act(&mut world, Ends(name)));
+        world.run_until(START_MS + (second + 800) * 1000);
+        prop_assert_eq!(believed(&world), BTreeSet::new());
+        let keys: Vec<&String> = world.received.iter().filter(|received| received.counts).map(|received| &received.key).collect();
+        prop_assert!(keys.len() - BTreeSet::from_iter(&keys).len() <= 3 * deaths, "one repetition for a death and a receiver at most");
+        prop_assert_eq!(world.manager.group_count(), 0);
+    }
 }

@@ -35,6 +35,8 @@ use crate::template::Templates;
 /// [`Config::add_direct`].
 pub const WITHOUT_FILE: &str = "route: {receiver: nobody, group_by: [alertname]}\nreceivers: [{name: nobody}]";
 
+/// Fields that Alertmanager does not have. Who prints one puts `#` before its name.
+const OWN_FIELDS: [&str; 3] = ["fallback_receiver", "fallback_after", "resolved_at_once"];
 const FALLBACK_AFTER_MS: i64 = 60_000;
 /// A receiver has at most this many others in line behind it.
 const FALLBACKS_MAX: usize = 4;
@@ -118,7 +120,7 @@ impl Config {
         errors
     }
 
-    /// The effective configuration as YAML, secrets hidden.
+    /// The effective configuration as YAML, secrets hidden. Tern's own fields are comments, for amtool refuses what it does not know.
     pub fn print(&self) -> String {
         let mut map = Mapping::new();
         let mut add = |name: &str, value: Value| map.insert(name.into(), value);
@@ -139,7 +141,8 @@ impl Config {
             add("time_intervals", Value::Sequence(self.time_intervals.iter().map(interval).collect()));
         }
         // Invariant: maps with text as keys can always be written.
-        serde_yaml_ng::to_string(&map).unwrap_or_default()
+        let text = serde_yaml_ng::to_string(&map).unwrap_or_default();
+        OWN_FIELDS.iter().fold(text, |text, name| text.replace(&format!("'#{name}':"), &format!("# {name}:")))
     }
 }
 
@@ -302,8 +305,8 @@ impl Receiver {
             map.insert("labels".into(), labels);
         }
         if let Some(name) = &self.fallback_receiver {
-            map.insert("fallback_receiver".into(), name.as_str().into());
-            map.insert("fallback_after".into(), DurationMs(self.fallback_after_ms).print().unwrap_or_else(|| "0s".into()));
+            map.insert("#fallback_receiver".into(), name.as_str().into());
+            map.insert("#fallback_after".into(), DurationMs(self.fallback_after_ms).print().unwrap_or_else(|| "0s".into()));
         }
         for (name, list) in integration::print_all(&self.integrations) {
             map.insert(name.into(), list);

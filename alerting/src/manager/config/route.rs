@@ -91,12 +91,13 @@ impl Route {
         add("matchers", print_matchers(&self.matchers));
         add("mute_time_intervals", self.mute_time_intervals.print());
         add("active_time_intervals", self.active_time_intervals.print());
-        add("continue", self.continues.print());
+        // A route that has only a comment would be no route.
+        add("continue", self.continues.print().or(self.resolved_at_once.map(|_| false.into())));
         add("routes", (!self.routes.is_empty()).then(|| Value::Sequence(self.routes.iter().map(Route::print).collect())));
         add("group_wait", self.group_wait_ms.and_then(|millis| DurationMs(millis).print()));
         add("group_interval", self.group_interval_ms.and_then(|millis| DurationMs(millis).print()));
         add("repeat_interval", self.repeat_interval_ms.and_then(|millis| DurationMs(millis).print()));
-        add("resolved_at_once", self.resolved_at_once.map(Value::Bool));
+        add("#resolved_at_once", self.resolved_at_once.map(Value::Bool));
         add("labels", self.labels.print());
         Value::Mapping(map)
     }
