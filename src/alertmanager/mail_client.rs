@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     /// A server with these lines after `EHLO` and this answer to a mail. Answers the first words of the commands that it got.
-    async fn serve(listener: TcpListener, greeting: &str, verdict: &str) -> Vec<String> {
+    async fn relay(listener: TcpListener, greeting: &str, verdict: &str) -> Vec<String> {
         let (reader, mut writer) = listener.accept().await.unwrap().0.into_split();
         let (mut lines, mut commands, mut is_in_mail) = (BufReader::new(reader).lines(), Vec::new(), false);
         writer.write_all(b"220 relay\r\n").await.unwrap();
@@ -167,7 +167,7 @@ mod tests {
         };
         let (tls, files, destinations) = (Tls::default(), SecretFiles::Refused, Destinations { allow_link_local: false });
         let (answer, commands) =
-            tokio::join!(send(&mail, &tls, &files, destinations, Duration::from_secs(60)), serve(listener, greeting, verdict));
+            tokio::join!(send(&mail, &tls, &files, destinations, Duration::from_secs(60)), relay(listener, greeting, verdict));
         (answer, commands.iter().any(|command| command == "AUTH"))
     }
 
