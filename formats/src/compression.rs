@@ -17,11 +17,16 @@ pub enum Encoding {
     Identity,
     /// The block format, as remote write uses it; not the framed one.
     Snappy,
+    /// The framed format, `x-snappy-framed`.
+    SnappyFramed,
     Gzip,
     /// zlib, as the standard means it, or a bare deflate stream, as some clients send.
     Deflate,
     Zstd,
 }
+
+/// What snappy's framed format begins with.
+pub const SNAPPY_FRAME: &[u8] = b"\xff\x06\x00\x00sNaPpY";
 
 /// How many times larger than it was sent a body may become. Honest metrics reach some fifty.
 const RATIO_MAX: usize = 200;
@@ -44,6 +49,7 @@ impl Encoding {
         match header.trim().to_ascii_lowercase().as_str() {
             "" | "identity" => Ok(Self::Identity),
             "snappy" => Ok(Self::Snappy),
+            "x-snappy-framed" => Ok(Self::SnappyFramed),
             "gzip" | "x-gzip" => Ok(Self::Gzip),
             "deflate" => Ok(Self::Deflate),
             "zstd" => Ok(Self::Zstd),
@@ -55,6 +61,7 @@ impl Encoding {
         match self {
             Self::Identity => "identity",
             Self::Snappy => "snappy",
+            Self::SnappyFramed => "x-snappy-framed",
             Self::Gzip => "gzip",
             Self::Deflate => "deflate",
             Self::Zstd => "zstd",
@@ -84,18 +91,34 @@ pub fn gunzip_counted<E: From<DecodeError>>(
     drain(&mut open(Encoding::Gzip, raw)?, Encoding::Gzip, raw.len(), decompressed_bytes_max, reserve)
 }
 
+/// The same for any encoding.
+pub fn decompress_counted<E: From<DecodeError>>(
+    content_encoding: &str,
+    raw: Bytes,
+    decompressed_bytes_max: usize,
+    mut reserve: impl FnMut(usize) -> Result<(), E>,
+) -> Result<Bytes, E> {
+    match Encoding::from_header(content_encoding)? {
+        Encoding::Identity => {}
+        Encoding::Snappy => reserve(claimed_bytes(content_encoding, &raw).filter(|bytes| *bytes <= decompressed_bytes_max).unwrap_or(0))?,
+        encoding => return drain(&mut open(encoding, &raw)?, encoding, raw.len(), decompressed_bytes_max, reserve),
+    }
+    Ok(decompress(content_encoding, raw, decompressed_bytes_max)?)
+}
+
 /// How large a body will be, as far as it says before it is uncompressed.
 pub fn claimed_bytes(content_encoding: &str, raw: &[u8]) -> Option<usize> {
     match Encoding::from_header(content_encoding).ok()? {
         Encoding::Identity => Some(raw.len()),
         Encoding::Snappy => snap::raw::decompress_len(raw).ok(),
-        Encoding::Gzip | Encoding::Deflate | Encoding::Zstd => None,
+        Encoding::SnappyFramed | Encoding::Gzip | Encoding::Deflate | Encoding::Zstd => None,
     }
 }
 
 fn open<'a>(encoding: Encoding, raw: &'a [u8]) -> Result<Box<dyn Read + 'a>, DecodeError> {
     Ok(match encoding {
         Encoding::Identity | Encoding::Snappy => Box::new(raw),
+        Encoding::SnappyFramed => Box::new(snap::read::FrameDecoder::new(raw)),
         Encoding::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(raw)),
         Encoding::Deflate if is_zlib(raw) => Box::new(flate2::bufread::ZlibDecoder::new(raw)),
         Encoding::Deflate => Box::new(flate2::bufread::DeflateDecoder::new(raw)),
@@ -119,7 +142,7 @@ fn check_size(bytes: usize, limit_bytes: usize) -> Result<(), DecodeError> {
 /// The header claims a size; it is believed only as far as the format could keep the promise.
 fn snappy(raw: &[u8], decompressed_bytes_max: usize) -> Result<Bytes, DecodeError> {
     let failed = |error: snap::Error| damaged(Encoding::Snappy, error);
-    if raw.starts_with(b"\xff\x06\x00\x00sNaPpY") {
+    if raw.starts_with(SNAPPY_FRAME) {
         return Err(damaged(Encoding::Snappy, "this is the framed format; send the block format"));
     }
     let claimed = snap::raw::decompress_len(raw).map_err(failed)?;

@@ -39,7 +39,7 @@ impl StreamDecompressor {
                 State::Zstd { decoder: Box::new(decoder), is_between_frames: true }
             }
             // The block format has to be whole before it can be read.
-            Encoding::Snappy => return Err(DecodeError::UnknownEncoding("snappy".to_string())),
+            Encoding::Snappy | Encoding::SnappyFramed => return Err(DecodeError::UnknownEncoding(encoding.name().to_string())),
         };
         Ok(StreamDecompressor { encoding, state })
     }

@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::label_forms::METRIC_NAME;
+use crate::label_forms::{LABELS_MAX, METRIC_NAME};
 
 /// Why an address names no labels.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,7 +34,7 @@ pub fn grouping_labels(parts: &[String]) -> Result<Vec<(String, String)>, Addres
     };
     let (pairs, odd) = rest.as_chunks::<2>();
     let is_job = pairs.first().is_some_and(|[name, _]| name == "job" || name == "job@base64");
-    if !odd.is_empty() || !is_job {
+    if !odd.is_empty() || !is_job || pairs.len() > LABELS_MAX {
         return Err(AddressProblem::Path);
     }
     let mut labels: Vec<(String, String)> = Vec::new();
@@ -45,6 +45,9 @@ pub fn grouping_labels(parts: &[String]) -> Result<Vec<(String, String)>, Addres
         };
         if name.is_empty() || name == METRIC_NAME || labels.iter().any(|(given, _)| given == name) {
             return Err(AddressProblem::Name(name.to_string()));
+        }
+        if name == "job" && value.is_empty() {
+            return Err(AddressProblem::Path);
         }
         labels.push((name.to_string(), value));
     }
@@ -74,7 +77,7 @@ mod tests {
         assert_eq!(grouping("metrics/job/a/instance/b:1"), Ok(owned(&[("job", "a"), ("instance", "b:1")])));
         let encoded = "metrics/job@base64/ZGlyZWN0b3J5L2NsZWFuZXI/path@base64/L3Zhci90bXA=/empty@base64/=";
         assert_eq!(grouping(encoded), Ok(owned(&[("job", "directory/cleaner"), ("path", "/var/tmp"), ("empty", "")])));
-        for wrong in ["metrics", "metrics/job", "metrics/instance/a", "other/job/a", "metrics/job/a/instance"] {
+        for wrong in ["metrics", "metrics/job", "metrics/instance/a", "other/job/a", "metrics/job/a/instance", "metrics/job@base64/="] {
             assert_eq!(grouping(wrong), Err(AddressProblem::Path), "{wrong}");
         }
         assert_eq!(grouping("metrics/job@base64/a+b"), Err(AddressProblem::Base64("job".to_string())));
