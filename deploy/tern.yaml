@@ -213,6 +213,15 @@ influx:
   # What SHOW DATABASES answers, separated by commas. Some clients want to see the database they are set up for.
   databases: ""
 
+# ---- Push gateway: /metrics/job/JOB/… ----
+push:
+  # How often the series of all pushed groups are written again, as if they were scraped. Keep it well below query.lookback.
+  interval: 15s
+  # How long a group stays after its last push, unless that push says ?expire=. 0s: until it is deleted.
+  expire: 0s
+  # All groups together: a series takes about 40 bytes beside its labels, a group 1 KiB at least. One client gets three quarters of it.
+  bytes_max: 32MiB
+
 # ---- Queries ----
 query:
   # strong: an answer holds every sample acknowledged before the query began. eventual: what this node has,
@@ -326,6 +335,9 @@ web:
   # Load balancers whose header X-Forwarded-For is believed: addresses or networks (10.0.0.0/24) with commas between them. Concurrency and memory are shared
   # among clients by address and account; without this setting all who come through a load balancer have its address.
   trusted_proxies: ""
+  # Names of the one tenant in VictoriaMetrics' paths (/insert/0/…) and in the header X-Scope-OrgID at Mimir's and Cortex' paths, with commas between
+  # them. Other tenants are refused. All names here share the same series; * takes any.
+  tenant: 0,anonymous,fake
   # Connections at once. A further one takes the place of an idle one, else of one whose client has stalled, else of the newest request. An address with
   # more than a quarter of them loses its connections first.
   connections: 1024

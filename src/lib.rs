@@ -24,6 +24,7 @@ mod meta_store;
 mod workers;
 mod peers;
 mod ingest;
+mod push;
 mod query;
 mod web_client;
 mod alertmanager;

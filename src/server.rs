@@ -31,6 +31,7 @@ use crate::maintenance;
 use crate::notifications::Notifications;
 use crate::notifier::Notifier;
 use crate::peers::Peers;
+use crate::push;
 use crate::query::peer_service::PeerService;
 use crate::query::runner::Runner;
 use crate::remote_write::Forwarder;
@@ -112,7 +113,8 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let (node, writer, engine) = (Arc::clone(&app.node), Arc::clone(&app.writer), Arc::clone(&app.engine));
     let maintenance = maintenance::run(Arc::clone(&node), Arc::clone(&engine), stop.clone());
     let shortening = short_retention::run(node, writer, engine, app.settings.storage.retention_by_selector.clone(), stop.clone());
-    let housekeeping = tokio::spawn(async { tokio::join!(maintenance, shortening) });
+    let repeating = push::run(Arc::clone(&app.pushes), stop.clone());
+    let housekeeping = tokio::spawn(async { tokio::join!(maintenance, shortening, repeating) });
     let scrubbing =
         tokio::spawn(maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), scrub, stop.clone()));
     let notifying = tokio::spawn(app.alertmanager.clone().run(stop.clone()));
@@ -210,6 +212,7 @@ async fn start(
     let read_budget = http::ReadBudget::new(settings.query.bytes_in_flight_max);
     Ok(Arc::new(App {
         notifications: Arc::new(Notifications::new(settings.web.notification_subscribers)),
+        pushes: push::Gateway::new(Arc::clone(&node), Arc::clone(&writer), &settings),
         settings,
         layers,
         forwarder: Arc::new(Forwarder::new(Arc::clone(&node), Arc::clone(&scraper), Arc::clone(&metrics))),

@@ -10,7 +10,9 @@ mod value;
 mod by_selector;
 mod alertmanager;
 mod bulk_read;
+mod log;
 mod otlp;
+mod push;
 mod scraping;
 mod security;
 mod rules;
@@ -22,13 +24,13 @@ pub use bulk_read::BulkReadSettings;
 pub use by_selector::BySelector;
 pub use features::Features;
 pub use layers::{Layers, Origin};
+pub use log::LogSettings;
 pub use manual::{DEFAULT_FILE, Manual};
+pub use push::PushSettings;
 pub use rules::{AlertmanagerAddress, RuleSettings};
 pub use scraping::ScrapeSettings;
 pub use security::AuthSettings;
-pub use settings::{
-    AdminAccess, Consistency, IngestSettings, Join, LogSettings, Peer, QuerySettings, SeriesLimitSettings, Settings, WebSettings,
-};
+pub use settings::{AdminAccess, Consistency, IngestSettings, Join, Peer, QuerySettings, SeriesLimitSettings, Settings, WebSettings};
 pub use storage::{ScrubSettings, SpaceSettings};
 
 /// A setting that cannot be used, with the remedy in its text.

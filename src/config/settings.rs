@@ -14,7 +14,9 @@ use super::bulk_read::BulkReadSettings;
 use super::by_selector::{BySelector, by_selector};
 use super::features::Features;
 use super::layers::Layers;
+use super::log::{LogSettings, read_log};
 use super::otlp;
+use super::push::PushSettings;
 use super::rules::RuleSettings;
 use super::scraping::ScrapeSettings;
 use super::security::{AuthSettings, TlsSettings};
@@ -180,6 +182,8 @@ pub struct WebSettings {
     pub hosts: Vec<String>,
     /// Whose header `X-Forwarded-For` is believed.
     pub trusted_proxies: Vec<IpNet>,
+    /// What other systems' paths and headers may call the one tenant. `*` is any.
+    pub tenant: Vec<String>,
     /// Empty, or a path that everything answers below too.
     pub route_prefix: String,
     /// Without a slash at its end. None: the node's own address.
@@ -190,12 +194,6 @@ pub struct WebSettings {
     /// Resolved: never zero.
     pub threads: usize,
     pub shutdown_timeout: Duration,
-}
-
-#[derive(Clone, Debug)]
-pub struct LogSettings {
-    pub level: String,
-    pub json: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -215,6 +213,7 @@ pub struct Settings {
     pub ingest: IngestSettings,
     pub otlp: OtlpSettings,
     pub influx: InfluxSettings,
+    pub push: PushSettings,
     pub query: QuerySettings,
     pub bulk_read: BulkReadSettings,
     pub rules: RuleSettings,
@@ -252,6 +251,7 @@ impl Settings {
             ingest: read_ingest(layers)?,
             otlp: otlp::read(layers)?,
             influx: read_influx(layers)?,
+            push: PushSettings::read(layers)?,
             query: read_query(layers)?,
             bulk_read: BulkReadSettings::read(layers)?,
             rules: RuleSettings::read(layers)?,
@@ -413,6 +413,7 @@ fn read_web(layers: &Layers) -> Result<WebSettings, ConfigError> {
         hosts: layers.read("web.hosts", |text| value::list(text, value::host_name))?,
         trusted_proxies: layers.read("web.trusted_proxies", |text| value::list(text, value::network))?,
         external_url: layers.read("web.external_url", value::optional_url)?,
+        tenant: layers.read("web.tenant", |text| value::list(text, |name| Ok(name.to_string())))?,
         route_prefix: layers.read("web.route_prefix", |text| {
             let is_path = text.starts_with('/') && !text.ends_with('/') && !text.contains(['{', '}', '?', '#', ' ']);
             if text.is_empty() || is_path { Ok(text.to_string()) } else { Err("write a path such as /tern".to_string()) }
@@ -421,20 +422,6 @@ fn read_web(layers: &Layers) -> Result<WebSettings, ConfigError> {
         notification_subscribers: layers.read("web.notification_subscribers", value::count)?,
         threads: if threads == 0 { cores() } else { threads },
         shutdown_timeout: layers.read("web.shutdown_timeout", value::duration)?,
-    })
-}
-
-fn read_log(layers: &Layers) -> Result<LogSettings, ConfigError> {
-    Ok(LogSettings {
-        level: layers.read("log.level", |text| {
-            tracing_subscriber::EnvFilter::try_new(text).map_err(|error| format!("{error}; write error, warn or info"))?;
-            Ok(text.to_string())
-        })?,
-        json: layers.read("log.format", |text| match text {
-            "text" => Ok(false),
-            "json" => Ok(true),
-            _ => Err("write text or json".to_string()),
-        })?,
     })
 }
 

@@ -19,6 +19,7 @@ use crate::http::admission::{Lane, admit};
 use crate::http::cors::{self, allow_origins};
 use crate::http::failure::{Failure, Kind};
 use crate::http::observe::observe;
+use crate::http::other_systems;
 
 /// Routes that are not served yet.
 pub type Routes = Router<Arc<App>>;
@@ -64,12 +65,15 @@ impl Gate {
     }
 
     pub fn finish(self) -> Router {
-        self.routes
+        let routes = self
+            .routes
             .fallback(not_found)
             .method_not_allowed_fallback(method_not_allowed)
             .layer(from_fn_with_state(Arc::clone(&self.app), answer_options))
             .layer(from_fn_with_state(Arc::clone(&self.app), observe))
-            .with_state(self.app)
+            .with_state(Arc::clone(&self.app));
+        // A layer runs after its own router has chosen a route, so this one needs a router in front.
+        Router::new().fallback_service(routes).layer(from_fn_with_state(self.app, other_systems::rewrite))
     }
 }
 
@@ -102,7 +106,9 @@ async fn answer_options(State(app): State<Arc<App>>, request: Request, next: Nex
 }
 
 async fn not_found(request: Request) -> Response {
-    Failure::new(Kind::NotFound, format!("no such path: {:.200}", request.uri().path())).into_response()
+    let path = request.uri().path();
+    let advice = other_systems::advice(path).map_or(String::new(), |advice| format!("; {advice}"));
+    Failure::new(Kind::NotFound, format!("no such path: {path:.200}{advice}")).into_response()
 }
 
 async fn method_not_allowed() -> Response {

@@ -1,6 +1,6 @@
 //! HTTP: the native API, the Prometheus API, and the node's own pages. The only place that knows axum.
 //!
-//! A request walks: `transport::listener` → `observe` (id, metrics, panics) → `gate` (`access`, `admission`) → one handler file → `ingest` or
+//! A request walks: `transport::listener` → `other_systems` → `observe` (id, metrics, panics) → `gate` (`access`, `admission`) → one handler file → `ingest` or
 //! `query` → `transport::answer`. Handlers translate; they decide nothing about data.
 //!
 //! Modules stand bottom-up: each imports only those above it (and [`App`]).
@@ -15,6 +15,7 @@ mod cors;
 mod hosts;
 mod access;
 mod observe;
+mod other_systems;
 mod prometheus;
 pub mod native;
 mod rules;
@@ -44,6 +45,7 @@ use crate::config::{Layers, Settings};
 use crate::ingest::writer::Writer;
 use crate::notifications::Notifications;
 use crate::notifier::Notifier;
+use crate::push::Gateway;
 use crate::query::runner::Runner;
 use crate::remote_write::Forwarder;
 use crate::rules::RuleDriver;
@@ -59,6 +61,7 @@ pub struct App {
     pub engine: Arc<Engine>,
     pub log_db: Arc<LogDb>,
     pub writer: Arc<Writer>,
+    pub pushes: Arc<Gateway>,
     pub queries: Arc<Runner>,
     /// Bounds how many requests run at once.
     pub lanes: Lanes,

@@ -15,7 +15,7 @@ use super::prometheus::{
 };
 use super::rules::{list as rule_list, native as native_rules, ruler};
 use super::victoria::{export, status_queries};
-use super::write::{import, influx, native, otlp, remote_write, text};
+use super::write::{import, influx, native, otlp, push, remote_write, text};
 use crate::auth::Role;
 use crate::http::App;
 use crate::http::access::Need;
@@ -67,7 +67,9 @@ fn writes() -> Routes {
     Router::new()
         .route("/ingest/metrics", post(native::metrics))
         .route("/api/v1/import/prometheus", post(text::prometheus))
-        .route("/api/v1/import/prometheus/{*path}", post(text::pushed).put(text::pushed))
+        .route("/api/v1/import/prometheus/{*path}", post(push::change).put(push::change).delete(push::change))
+        .route("/metrics/job/{*path}", post(push::change).put(push::change).delete(push::change))
+        .route("/metrics/job@base64/{*path}", post(push::change).put(push::change).delete(push::change))
         .route("/api/v1/write", post(remote_write::handle))
         // Prometheus', Mimir's and VictoriaMetrics' addresses.
         .route("/api/v1/otlp/v1/metrics", post(otlp::metrics))
@@ -145,9 +147,6 @@ fn rule_configuration() -> Routes {
         .route("/config/v1/rules", get(ruler::all))
         .route("/config/v1/rules/{namespace}", get(ruler::namespace))
         .route("/config/v1/rules/{namespace}/{group}", get(ruler::group))
-        .route("/prometheus/config/v1/rules", get(ruler::all))
-        .route("/prometheus/config/v1/rules/{namespace}", get(ruler::namespace))
-        .route("/prometheus/config/v1/rules/{namespace}/{group}", get(ruler::group))
         // Cortex' addresses.
         .route("/api/v1/rules/{namespace}", get(ruler::namespace))
         .route("/api/v1/rules/{namespace}/{group}", get(ruler::group))
@@ -159,8 +158,6 @@ fn rule_changes() -> Routes {
         .route("/alerts/rules/{id}", put(native_rules::replace).delete(native_rules::delete))
         .route("/config/v1/rules/{namespace}", post(ruler::put).delete(ruler::delete_namespace))
         .route("/config/v1/rules/{namespace}/{group}", delete(ruler::delete_group))
-        .route("/prometheus/config/v1/rules/{namespace}", post(ruler::put).delete(ruler::delete_namespace))
-        .route("/prometheus/config/v1/rules/{namespace}/{group}", delete(ruler::delete_group))
         .route("/api/v1/rules/{namespace}", post(ruler::put).delete(ruler::delete_namespace))
         .route("/api/v1/rules/{namespace}/{group}", delete(ruler::delete_group))
 }

@@ -13,5 +13,5 @@ pub mod refusals;
 pub mod shard_encoder;
 pub mod router;
 pub mod write_report;
-mod stage;
+pub mod stage;
 pub mod writer;

@@ -124,7 +124,7 @@ async fn imported_pages_bring_metadata_and_exemplars() -> TestResult {
          page_seconds_bucket{{le=\"+Inf\"}} 3 {at} # {{}} 7\n# EOF\n"
     );
     let headers = [("content-type", "application/openmetrics-text; version=1.0.0")];
-    expect_status(&cluster.client(2).post(&format!("{import}/metrics/job/batch"), &headers, open).await?, 204);
+    expect_status(&cluster.client(2).post(&format!("{import}/metrics/job/batch"), &headers, open).await?, 200);
     let expected = json!({
         "page_seconds": [{"type": "histogram", "help": "Latency.", "unit": "seconds"}],
         "pages_total": [{"type": "counter", "help": "Orders.", "unit": ""}],

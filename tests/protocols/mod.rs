@@ -8,3 +8,5 @@ mod federation;
 mod transfer;
 mod exemplars_and_metadata;
 mod ha_pairs;
+mod push_gateway;
+mod other_systems;

@@ -113,7 +113,7 @@ async fn a_push_gateways_path_labels_what_is_pushed() -> TestResult {
     let text = format!("pushed{{job=\"own\",a=\"\\\"\"}} 5\npushed_at 6 {}\n", (at - 5) * 1000);
     let base = "/api/v1/import/prometheus/metrics/job@base64/YS9i/instance/x%2Fy";
     let answer = client.post(&format!("{base}?timestamp={}&extra_label=team=t", at * 1000), &[], text).await?;
-    expect_status(&answer, 204);
+    expect_status(&answer, 200);
     let labels = "job=\"a/b\",instance=\"x/y\",team=\"t\"";
     assert_eq!(client.number(&format!("timestamp(pushed{{a=\"\\\"\",{labels}}})"), at as f64).await?, Some(at as f64));
     assert_eq!(client.number(&format!("timestamp(pushed_at{{{labels}}})"), at as f64).await?, Some((at - 5) as f64));

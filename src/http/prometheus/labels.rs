@@ -144,7 +144,7 @@ const CODE_DIGITS_MAX: usize = 6;
 
 /// `U__http_2e_status` → `http.status`: how clients put names beyond the classic alphabet into a path. `None` when the
 /// name is not escaped, or not correctly, and stands for itself.
-fn unescape_name(escaped: &str) -> Option<String> {
+pub fn unescape_name(escaped: &str) -> Option<String> {
     let mut rest = escaped.strip_prefix("U__")?;
     let mut name = String::with_capacity(rest.len());
     while let Some(at) = rest.find('_') {

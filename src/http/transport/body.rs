@@ -112,6 +112,11 @@ impl Upload {
         }
     }
 
+    /// Lets a body that was read be read once more. It then counts twice.
+    pub fn put_back(&mut self, body: Bytes) {
+        self.pieces = Body::from(body).into_data_stream();
+    }
+
     /// The next piece of a body of any length; `None` behind the last. The caller says what it keeps of them, with [`Upload::hold`].
     pub async fn next_piece(&mut self) -> Result<Option<Bytes>, BodyError> {
         let piece = tokio::time::timeout(self.timeout, self.pieces.next()).await.map_err(|_| BodyError::Timeout(self.timeout))?;

@@ -11,6 +11,6 @@ pub fn extra_labels(params: &Params) -> Result<Labels, NativeFailure> {
     params.all("extra_label").map(|text| extra_label(text).map_err(refused_address)).collect()
 }
 
-pub fn refused_address(problem: AddressProblem) -> NativeFailure {
-    NativeFailure::bad_request(problem.to_string(), "e.g. ?extra_label=region=eu, or …/prometheus/metrics/job/batch/instance/a")
+fn refused_address(problem: AddressProblem) -> NativeFailure {
+    NativeFailure::bad_request(problem.to_string(), "e.g. ?extra_label=region=eu")
 }

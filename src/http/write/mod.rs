@@ -7,6 +7,7 @@ mod request;
 mod extra_labels;
 pub mod native;
 pub mod text;
+pub mod push;
 pub mod import;
 pub mod remote_write;
 pub mod influx;

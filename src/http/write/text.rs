@@ -1,10 +1,9 @@
-//! `POST /api/v1/import/prometheus`: the text format, read as one request. With a push gateway's path its labels are added.
+//! `POST /api/v1/import/prometheus`: the text format, read as one request.
 
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
-use formats::url_labels::grouping_labels;
 use scraping::exposition::protocol::format_of_answer;
 use scraping::exposition::{Format, ScrapeProtocol};
 
@@ -13,13 +12,11 @@ use crate::http::App;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
-use crate::http::write::extra_labels::{Labels, extra_labels, refused_address};
+use crate::http::write::extra_labels::{Labels, extra_labels};
 use crate::http::write::request::{WHOLE, content_encoding, write};
 use crate::ingest::text_import;
 
 const HINT: &str = "send lines of the Prometheus text format: http_requests{service=\"auth\"} 1 1700000000000";
-
-const PUSH_PREFIX: &str = "/api/v1/import/prometheus/";
 
 /// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics by its content type.
 pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, NativeFailure> {
@@ -28,20 +25,14 @@ pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Ur
     write_text(&app, &headers, body, &params, labels).await
 }
 
-/// `POST`, `PUT /api/v1/import/prometheus/metrics/job/JOB/…`: as a push gateway takes it. The path's labels win.
-pub async fn pushed(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<StatusCode, NativeFailure> {
-    // The path as it was sent: an encoded slash belongs to a value.
-    let path = uri.path().strip_prefix(PUSH_PREFIX).unwrap_or("").trim_end_matches('/');
-    let decoded = path.split('/').map(|part| percent_encoding::percent_decode_str(part).decode_utf8().map(|part| part.into_owned()));
-    let parts: Vec<String> = decoded.collect::<Result<_, _>>().map_err(|error| NativeFailure::bad_request(error.to_string(), HINT))?;
-    let mut labels = grouping_labels(&parts).map_err(refused_address)?;
-    let params = Params::from_query(uri.query().unwrap_or(""));
-    let extra = extra_labels(&params)?;
-    labels.extend(extra.into_iter().filter(|(name, _)| labels.iter().all(|(given, _)| given != name)).collect::<Labels>());
-    write_text(&app, &headers, body, &params, labels).await
-}
-
-async fn write_text(app: &App, headers: &HeaderMap, body: Upload, params: &Params, labels: Labels) -> Result<StatusCode, NativeFailure> {
+/// Imports a body once; every series of it gets `labels`.
+pub async fn write_text(
+    app: &App,
+    headers: &HeaderMap,
+    body: Upload,
+    params: &Params,
+    labels: Labels,
+) -> Result<StatusCode, NativeFailure> {
     let now_ms = match params.get("timestamp") {
         Some(text) => text.parse().map_err(|_| NativeFailure::bad_request(format!("timestamp {text:?} is not milliseconds"), HINT))?,
         None => clock::now_ms(),

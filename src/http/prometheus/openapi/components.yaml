@@ -62,6 +62,7 @@ components:
       in: query
       description: Milliseconds, for samples that say none.
       schema: {type: integer}
+    pushExpire: {name: expire, in: query, description: How long the group stays after this push; 0 is until it is deleted., schema: {type: string}}
     pushPath:
       name: path
       in: path

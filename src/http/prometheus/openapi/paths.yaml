@@ -801,27 +801,39 @@ paths:
     post:
       tags: [write]
       operationId: import-pushed
-      summary: The same at the addresses of a push gateway
+      summary: Replaces the pushed metrics of the same names in a group, as a Pushgateway does; also at /metrics/job/…
       parameters:
         - {$ref: '#/components/parameters/pushPath'}
+        - {$ref: '#/components/parameters/pushExpire'}
         - {$ref: '#/components/parameters/importTimestamp'}
         - {$ref: '#/components/parameters/extraLabel'}
       requestBody: {$ref: '#/components/requestBodies/Exposition'}
       responses:
-        '204': {description: Written.}
-        default: {$ref: '#/components/responses/NativeError'}
+        '200': {description: Written.}
+        default: {$ref: '#/components/responses/PlainError'}
     put:
       tags: [write]
       operationId: import-pushed-put
-      summary: The same
+      summary: Replaces all metrics of a group
       parameters:
         - {$ref: '#/components/parameters/pushPath'}
+        - {$ref: '#/components/parameters/pushExpire'}
         - {$ref: '#/components/parameters/importTimestamp'}
         - {$ref: '#/components/parameters/extraLabel'}
       requestBody: {$ref: '#/components/requestBodies/Exposition'}
       responses:
-        '204': {description: Written.}
-        default: {$ref: '#/components/responses/NativeError'}
+        '200': {description: Written.}
+        default: {$ref: '#/components/responses/PlainError'}
+    delete:
+      tags: [write]
+      operationId: import-pushed-delete
+      summary: Deletes a group
+      parameters:
+        - {$ref: '#/components/parameters/pushPath'}
+        - {$ref: '#/components/parameters/extraLabel'}
+      responses:
+        '202': {description: Its series have ended.}
+        default: {$ref: '#/components/responses/PlainError'}
   /read:
     post:
       tags: [read]

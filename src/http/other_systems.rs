@@ -1,0 +1,179 @@
+//! The paths of systems that Tern replaces: a VictoriaMetrics cluster, Mimir and Cortex.
+//!
+//! [`rewrite`] turns them into Tern's own before a request is routed, so they have the role, lane and limits of the real route. Each prefix
+//! leads only to the calls that it has in its own system: a proxy that lets readers through to `/select/` has not let them write or administer.
+//! Those systems have tenants. Tern is one (`web.tenant`), and refuses the others rather than mixing their series.
+//!
+//! Sources: <https://docs.victoriametrics.com/victoriametrics/cluster-victoriametrics/#url-format>,
+//! <https://grafana.com/docs/mimir/latest/references/http-api/>, <https://cortexmetrics.io/docs/api/>.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode, Uri, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+use crate::http::App;
+use crate::http::failure::plain::PlainFailure;
+
+/// Mimir's and Cortex' header.
+const TENANT_HEADER: &str = "x-scope-orgid";
+const WRITE: &str = "/api/v1/write";
+const RULER: &str = "/config/v1/rules";
+
+/// Each of these stands for itself and for the paths below it.
+const READS: [&str; 19] = [
+    "/api/v1/query",
+    "/api/v1/query_range",
+    "/api/v1/query_exemplars",
+    "/api/v1/format_query",
+    "/api/v1/parse_query",
+    "/api/v1/labels",
+    "/api/v1/label",
+    "/api/v1/series",
+    "/api/v1/search",
+    "/api/v1/metadata",
+    "/api/v1/read",
+    "/api/v1/export",
+    "/api/v1/alerts",
+    "/api/v1/status/buildinfo",
+    "/api/v1/status/tsdb",
+    "/api/v1/status/active_queries",
+    "/api/v1/status/top_queries",
+    "/api/v1/status/metric_names_stats",
+    "/federate",
+];
+const WRITES: [&str; 2] = [WRITE, "/api/v1/import"];
+/// Paths of Mimir and Cortex that Tern has as its own. The tenant counts there too.
+const OWN_WITH_TENANT: [&str; 3] = ["/otlp", "/alertmanager", "/api/v1/rules"];
+
+const SEND_OTHERWISE: &str =
+    "Tern does not read this protocol; send remote write to /api/v1/write, OTLP to /otlp/v1/metrics or InfluxDB lines to /write";
+const NO_LOGS_OR_TRACES: &str = "Tern stores metrics only; turn the export of logs and traces off, or send them elsewhere";
+const PAGE: &str = "the web page is at /ui/";
+const CLUSTER: &str = "use /api/v1/status/cluster, or tern admin status";
+
+/// What to use instead of paths that are not served. Each stands for the paths below it too, also behind the prefixes above.
+const ADVICE: [(&[&str], &str); 17] = [
+    (
+        &["/api/v1/receive", "/receive", "/api/v1/prom/write", "/api/v1/push", "/push", "/api/prom/push"],
+        "send remote write to /api/v1/write",
+    ),
+    (&["/api/v1/import/native", "/api/v1/export/native"], "use JSON lines: /api/v1/export and /api/v1/import"),
+    (&["/api/v3/write_lp"], "send InfluxDB lines to /api/v2/write or /write"),
+    (&["/api/put", "/opentsdb", "/datadog", "/newrelic", "/zabbixconnector", "/api/v1/json/write"], SEND_OTHERWISE),
+    (&["/v1/logs", "/v1/traces", "/otlp/v1/logs", "/otlp/v1/traces", "/opentelemetry/v1/logs", "/loki"], NO_LOGS_OR_TRACES),
+    (&["/graphite", "/render", "/metrics/find", "/tags"], "Tern answers PromQL, at /api/v1/query and /api/v1/query_range"),
+    (
+        &["/api/v1/metrics", "/api/v1/admin/wipe"],
+        "the query push_time_seconds lists pushed groups, and DELETE /metrics/job/JOB/… deletes one",
+    ),
+    (&["/metrics"], "push to /metrics/job/JOB, followed by any number of /NAME/VALUE"),
+    (&["/api/v1/admin/tsdb/delete_series"], "use /api/v1/admin/tsdb/delete_series, without a prefix"),
+    (&["/snapshot"], "use POST /api/v1/admin/tsdb/snapshot, or tern backup"),
+    (&["/api/v1/cardinality", "/api/v1/user_stats"], "use /api/v1/status/tsdb"),
+    (&["/vmui", "/vmalert", "/targets", "/alerts", "/rules", "/status", "/service-discovery", "/flags"], PAGE),
+    (&["/ready"], "use /-/ready"),
+    (&["/healthz"], "use /-/healthy"),
+    (&["/ring", "/memberlist", "/services", "/ingester", "/distributor", "/admin/tenants"], CLUSTER),
+    (&["/ruler"], "rules are listed at /api/v1/rules and changed at /config/v1/rules"),
+    (&["/api/v1/silences", "/api/v1/silence"], "use the alert manager's API v2: /api/v2/silences"),
+];
+
+/// Runs before routing. The query string stays as it is, and with it a proxy's `extra_label` and `extra_filters[]`.
+pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
+    let path = request.uri().path();
+    let own = own_path(request.method(), path);
+    if own.is_none() && !is_below_any(path, &OWN_WITH_TENANT) {
+        return next.run(request).await;
+    }
+    let in_headers = request.headers().get_all(TENANT_HEADER).iter().map(|value| value.to_str().unwrap_or("?"));
+    let mut tenants = split_tenant(path).map(|(_, tenant, _)| tenant).into_iter().chain(in_headers);
+    if let Some(other) = tenants.find(|tenant| !is_served(tenant, &app.settings.web.tenant)) {
+        return refuse(other, &app.settings.web.tenant);
+    }
+    let query = request.uri().query().map_or(String::new(), |query| format!("?{query}"));
+    if let Some(target) = own.and_then(|own| format!("{own}{query}").parse().ok()) {
+        // HTTP/2 has the host in the address.
+        let mut parts = request.uri().clone().into_parts();
+        parts.path_and_query = Some(target);
+        if let Ok(uri) = Uri::from_parts(parts) {
+            *request.uri_mut() = uri;
+        }
+    }
+    next.run(request).await
+}
+
+/// What to use here instead of a path that is not found.
+pub fn advice(path: &str) -> Option<&'static str> {
+    let rest = split_tenant(path).map_or(path, |(_, _, rest)| rest);
+    let rest = below(rest, "/prometheus").or_else(|| below(rest, "/api/prom")).unwrap_or(rest);
+    let known = ADVICE.iter().find(|(paths, _)| is_below_any(rest, paths)).map(|(_, advice)| *advice);
+    let prefixed = "below this prefix Tern serves only some calls; try the path without it, as listed in /api/v1/openapi.yaml";
+    known.or((rest != path).then_some(prefixed))
+}
+
+/// Tern's path for one of another system.
+fn own_path(method: &Method, path: &str) -> Option<String> {
+    let is_read = |path: &str| is_below_any(path, &READS) || path == "/api/v1/rules";
+    let own = match split_tenant(path) {
+        Some(("insert", _, rest)) => match rest {
+            "" | "/" | "/prometheus" | "/prometheus/" | "/prometheus/api/v1/push" => WRITE,
+            "/opentelemetry/api/v1/push" => "/opentelemetry/v1/metrics",
+            _ if is_below_any(rest, &["/influx", "/opentelemetry"]) => rest,
+            _ => below(rest, "/prometheus").filter(|rest| is_below_any(rest, &WRITES))?,
+        },
+        // Grafana looks for the ruler below the address of its data source.
+        Some(("select", _, rest)) => {
+            below(rest, "/prometheus").filter(|rest| is_read(rest) || (method.is_safe() && below(rest, RULER).is_some()))?
+        }
+        Some(_) => return None,
+        None => match path {
+            "/api/v1/push" | "/api/prom/push" | "/prometheus/api/v1/push" => WRITE,
+            "/api/v1/push/influx/write" => "/influx/write",
+            _ => match (below(path, "/api/prom/rules"), below(path, "/api/prom")) {
+                (Some(rest), _) => return Some(format!("{RULER}{rest}")),
+                (None, Some(rest)) => Some(rest).filter(|rest| is_read(rest))?,
+                // Mimir's reads and ruler, and the writes of a VictoriaMetrics that runs alone.
+                (None, None) => below(path, "/prometheus")
+                    .filter(|rest| is_read(rest) || is_below_any(rest, &[RULER]) || is_below_any(rest, &WRITES))?,
+            },
+        },
+    };
+    Some(own.to_owned())
+}
+
+/// `/insert/0/influx/write` is `insert`, `0` and `/influx/write`.
+fn split_tenant(path: &str) -> Option<(&str, &str, &str)> {
+    let (service, rest) =
+        path.strip_prefix('/')?.split_once('/').filter(|(service, _)| ["insert", "select", "delete"].contains(service))?;
+    let (tenant, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    Some((service, tenant, rest))
+}
+
+/// What follows `start` in a path, if `start` is whole segments of it.
+fn below<'a>(path: &'a str, start: &str) -> Option<&'a str> {
+    path.strip_prefix(start).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn is_below_any(path: &str, starts: &[&str]) -> bool {
+    starts.iter().any(|start| below(path, start).is_some())
+}
+
+/// VictoriaMetrics' `ACCOUNT:0` is `ACCOUNT`.
+fn is_served(tenant: &str, names: &[String]) -> bool {
+    let short = |name: &str| name.strip_suffix(":0").unwrap_or(name).to_owned();
+    tenant.is_empty() || names.iter().any(|name| name == "*" || short(name) == short(tenant))
+}
+
+/// 403, at which vmagent keeps its samples; at 400 it drops them.
+fn refuse(tenant: &str, names: &[String]) -> Response {
+    let text = format!(
+        "tenant \"{tenant:.100}\" is not served: a Tern cluster is one tenant, called {} (web.tenant). Use that name, or add this one to the \
+         setting; all names there share the same series. To keep tenants apart, give each a label (extra_label) or a cluster",
+        names.join(" or ")
+    );
+    // What is left of the body would be taken for the next request.
+    ([(header::CONNECTION, "close")], PlainFailure::new(StatusCode::FORBIDDEN, text)).into_response()
+}

@@ -1,0 +1,197 @@
+//! The body of a push, read by the reader that scrapes use.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
+use formats::columns::{RefusedSeries, SampleColumns};
+use formats::compression;
+use scraping::exposition::{Exemplar, Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, read};
+use scraping::labels::{Labels, METRIC_NAME};
+use storage::{Metadata, MetricType};
+
+use super::failure::PushFailure;
+use super::group::{GROUP_BYTES_MAX, Grouping, Series, SeriesKey, too_large};
+use crate::ingest::budget::Reservation;
+
+/// How many times its size a group takes in memory while it is changed: parsed, merged, packed and staged.
+pub const MEMORY_FACTOR: usize = 6;
+/// A histogram that is pushed in both forms is kept in both.
+const HISTOGRAMS: HistogramOptions = HistogramOptions { native: true, classic_too: true, classic_to_custom_buckets: false };
+
+/// A body as it was sent.
+#[derive(Clone)]
+pub struct Body {
+    pub bytes: Bytes,
+    /// The header `Content-Encoding`; empty without one.
+    pub encoding: String,
+    pub format: Format,
+    /// Whether a sample with a timestamp makes it [`PushFailure::IsImport`]. Otherwise that sample is refused.
+    pub may_be_import: bool,
+}
+
+/// What a body holds.
+#[derive(Debug, Default)]
+pub struct Pushed {
+    pub series: BTreeMap<SeriesKey, Series>,
+    /// These two are written with the push and not kept.
+    pub exemplars: HashMap<SeriesKey, Vec<Exemplar>>,
+    pub metadata: Vec<Metadata>,
+    /// Of all series, refused ones too, by [`Series::bytes`].
+    pub bytes: usize,
+    /// Samples that are left out, and why the first one is.
+    pub refused: usize,
+    pub failure: Option<PushFailure>,
+}
+
+impl Pushed {
+    /// A push of which nothing is taken.
+    pub fn failed(samples: usize, failure: PushFailure) -> Pushed {
+        Pushed { refused: samples, failure: Some(failure), ..Pushed::default() }
+    }
+
+    /// The same for this one.
+    pub fn refused_whole(&self, failure: PushFailure) -> Pushed {
+        Pushed::failed(self.series.len() + self.refused, failure)
+    }
+
+    /// Tells the writer of the samples that are left out.
+    pub fn stage_refusal(&self, columns: &mut SampleColumns) {
+        if let Some(failure) = self.failure.as_ref().filter(|_| self.refused > 0) {
+            columns.refuse(RefusedSeries { position: 0, samples: self.refused, histograms: 0, reason: failure.to_string() });
+        }
+    }
+}
+
+impl Body {
+    /// Reads it, and counts the memory before it takes it. A fault of the body is part of the result, for the group records it. Errs only
+    /// with [`PushFailure::Unavailable`] and [`PushFailure::IsImport`].
+    pub fn read(self, grouping: &Grouping, decompressed_bytes_max: usize, memory: &mut Reservation) -> Result<Pushed, PushFailure> {
+        let mut reader =
+            Reader { grouping, may_be_import: self.may_be_import, memory, met: Vec::new(), pushed: Pushed::default(), stop: None };
+        match self.read_into(&mut reader, decompressed_bytes_max) {
+            Ok(()) => Ok(reader.pushed),
+            Err(failure @ (PushFailure::Unavailable(_) | PushFailure::IsImport)) => Err(failure),
+            // How many samples stand behind the fault is not known.
+            Err(failure) => Ok(Pushed::failed(reader.pushed.series.len() + reader.pushed.refused + 1, failure)),
+        }
+    }
+
+    fn read_into(self, reader: &mut Reader<'_>, decompressed_bytes_max: usize) -> Result<(), PushFailure> {
+        // A Pushgateway means the framed format by "snappy"; remote write means the block format.
+        let is_framed = self.encoding.eq_ignore_ascii_case("snappy") && self.bytes.starts_with(compression::SNAPPY_FRAME);
+        let encoding = if is_framed { "x-snappy-framed" } else { &self.encoding };
+        let reserve = |bytes| reader.memory.grow(bytes).map_err(PushFailure::from);
+        let plain = compression::decompress_counted(encoding, self.bytes.clone(), decompressed_bytes_max, reserve)?;
+        let result = read(self.format, &plain, HISTOGRAMS, &mut SeriesMemory::new(0), reader);
+        result.map_err(|error| reader.stop.take().unwrap_or_else(|| PushFailure::Invalid(error.to_string())))
+    }
+}
+
+struct Reader<'a> {
+    grouping: &'a Grouping,
+    may_be_import: bool,
+    memory: &'a mut Reservation,
+    /// Key and metric name of each series of the body, or what is wrong with its labels.
+    met: Vec<Result<(SeriesKey, String), String>>,
+    pushed: Pushed,
+    /// Why the reading was ended from here.
+    stop: Option<PushFailure>,
+}
+
+impl Reader<'_> {
+    fn end(&mut self, failure: PushFailure) -> Result<(), String> {
+        Err(self.stop.insert(failure).to_string())
+    }
+
+    fn count(&mut self, bytes: usize) -> Result<(), String> {
+        self.pushed.bytes += bytes;
+        if self.pushed.bytes > GROUP_BYTES_MAX {
+            return self.end(too_large());
+        }
+        self.memory.grow(MEMORY_FACTOR * bytes).or_else(|error| self.end(error.into()))
+    }
+
+    fn take(&mut self, place: usize, sample: &Sample<'_>, mut series: Series) -> Result<(), String> {
+        let (key, name) = self.met[place].as_ref().map_err(String::clone)?;
+        if let Some(timestamp_ms) = sample.timestamp_ms {
+            let cure = "leave it out, or send such samples to /api/v1/import/prometheus";
+            return Err(format!("pushed metrics must not have timestamps, and {} has {timestamp_ms}: {cure}", shown(key)));
+        }
+        if self.pushed.series.contains_key(key) {
+            return Err(format!("{} is pushed twice; the labels of the path replace those of the body", shown(key)));
+        }
+        if !sample.exemplars.is_empty() {
+            self.pushed.exemplars.insert(key.clone(), sample.exemplars.to_vec());
+        }
+        series.family.clone_from(name);
+        self.pushed.series.insert(key.clone(), series);
+        Ok(())
+    }
+}
+
+impl Sink for Reader<'_> {
+    /// A place in `met`.
+    type Handle = usize;
+
+    fn meet(&mut self, labels: &Labels) -> Result<usize, String> {
+        let name = labels.get(METRIC_NAME);
+        let met =
+            self.grouping.key_of(labels.iter()).map(|key| (key, name.to_owned())).map_err(|problem| format!("{name:.200}: {problem}"));
+        self.count(met.as_ref().map_or_else(String::len, |(key, name)| key.len() + name.len()))?;
+        self.met.push(met);
+        Ok(self.met.len() - 1)
+    }
+
+    fn sample(&mut self, place: usize, sample: &Sample<'_>) -> Result<(), String> {
+        if self.may_be_import && sample.timestamp_ms.is_some() {
+            return self.end(PushFailure::IsImport);
+        }
+        let series = match sample.value {
+            Value::Float(value) => Series { bits: value.to_bits(), ..Series::default() },
+            Value::Histogram(histogram) => Series { histogram: histogram.encoded(), ..Series::default() },
+        };
+        let exemplar_bytes: usize = sample.exemplars.iter().map(|exemplar| size_of::<Exemplar>() + exemplar.labels.bytes()).sum();
+        self.count(series.bytes(&[]) + exemplar_bytes)?;
+        if let Err(reason) = self.take(place, sample, series) {
+            self.pushed.refused += 1;
+            self.pushed.failure.get_or_insert(PushFailure::Invalid(reason));
+        }
+        Ok(())
+    }
+
+    /// Comes last, so now the series learn their families.
+    fn metadata(&mut self, families: Option<Vec<Metadata>>) {
+        let mut families = families.unwrap_or_default();
+        let types: HashMap<&str, MetricType> = families.iter().map(|family| (family.metric.as_str(), family.metric_type)).collect();
+        for series in self.pushed.series.values_mut() {
+            let length = family_of(&series.family, &types).len();
+            series.family.truncate(length);
+        }
+        families.retain(|family| family.metric_type != MetricType::Unknown || !family.help.is_empty() || !family.unit.is_empty());
+        self.pushed.metadata = families;
+    }
+}
+
+/// The family of a metric name: `h` for `h_bucket` where `h` is declared a histogram, else the name itself. The total of a counter is a family
+/// of its own, as in the text format and protobuf.
+fn family_of<'a>(name: &'a str, types: &HashMap<&str, MetricType>) -> &'a str {
+    let Some((family, suffix)) = name.rsplit_once('_').filter(|_| !types.contains_key(name)) else { return name };
+    match (types.get(family), suffix) {
+        (Some(MetricType::Histogram | MetricType::GaugeHistogram), "bucket" | "sum" | "count" | "gsum" | "gcount")
+        | (Some(MetricType::Summary), "sum" | "count")
+            if !family.is_empty() =>
+        {
+            family
+        }
+        _ => name,
+    }
+}
+
+/// `name{a="b"}`, shortened.
+fn shown(key: &[u8]) -> String {
+    let mut pairs = Vec::new();
+    let _ = formats::label_forms::pair_labels(key, &mut pairs);
+    let name = pairs.iter().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value);
+    let others: Vec<_> = pairs.iter().filter(|(name, _)| *name != METRIC_NAME).map(|(name, value)| format!("{name}={value:?}")).collect();
+    format!("{name:.200}{{{:.500}}}", others.join(","))
+}

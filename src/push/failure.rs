@@ -1,0 +1,48 @@
+//! Why a push is not acknowledged.
+
+use formats::decode_error::DecodeError;
+
+use crate::ingest::budget::OverBudget;
+use crate::ingest::write_report::WriteFailure;
+use crate::meta_store::StoreError;
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum PushFailure {
+    /// The body, or some series of it, cannot be taken: 400.
+    #[error("{0}")]
+    Invalid(String),
+    /// The body cannot be uncompressed, or is too large: 400, 413 or 415.
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    /// The body has timestamps and the caller has asked to import such a body itself. Nothing was changed.
+    #[error("the body has timestamps")]
+    IsImport,
+    /// No quorum, or too much under way: 503. The push may have happened; sending it again is harmless.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A fault of this node: 500.
+    #[error("{0}")]
+    Internal(String),
+}
+
+impl From<WriteFailure> for PushFailure {
+    fn from(failure: WriteFailure) -> PushFailure {
+        match failure {
+            WriteFailure::Unavailable(reason) => PushFailure::Unavailable(reason),
+            WriteFailure::Internal(reason) => PushFailure::Internal(reason),
+            other => PushFailure::Invalid(other.to_string()),
+        }
+    }
+}
+
+impl From<OverBudget> for PushFailure {
+    fn from(error: OverBudget) -> PushFailure {
+        PushFailure::Unavailable(error.to_string())
+    }
+}
+
+impl From<StoreError> for PushFailure {
+    fn from(error: StoreError) -> PushFailure {
+        PushFailure::Unavailable(format!("store the pushed group: {error}"))
+    }
+}

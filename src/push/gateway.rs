@@ -1,0 +1,275 @@
+//! One push or deletion: read the body, commit the changed group, write its samples.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use formats::columns::SampleColumns;
+use formats::compression;
+use raft::Node;
+use raft::meta::kv::{Expect, Kv, KvChange, KvCondition};
+use storage::batch::ConflictPolicy;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::body::{Body, MEMORY_FACTOR, Pushed};
+use super::failure::PushFailure;
+use super::group::{Group, Grouping, Head};
+use super::store;
+use crate::clock;
+use crate::config::{PushSettings, Settings};
+use crate::fairness::{Client, FairSemaphore};
+use crate::ingest::refusals::Tolerance;
+use crate::ingest::stage::Stage;
+use crate::ingest::write_report::WriteReport;
+use crate::ingest::writer::{WriteRules, Writer};
+use crate::meta_store::{self, StoreError};
+
+/// Pushes that are worked on at once. Each is an entry in the log of the meta group, which alerts need too.
+const PLACES: usize = 16;
+const WAITING_MAX: usize = 2048;
+/// Locks that groups share by their hash.
+const LOCKS: usize = 256;
+/// How long an answer waits for this node's clock to reach a timestamp that a faster clock has forced on it.
+const CLOCK_WAIT_MS_MAX: i64 = 1000;
+/// Looking at the head of a stored group takes about as long as parsing so many bytes.
+pub(super) const HEAD_BYTES: usize = 16;
+
+const RULES: WriteRules = WriteRules { tolerance: Tolerance::LabelsAndBounds, conflicts: ConflictPolicy::Reject, has_pairs: false };
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Method {
+    /// Replaces all series of the group.
+    Put,
+    /// Replaces the metric families that it brings.
+    Post,
+    Delete,
+}
+
+pub struct Request {
+    pub client: Client,
+    pub method: Method,
+    pub grouping: Grouping,
+    /// How long the group stays after this push; zero is forever. None: `push.expire`.
+    pub expire: Option<Duration>,
+}
+
+/// One a node.
+pub struct Gateway {
+    pub(super) node: Arc<Node>,
+    pub(super) settings: PushSettings,
+    pub(super) timeout: Duration,
+    writer: Arc<Writer>,
+    decompressed_bytes_max: usize,
+    places: Arc<FairSemaphore<Client>>,
+    /// They only spare the store commits that would fail.
+    locks: Vec<Mutex<()>>,
+}
+
+/// A change that is ready to be committed.
+struct Prepared {
+    value: Vec<u8>,
+    columns: SampleColumns,
+    /// The value for the time when its stale markers are written, if there are any.
+    settled: Option<Vec<u8>>,
+    failure: Option<PushFailure>,
+}
+
+impl Gateway {
+    pub fn new(node: Arc<Node>, writer: Arc<Writer>, settings: &Settings) -> Arc<Gateway> {
+        Arc::new(Gateway {
+            node,
+            writer,
+            settings: settings.push.clone(),
+            timeout: settings.ingest.timeout,
+            decompressed_bytes_max: settings.ingest.decompressed_bytes,
+            places: FairSemaphore::new(PLACES, WAITING_MAX),
+            locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
+        })
+    }
+
+    /// Changes a group; queries see the change when this returns. A deletion has no body.
+    ///
+    /// A body with faults sets `push_failure_time_seconds` and errs. Its good series are stored, and no series ends.
+    pub async fn change(self: &Arc<Self>, request: Request, body: Option<Body>) -> Result<(), PushFailure> {
+        let deadline = Instant::now() + self.timeout;
+        let Ok(Ok(place)) = timeout_at(deadline, self.places.acquire(request.client.clone())).await else { return Err(too_busy()) };
+        let gateway = Arc::clone(self);
+        // It runs to its end also when the client leaves, and keeps its place for as long.
+        let task = tokio::spawn(async move {
+            let _place = place;
+            gateway.read_and_apply(Arc::new(request), body, deadline).await
+        });
+        task.await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?
+    }
+
+    async fn read_and_apply(self: &Arc<Self>, request: Arc<Request>, body: Option<Body>, deadline: Instant) -> Result<(), PushFailure> {
+        let mut memory = self.writer.budget().reservation(request.client.clone());
+        let bytes = body.as_ref().map_or(Some(0), |body| compression::claimed_bytes(&body.encoding, &body.bytes));
+        let (shared, bytes_max) = (Arc::clone(&request), self.decompressed_bytes_max);
+        let (pushed, _memory) = work(bytes, move || {
+            let pushed = body.map(|body| body.read(&shared.grouping, bytes_max, &mut memory)).transpose()?;
+            Ok((pushed.unwrap_or_default(), memory))
+        })
+        .await?;
+        let report = self.apply(&request, pushed, deadline).await?;
+        let Some(refusal) = report.refusals.first().filter(|_| request.method != Method::Delete) else { return Ok(()) };
+        // Limits of series are known to the writer alone. The group keeps these series, and every round tries them again.
+        let failure = PushFailure::Invalid(format!("{} samples are not stored: {}", report.refusals.sample_count(), refusal.reason));
+        self.apply(&request, Pushed::failed(0, failure), deadline).await.map(drop)
+    }
+
+    async fn apply(self: &Arc<Self>, request: &Arc<Request>, pushed: Pushed, deadline: Instant) -> Result<WriteReport, PushFailure> {
+        let key = store::key_of(&request.grouping, &self.node.meta().hash_key);
+        let pushed = Arc::new(pushed);
+        let lock = &self.locks[xxh3_64(key.as_bytes()) as usize % LOCKS];
+        let locked = timeout_at(deadline, lock.lock()).await.map_err(|_| too_busy())?;
+        let (prepared, version, at_ms, _memory) = loop {
+            let kv = self.current(deadline).await?;
+            let stored = kv.get(&key).map(|entry| Head::of(&entry.value));
+            if stored.is_none() && request.method == Method::Delete {
+                return Ok(WriteReport::default());
+            }
+            let stored = stored.unwrap_or_default();
+            let mut memory = self.writer.budget().reservation(request.client.clone());
+            memory.grow(MEMORY_FACTOR * stored.bytes as usize)?;
+            let now_ms = clock::now_ms();
+            let at_ms = now_ms.max(store::round_ms(&kv, now_ms).max(store::believed(stored.changed_ms, now_ms)) + 1);
+            let conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, store::ROUND)];
+            let bytes = stored.bytes as usize + pushed.bytes + kv.len() * HEAD_BYTES;
+            let change = Change { settings: self.settings.clone(), request: Arc::clone(request), kv, key: key.clone(), at_ms };
+            let shared = Arc::clone(&pushed);
+            let mut prepared = match work(Some(bytes), move || change.prepare(&shared)).await {
+                // There is no room even for the time of the failure. The writer still counts what is refused.
+                Err(failure @ PushFailure::Invalid(_)) => {
+                    let mut columns = SampleColumns::new();
+                    pushed.refused_whole(failure.clone()).stage_refusal(&mut columns);
+                    return self.write(&request.client, columns).await.and(Err(failure));
+                }
+                result => result?,
+            };
+            let put = KvChange::Put { key: key.clone(), value: std::mem::take(&mut prepared.value) };
+            match meta_store::write(&self.node, conditions, vec![put], deadline).await {
+                Ok(version) => break (prepared, version, at_ms, memory),
+                Err(StoreError::Conflict(_)) if Instant::now() < deadline => {}
+                Err(error) => return Err(error.into()),
+            }
+        };
+        drop(locked);
+        let report = self.write(&request.client, prepared.columns).await?;
+        if let Some(value) = prepared.settled {
+            self.settle(version, KvChange::Put { key, value }, deadline).await;
+        }
+        let ahead_ms = (at_ms - clock::now_ms()).min(CLOCK_WAIT_MS_MAX);
+        if ahead_ms > 0 {
+            tokio::time::sleep(Duration::from_millis(ahead_ms as u64)).await;
+        }
+        prepared.failure.map_or(Ok(report), Err)
+    }
+
+    /// The store with everything that was committed before the call.
+    pub(super) async fn current(&self, deadline: Instant) -> Result<Arc<Kv>, PushFailure> {
+        let unavailable = |_| PushFailure::Unavailable("no majority of the meta group can be reached".to_owned());
+        self.node.meta_barrier(deadline).await.map_err(unavailable)?;
+        Ok(Arc::clone(&self.node.meta().kv))
+    }
+
+    pub(super) async fn write(&self, client: &Client, staged: SampleColumns) -> Result<WriteReport, PushFailure> {
+        let bytes = staged.bytes();
+        let written = self.writer.write(client, Bytes::new(), Some(bytes), RULES, move |body, columns| {
+            *columns = staged;
+            Ok(body)
+        });
+        Ok(written.await?)
+    }
+
+    /// Removes from the store what has ended and has its stale markers, unless the group has changed since `version`. The next round
+    /// repeats what fails here.
+    pub(super) async fn settle(&self, version: u64, change: KvChange, deadline: Instant) {
+        let (KvChange::Put { key, .. } | KvChange::Delete { key }) = &change;
+        let condition = KvCondition { key: key.clone(), expect: Expect::Version(version) };
+        if let Err(error) = meta_store::write(&self.node, vec![condition], vec![change], deadline).await {
+            tracing::debug!(%error, "forget pushed series that have ended");
+        }
+    }
+}
+
+/// A request, with the state of the store that it is applied to.
+struct Change {
+    settings: PushSettings,
+    request: Arc<Request>,
+    kv: Arc<Kv>,
+    key: String,
+    at_ms: i64,
+}
+
+impl Change {
+    /// A push that does not fit is recorded as a failure, if there is room for that.
+    fn prepare(&self, pushed: &Pushed) -> Result<Prepared, PushFailure> {
+        match self.prepare_as_it_is(pushed) {
+            Err(failure @ (PushFailure::Invalid(_) | PushFailure::Decode(_))) => {
+                self.prepare_as_it_is(&pushed.refused_whole(failure.clone())).map_err(|_| failure)
+            }
+            result => result,
+        }
+    }
+
+    fn prepare_as_it_is(&self, pushed: &Pushed) -> Result<Prepared, PushFailure> {
+        let mut group = self.changed(pushed)?;
+        let value = group.encode()?;
+        store::check_room(&self.kv, &self.key, &Head::of(&value), self.settings.bytes_max)?;
+        let mut columns = SampleColumns::new();
+        for (key, series) in &group.series {
+            series.stage(key, self.at_ms, &mut columns)?;
+            pushed.exemplars.get(key).into_iter().flatten().for_each(|exemplar| columns.push_exemplar(&exemplar.stored(self.at_ms)));
+        }
+        pushed.metadata.iter().for_each(|family| columns.push_metadata(family.clone()));
+        pushed.stage_refusal(&mut columns);
+        let has_markers = group.has_ended_series();
+        group.forget_ended();
+        let settled = has_markers.then(|| group.encode()).transpose()?;
+        Ok(Prepared { value, columns, settled, failure: pushed.failure.clone() })
+    }
+
+    fn changed(&self, pushed: &Pushed) -> Result<Group, PushFailure> {
+        let request = &self.request;
+        let stored = self.kv.get(&self.key).map(|entry| Group::decode(&entry.value));
+        let mut group = stored.transpose()?.unwrap_or_default();
+        group.head.changed_ms = self.at_ms;
+        if group.head.is_expired(self.at_ms) || request.method == Method::Delete {
+            group.end_all();
+        }
+        if request.method == Method::Delete {
+            return Ok(group);
+        }
+        // A push of which nothing is taken does not keep old values alive.
+        if pushed.failure.is_none() || !pushed.series.is_empty() || group.is_gone() {
+            let expire = Some(request.expire.unwrap_or(self.settings.expire)).filter(|expire| !expire.is_zero());
+            group.head.expires_ms = expire.map(|expire| self.at_ms.saturating_add(i64::try_from(expire.as_millis()).unwrap_or(i64::MAX)));
+            group.head.owner = store::owner_of(&request.client);
+        }
+        match (&pushed.failure, request.method) {
+            (Some(_), _) => {}
+            (None, Method::Put) => group.end_pushed(),
+            (None, _) => group.end_families_of(&pushed.series),
+        }
+        group.add(&request.grouping, &pushed.series, pushed.failure.as_ref().map_or(Ok(()), Err));
+        Ok(group)
+    }
+}
+
+/// Runs a job on so many bytes: a small one here, a large one or one of unknown size on a thread that may block.
+pub(super) async fn work<T: Send + 'static>(
+    bytes: Option<usize>,
+    job: impl FnOnce() -> Result<T, PushFailure> + Send + 'static,
+) -> Result<T, PushFailure> {
+    match Stage::of(bytes) {
+        Stage::Here => job(),
+        Stage::Aside => tokio::task::spawn_blocking(job).await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?,
+    }
+}
+
+fn too_busy() -> PushFailure {
+    PushFailure::Unavailable("too many pushes under way; try again".to_owned())
+}

@@ -1,0 +1,231 @@
+//! One group of pushed series: how it changes, how it is stored, and which samples it means. Time is an argument.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use formats::columns::SampleColumns;
+use formats::decode_error::DecodeError;
+use formats::label_forms::{self, LabelProblem, METRIC_NAME};
+use prost::Message;
+use raft::meta::kv::VALUE_BYTES_MAX;
+use storage::Histogram;
+use storage::chunk::STALE_MARKER_BITS;
+
+use super::failure::PushFailure;
+
+/// Of the series of one group, by [`Series::bytes`]: some 60 000 usual ones.
+pub const GROUP_BYTES_MAX: usize = 8 << 20;
+/// What a series takes beside its texts.
+const SERIES_BYTES: usize = 32;
+/// Groups count in multiples of this, which also pays for their keys.
+const SIZE_STEP_BYTES: usize = 1 << 10;
+
+const PUSH_TIME: &str = "push_time_seconds";
+const FAILURE_TIME: &str = "push_failure_time_seconds";
+
+/// The labels of a series, sorted and without empty ones, as [`label_forms::push_pair`] writes them.
+pub type SeriesKey = Vec<u8>;
+
+/// The labels that name a group. All its series have them; one with an empty value is taken from them.
+#[derive(Clone, Debug)]
+pub struct Grouping {
+    labels: BTreeMap<String, String>,
+    push_time: SeriesKey,
+    failure_time: SeriesKey,
+}
+
+impl Grouping {
+    /// Of two labels with one name the later one counts. Errs when no series could have these labels.
+    pub fn new(labels: impl IntoIterator<Item = (String, String)>) -> Result<Grouping, LabelProblem> {
+        let mut grouping = Grouping { labels: labels.into_iter().collect(), push_time: Vec::new(), failure_time: Vec::new() };
+        grouping.push_time = grouping.key_of([(METRIC_NAME, PUSH_TIME)].into_iter())?;
+        grouping.failure_time = grouping.key_of([(METRIC_NAME, FAILURE_TIME)].into_iter())?;
+        Ok(grouping)
+    }
+
+    /// The same for equal groupings, and different for others.
+    pub fn identity(&self) -> &[u8] {
+        &self.push_time
+    }
+
+    pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// The key of a pushed series. The group's labels replace those of the same names.
+    pub fn key_of<'a>(&'a self, pushed: impl Iterator<Item = (&'a str, &'a str)>) -> Result<SeriesKey, LabelProblem> {
+        let own = pushed.filter(|(name, _)| !self.labels.contains_key(*name));
+        let mut pairs: Vec<_> = own.chain(self.labels()).filter(|(_, value)| !value.is_empty()).collect();
+        if pairs.len() > label_forms::LABELS_MAX {
+            return Err(LabelProblem::TooManyLabels);
+        }
+        label_forms::sort_and_validate(&mut pairs)?;
+        let mut key = Vec::new();
+        pairs.iter().for_each(|(name, value)| label_forms::push_pair(&mut key, name.as_bytes(), value.as_bytes()));
+        Ok(key)
+    }
+}
+
+/// What is known of a stored group without unpacking it.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Head {
+    /// The timestamp of the samples of the last change, in milliseconds since 1970.
+    #[prost(int64, tag = "1")]
+    pub changed_ms: i64,
+    /// From then on all its series have ended. None: never.
+    #[prost(int64, optional, tag = "2")]
+    pub expires_ms: Option<i64>,
+    /// A hash of the client that it counts against.
+    #[prost(fixed64, tag = "3")]
+    pub owner: u64,
+    /// What it counts against `push.bytes_max`.
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+}
+
+impl Head {
+    /// Of a value that [`Group::encode`] has made.
+    pub fn of(stored: &[u8]) -> Head {
+        Head::decode_length_delimited(stored).unwrap_or_default()
+    }
+
+    pub fn is_expired(&self, at_ms: i64) -> bool {
+        self.expires_ms.is_some_and(|expires_ms| expires_ms <= at_ms)
+    }
+}
+
+/// The value of one series.
+#[derive(Clone, PartialEq, Message)]
+pub struct Series {
+    /// The metric family, which a POST replaces as a whole. Empty for the two times of the group.
+    #[prost(string, tag = "1")]
+    pub family: String,
+    /// Those of a float.
+    #[prost(fixed64, tag = "2")]
+    pub bits: u64,
+    /// An encoded native histogram; empty for a float.
+    #[prost(bytes = "vec", tag = "3")]
+    pub histogram: Vec<u8>,
+    /// Only its stale marker is left to write.
+    #[prost(bool, tag = "4")]
+    pub has_ended: bool,
+}
+
+impl Series {
+    /// About what it takes in memory.
+    pub fn bytes(&self, key: &[u8]) -> usize {
+        SERIES_BYTES + key.len() + self.family.len() + self.histogram.len()
+    }
+
+    /// Stages its sample, or its stale marker.
+    pub fn stage(&self, key: &[u8], at_ms: i64, columns: &mut SampleColumns) -> Result<(), PushFailure> {
+        let mark = columns.arena_mark();
+        columns.push_prefixed(key);
+        columns.begin_series_from_arena(mark)?;
+        match (self.histogram.is_empty(), self.has_ended) {
+            (true, false) => columns.push_sample(at_ms, f64::from_bits(self.bits)),
+            (true, true) => columns.push_sample(at_ms, f64::from_bits(STALE_MARKER_BITS)),
+            (false, false) => columns.push_histogram(at_ms, &Histogram::decode(&self.histogram).map_err(damaged)?),
+            (false, true) => columns.push_histogram(at_ms, &Histogram::stale()),
+        }
+        Ok(())
+    }
+}
+
+#[derive(Message)]
+struct StoredSeries {
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    keys: Vec<SeriesKey>,
+    #[prost(message, repeated, tag = "2")]
+    values: Vec<Series>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Group {
+    pub head: Head,
+    pub series: BTreeMap<SeriesKey, Series>,
+}
+
+impl Group {
+    /// Whether nothing is pushed: the group is new, deleted or expired.
+    pub fn is_gone(&self) -> bool {
+        self.series.values().all(|series| series.has_ended)
+    }
+
+    pub fn has_ended_series(&self) -> bool {
+        self.series.values().any(|series| series.has_ended)
+    }
+
+    pub fn end_all(&mut self) {
+        self.series.values_mut().for_each(|series| series.has_ended = true);
+    }
+
+    /// Ends the series of the families that are pushed anew.
+    pub fn end_families_of(&mut self, pushed: &BTreeMap<SeriesKey, Series>) {
+        let families: BTreeSet<&str> = pushed.values().map(|series| series.family.as_str()).collect();
+        self.series.values_mut().for_each(|series| series.has_ended |= families.contains(series.family.as_str()));
+    }
+
+    /// Ends all series but the two times.
+    pub fn end_pushed(&mut self) {
+        self.series.values_mut().for_each(|series| series.has_ended |= !series.family.is_empty());
+    }
+
+    /// Drops the series whose stale markers are written.
+    pub fn forget_ended(&mut self) {
+        self.series.retain(|_, series| !series.has_ended);
+    }
+
+    /// Adds or replaces series, and notes the time of the change as that of a success or of a failure. A time that has never been is 0.
+    pub fn add(&mut self, grouping: &Grouping, pushed: &BTreeMap<SeriesKey, Series>, outcome: Result<(), &PushFailure>) {
+        let time = |seconds: f64| Series { bits: seconds.to_bits(), ..Series::default() };
+        let (noted, other) = match outcome {
+            Ok(()) => (&grouping.push_time, &grouping.failure_time),
+            Err(_) => (&grouping.failure_time, &grouping.push_time),
+        };
+        let kept = self.series.get(other).filter(|series| !series.has_ended).cloned().unwrap_or(time(0.0));
+        self.series.extend(pushed.iter().map(|(key, series)| (key.clone(), series.clone())));
+        self.series.insert(noted.clone(), time(self.head.changed_ms as f64 / 1000.0));
+        self.series.insert(other.clone(), kept);
+    }
+
+    /// The value for the store: the head behind its length, then the series packed with zstd. Series that have ended are left out if the group
+    /// would be too large with them. Errs when it is too large without.
+    pub fn encode(&self) -> Result<Vec<u8>, PushFailure> {
+        self.encode_only(|_| true).or_else(|_| self.encode_only(|series| !series.has_ended))
+    }
+
+    fn encode_only(&self, is_kept: impl Fn(&Series) -> bool) -> Result<Vec<u8>, PushFailure> {
+        let kept = || self.series.iter().filter(|(_, series)| is_kept(series));
+        let bytes: usize = kept().map(|(key, series)| series.bytes(key)).sum();
+        if bytes > GROUP_BYTES_MAX {
+            return Err(too_large());
+        }
+        let (keys, values) = kept().map(|(key, series)| (key.clone(), series.clone())).unzip();
+        let packed = zstd::bulk::compress(&StoredSeries { keys, values }.encode_to_vec(), 1).map_err(damaged)?;
+        let head = Head { bytes: (bytes + 1).next_multiple_of(SIZE_STEP_BYTES) as u64, ..self.head };
+        let stored = [head.encode_length_delimited_to_vec(), packed].concat();
+        if stored.len() > VALUE_BYTES_MAX {
+            let what = "the compressed group (spread its series over several groups, or use remote write)";
+            return Err(DecodeError::TooLarge { what, limit_bytes: VALUE_BYTES_MAX }.into());
+        }
+        Ok(stored)
+    }
+
+    /// Reads what [`Group::encode`] has made.
+    pub fn decode(mut stored: &[u8]) -> Result<Group, PushFailure> {
+        let head = Head::decode_length_delimited(&mut stored).map_err(damaged)?;
+        let plain = zstd::bulk::decompress(stored, (head.bytes as usize).min(2 * GROUP_BYTES_MAX)).map_err(damaged)?;
+        let StoredSeries { keys, values } = StoredSeries::decode(plain.as_slice()).map_err(damaged)?;
+        Ok(Group { head, series: keys.into_iter().zip(values).collect() })
+    }
+}
+
+/// Beyond [`GROUP_BYTES_MAX`].
+pub fn too_large() -> PushFailure {
+    let what = "the group (spread its series over several groups, or use remote write)";
+    DecodeError::TooLarge { what, limit_bytes: GROUP_BYTES_MAX }.into()
+}
+
+fn damaged(error: impl std::fmt::Display) -> PushFailure {
+    PushFailure::Internal(format!("pack or unpack a pushed group: {error}"))
+}

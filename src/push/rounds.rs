@@ -1,0 +1,163 @@
+//! The leader of the meta group writes all groups again every `push.interval`, and removes those that are deleted or expired.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use formats::columns::SampleColumns;
+use futures::StreamExt;
+use raft::RateLimitedLog;
+use raft::meta::kv::{Kv, KvChange, KvEntry};
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::failure::PushFailure;
+use super::gateway::{Gateway, HEAD_BYTES, work};
+use super::group::{Group, Head};
+use super::store;
+use crate::clock;
+use crate::fairness::Client;
+use crate::meta_store;
+
+/// How often a node looks whether it leads, and whether a round is due or a group has expired.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Groups are joined into writes of about this size.
+const WRITE_BYTES: usize = 2 << 20;
+/// Groups that are removed from the store at once.
+const REMOVALS_AT_ONCE: usize = 8;
+
+/// Which groups a round writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    /// Between the rounds of all, so that groups end on time.
+    Expired,
+}
+
+impl Scope {
+    /// Groups that have changed since the round began are left out: they have later samples.
+    fn covers(self, head: &Head, at_ms: i64) -> bool {
+        store::believed(head.changed_ms, at_ms) < at_ms && (self == Scope::All || head.is_expired(at_ms))
+    }
+}
+
+/// Works until `stop` is cancelled.
+pub async fn run(gateway: Arc<Gateway>, stop: CancellationToken) {
+    let warnings = RateLimitedLog::default();
+    let mut looks = tokio::time::interval(LOOK_INTERVAL.min(gateway.settings.interval));
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let rounds = async {
+        // None on a node that has just become the leader: it begins at once.
+        let mut last: Option<Instant> = None;
+        loop {
+            let now = looks.tick().await;
+            if !gateway.node.leads_meta() {
+                last = None;
+                continue;
+            }
+            let is_due = last.is_none_or(|last| now - last >= gateway.settings.interval);
+            last = if is_due { Some(now) } else { last };
+            if let Err(error) = write_round(&gateway, if is_due { Scope::All } else { Scope::Expired }).await
+                && warnings.is_due()
+            {
+                tracing::warn!(%error, "write pushed groups again");
+            }
+        }
+    };
+    stop.run_until_cancelled(rounds).await;
+}
+
+async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure> {
+    let (kv, now_ms) = (Arc::clone(&gateway.node.meta().kv), clock::now_ms());
+    let at_ms = now_ms.max(store::round_ms(&kv, now_ms) + 1);
+    let condition = store::unchanged(&kv, store::ROUND);
+    let bytes = Some(kv.len() * HEAD_BYTES);
+    if !work(bytes, move || Ok(kv.list(store::GROUPS).any(|(_, entry)| scope.covers(&Head::of(&entry.value), at_ms)))).await? {
+        return Ok(());
+    }
+    let deadline = Instant::now() + gateway.timeout;
+    let begin = KvChange::Put { key: store::ROUND.to_owned(), value: at_ms.to_string().into_bytes() };
+    meta_store::write(&gateway.node, vec![condition], vec![begin], deadline).await?;
+    let kv = gateway.current(deadline).await?;
+    let mut round = work(bytes, move || Ok(Round::new(&kv, scope, at_ms))).await?;
+    let mut result = Ok(());
+    while !round.groups.is_empty() {
+        let part;
+        (part, round) = work(Some(round.bytes), move || Ok((round.next_part(), round))).await?;
+        // A shard without a leader costs only its own series.
+        match gateway.write(&Client::Node, part.columns).await {
+            Ok(_) => {
+                let settle = |(version, change)| gateway.settle(version, change, Instant::now() + gateway.timeout);
+                futures::stream::iter(part.settled).for_each_concurrent(REMOVALS_AT_ONCE, settle).await;
+            }
+            Err(error) => result = Err(error),
+        }
+        result = result.and(part.failure.map_or(Ok(()), Err));
+    }
+    result
+}
+
+/// What is left to write at one timestamp.
+struct Round {
+    at_ms: i64,
+    /// With their keys; the one that was changed last stands last.
+    groups: Vec<(String, Arc<KvEntry>)>,
+    /// Of all groups of the round.
+    bytes: usize,
+    /// Hashes of the series so far. Where two groups have the same series, the later push counts.
+    written: HashSet<u128>,
+}
+
+/// One write of a round.
+#[derive(Default)]
+struct Part {
+    columns: SampleColumns,
+    /// What becomes of groups once it is written, with the versions that they must still have.
+    settled: Vec<(u64, KvChange)>,
+    failure: Option<PushFailure>,
+}
+
+impl Round {
+    fn new(kv: &Kv, scope: Scope, at_ms: i64) -> Round {
+        let heads = kv.list(store::GROUPS).map(|(key, entry)| (Head::of(&entry.value), key, entry));
+        let mut due: Vec<_> = heads.filter(|(head, ..)| scope.covers(head, at_ms)).collect();
+        due.sort_by_key(|(head, ..)| head.changed_ms);
+        let bytes = due.iter().map(|(head, ..)| head.bytes as usize).sum();
+        let groups = due.into_iter().map(|(_, key, entry)| (key.to_owned(), Arc::clone(entry))).collect();
+        Round { at_ms, groups, bytes, written: HashSet::new() }
+    }
+
+    fn next_part(&mut self) -> Part {
+        let mut part = Part::default();
+        while part.columns.bytes() < WRITE_BYTES
+            && let Some((key, entry)) = self.groups.pop()
+        {
+            match self.stage(key, &entry.value, &mut part.columns) {
+                Ok(change) => part.settled.extend(change.map(|change| (entry.version, change))),
+                Err(failure) => part.failure = Some(failure),
+            }
+        }
+        part
+    }
+
+    /// Stages one group, and answers how it changes when that is written.
+    fn stage(&mut self, key: String, stored: &[u8], columns: &mut SampleColumns) -> Result<Option<KvChange>, PushFailure> {
+        let mut group = Group::decode(stored)?;
+        let has_markers = group.has_ended_series();
+        for (labels, series) in group.series.iter().filter(|(_, series)| series.has_ended) {
+            series.stage(labels, group.head.changed_ms.min(self.at_ms), columns)?;
+        }
+        group.forget_ended();
+        if group.head.is_expired(self.at_ms) {
+            group.end_all();
+        }
+        for (labels, series) in group.series.iter().filter(|(labels, _)| self.written.insert(xxh3_128(labels))) {
+            series.stage(labels, self.at_ms, columns)?;
+        }
+        if group.is_gone() {
+            return Ok(Some(KvChange::Delete { key }));
+        }
+        Ok(has_markers.then(|| group.encode()).transpose()?.map(|value| KvChange::Put { key, value }))
+    }
+}

@@ -1,0 +1,70 @@
+//! Where groups are kept, and how much each client may keep.
+//!
+//! | key | value |
+//! |---|---|
+//! | `tern/push/groups/HASH` | a group: [`super::group::Group::encode`] |
+//! | `tern/push/round` | the timestamp of the last round that has begun, in milliseconds as decimal digits |
+
+use raft::meta::kv::{Expect, Kv, KvCondition};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+
+use super::failure::PushFailure;
+use super::group::{Grouping, Head};
+use crate::fairness::Client;
+
+pub const GROUPS: &str = "tern/push/groups/";
+pub const ROUND: &str = "tern/push/round";
+
+/// A stored time that is further ahead than this came from a clock that has been set right since. Waiting for it would hide all groups.
+const AHEAD_MS_MAX: i64 = 60_000;
+/// A client may keep so many times the bytes that are free, as in [`crate::fairness::Shares`]. There is no minimum here: groups stay.
+const FREE_MULTIPLE: u64 = 3;
+
+/// The hash is seeded with the cluster's secret, so that nobody can prepare a group that has the key of another.
+pub fn key_of(grouping: &Grouping, secret: &[u8]) -> String {
+    format!("{GROUPS}{:032x}", xxh3_128(&[secret, grouping.identity()].concat()))
+}
+
+/// Holds while the key is as it is here.
+pub fn unchanged(kv: &Kv, key: &str) -> KvCondition {
+    KvCondition { key: key.to_owned(), expect: kv.get(key).map_or(Expect::Absent, |entry| Expect::Version(entry.version)) }
+}
+
+/// The timestamp of the last round; 0 before the first.
+pub fn round_ms(kv: &Kv, now_ms: i64) -> i64 {
+    let stored = kv.get(ROUND).and_then(|entry| std::str::from_utf8(&entry.value).ok()?.parse().ok());
+    believed(stored.unwrap_or(0), now_ms)
+}
+
+/// A stored time, or 0 if it is far ahead.
+pub fn believed(stored_ms: i64, now_ms: i64) -> i64 {
+    if stored_ms > now_ms + AHEAD_MS_MAX { 0 } else { stored_ms }
+}
+
+/// An account is one owner at all its addresses.
+pub fn owner_of(client: &Client) -> u64 {
+    match client {
+        Client::Remote { account: Some(account), .. } => xxh3_64(account.as_bytes()),
+        other => xxh3_64(other.to_string().as_bytes()),
+    }
+}
+
+/// Errs when the group under `key` would grow beyond its owner's share of `bytes_max`. What does not grow always fits. Pushes that are
+/// under way at the same time do not count against each other.
+pub fn check_room(kv: &Kv, key: &str, new: &Head, bytes_max: usize) -> Result<(), PushFailure> {
+    if kv.get(key).is_some_and(|entry| Head::of(&entry.value).bytes >= new.bytes) {
+        return Ok(());
+    }
+    let (mut all, mut own) = (new.bytes, new.bytes);
+    for head in kv.list(GROUPS).filter(|(other, _)| *other != key).map(|(_, entry)| Head::of(&entry.value)) {
+        all += head.bytes;
+        own += if head.owner == new.owner { head.bytes } else { 0 };
+    }
+    if own <= (bytes_max as u64).saturating_sub(all) * FREE_MULTIPLE {
+        return Ok(());
+    }
+    Err(PushFailure::Invalid(format!(
+        "this client's groups would take {own} bytes and all groups {all}, which is beyond its share of {bytes_max} bytes (push.bytes_max); \
+         delete groups (the query push_time_seconds lists them), or let them expire (?expire=1d, push.expire)"
+    )))
+}
