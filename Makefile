@@ -22,7 +22,7 @@ QUICK := --config .config/quick.toml
 # Says how far RocksDB is, the first time.
 CARGO := deploy/progress.sh cargo
 
-.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
+.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood programs acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
 
 help:
 	@echo 'make cluster        three nodes that scrape this machine, and a load balancer'
@@ -37,6 +37,7 @@ help:
 	@echo 'make ui             builds the web page (needs Node); make ui-dev serves it while you write; make ui-test tests it in Chromium, make ui-budgets measures it'
 	@echo 'make bench          Tern, VictoriaMetrics and Prometheus side by side (BENCH_ARGUMENTS=…)'
 	@echo 'make flood          floods every route of one node on loopback for four minutes; others must still be served (FLOOD_ARGUMENTS=…)'
+	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names)'
 	@echo 'make fuzz           every fuzz target for SECONDS=60'
 	@echo 'make cluster-netns  three nodes in network namespaces to be partitioned by hand (jepsen/partition.sh); cluster-netns-down stops them'
 	@echo 'make jepsen         a cluster hurt at random for MINUTES=10 and judged (SEED=, NODES=3|5, JEPSEN_ARGUMENTS=…); needs root'
@@ -136,6 +137,12 @@ flood:
 	@deploy/install.sh python3-yaml
 	@[ -n "$(TERN)" ] || $(MAKE) build
 	/usr/bin/python3 -B bench/flood/flood.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) $(FLOOD_ARGUMENTS)
+
+# Needs Python 3.11, curl, and micromamba for the program in Go.
+programs:
+	@deploy/install.sh python3-venv
+	@[ -n "$(TERN)" ] || $(MAKE) build
+	python3 -B bench/programs/run.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) $(PROGRAMS)
 
 # One line more in jepsen/ledger.jsonl. See jepsen/README.md.
 MINUTES ?= 10

@@ -1,0 +1,77 @@
+"""Installs the packages of a program into a cache folder. Nothing is installed on the machine, and no package's scripts run."""
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
+
+
+def output(*command, **options):
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, **options).stdout
+
+
+class Installer:
+    def __init__(self, cache, takes_newest):
+        self.cache, self.takes_newest, self.has_lists = cache, takes_newest, False
+        cache.mkdir(parents=True, exist_ok=True)
+
+    def environment(self, program):
+        """Installs what is missing, and answers with the environment in which the program is found."""
+        roots = [self.debian("sid", package) for package in program.get("sid", [])]
+        roots += [self.debian("stable", package) for package in program.get("stable", [])]
+        roots += [self.registry(kind, program[kind]) for kind in ("pypi", "conda") if kind in program]
+
+        def folders(*names):
+            return ":".join(str(root / name) for root in roots for name in names if (root / name).is_dir())
+
+        return os.environ | {
+            "PATH": f"{folders('usr/bin', 'usr/sbin', 'bin')}:{os.environ['PATH']}",
+            "LD_LIBRARY_PATH": folders("usr/lib/x86_64-linux-gnu"),
+            "GOPATH": folders("usr/share/gocode"),
+            "GOCACHE": str(self.cache / "go-build"),
+            "ROOT": str(roots[0]) if roots else "",
+        }
+
+    def wanted(self, package):
+        return package.split("=")[0] if self.takes_newest else package
+
+    def debian(self, suite, package):
+        """The folder into which a package is unpacked. Those of sid are programs in Go or sources, which run on any Debian."""
+        package = self.wanted(package)
+        root = self.cache / suite / package.replace(":", "_")
+        if not root.exists():
+            options = self.sid_options() if suite == "sid" else []
+            with tempfile.TemporaryDirectory(dir=self.cache) as download:
+                output("apt-get", *options, "-o", "APT::Sandbox::User=root", "-qq", "download", package, cwd=download)
+                output("dpkg", "-x", *Path(download).glob("*.deb"), f"{download}/root")
+                root.parent.mkdir(exist_ok=True)
+                os.rename(f"{download}/root", root)
+        return root
+
+    def sid_options(self):
+        apt = self.cache / "apt"
+        settings = {"State::lists": apt / "lists", "Cache": apt, "Etc::sourcelist": apt / "sources.list", "Etc::sourceparts": "/dev/null"}
+        options = [f"-oDir::{name}={value}" for name, value in settings.items()]
+        if not self.has_lists:
+            (apt / "lists/partial").mkdir(parents=True, exist_ok=True)
+            mirror = output("apt-get", "indextargets", "--format", "$(REPO_URI)", "Created-By: Packages").split()[0]
+            (apt / "sources.list").write_text(f"deb [signed-by={KEYRING}] {mirror} sid main\n")
+            output("apt-get", *options, "-o", "APT::Sandbox::User=root", "-qq", "update")
+            self.has_lists = True
+        return options
+
+    def registry(self, kind, packages):
+        """One environment of PyPI or conda-forge with all these packages."""
+        packages = [self.wanted(package) for package in packages]
+        root = self.cache / kind / "+".join(packages).replace("=", "-")
+        if not (root / "complete").exists():
+            if kind == "pypi":
+                output(sys.executable, "-m", "venv", root)
+                output(root / "bin/pip", "install", "--quiet", "--disable-pip-version-check", *packages)
+            else:
+                output("micromamba", "create", "--yes", "--quiet", "--prefix", root, "--channel", "conda-forge", *packages)
+            (root / "complete").touch()
+        return root
