@@ -16,7 +16,7 @@ use super::prometheus::{
 };
 use super::rules::{list as rule_list, native as native_rules, ruler};
 use super::victoria::{export, status_queries};
-use super::write::{import, influx, native, origin, otlp, remote_write, text};
+use super::write::{import, influx, native, origin, otlp, push, remote_write, text};
 use crate::auth::Role;
 use crate::http::App;
 use crate::http::access::Need;
@@ -73,12 +73,15 @@ fn writes(refusals: &Arc<RefusalLog>) -> Routes {
         let refusals = Arc::clone(refusals);
         route.route_layer(from_fn(move |request: Request, next: Next| origin::track(Arc::clone(&refusals), protocol, request, next)))
     };
+    let pushes = || of(Protocol::Push, post(push::change).put(push::change).delete(push::change));
     Router::new()
         .route("/ingest/metrics", of(Protocol::Native, post(native::metrics)))
         .route("/api/v1/import", of(Protocol::JsonLines, post(import::json)))
         .route("/api/v1/import/csv", of(Protocol::Csv, post(import::csv)))
         .route("/api/v1/import/prometheus", of(Protocol::Text, post(text::prometheus)))
-        .route("/api/v1/import/prometheus/{*path}", of(Protocol::Push, post(text::pushed).put(text::pushed)))
+        .route("/api/v1/import/prometheus/{*path}", pushes())
+        .route("/metrics/job/{*path}", pushes())
+        .route("/metrics/job@base64/{*path}", pushes())
         .route("/api/v1/write", of(Protocol::RemoteWrite, post(remote_write::handle)))
         // Prometheus', Mimir's and VictoriaMetrics' addresses.
         .route("/api/v1/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
@@ -154,9 +157,6 @@ fn rule_configuration() -> Routes {
         .route("/config/v1/rules", get(ruler::all))
         .route("/config/v1/rules/{namespace}", get(ruler::namespace))
         .route("/config/v1/rules/{namespace}/{group}", get(ruler::group))
-        .route("/prometheus/config/v1/rules", get(ruler::all))
-        .route("/prometheus/config/v1/rules/{namespace}", get(ruler::namespace))
-        .route("/prometheus/config/v1/rules/{namespace}/{group}", get(ruler::group))
         // Cortex' addresses.
         .route("/api/v1/rules/{namespace}", get(ruler::namespace))
         .route("/api/v1/rules/{namespace}/{group}", get(ruler::group))
@@ -168,8 +168,6 @@ fn rule_changes() -> Routes {
         .route("/alerts/rules/{id}", put(native_rules::replace).delete(native_rules::delete))
         .route("/config/v1/rules/{namespace}", post(ruler::put).delete(ruler::delete_namespace))
         .route("/config/v1/rules/{namespace}/{group}", delete(ruler::delete_group))
-        .route("/prometheus/config/v1/rules/{namespace}", post(ruler::put).delete(ruler::delete_namespace))
-        .route("/prometheus/config/v1/rules/{namespace}/{group}", delete(ruler::delete_group))
         .route("/api/v1/rules/{namespace}", post(ruler::put).delete(ruler::delete_namespace))
         .route("/api/v1/rules/{namespace}/{group}", delete(ruler::delete_group))
 }

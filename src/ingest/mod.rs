@@ -15,5 +15,5 @@ pub mod refusal_log;
 pub mod shard_encoder;
 pub mod router;
 pub mod write_report;
-mod stage;
+pub mod stage;
 pub mod writer;

@@ -9,3 +9,5 @@ mod transfer;
 mod exemplars_and_metadata;
 mod ha_pairs;
 mod refusals;
+mod push_gateway;
+mod other_systems;
