@@ -10,7 +10,7 @@ use storage::{Metadata, MetricType};
 
 /// Stages all samples of a body; those without a timestamp get `now_ms`. Lines that cannot be read are listed in `columns.refused`. After an error nothing that was staged may be used.
 pub fn decode(format: Format, body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    let mut import = Import { body, now_ms, columns, place: 0, is_full: false, counted: (0, 1) };
+    let mut import = Import { body, now_ms, columns, place: 0, is_full: false };
     let result = read(format, body, HistogramOptions::default(), &mut SeriesMemory::new(0), &mut import);
     let is_full = import.is_full;
     result.map_err(|error| match is_full {
@@ -26,8 +26,6 @@ struct Import<'a> {
     /// Where the series that is read stands in the body.
     place: usize,
     is_full: bool,
-    /// An offset in the body and the number of its line.
-    counted: (usize, usize),
 }
 
 impl Import<'_> {
@@ -83,10 +81,7 @@ impl Sink for Import<'_> {
         Ok(())
     }
 
-    fn skip_line(&mut self, offset: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
-        let (from, number) = self.counted;
-        let number = number + self.body[from..offset].iter().filter(|&&byte| byte == b'\n').count();
-        self.counted = (offset, number);
+    fn skip_line(&mut self, number: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
         self.columns.drop_empty_series();
         self.is_full = self.columns.refuse_malformed(1, || format!("line {number}: {problem}: {}", excerpt(line))).is_err();
         !self.is_full

@@ -72,7 +72,8 @@ pub fn upgrade_report(status: &Value, version: &str) -> StatusReport {
 
 /// Who loses samples now, by the `refusals` of `/api/v1/status/refused_samples`, where the worst stands first.
 fn refused_samples(refusals: &Value) -> Option<Problem> {
-    let ongoing: Vec<&Value> = refusals.as_array()?.iter().filter(|entry| entry["ongoing"] == true && entry["cause"] != "warning").collect();
+    let ongoing: Vec<&Value> =
+        refusals.as_array()?.iter().filter(|entry| entry["ongoing"] == true && entry["cause"] != "warning").collect();
     let worst = *ongoing.first()?;
     let text = |name: &str| worst[name].as_str().unwrap_or("-");
     let senders = match ongoing.iter().map(|entry| entry["sender"].as_str()).collect::<BTreeSet<_>>().len() {

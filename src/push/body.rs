@@ -162,9 +162,9 @@ impl Sink for Reader<'_> {
         Ok(())
     }
 
-    fn skip_line(&mut self, _: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
+    fn skip_line(&mut self, number: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
         self.pushed.refused += 1;
-        self.pushed.failure.get_or_insert_with(|| PushFailure::Invalid(format!("{problem}: {}", excerpt(line))));
+        self.pushed.failure.get_or_insert_with(|| PushFailure::Invalid(format!("line {number}: {problem}: {}", excerpt(line))));
         // So that there is a bound on their number.
         self.count(Series::default().bytes(&[])).is_ok()
     }

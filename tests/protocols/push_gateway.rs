@@ -121,7 +121,7 @@ async fn a_refused_push_is_recorded_and_removes_nothing() -> TestResult {
     for (body, status, reason, left) in [
         ("gw_twice 1\ngw_twice 2\n", 400, "gw_twice{job=\"gw_bad\"} is pushed twice", &["gw_kept 1", "gw_twice 1"][..]),
         ("gw_timed 1 1700000000000\ngw_good 2\n", 400, "must not have timestamps", &["gw_good 2", "gw_kept 1"]),
-        ("gw_cut", 400, "line 1", &["gw_kept 1"]),
+        ("gw_cut\ngw_behind 3\n", 400, "line 1", &["gw_behind 3", "gw_kept 1"]),
         (&huge, 413, "several groups", &["gw_kept 1"]),
     ] {
         expect_status(&push(&client, "PUT", "/gw_bad", "gw_kept 1\n").await?, 200);

@@ -217,7 +217,11 @@ impl<'a> Translation<'_, 'a> {
             }
             let metric = Metric::read(part)?;
             let count = metric.point_count()?;
-            self.refuse(RefusalCause::InvalidLabels, count, &format!("metric {:?}: its resource or scope: {:.REASON_BYTES_MAX$}", metric.name, reason));
+            self.refuse(
+                RefusalCause::InvalidLabels,
+                count,
+                &format!("metric {:?}: its resource or scope: {:.REASON_BYTES_MAX$}", metric.name, reason),
+            );
             self.points += count;
         }
         Ok(())
@@ -322,7 +326,9 @@ impl<'a> Translation<'_, 'a> {
         let adding_to = match self.staged.admit(series ^ u64::from(values.own_label().is_some()), timestamp_ms, origin)? {
             Fate::Stage => None,
             Fate::AddTo(position) => Some(position),
-            Fate::Refuse(_) if !self.writer.columns.wants_reason(RefusalCause::Conflict) => return Err(Fault::Refused(RefusalCause::Conflict, String::new())),
+            Fate::Refuse(_) if !self.writer.columns.wants_reason(RefusalCause::Conflict) => {
+                return Err(Fault::Refused(RefusalCause::Conflict, String::new()));
+            }
             Fate::Refuse(reason) => return Err(Fault::Refused(RefusalCause::Conflict, format!("{}: {reason}", labels.series_text(name)))),
         };
         if adding_to.is_none() && metric.temporality == CUMULATIVE && self.start_times_left > 0 {

@@ -155,7 +155,13 @@ impl FromRequest<Arc<App>> for Upload {
         let origin = request.extensions().get::<Arc<Origin>>().cloned();
         let origin = origin.ok_or_else(|| Failure::new(Kind::Internal, "this route does not name its protocol"))?;
         let reservation = app.writer.budget().reservation(origin.client.clone());
-        Ok(Upload { origin, pieces: request.into_body().into_data_stream(), reservation, timeout: app.settings.web.read_timeout, message_bytes: None })
+        Ok(Upload {
+            origin,
+            pieces: request.into_body().into_data_stream(),
+            reservation,
+            timeout: app.settings.web.read_timeout,
+            message_bytes: None,
+        })
     }
 }
 

@@ -69,7 +69,9 @@ pub async fn write_v2(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap,
 async fn handle(app: &App, api: Api, uri: &Uri, headers: &HeaderMap, body: Upload) -> Response {
     match try_write(app, uri, headers, body).await {
         Ok(report) => match report.refusals.errors() {
-            Some(refused) => api.failure(StatusCode::BAD_REQUEST, &format!("partial write: {} dropped={}", refused.reasons, refused.samples)),
+            Some(refused) => {
+                api.failure(StatusCode::BAD_REQUEST, &format!("partial write: {} dropped={}", refused.reasons, refused.samples))
+            }
             None => {
                 let mut response = StatusCode::NO_CONTENT.into_response();
                 log_entries::name(&mut response, &report);

@@ -28,13 +28,7 @@ pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Ur
 }
 
 /// Imports a body once; every series of it gets `labels`.
-pub async fn write_text(
-    app: &App,
-    headers: &HeaderMap,
-    body: Upload,
-    params: &Params,
-    labels: Labels,
-) -> Result<Response, NativeFailure> {
+pub async fn write_text(app: &App, headers: &HeaderMap, body: Upload, params: &Params, labels: Labels) -> Result<Response, NativeFailure> {
     let now_ms = match params.get("timestamp") {
         Some(text) => text.parse().map_err(|_| NativeFailure::bad_request(format!("timestamp {text:?} is not milliseconds"), HINT))?,
         None => clock::now_ms(),

@@ -85,8 +85,8 @@ impl<'f, S: Sink> Feed<'f, S> {
     }
 
     /// See [`Sink::skip_line`].
-    pub fn skip_line(&mut self, offset: usize, line: &[u8], problem: &Problem) -> bool {
-        !matches!(problem, Problem::Refused(_) | Problem::LabelsTooLarge) && self.sink.skip_line(offset, line, problem)
+    pub fn skip_line(&mut self, number: usize, line: &[u8], problem: &Problem) -> bool {
+        !matches!(problem, Problem::Refused(_) | Problem::LabelsTooLarge) && self.sink.skip_line(number, line, problem)
     }
 
     /// The body was read to its end.

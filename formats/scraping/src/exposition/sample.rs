@@ -81,9 +81,9 @@ pub trait Sink {
     /// A sample; called for every one in the body, in its order. An error ends the reading.
     fn sample(&mut self, series: Self::Handle, sample: &Sample<'_>) -> Result<(), String>;
 
-    /// A line of a text format that cannot be read, which begins at `offset` of the body. The sink may have met its series. Answers
+    /// A line of a text format that cannot be read, with its number from 1. The sink may have met its series. Answers
     /// whether to go on with the next line; else the reading ends with this problem.
-    fn skip_line(&mut self, _offset: usize, _line: &[u8], _problem: &dyn std::fmt::Display) -> bool {
+    fn skip_line(&mut self, _number: usize, _line: &[u8], _problem: &dyn std::fmt::Display) -> bool {
         false
     }
 

@@ -37,6 +37,8 @@ pub struct Text<'b, 'f, S: Sink> {
     comments: Vec<(u32, u32)>,
     comments_hash: u64,
     attached: Attached,
+    /// The beginning of the last line that was skipped, and its number.
+    counted: (usize, usize),
 }
 
 impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
@@ -52,6 +54,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             comments: Vec::new(),
             comments_hash: 0,
             attached: Attached::default(),
+            counted: (0, 1),
         }
     }
 
@@ -94,7 +97,9 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     #[cold]
     fn skip_line(&mut self, start: usize, problem: Problem) -> Result<(), Problem> {
         let end = memchr(b'\n', &self.body[start..]).map_or(self.body.len(), |length| start + length);
-        if !S::SKIPS_LINES || !self.feed.skip_line(start, &self.body[start..end], &problem) {
+        let (from, number) = self.counted;
+        self.counted = (start, number + memchr::memchr_iter(b'\n', &self.body[from..start]).count());
+        if !S::SKIPS_LINES || !self.feed.skip_line(self.counted.1, &self.body[start..end], &problem) {
             return Err(problem);
         }
         self.at = end;
