@@ -14,7 +14,7 @@ const DOORS: [Door; 8] = [
     Door { signs: &["rocksdb::"], allowed: &["storage/src/rocks/"], mend: "Give storage/src/rocks the operation, and call that." },
     Door { signs: &["croaring::"], allowed: &["storage/src/series_set.rs"], mend: "Use SeriesSet; only its own file knows the library." },
     Door {
-        signs: &["saphyr_parser::", "serde_yaml_ng::from_"],
+        signs: &["unsafe_libyaml", "serde_yaml_ng::from_"],
         allowed: &["formats/yaml/src/"],
         mend: "Read YAML with the crate yaml, so that every file is read alike and within the same limits.",
     },

@@ -11,6 +11,15 @@ pub struct Position {
     pub column: usize,
 }
 
+impl Position {
+    /// Of the byte at `offset`.
+    pub(super) fn of_offset(text: &[u8], offset: usize) -> Position {
+        let before = &text[..offset.min(text.len())];
+        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
+        Position { line, column: 1 + before.iter().rev().take_while(|byte| **byte != b'\n').count() }
+    }
+}
+
 impl fmt::Display for Position {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}:{}", self.line, self.column)

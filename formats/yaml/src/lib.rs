@@ -8,6 +8,7 @@
 
 mod error;
 mod node;
+mod events;
 mod read;
 mod typed;
 mod write;

@@ -34,6 +34,13 @@ pub struct Key {
 }
 
 impl Key {
+    /// The known name that this key is so close to that it was surely meant. Other unknown keys may be those of a later version.
+    pub fn misspells<'k>(&self, known: &[&'k str]) -> Option<&'k str> {
+        let similar = known.iter().filter(|known| known.len().abs_diff(self.name.len()) <= 2);
+        let (edits, nearest) = similar.map(|known| (strsim::osa_distance(known, &self.name), *known)).min()?;
+        (edits <= 2 && edits * 3 < nearest.len()).then_some(nearest)
+    }
+
     /// An error about this key.
     pub fn error(&self, message: impl Into<String>) -> YamlError {
         YamlError::new(self.position, message)
@@ -123,9 +130,10 @@ impl Node {
         }
     }
 
+    /// A whole number as Go's library reads it: also `1_000`, `0x10`, `0o17`, `017` (octal) and `1e3`.
     pub fn integer(&self) -> Result<i64, YamlError> {
         let number = match &self.kind {
-            Kind::Scalar { text, is_plain: true } => text.replace('_', "").parse().ok(),
+            Kind::Scalar { text, is_plain: true } => whole_number(&text.replace('_', "")),
             _ => None,
         };
         number.ok_or_else(|| self.mismatch("an integer"))
@@ -164,4 +172,11 @@ impl Node {
             Kind::Map(_) => "a section".to_owned(),
         }
     }
+}
+
+fn whole_number(text: &str) -> Option<i64> {
+    let prefixes = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8), ("", 10)];
+    let integer = prefixes.iter().find_map(|(prefix, radix)| i64::from_str_radix(text.strip_prefix(prefix)?, *radix).ok());
+    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < i64::MAX as f64;
+    integer.or_else(|| text.parse().ok().filter(is_whole).map(|number: f64| number as i64))
 }

@@ -4,9 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use base64::Engine;
-use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Span, Tag};
 
 use super::error::{Position, YamlError};
+use super::events::{Event, Parser};
 use super::node::{Key, Kind, Node};
 
 /// The longest text that is read.
@@ -47,36 +47,27 @@ pub fn load(text: &str) -> Result<Documents, YamlError> {
     let empty = || Node { position: begin, kind: Kind::Null };
     let mut builder = Builder { nodes_max: NODES_MAX.min(NODES_MIN + NODES_PER_BYTE * text.len()), ..Builder::default() };
     let mut first = None;
-    for item in Parser::new_from_str(text) {
-        let (event, span) = match item {
-            Ok(item) => item,
-            Err(_) if first.is_some() => break,
-            Err(error) => return Err(YamlError::new(position_of(error.marker()), format!("this is no valid YAML: {}", error.info()))),
-        };
-        match event {
-            Event::DocumentStart(_) if first.is_some() => {
-                return Ok(Documents { first: first.unwrap_or_else(empty), second: Some(position(&span)) });
+    let mut parser = Parser::new(text);
+    loop {
+        match parser.next() {
+            Ok((Event::DocumentStart, position)) if first.is_some() => {
+                return Ok(Documents { first: first.unwrap_or_else(empty), second: Some(position) });
             }
-            Event::DocumentEnd => first = first.or(Some(builder.root.take().unwrap_or_else(empty))),
-            event => builder.take(event, position(&span))?,
+            Ok((Event::DocumentEnd, _)) => first = Some(builder.root.take().unwrap_or_else(empty)),
+            Ok((Event::StreamEnd, _)) => break,
+            Ok((event, position)) => builder.take(event, position)?,
+            Err(_) if first.is_some() => break,
+            Err(error) => return Err(error),
         }
     }
     Ok(Documents { first: first.unwrap_or_else(empty), second: None })
-}
-
-fn position(span: &Span) -> Position {
-    position_of(&span.start)
-}
-
-fn position_of(marker: &Marker) -> Position {
-    Position { line: marker.line(), column: marker.col() + 1 }
 }
 
 /// A list or map that is not complete. The values of a map are keys and values by turns.
 struct Open {
     position: Position,
     is_map: bool,
-    anchor: usize,
+    anchor: String,
     /// How many nodes there were before it.
     nodes_before: usize,
     values: Vec<Node>,
@@ -85,33 +76,36 @@ struct Open {
 #[derive(Default)]
 struct Builder {
     open: Vec<Open>,
-    /// By the number that the parser gives to anchors (0 is none), with how many nodes they count for.
-    anchors: HashMap<usize, (Node, usize)>,
+    /// By their names, with how many nodes they count for.
+    anchors: HashMap<String, (Node, usize)>,
     root: Option<Node>,
     nodes: usize,
     nodes_max: usize,
 }
 
 impl Builder {
-    fn take(&mut self, event: Event<'_>, position: Position) -> Result<(), YamlError> {
+    fn take(&mut self, event: Event, position: Position) -> Result<(), YamlError> {
         let nodes_before = self.nodes;
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let kind = scalar(&text, style, tag.as_deref()).map_err(|message| YamlError::new(position, message))?;
+            Event::Scalar { text, is_plain, anchor, tag } => {
+                let kind = scalar(&text, is_plain, &tag).map_err(|message| YamlError::new(position, message))?;
                 self.count(1 + text.len() / BYTES_PER_NODE, position)?;
                 self.add(Node { position, kind }, anchor, nodes_before);
             }
             Event::Alias(anchor) => {
                 let Some((node, nodes)) = self.anchors.get(&anchor) else {
-                    return Err(YamlError::new(position, "the alias names a value that is not complete; it cannot hold itself"));
+                    return Err(YamlError::new(
+                        position,
+                        format!("no complete value has the anchor &{anchor} before this alias; a value cannot hold itself"),
+                    ));
                 };
                 let (node, nodes) = (Node { position, kind: node.kind.clone() }, *nodes);
                 self.count(nodes, position)?;
-                self.add(node, 0, nodes_before);
+                self.add(node, String::new(), nodes_before);
             }
-            Event::SequenceStart(anchor, _) => self.begin(position, false, anchor)?,
-            Event::MappingStart(anchor, _) => self.begin(position, true, anchor)?,
-            Event::SequenceEnd | Event::MappingEnd => self.end()?,
+            Event::ListStart { anchor } => self.begin(position, false, anchor)?,
+            Event::MapStart { anchor } => self.begin(position, true, anchor)?,
+            Event::End => self.end()?,
             _ => {}
         }
         Ok(())
@@ -123,7 +117,7 @@ impl Builder {
         if self.nodes > self.nodes_max { Err(YamlError::new(position, message())) } else { Ok(()) }
     }
 
-    fn begin(&mut self, position: Position, is_map: bool, anchor: usize) -> Result<(), YamlError> {
+    fn begin(&mut self, position: Position, is_map: bool, anchor: String) -> Result<(), YamlError> {
         if self.open.len() >= DEPTH_MAX {
             return Err(YamlError::new(position, format!("more than {DEPTH_MAX} lists and maps inside each other")));
         }
@@ -139,8 +133,8 @@ impl Builder {
         Ok(())
     }
 
-    fn add(&mut self, node: Node, anchor: usize, nodes_before: usize) {
-        if anchor != 0 {
+    fn add(&mut self, node: Node, anchor: String, nodes_before: usize) {
+        if !anchor.is_empty() {
             self.anchors.insert(anchor, (node.clone(), self.nodes - nodes_before));
         }
         match self.open.last_mut() {
@@ -150,14 +144,14 @@ impl Builder {
     }
 }
 
-fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Kind, &'static str> {
-    if tag.is_some_and(|tag| tag.is_yaml_core_schema() && tag.suffix == "binary") {
+fn scalar(text: &str, is_plain: bool, tag: &str) -> Result<Kind, &'static str> {
+    if tag == "tag:yaml.org,2002:binary" {
         let compact: String = text.split_ascii_whitespace().collect();
         let bytes = base64::engine::general_purpose::STANDARD.decode(compact).map_err(|_| "a value marked as !!binary must be base64")?;
         let text = String::from_utf8(bytes).map_err(|_| "a value marked as !!binary must be UTF-8 when it is decoded")?;
         return Ok(Kind::Scalar { text: text.into(), is_plain: false });
     }
-    let is_plain = style == ScalarStyle::Plain && tag.is_none_or(|tag| tag.suffix != "str");
+    let is_plain = is_plain && tag != "tag:yaml.org,2002:str";
     let is_null = is_plain && matches!(text, "" | "~" | "null" | "Null" | "NULL");
     Ok(if is_null { Kind::Null } else { Kind::Scalar { text: Arc::from(text), is_plain } })
 }

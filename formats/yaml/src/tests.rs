@@ -20,6 +20,26 @@ fn parts_know_their_places() {
     assert_eq!(tree.get("c").unwrap().get("d").unwrap().as_text(), Some("null"));
 }
 
+/// Each was accepted by promtool 3.5.
+#[test]
+fn what_go_accepts_beyond_the_specification_is_read() {
+    for (text, expected) in [
+        ("a:\n  b: \"one\n  two\"\n", "one two"),
+        ("a:\n  b: 'one\ntwo'\n", "one two"),
+        ("a:\n  b: \"one\n\ttwo\"\n", "one two"),
+        ("a: {\nb: one\n}\n", "one"),
+        ("a:\n  c: [\n1,\n2]\n  b: one\n", "one"),
+        ("a:\n  b: \"one\"# no space\n", "one"),
+    ] {
+        let tree = parse(text).expect(text);
+        assert_eq!(tree.get("a").and_then(|a| a.get("b")).and_then(Node::as_text), Some(expected), "{text}");
+    }
+    let numbers = parse("[1_000, 0x10, 0o17, 017, 1e3, -5, 0, 1.5]").unwrap();
+    let numbers: Vec<_> = numbers.list().unwrap().iter().map(|number| number.integer().ok()).collect();
+    assert_eq!(numbers, [Some(1000), Some(16), Some(15), Some(15), Some(1000), Some(-5), Some(0), None]);
+    assert!(refusal("a: 1\nb: \u{7}").starts_with("2:4:"));
+}
+
 #[test]
 fn merge_keys_fill_what_a_map_lacks() {
     let tree = parse("a: &a {x: 1, y: 2}\nb: &b {y: 3, z: 4}\nc:\n  <<: [*a, *b]\n  x: 0\n").unwrap();

@@ -15,12 +15,8 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
 
 /// The same for bytes, which must be UTF-8.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, YamlError> {
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let before = &bytes[..error.valid_up_to()];
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        let column = 1 + before.iter().rev().take_while(|byte| **byte != b'\n').count();
-        YamlError::new(Position { line, column }, "this is no UTF-8")
-    })?;
+    let text =
+        std::str::from_utf8(bytes).map_err(|error| YamlError::new(Position::of_offset(bytes, error.valid_up_to()), "this is no UTF-8"))?;
     from_str(text)
 }
 
