@@ -71,12 +71,7 @@ mod tests {
 
     #[test]
     fn what_depends_on_other_steps_is_refused() {
-        let options = promql::ParserOptions {
-            experimental_functions: true,
-            extended_range_selectors: true,
-            duration_expressions: true,
-            ..Default::default()
-        };
+        let options = promql::ParserOptions { experimental_functions: true, extended_range_selectors: true, ..Default::default() };
         for (text, expected) in [
             ("sum(rate(a[5m])) / b offset 1h", Some(60 + 5 + 10)),
             ("max_over_time(rate(a[5m])[1h:1m])", Some(5 + 60 + 5)),

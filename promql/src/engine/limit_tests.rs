@@ -74,7 +74,16 @@ fn numbers_of_many_steps() {
         let (source, options) = (MemorySource::new(), EngineOptions::default());
         ends_early(|budget| {
             // What comes before a look at the time by itself.
-            let evaluator = Evaluator { source: &source, options: &options, lookback_ms: 1, budget, plan: &plan, times, text: None };
+            let evaluator = Evaluator {
+                source: &source,
+                options: &options,
+                lookback_ms: 1,
+                budget,
+                plan: &plan,
+                times,
+                text: None,
+                count_first_value: false,
+            };
             let mut notes = Notes::new(&grid);
             match plan {
                 Node::ScalarBinary { .. } => evaluator.scalar(&plan, &grid, &mut notes).map(|values| values.len()),

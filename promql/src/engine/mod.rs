@@ -79,7 +79,7 @@ impl Engine {
     /// Evaluates `query` at one time.
     pub fn instant(&self, source: &dyn Source, query: &Expr, time_ms: i64, options: &QueryOptions) -> Result<QueryOutput, QueryError> {
         let start = Instant::now();
-        let times = EvaluationTimes { start_ms: time_ms, end_ms: time_ms, step_ms: 0, subquery_step_ms: self.options.subquery_step_ms };
+        let times = EvaluationTimes { start_ms: time_ms, end_ms: time_ms, step_ms: 0, subquery_step_ms: self.subquery_step_ms(options) };
         let node = plan::compile(query, times)?;
         let grid = Grid::instant(time_ms);
         self.run(source, (&node, times), &grid, options, start, |evaluator, notes| {
@@ -120,7 +120,7 @@ impl Engine {
             return Err(QueryError::Invalid(text));
         }
         let start = Instant::now();
-        let times = EvaluationTimes { start_ms, end_ms, step_ms, subquery_step_ms: self.options.subquery_step_ms };
+        let times = EvaluationTimes { start_ms, end_ms, step_ms, subquery_step_ms: self.subquery_step_ms(options) };
         let node = plan::compile(query, times)?;
         let grid = Grid::range(start_ms, end_ms, step_ms);
         self.run(source, (&node, times), &grid, options, start, |evaluator, notes| {
@@ -148,6 +148,10 @@ impl Engine {
         part::evaluate_part(&self.options, source, subplan, limits, send)
     }
 
+    fn subquery_step_ms(&self, options: &QueryOptions) -> i64 {
+        options.subquery_step_ms.unwrap_or(self.options.subquery_step_ms)
+    }
+
     /// `start` is when the query's plan was begun; `evaluate` also answers how long sorting took.
     fn run(
         &self,
@@ -163,8 +167,10 @@ impl Engine {
         budget.check_begin()?;
         let _held = budget.hold_steps(grid.steps, 1)?;
         let lookback_ms = options.lookback_ms.unwrap_or(self.options.lookback_ms);
-        let text = options.text.as_ref();
-        let evaluator = Evaluator { source, options: &self.options, lookback_ms, budget: &budget, plan, times, text };
+        let count_first_value = options.count_first_value;
+        // A part of the source does not have the `up` of its series' targets.
+        let text = options.text.as_ref().filter(|_| !count_first_value);
+        let evaluator = Evaluator { source, options: &self.options, lookback_ms, budget: &budget, plan, times, text, count_first_value };
         let mut notes = Notes::new(grid);
         let (value, sort) = evaluate(&evaluator, &mut notes)?;
         budget.check_time()?;

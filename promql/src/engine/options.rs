@@ -57,6 +57,11 @@ impl Default for EngineOptions {
 pub struct QueryOptions {
     /// Instead of the engine's.
     pub lookback_ms: Option<i64>,
+    /// Instead of the engine's.
+    pub subquery_step_ms: Option<i64>,
+    /// `rate`, `irate` and `increase` count the first value of a counter that appears on a target which was scraped without it
+    /// before. Not in Prometheus.
+    pub count_first_value: bool,
     /// The query ends with an error soon after this becomes true.
     pub cancel: Option<Arc<AtomicBool>>,
     /// The query ends with an error soon after this, or after the engine's timeout, whichever is earlier.

@@ -59,8 +59,16 @@ fn evaluate(own: &EngineOptions, source: &dyn Source, subplan: &Subplan, limits:
     let budget = Budget::of(&options, limits);
     let grid = grid(subplan)?;
     let _held = budget.hold_steps(grid.steps, 1)?;
-    let evaluator =
-        Evaluator { source, options: &options, lookback_ms: subplan.lookback_ms, budget: &budget, plan: &plan, times, text: None };
+    let evaluator = Evaluator {
+        source,
+        options: &options,
+        lookback_ms: subplan.lookback_ms,
+        budget: &budget,
+        plan: &plan,
+        times,
+        text: None,
+        count_first_value: false,
+    };
     let mut notes = Notes::new(&grid);
     evaluator.send_part(node, &grid, send, &mut notes)?;
     budget.check_time()?;

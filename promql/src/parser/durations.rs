@@ -111,7 +111,6 @@ impl<'a> Parser<'a> {
             TokenKind::Preprocessor(preprocessor) => {
                 let operand = self.duration_call(preprocessor)?.into_expr();
                 let position = PositionRange::new(start, operand.position.end);
-                self.require_duration_expressions(position)?;
                 let kind = match op {
                     UnaryOp::Plus => DurationKind::Plus(Box::new(operand)),
                     UnaryOp::Minus => DurationKind::Minus(Box::new(operand)),
@@ -151,7 +150,6 @@ impl<'a> Parser<'a> {
             let token = self.take()?;
             let next = if op.is_right_associative() { op.precedence() } else { op.precedence() + 1 };
             let right = self.duration(next)?;
-            self.require_duration_expressions(left.position())?;
             if right.is_literal_zero() && matches!(op, BinaryOp::Div | BinaryOp::Mod) {
                 let message = if op == BinaryOp::Div { "division by zero" } else { "modulo by zero" };
                 return Err(ParseError::new(token.position(), message).into());
@@ -170,16 +168,8 @@ impl<'a> Parser<'a> {
                 let number = self.number()?;
                 in_range(number, token.position()).map(Duration::Literal)
             }
-            TokenKind::LeftParen => {
-                let wrapped = self.parenthesised_duration()?;
-                self.require_duration_expressions(unwrapped_position(&wrapped))?;
-                Ok(wrapped)
-            }
-            TokenKind::Preprocessor(preprocessor) => {
-                let call = self.duration_call(preprocessor)?;
-                self.require_duration_expressions(call.position())?;
-                Ok(call)
-            }
+            TokenKind::LeftParen => self.parenthesised_duration(),
+            TokenKind::Preprocessor(preprocessor) => self.duration_call(preprocessor),
             _ => Err(Failure::Unexpected),
         }
     }
@@ -244,21 +234,6 @@ impl<'a> Parser<'a> {
             return Err(ParseError::new(position, too_deep(self.options)).into());
         }
         Ok(Duration::Expr(DurationExpr { kind, wrapped: false, position }))
-    }
-
-    fn require_duration_expressions(&self, position: PositionRange) -> Parsed<()> {
-        if self.options.duration_expressions {
-            return Ok(());
-        }
-        Err(ParseError::new(position, "experimental duration expression is not enabled").into())
-    }
-}
-
-/// Where the duration stands, without the parentheses that were just put around a literal.
-fn unwrapped_position(duration: &Duration) -> PositionRange {
-    match duration {
-        Duration::Expr(DurationExpr { kind: DurationKind::Plus(inner), .. }) => inner.position,
-        other => other.position(),
     }
 }
 

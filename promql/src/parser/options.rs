@@ -5,8 +5,6 @@
 pub struct ParserOptions {
     /// `promql-experimental-functions`
     pub experimental_functions: bool,
-    /// `promql-duration-expr`: arithmetic and `step()` in durations
-    pub duration_expressions: bool,
     /// `promql-extended-range-selectors`: `anchored` and `smoothed`
     pub extended_range_selectors: bool,
     /// `promql-binop-fill-modifiers`: `fill`, `fill_left`, `fill_right`
@@ -23,13 +21,7 @@ pub struct ParserOptions {
 impl ParserOptions {
     /// Every experimental part of the language on.
     pub fn experimental() -> Self {
-        Self {
-            experimental_functions: true,
-            duration_expressions: true,
-            extended_range_selectors: true,
-            fill_modifiers: true,
-            ..Self::default()
-        }
+        Self { experimental_functions: true, extended_range_selectors: true, fill_modifiers: true, ..Self::default() }
     }
 }
 
@@ -37,7 +29,6 @@ impl Default for ParserOptions {
     fn default() -> Self {
         Self {
             experimental_functions: false,
-            duration_expressions: false,
             extended_range_selectors: false,
             fill_modifiers: false,
             text_bytes_max: 1 << 20,

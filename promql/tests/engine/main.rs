@@ -9,3 +9,4 @@ mod pushdown;
 mod stats;
 mod memory;
 mod downsampled;
+mod new_counters;

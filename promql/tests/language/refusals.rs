@@ -197,10 +197,6 @@ fn parts_of_the_language_that_are_switched_off() {
         &[
             ("limitk(1, a)", "1:1: limitk() is experimental and must be enabled with --enable-feature=promql-experimental-functions"),
             ("mad_over_time(a[5m])", "1:1: function \"mad_over_time\" is not enabled"),
-            ("a[5m + 1m]", "1:3: experimental duration expression is not enabled"),
-            ("a[(5m)]", "1:4: experimental duration expression is not enabled"),
-            ("a offset -step()", "1:10: experimental duration expression is not enabled"),
-            ("a offset min_of(1m, 2m)", "1:17: experimental duration expression is not enabled"),
             ("a anchored", "1:1: anchored modifier is experimental and not enabled"),
             ("a[5m] smoothed", "1:1: smoothed modifier is experimental and not enabled"),
             ("a + fill(0) b", "1:1: binop fill modifiers are experimental and not enabled"),

@@ -253,6 +253,5 @@ fn limits_hold() {
     assert_eq!(limited(&wide, options), Err("1:112: parse error: query has more than 50 expressions".to_owned()));
     assert_eq!(limited(&" ".repeat(301), options), Err("1:1: parse error: query is longer than 300 bytes".to_owned()));
     let durations = format!("a[{}]", ["1"; 30].join("+"));
-    let options = ParserOptions { duration_expressions: true, ..options };
     assert_eq!(limited(&durations, options), Err(format!("1:3: parse error: {too_deep}")));
 }

@@ -57,7 +57,7 @@ fn language(parser: ParserOptions, features: Features) -> Category {
     let mut category = category(&[
         ("at_modifier", true),
         ("delayed_name_removal", features.delayed_name_removal),
-        ("duration_expr", parser.duration_expressions),
+        ("duration_expr", true),
         ("negative_offset", true),
         ("per_query_lookback_delta", true),
         ("per_step_stats", true),
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!((functions(plain)["rate"], functions(plain)["info"], functions(all)["info"]), (true, false, true));
         assert_eq!((operators(plain)["sum"], operators(plain)["limitk"], operators(all)["limitk"]), (true, false, true));
         assert!(operators(plain)[">="] && operators(plain)["unless"]);
-        assert!(!language(plain, Features::default())["fill"] && language(all, Features::default())["duration_expr"]);
+        assert!(!language(plain, Features::default())["fill"] && language(plain, Features::default())["duration_expr"]);
         assert!(functions(plain).len() > 70);
     }
 }

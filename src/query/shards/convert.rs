@@ -95,7 +95,8 @@ pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions
         version: subplan_version(&conditions),
         text: subplan.query.text.to_string(),
         experimental_functions: parser.experimental_functions,
-        duration_expressions: parser.duration_expressions,
+        // Older nodes still have the switch.
+        duration_expressions: true,
         extended_range_selectors: parser.extended_range_selectors,
         fill_modifiers: parser.fill_modifiers,
         run_start_ms: subplan.run_start_ms,
@@ -122,7 +123,6 @@ pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
     }
     let parser = ParserOptions {
         experimental_functions: request.experimental_functions,
-        duration_expressions: request.duration_expressions,
         extended_range_selectors: request.extended_range_selectors,
         fill_modifiers: request.fill_modifiers,
         ..ParserOptions::default()

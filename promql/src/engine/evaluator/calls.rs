@@ -117,19 +117,25 @@ impl<'a> Evaluator<'a> {
     }
 
     fn absent(&self, call: &Call, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
-        let present = self.presence(node, grid, notes)?;
+        let present = self.presence(node, grid, |sink| self.fold(node, grid, sink, notes))?;
         self.charged(vec![absence(labels_of_matchers(&call.matchers), &present)])
     }
 
     pub(super) fn absent_over_time(&self, call: &RangeCall, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
-        let present = self.presence(node, grid, notes)?;
+        // `node` is this call itself: series by series it gives 1 where a window has samples.
+        let present = self.presence(node, grid, |sink| self.fold_series(node, grid, sink, notes))?;
         let mut column = absence(labels_of_matchers(&call.matchers), &present);
         column.drop_name = true;
         self.charged(vec![column])
     }
 
-    /// Whether a vector has any series, at each step.
-    fn presence(&self, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vec<bool>, QueryError> {
+    /// Whether a vector has any series, at each step. `fold` hands the series of `node` to the sink.
+    fn presence(
+        &self,
+        node: &Node,
+        grid: &Grid,
+        fold: impl FnOnce(&Sink<'_, Vec<bool>>) -> Result<Vec<Vec<bool>>, QueryError>,
+    ) -> Result<Vec<bool>, QueryError> {
         let push = |present: &mut Vec<bool>, column: &mut Column, _: &mut Notes| {
             mark_present(column, present);
             Ok(())
@@ -138,10 +144,7 @@ impl<'a> Evaluator<'a> {
         let absorb = columns_into(&push);
         let offer = self.offer_of_columns(node, grid).map(|subplan| Offer { subplan, op: None, absorb: &absorb });
         let sink = Sink { parts: PartOptions { new: &new, offer: offer.as_ref(), labels: None }, push: &push };
-        let parts = match node {
-            Node::RangeCall(_) => self.fold_series(node, grid, &sink, notes)?,
-            _ => self.fold(node, grid, &sink, notes)?,
-        };
+        let parts = fold(&sink)?;
         Ok((0..grid.steps).map(|step| parts.iter().any(|present| present[step])).collect())
     }
 

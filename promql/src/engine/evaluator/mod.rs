@@ -8,6 +8,7 @@ mod sink;
 mod reading;
 mod parallel;
 mod scan;
+mod new_counters;
 mod series_wise;
 mod scalars;
 mod subquery;
@@ -42,6 +43,8 @@ pub struct Evaluator<'a> {
     pub plan: &'a Node,
     pub times: EvaluationTimes,
     pub text: Option<&'a QueryText>,
+    /// See `new_counters`.
+    pub count_first_value: bool,
 }
 
 /// All series of a vector, and the samples they are charged for.

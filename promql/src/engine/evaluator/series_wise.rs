@@ -224,10 +224,11 @@ impl Evaluator<'_> {
                 self.drop_name(column);
             }
         };
+        let (range, scrapes) = self.with_scrapes(call, self.window_range(call, grid), grid, notes)?;
         match &call.source {
             RangeSource::Selector { selector, .. } => self.scan(
                 selector,
-                self.window_range(call, grid),
+                range,
                 grid,
                 sink.parts,
                 &Each::Column {
@@ -236,6 +237,9 @@ impl Evaluator<'_> {
                         let column = &mut scratch.column;
                         column.reset(grid.steps);
                         column.labels = scratch.buffer.labels.clone();
+                        if let Some(scrapes) = &scrapes {
+                            scrapes.add_zeros(&mut scratch.buffer, self.budget)?;
+                        }
                         scratch.split.fill(&mut scratch.buffer, start_times);
                         let subject = Subject { labels: &scratch.buffer.labels, position: call.position };
                         function.evaluate(&scratch.split, &mut scratch.windows, column, subject, notes)?;

@@ -46,7 +46,9 @@ impl InfoQuery {
         let mut matchers = Vec::new();
         for name in IDENTIFYING_LABELS {
             let enriched = base.iter().filter(|column| !self.is_info_series(&column.labels));
-            let values: BTreeSet<&str> = enriched.map(|column| column.labels.get(name)).filter(|value| !value.is_empty()).collect();
+            let identified = enriched.filter(|column| is_identified(&column.labels));
+            // With the empty value where a series has only the other label.
+            let values: BTreeSet<&str> = identified.map(|column| column.labels.get(name)).collect();
             if !values.is_empty() {
                 let pattern = values.into_iter().map(regex::escape).collect::<Vec<_>>().join("|");
                 matchers.push(regex_matcher(name, &pattern)?);
@@ -149,13 +151,17 @@ impl InfoQuery {
 /// Positions of info series, by the values of the identifying labels and then by metric name.
 type InfosByTarget = HashMap<[Arc<str>; 2], BTreeMap<Arc<str>, Vec<usize>>>;
 
+fn is_identified(labels: &Labels) -> bool {
+    IDENTIFYING_LABELS.iter().any(|name| labels.has(name))
+}
+
 fn target_of(labels: &Labels) -> [Arc<str>; 2] {
     IDENTIFYING_LABELS.map(|name| labels.get_shared(name).cloned().unwrap_or_default())
 }
 
 fn group_by_target(infos: &[Column]) -> InfosByTarget {
     let mut groups = InfosByTarget::new();
-    for (at, info) in infos.iter().enumerate() {
+    for (at, info) in infos.iter().enumerate().filter(|(_, info)| is_identified(&info.labels)) {
         let name = info.labels.get_shared(METRIC_NAME).cloned().unwrap_or_default();
         groups.entry(target_of(&info.labels)).or_default().entry(name).or_default().push(at);
     }

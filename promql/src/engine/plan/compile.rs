@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::ast::{AggregateExpr, AtModifier, BinaryExpr, Call as CallExpr, Expr, MatrixSelector, SubqueryExpr, VectorSelector};
+use crate::ast::{AggregateExpr, AtModifier, BinaryExpr, Call as CallExpr, Expr, MatrixSelector, Span, SubqueryExpr, VectorSelector};
 use crate::function_signatures::Function;
 use crate::matcher::Matcher;
-use crate::operator::{BinaryOp, UnaryOp};
+use crate::operator::{AggregateOp, BinaryOp, UnaryOp};
 use crate::source::SelectHints;
 use crate::value_type::ValueType;
 
@@ -44,10 +44,12 @@ struct HistogramUse {
 
 impl HistogramUse {
     fn within(self, function: Function) -> HistogramUse {
-        use Function::{HistogramAvg, HistogramCount, HistogramFraction, HistogramQuantile, HistogramQuantiles, HistogramSum};
+        use Function::*;
+        let reads_buckets =
+            matches!(function, HistogramQuantile | HistogramQuantiles | HistogramFraction | HistogramStddev | HistogramStdvar | Changes);
         HistogramUse {
             totals: self.totals || matches!(function, HistogramCount | HistogramSum | HistogramAvg),
-            buckets: self.buckets || matches!(function, HistogramQuantile | HistogramQuantiles | HistogramFraction),
+            buckets: self.buckets || reads_buckets,
         }
     }
 
@@ -122,7 +124,7 @@ impl Compiler {
 
     fn binary(&self, binary: &BinaryExpr, around: &Surroundings) -> Result<Compiled, QueryError> {
         let mut around = *around;
-        if matches!(binary.op, BinaryOp::TrimUpper | BinaryOp::TrimLower) {
+        if matches!(binary.op, BinaryOp::TrimUpper | BinaryOp::TrimLower | BinaryOp::Equal | BinaryOp::NotEqual) {
             around.histograms = around.histograms.needing_buckets();
         }
         let left = self.compile(&binary.left, &around)?;
@@ -146,7 +148,8 @@ impl Compiler {
 
     fn aggregate(&self, aggregate: &AggregateExpr, around: &Surroundings) -> Result<Compiled, QueryError> {
         let inner = aggregate.expr.unparenthesised();
-        let child = self.compile(inner, around)?;
+        let histograms = if aggregate.op == AggregateOp::CountValues { around.histograms.needing_buckets() } else { around.histograms };
+        let child = self.compile(inner, &Surroundings { histograms, ..*around })?;
         let parameter = match aggregate.param.as_deref().map(Expr::unparenthesised) {
             None => None,
             // Whether the parameter varies is deliberately not asked: Prometheus does not either.
@@ -179,7 +182,9 @@ impl Compiler {
             return Ok(Compiled { node: Node::SampleTime { selector, time }, variance });
         }
         let mut compiled = args.iter().map(|arg| self.compile(arg, &around)).collect::<Result<Vec<_>, _>>()?;
-        let invariant = !depends_on_evaluation_time(call.function) && compiled.iter().all(Compiled::is_invariant);
+        let info_time = if call.function == Function::Info { self.info_time(call.args.first())? } else { (None, 0) };
+        let follows_steps = depends_on_evaluation_time(call.function) || (call.function == Function::Info && info_time.0.is_none());
+        let invariant = !follows_steps && compiled.iter().all(Compiled::is_invariant);
         let variance = if invariant { Variance::Invariant } else { Variance::Varying };
         let range = compiled.iter().position(|arg| matches!(arg.node, Node::Range(_)));
         let position = args.first().map_or(call.position, |arg| arg.position());
@@ -194,7 +199,6 @@ impl Compiler {
             return Ok(Compiled { node, variance });
         }
         let positions = args.iter().map(|arg| arg.position());
-        let info_time = if call.function == Function::Info { self.info_time(call.args.first())? } else { (None, 0) };
         let args = compiled.into_iter().map(finish).zip(positions).map(|(node, position)| Argument { node, position }).collect();
         let node = Node::Call(Box::new(Call { function: call.function, args, position: call.position, matchers, info_time }));
         Ok(Compiled { node, variance })
@@ -261,33 +265,35 @@ impl Compiler {
         Ok(Subquery { expr: Box::new(expr), is_scalar, range_ms, step_ms, at_ms: self.at_ms(subquery.at), offset_ms })
     }
 
-    /// The time and offset at which `info` looks up info series: those of the first selector of its first argument,
-    /// together with the subqueries around it up to the innermost `@`.
+    /// The time and offset at which `info` looks up info series: those that all selectors of its first argument share.
+    /// Where they differ it is the evaluation time, as in Prometheus 3.15.
     fn info_time(&self, first_argument: Option<&Expr>) -> Result<(Option<i64>, i64), QueryError> {
-        match first_argument {
-            None => Ok((None, 0)),
-            Some(expr) => Ok(self.first_selector_time(expr)?.unwrap_or((None, 0))),
+        let mut times = Vec::new();
+        if let Some(expr) = first_argument {
+            self.selector_times(expr, (None, 0), &mut times)?;
         }
+        Ok(times.first().copied().filter(|first| times.iter().all(|time| time == first)).unwrap_or((None, 0)))
     }
 
-    fn first_selector_time(&self, expr: &Expr) -> Result<Option<(Option<i64>, i64)>, QueryError> {
-        let own = match expr {
-            Expr::Vector(selector) => Some(selector),
-            Expr::Matrix(matrix) => Some(&matrix.selector),
-            _ => None,
+    /// Collects `@` and offset of the selectors whose series can reach the result, each together with the subqueries around it
+    /// (`outer`) up to the innermost `@`.
+    fn selector_times(&self, expr: &Expr, outer: (Option<i64>, i64), times: &mut Vec<(Option<i64>, i64)>) -> Result<(), QueryError> {
+        let within = |at: Option<AtModifier>, offset: &Span| {
+            let offset_ms = self.times.resolve(offset, Sign::Any)?;
+            Ok::<_, QueryError>(if at.is_some() { (self.at_ms(at), offset_ms) } else { (outer.0, outer.1.saturating_add(offset_ms)) })
         };
-        if let Some(selector) = own {
-            return Ok(Some((self.at_ms(selector.at), self.times.resolve(&selector.offset, Sign::Any)?)));
-        }
-        for child in expr.children() {
-            let Some((at_ms, offset_ms)) = self.first_selector_time(child)? else { continue };
-            if let (Expr::Subquery(subquery), None) = (expr, at_ms) {
-                let outer_ms = self.times.resolve(&subquery.offset, Sign::Any)?;
-                return Ok(Some((self.at_ms(subquery.at), offset_ms + outer_ms)));
+        match expr {
+            Expr::Vector(selector) => times.push(within(selector.at, &selector.offset)?),
+            Expr::Matrix(matrix) => times.push(within(matrix.selector.at, &matrix.selector.offset)?),
+            Expr::Subquery(subquery) => self.selector_times(&subquery.expr, within(subquery.at, &subquery.offset)?, times)?,
+            // The second argument only names labels.
+            Expr::Call(call) if call.function == Function::Info => {
+                call.args.iter().take(1).try_for_each(|vector| self.selector_times(vector, outer, times))?;
             }
-            return Ok(Some((at_ms, offset_ms)));
+            _ if expr.value_type() == ValueType::Scalar => {}
+            _ => expr.children().into_iter().try_for_each(|child| self.selector_times(child, outer, times))?,
         }
-        Ok(None)
+        Ok(())
     }
 }
 

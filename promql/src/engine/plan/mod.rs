@@ -214,6 +214,6 @@ pub struct Call {
     pub position: PositionRange,
     /// For `absent` of a selector and for the second argument of `info`: its matchers.
     pub matchers: Vec<Matcher>,
-    /// For `info`: the time and offset of the first selector in the first argument.
+    /// For `info`: `@` and offset at which info series are looked up.
     pub info_time: (Option<i64>, i64),
 }
