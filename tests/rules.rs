@@ -218,7 +218,7 @@ async fn a_bad_rule_file_leaves_the_old_rules() -> TestResult {
     let refused = client.post("/-/reload", &[], "").await?;
     expect_status(&refused, 500);
     assert!(refused.text().contains("b.yml: 5:") && refused.text().contains("parse error"), "{}", refused.text());
-    assert_eq!((is_well().await?, names().await), ((false, false), Ok(vec!["levels".to_owned()])));
+    assert_eq!((is_well().await?, names().await), ((false, false), Ok(vec!["new".to_owned()])), "all but the rule is in force");
 
     std::fs::write(folder.path().join("b.yml"), "groups:\n- name: new\n  rules:\n  - alert: A\n    expr: sum(x) > 1\n")?;
     expect_status(&client.post("/-/reload", &[], "").await?, 200);

@@ -43,10 +43,24 @@ impl<'n> Fields<'n> {
 
     /// Refuses the first field that was not asked for.
     pub fn finish(self) -> Result<(), YamlError> {
-        let unknown = self.entries.iter().map(|(key, _)| key).find(|key| !self.known.contains(&key.name.as_str()));
-        let Some(key) = unknown else { return Ok(()) };
-        let known = self.known.join(", ");
-        Err(key.error(format!("field {} not found in {}; known fields: {known}", key.name, self.thing)))
+        self.unknown().next().map_or(Ok(()), |key| Err(self.refusal(key)))
+    }
+
+    /// Refuses a field that is a known one misspelt. Other unknown fields may be of a later version: they go to `left_out`.
+    pub fn finish_leaving_out(self, left_out: &mut Vec<YamlError>) -> Result<(), YamlError> {
+        if let Some(key) = self.unknown().find(|key| key.misspells(&self.known).is_some()) {
+            return Err(self.refusal(key));
+        }
+        left_out.extend(self.unknown().map(|key| self.refusal(key)));
+        Ok(())
+    }
+
+    fn unknown(&self) -> impl Iterator<Item = &'n Key> {
+        self.entries.iter().map(|(key, _)| key).filter(|key| !self.known.contains(&key.name.as_str()))
+    }
+
+    fn refusal(&self, key: &Key) -> YamlError {
+        key.error(format!("field {} not found in {}; known fields: {}", key.name, self.thing, self.known.join(", ")))
     }
 }
 

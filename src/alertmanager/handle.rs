@@ -264,6 +264,11 @@ impl AlertManager {
         self.publish(document?.as_ref()).await.map_err(|error| format!("publish the alert manager's configuration: {error}"))
     }
 
+    /// Whether the configuration file could not be used when it was last read.
+    pub fn has_failed_to_reload(&self) -> bool {
+        self.0.world.metrics.has_failed_to_reload()
+    }
+
     /// A file that is wrong waits for somebody to mend it; a cluster without a majority comes back by itself.
     async fn publish_at_start(&self) {
         while let Err(error) = self.reload().await {

@@ -24,6 +24,7 @@ pub fn status_report(status: &Value, now_ms: i64) -> StatusReport {
     let cluster = Cluster::read(status);
     let mut problems = cluster.problems();
     problems.extend(cluster.mixed_versions());
+    problems.extend(cluster.file_problems());
     let shards = status["shards"].as_u64().unwrap_or(0);
     let verdict = match problems.len() {
         0 => "all is well".to_owned(),
@@ -196,6 +197,19 @@ impl<'a> Cluster<'a> {
         let names = versions.iter().copied().collect::<Vec<_>>().join(", ");
         let remedy = "Finish the upgrade, one node after the other: tern admin upgrade-check says which is next.".to_owned();
         (versions.len() > 1).then(|| (format!("Nodes have different versions: {names}."), remedy))
+    }
+
+    /// Each once, with the nodes that have it. They do not hold up an upgrade, which may be their cure.
+    fn file_problems(&self) -> Vec<Problem> {
+        let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for node in &self.nodes {
+            for problem in node.json["fileProblems"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                nodes.entry(problem).or_default().push(node.id.to_string());
+            }
+        }
+        let remedy = "Correct the file and reload (SIGHUP). Until then its last good version is used, if there was one.";
+        let problem = |(problem, ids): (&str, Vec<String>)| format!("Configuration on node {}: {problem}", ids.join(", "));
+        nodes.into_iter().map(|found| (problem(found), remedy.to_owned())).collect()
     }
 
     fn look_at(&self, node: &NodeView, found: &mut Vec<Problem>) {

@@ -153,7 +153,7 @@ impl RuleDriver {
         }
     }
 
-    /// Reads the rule files again. After an error the rules before are in force.
+    /// Reads the rule files again. What can be used of them is in force afterwards; the error has a line for all that cannot.
     pub async fn reload(&self, sources: &RuleSources) -> Result<(), String> {
         let result = self.read_and_publish(sources).await;
         self.record_reload(result)
@@ -162,7 +162,7 @@ impl RuleDriver {
     fn record_reload(&self, result: Result<(), StoreError>) -> Result<(), String> {
         let result = result.map_err(|error| error.to_string());
         if let Err(error) = &result {
-            tracing::error!(%error, "the rule files cannot be used; the rules before stay in force");
+            tracing::error!(%error, "the rule files are not in force as written; what ran before goes on");
         }
         self.metrics.reload.ended(&result);
         result
@@ -175,7 +175,7 @@ impl RuleDriver {
         if files::publish(&self.evaluator.node, &read, PUBLISH_TIMEOUT).await? {
             tracing::info!(files = read.files, rules = read.rules, "the rule files of this node are in force in the whole cluster");
         }
-        Ok(())
+        if read.left_out.is_empty() { Ok(()) } else { Err(StoreError::Refused(read.left_out.join("\n"))) }
     }
 
     /// How many nodes answer, as the leader of the meta group has last listed them.

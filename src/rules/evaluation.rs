@@ -162,7 +162,7 @@ impl Evaluator {
         let rule = &group.group.rules[index];
         let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
         let time_ms = slot_ms - group.group.query_offset_ms;
-        let result = self.query(&rule.definition.expr, &rule.expr, (time_ms, since), timeout).await;
+        let result = self.query(Asked::of(rule), (time_ms, since), timeout).await;
         let is_available = !matches!(result, Err(Fault::Unavailable(_)));
         let result = result.map_err(Fault::text);
         let is_settling = state.is_settling(slot_ms);
@@ -271,7 +271,7 @@ impl Evaluator {
             if !rule.has_forgotten_series(state) {
                 continue;
             }
-            let result = self.query(&rule.definition.expr, &rule.expr, (query_ms, since), QUERY_TIMEOUT_MIN).await;
+            let result = self.query(Asked::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN).await;
             let result = result.map_err(Fault::text);
             let allowance = memory.allow(QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
@@ -288,15 +288,16 @@ impl Evaluator {
 
     async fn query_text(&self, text: &str, time_ms: i64) -> Result<Value, String> {
         let expression = self.queries.parse(text).map_err(|failure| failure.to_string())?;
-        let answer = self.query(text, &expression, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN).await;
+        let answer = self
+            .query(Asked { text, expression: &expression, count_first_value: false }, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN)
+            .await;
         answer.map_err(Fault::text)
     }
 
     /// The value at a time, over all that was acknowledged before `since`.
     async fn query(
         &self,
-        text: &str,
-        expression: &Arc<Expr>,
+        Asked { text, expression, count_first_value }: Asked<'_>,
         (time_ms, mut since): (i64, Instant),
         timeout: Duration,
     ) -> Result<Value, Fault> {
@@ -310,6 +311,7 @@ impl Evaluator {
                 consistency: Consistency::Strong,
                 timeout: Some(timeout),
                 lookback_ms: None,
+                count_first_value,
                 stats: StatsDetail::Totals,
                 no_cache: true,
                 client: None,
@@ -354,6 +356,19 @@ impl Evaluator {
     /// Ends series at a time.
     pub async fn end_series(&self, samples: Vec<Sample>) -> Result<(), String> {
         self.write(samples).await.map_err(Fault::text)
+    }
+}
+
+/// The query of a rule or of a template.
+struct Asked<'a> {
+    text: &'a str,
+    expression: &'a Arc<Expr>,
+    count_first_value: bool,
+}
+
+impl Asked<'_> {
+    fn of(rule: &Rule) -> Asked<'_> {
+        Asked { text: &rule.definition.expr, expression: &rule.expr, count_first_value: rule.definition.count_first_value }
     }
 }
 
@@ -415,7 +430,13 @@ mod tests {
     use promql::sample::SampleValue;
 
     fn rule(name: &str, expr: &str) -> Rule {
-        let definition = RuleDefinition { name: name.to_owned(), expr: expr.to_owned(), labels: Texts::new(), kind: RuleKind::Record };
+        let definition = RuleDefinition {
+            name: name.to_owned(),
+            expr: expr.to_owned(),
+            count_first_value: false,
+            labels: Texts::new(),
+            kind: RuleKind::Record,
+        };
         Rule::new(definition, ParserOptions::default()).expect("a rule")
     }
 

@@ -1,10 +1,10 @@
-//! Rule files: found by patterns, checked as a whole, and published for the whole cluster.
+//! Rule files: found by patterns, checked, and published for the whole cluster as far as they can be used.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use alerting::rules::{ReadOptions, read_file};
+use alerting::rules::{Part, ReadOptions, read_group, read_usable};
 use raft::Node;
 use raft::meta::kv::{Expect, KvChange, KvCondition};
 use scraping::prometheus_config::{Config, Disk, Files};
@@ -46,28 +46,60 @@ pub struct FileGroups {
     pub rules: usize,
     /// Patterns were given, and there is no file. Perhaps their folder is not mounted yet.
     pub is_missing: bool,
+    /// One line for each part that cannot be used, with file and line.
+    pub left_out: Vec<String>,
+    /// Those parts by their files. What is in force of them stays.
+    parts_left_out: BTreeMap<String, Vec<Part>>,
+    /// A mistake in Prometheus' configuration that may hide files or change the intervals of groups.
+    shared_mistake: Option<String>,
 }
 
-/// Reads all files that are named. One mistake refuses all; the error lists every one, with file and line.
+impl FileGroups {
+    fn leave_out(&mut self, path: &str, part: Part, why: impl std::fmt::Display) {
+        self.left_out.push(format!("{path}: {why}"));
+        self.parts_left_out.entry(path.to_owned()).or_default().push(part);
+    }
+
+    /// The groups, completed by the last good versions of what is left out.
+    fn with_kept(&self, stored: &BTreeMap<&str, &[u8]>) -> BTreeMap<String, String> {
+        let options = ReadOptions { parser: promql::ParserOptions::experimental(), ..ReadOptions::default() };
+        let mut groups = self.groups.clone();
+        for (key, before) in stored {
+            let Some(id) = key.strip_prefix(RULES).and_then(RuleGroupId::of_path) else { continue };
+            let (Some(parts), Ok(before)) = (self.parts_left_out.get(&id.namespace), std::str::from_utf8(before)) else { continue };
+            let kept = match groups.get(*key).map(|text| (read_group(text, &options), read_group(before, &options))) {
+                None => parts.iter().any(|part| part.may_be_group(&id.name)).then(|| before.to_owned()),
+                Some((Ok(mut group), Ok(before))) => {
+                    group.keep_rules(&before, parts);
+                    serde_yaml_ng::to_string(&group).ok().filter(|text| store::check_size(text).is_ok())
+                }
+                Some(_) => None,
+            };
+            groups.extend(kept.map(|text| ((*key).to_owned(), text)));
+        }
+        groups
+    }
+}
+
+/// Reads all files that are named. Errs only when it is not known which files these are.
 pub fn read(sources: &RuleSources, options: &ReadOptions) -> Result<FileGroups, String> {
-    let (mut read, mut mistakes) = (FileGroups::default(), Vec::new());
-    let (mut files, has_patterns) = files_of_prometheus(sources)?;
+    let mut read = FileGroups::default();
+    let (mut files, has_patterns) = files_of_prometheus(sources, &mut read)?;
     files.extend(paths(&sources.patterns)?);
     for (path, defaults) in files {
         read.files += 1;
-        if let Err(found) = read_one(&path, defaults, options, &mut read) {
-            mistakes.extend(found.into_iter().map(|mistake| format!("{path}: {mistake}")));
-        }
+        read_one(&path, defaults, options, &mut read);
     }
     read.is_missing = read.files == 0 && (has_patterns || !sources.patterns.is_empty());
-    if mistakes.is_empty() { Ok(read) } else { Err(mistakes.join("\n")) }
+    Ok(read)
 }
 
 /// Those of `rule_files`, whose groups follow the section `global` beside it, and whether there are any patterns.
-fn files_of_prometheus(sources: &RuleSources) -> Result<(BTreeMap<String, Defaults>, bool), String> {
+fn files_of_prometheus(sources: &RuleSources, read: &mut FileGroups) -> Result<(BTreeMap<String, Defaults>, bool), String> {
     let Some(path) = &sources.prometheus_config else { return Ok((BTreeMap::new(), false)) };
     let path = std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    let config = Config::load(&path, &Disk).map_err(|error| error.to_string())?;
+    let config = Config::load_usable(&path, &Disk).map_err(|error| error.to_string())?;
+    read.shared_mistake = config.shared_mistake().map(ToString::to_string);
     let defaults = Defaults {
         interval_ms: Some(config.global.evaluation_interval.as_millis() as i64),
         query_offset_ms: Some(config.global.rule_query_offset.as_millis() as i64).filter(|offset_ms| *offset_ms > 0),
@@ -105,22 +137,28 @@ fn paths(patterns: &[String]) -> Result<BTreeMap<String, Defaults>, String> {
     Ok(paths)
 }
 
-fn read_one(path: &str, defaults: Defaults, options: &ReadOptions, into: &mut FileGroups) -> Result<(), Vec<String>> {
-    let text = std::fs::read_to_string(path).map_err(|error| vec![error.to_string()])?;
-    let mut file = read_file(&text, options).map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+fn read_one(path: &str, defaults: Defaults, options: &ReadOptions, into: &mut FileGroups) {
+    let (mut file, left_out) = match std::fs::read_to_string(path) {
+        Ok(text) => read_usable(&text, options),
+        Err(error) => return into.leave_out(path, Part::File, format!("{error} (left out: this file)")),
+    };
+    left_out.iter().for_each(|left_out| into.leave_out(path, left_out.part.clone(), left_out));
     for warning in &file.warnings {
         tracing::warn!(path, %warning, "rule file");
     }
-    into.rules += file.rule_count();
     for group in &mut file.groups {
         group.interval_ms = group.interval_ms.or(defaults.interval_ms);
         group.query_offset_ms = group.query_offset_ms.or(defaults.query_offset_ms);
         let id = RuleGroupId { source: Source::File, namespace: path.to_owned(), name: group.name.clone() };
-        let text = serde_yaml_ng::to_string(group).map_err(|error| vec![error.to_string()])?;
-        id.check().and_then(|()| store::check_size(&text)).map_err(|problem| vec![format!("group {:?}: {problem}", group.name)])?;
-        into.groups.insert(id.rules_key(), text);
+        let text = serde_yaml_ng::to_string(group).map_err(|error| error.to_string());
+        match text.and_then(|text| id.check().and_then(|()| store::check_size(&text)).map(|()| text)) {
+            Ok(text) => {
+                into.rules += group.rules.len();
+                into.groups.insert(id.rules_key(), text);
+            }
+            Err(problem) => into.leave_out(path, Part::Group(id.name), format!("group {:?}: {problem} (left out: this group)", group.name)),
+        }
     }
-    Ok(())
 }
 
 /// What each node published last.
@@ -154,8 +192,7 @@ async fn publish_once(node: &Node, read: &FileGroups, deadline: Instant) -> Resu
     let entry = meta.kv.get(FILES);
     let mut version = entry.map(|entry| entry.version);
     let mut published: Published = entry.and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default();
-    let groups = &read.groups;
-    let digest = digest(groups);
+    let digest = digest(read);
     if published.digests.get(&node.id()).map_or("", String::as_str) == digest {
         return Ok(false);
     }
@@ -164,6 +201,11 @@ async fn publish_once(node: &Node, read: &FileGroups, deadline: Instant) -> Resu
     if read.is_missing && !stored.is_empty() {
         let cure = "to have none, leave rules.files empty or name a file with `groups: []`";
         return Err(StoreError::Refused(format!("no file matches rules.files, so the rules before stay in force; {cure}")));
+    }
+    let groups = read.with_kept(&stored);
+    let alters_stored = || stored.iter().any(|(key, text)| groups.get(*key).map(String::as_bytes) != Some(*text));
+    if let Some(mistake) = read.shared_mistake.as_ref().filter(|_| alters_stored()) {
+        return Err(StoreError::Refused(format!("{mistake}; rules may depend on this setting, so those before stay in force")));
     }
     let changed = groups.iter().filter(|(key, text)| stored.get(key.as_str()) != Some(&text.as_bytes()));
     let puts = changed.map(|(key, text)| KvChange::Put { key: key.clone(), value: text.clone().into_bytes() });
@@ -190,12 +232,12 @@ fn unchanged(version: Option<u64>) -> KvCondition {
     KvCondition { key: FILES.to_owned(), expect: version.map_or(Expect::Absent, Expect::Version) }
 }
 
-/// Of no groups: empty.
-fn digest(groups: &BTreeMap<String, String>) -> String {
-    if groups.is_empty() {
+/// Of no groups and no mistakes: empty.
+fn digest(read: &FileGroups) -> String {
+    if read.groups.is_empty() && read.left_out.is_empty() {
         return String::new();
     }
-    let texts = groups.iter().flat_map(|(key, text)| [key, "\0", text, "\0"]);
+    let texts = read.groups.iter().flat_map(|(key, text)| [key, "\0", text, "\0"]).chain(read.left_out.iter().map(String::as_str));
     format!("{:032x}", xxh3_128(texts.collect::<String>().as_bytes()))
 }
 
@@ -227,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn all_files_of_a_pattern_are_read_and_one_mistake_refuses_all() {
+    fn all_files_of_a_pattern_are_read_and_a_mistake_costs_only_its_rule() {
         let folder = tempfile::tempdir().expect("temporary folder");
         let pattern = RuleSources { patterns: vec![format!("{}/*.yml", folder.path().display())], prometheus_config: None };
         write(folder.path(), "a.yml", "groups: [{name: g, rules: [{record: a, expr: b}]}, {name: h}]");
@@ -237,9 +279,35 @@ mod tests {
         assert_eq!((good.files, good.rules, good.groups.len()), (2, 2, 3));
 
         write(folder.path(), "b.yml", "groups:\n- name: g\n  rules:\n  - alert: A\n    expr: sum(\n");
-        let error = read(&pattern, &ReadOptions::default()).expect_err("one is broken");
+        let rest = read(&pattern, &ReadOptions::default()).expect("the rest is usable");
+        assert_eq!((rest.rules, rest.groups.len()), (1, 3));
+        let error = &rest.left_out[0];
         assert!(error.contains("b.yml: 5:") && error.contains("parse error"), "{error}");
         assert_eq!(read(&RuleSources::default(), &ReadOptions::default()), Ok(FileGroups::default()));
+    }
+
+    #[test]
+    fn a_part_with_a_mistake_keeps_its_last_good_version() {
+        let folder = tempfile::tempdir().expect("temporary folder");
+        let sources = RuleSources { patterns: vec![format!("{}/a.yml", folder.path().display())], prometheus_config: None };
+        let mut stored: BTreeMap<String, String> = BTreeMap::new();
+        let file = |a, b, h| format!("groups: [{{name: g, rules: [{{record: a, expr: {a}}}, {{alert: b, expr: {b}}}]}}, {{name: h, {h}}}]");
+        let h = "rules: [{record: c, expr: 9}]";
+        for (text, expected) in [
+            (file("1", "later()", h), "a=1 c=9"),
+            (file("1, of_tomorrow: 1", "1", h), "a=1 b=1 c=9"),
+            (file("later()", "2", "interval: x"), "a=1 b=2 c=9"),
+            (file("3", "3, lables: {}", "rules: []"), "a=3 b=2"),
+            ("groups: [".to_owned(), "a=3 b=2"),
+            ("groups: [{name: g, rules: [{record: a, expr: later()}]}]".to_owned(), "a=3"),
+        ] {
+            write(folder.path(), "a.yml", &text);
+            let read = read(&sources, &ReadOptions::default()).expect("found");
+            assert!(!read.left_out.is_empty(), "{text}");
+            stored = read.with_kept(&stored.iter().map(|(key, text)| (key.as_str(), text.as_bytes())).collect());
+            let rules = stored.values().flat_map(|text| read_group(text, &ReadOptions::default()).expect("valid").rules);
+            assert_eq!(rules.map(|rule| format!("{}={}", rule.name, rule.expr)).collect::<Vec<_>>().join(" "), expected, "{text}");
+        }
     }
 
     #[test]

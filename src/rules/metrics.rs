@@ -55,7 +55,7 @@ pub struct ReloadMetrics {
 
 #[derive(Clone, Debug, Default)]
 pub struct Reload {
-    /// Why the rules are still those from before.
+    /// What could not be used of the files, a line for each part.
     pub error: Option<String>,
     pub succeeded_ms: Option<i64>,
 }

@@ -70,7 +70,7 @@ impl NativeRule {
         Ok(GroupDefinition {
             name: id.to_owned(),
             interval_ms: Some(INTERVAL.as_millis() as i64),
-            rules: vec![RuleDefinition { name: self.name.clone(), expr, labels, kind }],
+            rules: vec![RuleDefinition { name: self.name.clone(), expr, count_first_value: false, labels, kind }],
             ..GroupDefinition::default()
         })
     }

@@ -44,6 +44,7 @@ const READY_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Scraper {
     node: Arc<Node>,
     sources: Sources,
+    reload_error: Mutex<Option<String>>,
     knowledge: Arc<Knowledge>,
     metrics: Arc<ScrapeMetrics>,
     outbox: Arc<Outbox>,
@@ -85,6 +86,7 @@ impl Scraper {
         Arc::new(Scraper {
             node,
             sources: Sources { file: settings.prometheus_config.clone(), targets: settings.targets.clone() },
+            reload_error: Mutex::default(),
             knowledge,
             metrics,
             outbox,
@@ -148,11 +150,31 @@ impl Scraper {
         let _ = tokio::join!(leading, publishing);
     }
 
-    /// Reads this node's files again. What is wrong with them is the error; then all stays as it was.
+    /// Reads this node's files again and publishes what can be used of them. The error has a line for all that cannot.
     pub async fn reload(&self) -> Result<(), String> {
-        let document = self.sources.read().await;
-        self.metrics.reloaded(clock::now_ms(), document.is_ok());
-        publish(&self.node, &document?).await.map_err(|error| format!("publish the configuration of scraping: {error}"))
+        let result = self.read_and_publish().await;
+        self.record_reload(result)
+    }
+
+    async fn read_and_publish(&self) -> Result<(), StoreError> {
+        let (document, left_out) = self.sources.read().await.map_err(StoreError::Refused)?;
+        publish(&self.node, &document).await?;
+        if left_out.is_empty() { Ok(()) } else { Err(StoreError::Refused(left_out.join("\n"))) }
+    }
+
+    fn record_reload(&self, result: Result<(), StoreError>) -> Result<(), String> {
+        let result = result.map_err(|error| error.to_string());
+        if let Err(error) = &result {
+            tracing::error!(error, "the Prometheus configuration is not in force as written; what ran before goes on");
+        }
+        self.metrics.reloaded(clock::now_ms(), result.is_ok());
+        *self.reload_error.lock() = result.clone().err();
+        result
+    }
+
+    /// What was wrong with this node's files when it last read them.
+    pub fn reload_error(&self) -> Option<String> {
+        self.reload_error.lock().clone()
     }
 
     async fn publish_at_start(self: Arc<Self>, stop: CancellationToken) {
@@ -163,16 +185,8 @@ impl Scraper {
             }
         }
         loop {
-            let document = match self.sources.read().await {
-                Ok(document) => document,
-                Err(error) => {
-                    self.metrics.reloaded(clock::now_ms(), false);
-                    return tracing::error!(error, "the configuration of scraping is not valid; the one before stays in force");
-                }
-            };
-            match publish(&self.node, &document).await {
-                Ok(()) => return self.metrics.reloaded(clock::now_ms(), true),
-                Err(StoreError::Refused(error)) => return tracing::error!(error, "the configuration of scraping cannot be stored"),
+            match self.read_and_publish().await {
+                result @ (Ok(()) | Err(StoreError::Refused(_))) => return drop(self.record_reload(result)),
                 Err(error) => tracing::debug!(%error, "publish the configuration of scraping"),
             }
             if stop.run_until_cancelled(tokio::time::sleep(PUBLISH_PAUSE)).await.is_none() {
@@ -302,15 +316,18 @@ impl Scraper {
         let mut left = if request.limit == 0 { usize::MAX } else { request.limit as usize };
         let mut found = Vec::new();
         for ((job, hash), target) in targets {
+            if left == 0 {
+                break;
+            }
             let families = target.metadata(|family| request.metric.is_empty() || family.metric == request.metric);
-            let metrics = families.into_iter().take(left).map(|family| wire::MetricMetadata {
+            let metrics = families.into_iter().map(|family| wire::MetricMetadata {
                 metric: family.metric,
                 r#type: family.metric_type.as_str().to_owned(),
                 help: family.help,
                 unit: family.unit,
             });
             let metrics: Vec<_> = metrics.collect();
-            left -= metrics.len();
+            left = left.saturating_sub(metrics.len());
             if !metrics.is_empty() {
                 found.push(wire::TargetMetadata { target: Some(wire::TargetId { job, hash }), metrics });
             }

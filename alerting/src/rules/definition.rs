@@ -34,6 +34,8 @@ pub struct RuleDefinition {
     /// The name of the recorded series, or of the alert.
     pub name: String,
     pub expr: String,
+    /// See [`promql::engine::QueryOptions::count_first_value`].
+    pub count_first_value: bool,
     /// Templates in alerts, plain texts in records.
     pub labels: Texts,
     pub kind: RuleKind,
@@ -59,6 +61,8 @@ struct Written<'r> {
     #[serde(skip_serializing_if = "Option::is_none")]
     alert: Option<&'r str>,
     expr: &'r str,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    count_first_value: bool,
     #[serde(rename = "for", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     for_ms: Option<i64>,
     #[serde(rename = "keep_firing_for", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
@@ -73,14 +77,23 @@ impl Serialize for RuleDefinition {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let given = |millis: i64| (millis != 0).then_some(millis);
         let (name, expr, labels) = (Some(&*self.name), &*self.expr, &self.labels);
+        let count_first_value = self.count_first_value;
         let written = match &self.kind {
-            RuleKind::Record => {
-                Written { record: name, alert: None, expr, for_ms: None, keep_firing_for_ms: None, labels, annotations: None }
-            }
+            RuleKind::Record => Written {
+                record: name,
+                alert: None,
+                expr,
+                count_first_value,
+                for_ms: None,
+                keep_firing_for_ms: None,
+                labels,
+                annotations: None,
+            },
             RuleKind::Alert { for_ms, keep_firing_for_ms, annotations } => Written {
                 record: None,
                 alert: name,
                 expr,
+                count_first_value,
                 for_ms: given(*for_ms),
                 keep_firing_for_ms: given(*keep_firing_for_ms),
                 labels,

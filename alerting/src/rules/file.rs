@@ -1,4 +1,4 @@
-//! Reading rule files, strictly: every mistake is found, and named with its place.
+//! Reading rule files, with every mistake found and named with its place: strictly, or as far as they can be used.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,6 +7,7 @@ use promql::parser::{ParserOptions, parse};
 use yaml::{Node, Position, YamlError, load};
 
 use super::definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
+use super::left_out::{LeftOut, Part};
 use super::problem::{Problem, RulePlace};
 use super::templates;
 use crate::fields::{Fields, duration_ms};
@@ -33,7 +34,7 @@ pub enum NameScheme {
     Legacy,
 }
 
-/// A valid rule file.
+/// What is valid of a rule file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleFile {
     pub groups: Vec<GroupDefinition>,
@@ -47,54 +48,80 @@ impl RuleFile {
     }
 }
 
-/// Reads a rule file. An empty one has no groups.
+/// Reads a rule file without any mistake. An empty one has no groups.
 pub fn read_file(text: &str, options: &ReadOptions) -> Result<RuleFile, Vec<Problem>> {
-    let documents = load(text).map_err(|error| vec![error.into()])?;
-    let mut reader = Reader { options, problems: Vec::new(), rules: Vec::new() };
-    let groups = reader.file(&documents.first).unwrap_or_else(|error| {
-        reader.problems.push(error.into());
-        Vec::new()
-    });
-    if !reader.problems.is_empty() {
-        return Err(reader.problems);
-    }
+    let (file, left_out) = read_usable(text, options);
+    if left_out.is_empty() { Ok(file) } else { Err(problems(left_out)) }
+}
+
+/// Reads what can be used of a rule file, and lists the rest.
+pub fn read_usable(text: &str, options: &ReadOptions) -> (RuleFile, Vec<LeftOut>) {
+    let mut reader = Reader { options, left_out: Vec::new(), rules: Vec::new() };
+    let (groups, second) =
+        load(text).and_then(|documents| Ok((reader.file(&documents.first)?, documents.second))).unwrap_or_else(|error| {
+            reader.leave_out(Part::File, error);
+            (Vec::new(), None)
+        });
     let mut warnings = duplicates(&groups, &reader.rules);
-    if let Some(position) = documents.second {
+    if let Some(position) = second {
         let cause = "only the first document of a rule file counts; move these groups above the line `---`".to_owned();
         warnings.push(Problem { position, rule: None, cause });
     }
-    Ok(RuleFile { groups, warnings })
+    (RuleFile { groups, warnings }, reader.left_out)
 }
 
-/// Reads one group, as the ruler API takes it.
+/// Reads one group without any mistake, as the ruler API takes it.
 pub fn read_group(text: &str, options: &ReadOptions) -> Result<GroupDefinition, Vec<Problem>> {
     let documents = load(text).map_err(|error| vec![error.into()])?;
-    let mut reader = Reader { options, problems: Vec::new(), rules: Vec::new() };
+    let mut reader = Reader { options, left_out: Vec::new(), rules: Vec::new() };
     let group = reader.group(&documents.first).map_err(|error| vec![error.into()])?;
-    if reader.problems.is_empty() { Ok(group) } else { Err(reader.problems) }
+    if reader.left_out.is_empty() { Ok(group) } else { Err(problems(reader.left_out)) }
+}
+
+fn problems(left_out: Vec<LeftOut>) -> Vec<Problem> {
+    left_out.into_iter().map(|left_out| left_out.problem).collect()
 }
 
 struct Reader<'o> {
     options: &'o ReadOptions,
-    problems: Vec<Problem>,
-    /// Where each rule stands, in order.
+    left_out: Vec<LeftOut>,
+    /// Where each usable rule stands, in order.
     rules: Vec<Position>,
 }
 
 impl Reader<'_> {
+    fn leave_out(&mut self, part: Part, error: YamlError) {
+        self.left_out.push(LeftOut { part, problem: error.into() });
+    }
+
+    fn finish(&mut self, fields: Fields<'_>) -> Result<(), YamlError> {
+        let mut unknown = Vec::new();
+        fields.finish_leaving_out(&mut unknown)?;
+        unknown.into_iter().for_each(|error| self.leave_out(Part::UnknownField, error));
+        Ok(())
+    }
+
     fn file(&mut self, node: &Node) -> Result<Vec<GroupDefinition>, YamlError> {
         let mut fields = Fields::of(node, "a rule file")?;
-        let nodes = fields.take("groups").map(Node::list).transpose()?.unwrap_or_default();
-        fields.finish()?;
+        // Other fields without `groups`: this is no rule file.
+        let Some(nodes) = fields.take("groups").map(Node::list).transpose()? else { return fields.finish().map(|()| Vec::new()) };
+        self.finish(fields)?;
         let mut groups: Vec<GroupDefinition> = Vec::with_capacity(nodes.len());
         for node in nodes {
+            let part = Part::Group(node.get("name").and_then(Node::as_text).unwrap_or_default().to_owned());
+            let (problems_before, rules_before) = (self.left_out.len(), self.rules.len());
             match self.group(node) {
                 Ok(group) if groups.iter().any(|other| other.name == group.name) => {
-                    self.problems.push(node.error(format!("groupname: {:?} is repeated in the same file", group.name)).into());
+                    self.leave_out(part, node.error(format!("groupname: {:?} is repeated in the same file", group.name)));
                 }
-                Ok(group) => groups.push(group),
-                Err(error) => self.problems.push(error.into()),
+                Ok(_) if self.left_out[problems_before..].iter().any(|left_out| left_out.part == part) => {}
+                Ok(group) => {
+                    groups.push(group);
+                    continue;
+                }
+                Err(error) => self.leave_out(part, error),
             }
+            self.rules.truncate(rules_before);
         }
         Ok(groups)
     }
@@ -107,13 +134,13 @@ impl Reader<'_> {
         let limit = fields.take("limit").map(limit).transpose()?.unwrap_or_default();
         let labels = fields.take("labels").map(texts).transpose()?.unwrap_or_default();
         let rules = fields.take("rules").map(Node::list).transpose()?.unwrap_or_default();
-        fields.finish()?;
+        self.finish(fields)?;
         if name.is_empty() {
-            self.problems.push(node.error("Groupname must not be empty").into());
+            self.leave_out(Part::Group(String::new()), node.error("Groupname must not be empty"));
         }
         for (label, (position, _)) in &labels {
             if !self.is_label_name(label) {
-                self.problems.push(YamlError::new(*position, format!("invalid label name: {label}")).into());
+                self.leave_out(Part::Group(name.clone()), YamlError::new(*position, format!("invalid label name: {label}")));
             }
         }
         // Every rule gets a copy of the group's labels, and every problem one of its name.
@@ -123,24 +150,29 @@ impl Reader<'_> {
         }
         let mut definitions = Vec::with_capacity(rules.len());
         for (index, rule) in rules.iter().enumerate() {
-            let mut causes = Vec::new();
-            let (rule_name, definition) = self.rule(rule, &mut causes);
+            let (mut causes, mut unknown) = (Vec::new(), Vec::new());
+            let (rule_name, definition) = self.rule(rule, &mut causes, &mut unknown);
+            if causes.is_empty() {
+                self.rules.push(rule.position);
+                definitions.extend(definition);
+            }
+            let part = Part::Rule { group: name.clone(), name: rule_name.clone() };
             let place = RulePlace { group: name.clone(), number: index + 1, name: rule_name };
             let problem = |error: YamlError| Problem { position: error.position, rule: Some(place.clone()), cause: error.message };
-            self.problems.extend(causes.into_iter().map(problem));
-            self.rules.push(rule.position);
-            definitions.extend(definition);
+            self.left_out.extend(unknown.into_iter().map(|error| LeftOut { part: Part::UnknownField, problem: problem(error) }));
+            self.left_out.extend(causes.into_iter().map(|error| LeftOut { part: part.clone(), problem: problem(error) }));
         }
         Ok(GroupDefinition { name, interval_ms, query_offset_ms, limit, labels: plain(labels), rules: definitions })
     }
 
     /// The rule's name, and the rule when it can be read at all.
-    fn rule(&self, node: &Node, causes: &mut Vec<YamlError>) -> (String, Option<RuleDefinition>) {
-        let written = match Written::read(node) {
+    fn rule(&self, node: &Node, causes: &mut Vec<YamlError>, unknown: &mut Vec<YamlError>) -> (String, Option<RuleDefinition>) {
+        let written = match Written::read(node, unknown) {
             Ok(written) => written,
             Err(error) => {
                 causes.push(error);
-                return (String::new(), None);
+                let name = node.get("alert").or(node.get("record")).and_then(Node::as_text);
+                return (name.unwrap_or_default().to_owned(), None);
             }
         };
         let name = if written.alert.0.is_empty() { &written.record } else { &written.alert };
@@ -167,7 +199,16 @@ impl Reader<'_> {
                 annotations: plain(written.annotations),
             }
         };
-        (name.clone(), Some(RuleDefinition { name, expr: written.expr.0, labels: plain(written.labels), kind }))
+        (
+            name.clone(),
+            Some(RuleDefinition {
+                name,
+                expr: written.expr.0,
+                count_first_value: written.count_first_value,
+                labels: plain(written.labels),
+                kind,
+            }),
+        )
     }
 
     fn check_expr(&self, written: &Written, causes: &mut Vec<YamlError>) {
@@ -232,6 +273,7 @@ struct Written {
     record: (String, Position),
     alert: (String, Position),
     expr: (String, Position),
+    count_first_value: bool,
     for_ms: i64,
     keep_firing_for_ms: i64,
     labels: PlacedTexts,
@@ -239,7 +281,7 @@ struct Written {
 }
 
 impl Written {
-    fn read(node: &Node) -> Result<Written, YamlError> {
+    fn read(node: &Node, unknown: &mut Vec<YamlError>) -> Result<Written, YamlError> {
         let mut fields = Fields::of(node, "a rule")?;
         let mut text = |name| match fields.take(name) {
             Some(value) => Ok((value.text()?.to_owned(), value.position)),
@@ -250,8 +292,9 @@ impl Written {
         let (for_ms, keep_firing_for_ms) = (duration("for")?, duration("keep_firing_for")?);
         let mut map = |name| fields.take(name).map(texts).transpose().map(Option::unwrap_or_default);
         let (labels, annotations) = (map("labels")?, map("annotations")?);
-        fields.finish()?;
-        Ok(Written { record, alert, expr, for_ms, keep_firing_for_ms, labels, annotations })
+        let count_first_value = fields.take("count_first_value").map(Node::boolean).transpose()?.unwrap_or_default();
+        fields.finish_leaving_out(unknown)?;
+        Ok(Written { record, alert, expr, count_first_value, for_ms, keep_firing_for_ms, labels, annotations })
     }
 }
 

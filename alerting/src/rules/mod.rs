@@ -30,6 +30,7 @@
 
 mod definition;
 mod problem;
+mod left_out;
 mod templates;
 mod file;
 mod slots;
@@ -45,8 +46,9 @@ pub mod testing;
 
 pub use alerting::ALERT_NAME;
 pub use definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
-pub use file::{NameScheme, ReadOptions, RuleFile, read_file, read_group};
+pub use file::{NameScheme, ReadOptions, RuleFile, read_file, read_group, read_usable};
 pub use group::{Group, GroupDefaults, Rule};
+pub use left_out::{LeftOut, Part};
 pub use problem::{Problem, RulePlace};
 pub use slots::{Due, Slots};
 pub use state::{Alert, AlertState, GroupState, RuleState};

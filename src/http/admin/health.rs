@@ -80,7 +80,11 @@ async fn try_reload(app: &App) -> Result<(), String> {
     let sources = RuleSources { patterns: settings.rules.files, prometheus_config: app.settings.scraping.prometheus_config.clone() };
     // The rules come last: whom a new one's alert is told to stands in the others.
     let (scraper, alertmanager) = (app.scraper.reload().await, app.alertmanager.reload().await);
-    scraper.and(app.rules.reload(&sources).await).and(alertmanager)?;
+    let mut errors: Vec<String> = [scraper, app.rules.reload(&sources).await, alertmanager].into_iter().filter_map(Result::err).collect();
+    errors.dedup();
+    if !errors.is_empty() {
+        return Err(errors.join("\n"));
+    }
     if changed.is_empty() { Ok(()) } else { Err(format!("restart the node to change {}", changed.join(", "))) }
 }
 

@@ -3,6 +3,7 @@
 //! Modules stand bottom-up: each imports only those above it.
 
 pub mod health;
+pub mod file_problems;
 pub mod metric_families;
 pub mod self_metrics;
 pub mod cluster;

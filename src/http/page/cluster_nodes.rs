@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::http::App;
 use crate::http::admin::cluster::{group_json, status_json};
+use crate::http::admin::file_problems;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::query::replicas::read_here;
@@ -40,6 +41,7 @@ async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus) ->
         "grpc": member.grpc_address,
         "state": member.state,
         "answers": status.is_some(),
+        "fileProblems": file_problems::of_node(&app.node.meta(), member.node_id),
     });
     if let Some(status) = status {
         view["ready"] = status.ready.into();

@@ -2,7 +2,7 @@
 //! same jobs without a look at its own disk.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use formats::compression;
 use raft::meta::kv::VALUE_BYTES_MAX;
 use scraping::prometheus_config::remote::WriteMessage;
 use scraping::prometheus_config::setting::Context;
-use scraping::prometheus_config::{Config, Disk, Files, ScrapeConfig};
+use scraping::prometheus_config::{Config, ConfigError, Disk, Files, LeftOut, Part, ScrapeConfig};
 use serde::{Deserialize, Serialize};
 
 /// The job of the targets that the setting `scrape` names.
@@ -32,15 +32,18 @@ pub struct Document {
     variables: BTreeMap<String, String>,
     /// Addresses of the setting `scrape`.
     targets: Vec<String>,
+    /// Earlier documents, the newest first, with the last good versions of parts that have a mistake now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<Document>,
 }
 
 impl Document {
-    /// Reads the files and checks them. The error names file and line.
+    /// Reads the files. The error names file and line; mistakes in parts are no error, see [`Config::left_out`].
     pub fn read(path: Option<&Path>, targets: &[String]) -> Result<Document, String> {
         let recorder = Recorder(RefCell::new(Document { targets: targets.to_vec(), ..Document::default() }));
         if let Some(path) = path {
             let path = std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?;
-            Config::load(&path, &recorder).map_err(|error| error.to_string())?;
+            Config::load_usable(&path, &recorder).map_err(|error| error.to_string())?;
             recorder.0.borrow_mut().path = Some(path);
         }
         let document = recorder.0.into_inner();
@@ -59,21 +62,39 @@ impl Document {
         self.patterns.iter().find(|(pattern, files)| files.is_empty() && had_files(pattern)).map(|(pattern, _)| pattern.as_path())
     }
 
+    /// This document with what it needs of the one `before`, so that a mistake in a part does not stop that part.
+    pub fn following(&self, mut before: Document) -> Result<Document, String> {
+        let mut config = self.configuration()?;
+        // Leaving such a setting out would change all jobs, unless it was left out before too.
+        if let Some(mistake) = config.shared_mistake().filter(|_| before.path.is_some())
+            && before.configuration().is_ok_and(|before| !shared_mistakes(&config).is_subset(&shared_mistakes(&before)))
+        {
+            return Err(format!("{mistake}; other settings depend on this one, so the configuration before stays in force"));
+        }
+        let older = std::mem::take(&mut before.earlier);
+        let is_needed = |document: &Document| document.configuration().is_ok_and(|earlier| config.keep_from(&earlier));
+        Ok(Document { earlier: std::iter::once(before).chain(older).filter(is_needed).collect(), ..self.clone() })
+    }
+
     pub fn configuration(&self) -> Result<Config, String> {
         let config = match &self.path {
-            Some(path) => Config::load(path, self),
+            Some(path) => Config::load_usable(path, self),
             None => Config::parse(Path::new(""), "scrape_configs: []", self),
         };
         let mut config = config.map_err(|error| error.to_string())?;
-        if let Some(job) = config.scrape_configs.iter().find(|job| needs_signed_token(job)) {
-            let cure = "give the client a client_secret";
-            return Err(format!("the job {:?}: oauth2 with a signed token (RFC 7523) is not supported; {cure}", job.job_name));
+        for job in config.scrape_configs.extract_if(.., |job| needs_signed_token(job)) {
+            let reason = "oauth2 with a signed token (RFC 7523) is not supported; give the client a client_secret".to_owned();
+            let error = ConfigError::Unreadable { file: self.path.clone().unwrap_or_default(), reason };
+            config.left_out.push(LeftOut { part: Part::Job(job.job_name), error });
         }
         if !self.targets.is_empty() {
             if config.scrape_configs.iter().any(|job| job.job_name == PLAIN_JOB) {
                 return Err(format!("the targets of the setting scrape make the job {PLAIN_JOB:?}; rename the file's job of this name"));
             }
             config.scrape_configs.push(self.plain_job(&config).map_err(|error| format!("the setting scrape: {}", error.message))?);
+        }
+        for earlier in self.earlier.iter().filter_map(|document| document.configuration().ok()) {
+            config.keep_from(&earlier);
         }
         Ok(config)
     }
@@ -102,6 +123,16 @@ impl Document {
     }
 }
 
+/// Without their lines, which move.
+fn shared_mistakes(config: &Config) -> BTreeSet<&str> {
+    let shared = config.left_out.iter().filter(|left_out| left_out.part == Part::Shared);
+    shared
+        .map(|left_out| match &left_out.error {
+            ConfigError::Invalid { message, .. } | ConfigError::Unreadable { reason: message, .. } => message.as_str(),
+        })
+        .collect()
+}
+
 fn needs_signed_token(job: &ScrapeConfig) -> bool {
     job.http_config.oauth2.as_ref().is_some_and(|oauth2| oauth2.grant_type.ends_with("jwt-bearer"))
 }
@@ -119,16 +150,13 @@ pub fn unused_sections(config: &Config) -> Vec<&'static str> {
         ),
         (config.remote_write.iter().any(|store| store.send_exemplars), "remote_write.send_exemplars"),
         (config.remote_write.iter().any(|store| store.protobuf_message != WriteMessage::V1), "remote_write.protobuf_message (1.0 is sent)"),
+        (config.remote_write.iter().any(|store| store.failed_request_logging), "remote_write.failed_request_logging"),
         (has_signed_alertmanagers, "alerting.alertmanagers with sigv4"),
-        (
-            !config.global.external_labels.is_empty(),
-            "global.external_labels but for alerts and remote_write (Tern's setting external_labels)",
-        ),
         (is_written("remote_read"), "remote_read"),
         (is_written("storage"), "storage (Tern's settings storage.…)"),
         (is_written("otlp"), "otlp (Tern's settings otlp.…)"),
         (is_written("tracing"), "tracing"),
-        (is_written("runtime"), "runtime"),
+        (is_written("runtime"), "runtime (for log_level, Tern's setting log.level)"),
     ];
     sections.into_iter().filter(|(is_written, _)| *is_written).map(|(_, name)| name).collect()
 }
@@ -196,11 +224,42 @@ mod tests {
     }
 
     #[test]
+    fn a_part_with_a_mistake_keeps_its_last_good_version() {
+        let folder = tempfile::tempdir().expect("temporary folder");
+        let path = folder.path().join("prometheus.yml");
+        let mut stored = Document::default();
+        let mut publish = |text: &str| {
+            std::fs::write(&path, text).expect("write");
+            stored = Document::read(Some(&path), &[])?.following(stored.clone())?;
+            let config = Document::decode(&stored.encode()?)?.configuration()?;
+            let mut parts: Vec<_> = config.scrape_configs.iter().map(|job| format!("{}{}", job.job_name, job.sample_limit)).collect();
+            parts.extend(config.remote_write.iter().map(|store| store.name.clone()));
+            Ok::<_, String>(format!("{} left out {} earlier {}", parts.join(" "), config.left_out.len(), stored.earlier.len()))
+        };
+        let jobs = |a, b| format!("scrape_configs: [{{job_name: a, sample_limit: {a}}}, {{job_name: b, sample_limit: {b}}}]\n");
+        let store = "remote_write: [{name: w, url: 'http://w'}]";
+        for (text, expected) in [
+            (jobs("1", "x") + "global: {scrape_interval: x}", "a1 left out 2 earlier 0"),
+            (jobs("1, of_tomorrow: 1", "1") + store, "a1 b1 w left out 1 earlier 0"),
+            (jobs("x", "2") + "remote_write: [{name: w}]", "b2 a1 w left out 2 earlier 1"),
+            (jobs("x", "x"), "b2 a1 left out 2 earlier 2"),
+            ("scrape_configs: [{jobname: a}]".to_owned(), "b2 a1 left out 1 earlier 2"),
+            ("scrape_configs: [{job_name: b}]".to_owned(), "b0 left out 0 earlier 0"),
+        ] {
+            assert_eq!(publish(&text).as_deref(), Ok(expected), "{text}");
+        }
+        for text in ["global: {scrape_interval: x}", "scrape_config: []"] {
+            assert!(publish(text).is_err_and(|error| error.contains("stays in force")), "{text}");
+        }
+    }
+
+    #[test]
     fn errors_name_file_and_line() {
         let folder = tempfile::tempdir().expect("temporary folder");
         let path = folder.path().join("prometheus.yml");
         std::fs::write(&path, "scrape_configs:\n- job_name: a\n  scrape_intervall: 5s\n").expect("write");
-        let error = Document::read(Some(&path), &[]).expect_err("misspelt");
+        let config = Document::read(Some(&path), &[]).and_then(|document| document.configuration()).expect("the rest is usable");
+        let error = config.left_out[0].to_string();
         assert!(error.contains("prometheus.yml:3:") && error.contains("did you mean scrape_interval?"), "{error}");
         std::fs::write(&path, "scrape_configs: [{job_name: scrape}]").expect("write");
         assert!(Document::read(Some(&path), &["h:1".to_owned()]).expect_err("twice").contains("rename"));

@@ -22,10 +22,14 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Reads the files and checks them.
-    pub async fn read(&self) -> Result<Document, String> {
+    /// Reads the files. Beside the document: one line for each part that is left out.
+    pub async fn read(&self) -> Result<(Document, Vec<String>), String> {
         let sources = self.clone();
-        let reading = tokio::task::spawn_blocking(move || Document::read(sources.file.as_deref(), &sources.targets));
+        let reading = tokio::task::spawn_blocking(move || {
+            let document = Document::read(sources.file.as_deref(), &sources.targets)?;
+            let left_out = document.configuration()?.left_out.iter().map(ToString::to_string).collect();
+            Ok((document, left_out))
+        });
         reading.await.map_err(|error| error.to_string())?
     }
 }
@@ -48,6 +52,7 @@ pub async fn publish(node: &Node, document: &Document) -> Result<(), StoreError>
         let problem = format!("no file matches {} any more, so the configuration before stays in force", pattern.display());
         return Err(StoreError::Refused(format!("{problem}; remove the pattern, or leave a file with `scrape_configs: []`")));
     }
+    let value = document.following(before).and_then(|document| document.encode()).map_err(StoreError::Refused)?;
     let mut changes = vec![KvChange::Put { key: mark, value: digest.into_bytes() }];
     if stored(CONFIG) != value {
         changes.push(KvChange::Put { key: CONFIG.to_owned(), value });

@@ -13,7 +13,12 @@ pub trait Evaluate {
     fn write(&mut self, samples: Vec<Sample>);
 
     /// The answer of an expression at a time.
-    fn query(&self, expr: &Expr, time_ms: i64) -> Result<Value, String>;
+    fn query_with(&self, expr: &Expr, time_ms: i64, options: &QueryOptions) -> Result<Value, String>;
+
+    /// The same without options.
+    fn query(&self, expr: &Expr, time_ms: i64) -> Result<Value, String> {
+        self.query_with(expr, time_ms, &QueryOptions::default())
+    }
 }
 
 /// A database in memory with the engine of the server.
@@ -39,8 +44,8 @@ impl Evaluate for MemoryDatabase {
         }
     }
 
-    fn query(&self, expr: &Expr, time_ms: i64) -> Result<Value, String> {
-        let output = self.engine.instant(&self.source, expr, time_ms, &QueryOptions::default());
+    fn query_with(&self, expr: &Expr, time_ms: i64, options: &QueryOptions) -> Result<Value, String> {
+        let output = self.engine.instant(&self.source, expr, time_ms, options);
         output.map(|output| output.value).map_err(|error| error.to_string())
     }
 }

@@ -1,5 +1,6 @@
 //! Running the tests of a file.
 
+use promql::engine::QueryOptions;
 use promql::memory_source::MemorySource;
 use promql::parser::{ParserOptions, SequenceValue, parse};
 use promql::sample::SampleValue;
@@ -96,7 +97,8 @@ impl<D: Evaluate> Run<'_, D> {
                     template_samples(database.query(&expr, time_ms)?)
                 };
                 let slot = Slot { query: Some(&query), ..Slot::of(group, time_ms, &self.test.external_labels, &self.test.external_url) };
-                let answer = database.query(&rule.expr, slot.query_time_ms());
+                let options = QueryOptions { count_first_value: rule.definition.count_first_value, ..QueryOptions::default() };
+                let answer = database.query_with(&rule.expr, slot.query_time_ms(), &options);
                 let step = rule.step(state.take_rule(index), answer, &slot);
                 if let Some(error) = &step.state.error {
                     let time = format_duration_ms(time_ms);

@@ -7,7 +7,7 @@ use std::fmt;
 pub enum Format {
     /// 0.0.4 and 1.0.0.
     Text,
-    /// 0.0.1 and 1.0.0.
+    /// 0.0.1, 1.0.0 and 2.0.0.
     OpenMetrics,
     /// Delimited `io.prometheus.client.MetricFamily`.
     Protobuf,
@@ -17,6 +17,8 @@ pub enum Format {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ScrapeProtocol {
     PrometheusProto,
+    /// Asked for only where it is named.
+    OpenMetricsText2_0_0,
     OpenMetricsText1_0_0,
     OpenMetricsText0_0_1,
     PrometheusText1_0_0,
@@ -25,9 +27,17 @@ pub enum ScrapeProtocol {
 }
 
 impl ScrapeProtocol {
-    /// All, in the order of preference of a job that scrapes native histograms. Other jobs leave out the
-    /// first.
-    pub const ALL: [ScrapeProtocol; 5] = [
+    pub const ALL: [ScrapeProtocol; 6] = [
+        ScrapeProtocol::PrometheusProto,
+        ScrapeProtocol::OpenMetricsText2_0_0,
+        ScrapeProtocol::OpenMetricsText1_0_0,
+        ScrapeProtocol::OpenMetricsText0_0_1,
+        ScrapeProtocol::PrometheusText1_0_0,
+        ScrapeProtocol::PrometheusText0_0_4,
+    ];
+
+    /// What a job that scrapes native histograms asks for, in the order of preference. Other jobs leave out the first.
+    pub const DEFAULTS: [ScrapeProtocol; 5] = [
         ScrapeProtocol::PrometheusProto,
         ScrapeProtocol::OpenMetricsText1_0_0,
         ScrapeProtocol::OpenMetricsText0_0_1,
@@ -43,6 +53,7 @@ impl ScrapeProtocol {
     pub fn as_str(self) -> &'static str {
         match self {
             ScrapeProtocol::PrometheusProto => "PrometheusProto",
+            ScrapeProtocol::OpenMetricsText2_0_0 => "OpenMetricsText2.0.0",
             ScrapeProtocol::OpenMetricsText1_0_0 => "OpenMetricsText1.0.0",
             ScrapeProtocol::OpenMetricsText0_0_1 => "OpenMetricsText0.0.1",
             ScrapeProtocol::PrometheusText1_0_0 => "PrometheusText1.0.0",
@@ -53,7 +64,9 @@ impl ScrapeProtocol {
     pub fn format(self) -> Format {
         match self {
             ScrapeProtocol::PrometheusProto => Format::Protobuf,
-            ScrapeProtocol::OpenMetricsText1_0_0 | ScrapeProtocol::OpenMetricsText0_0_1 => Format::OpenMetrics,
+            ScrapeProtocol::OpenMetricsText2_0_0 | ScrapeProtocol::OpenMetricsText1_0_0 | ScrapeProtocol::OpenMetricsText0_0_1 => {
+                Format::OpenMetrics
+            }
             ScrapeProtocol::PrometheusText1_0_0 | ScrapeProtocol::PrometheusText0_0_4 => Format::Text,
         }
     }
@@ -61,6 +74,7 @@ impl ScrapeProtocol {
     fn media_type(self) -> &'static str {
         match self {
             ScrapeProtocol::PrometheusProto => "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited",
+            ScrapeProtocol::OpenMetricsText2_0_0 => "application/openmetrics-text;version=2.0.0",
             ScrapeProtocol::OpenMetricsText1_0_0 => "application/openmetrics-text;version=1.0.0",
             ScrapeProtocol::OpenMetricsText0_0_1 => "application/openmetrics-text;version=0.0.1",
             ScrapeProtocol::PrometheusText1_0_0 => "text/plain;version=1.0.0",
@@ -68,9 +82,9 @@ impl ScrapeProtocol {
         }
     }
 
-    /// Only the texts of version 1.0.0 can carry names with any characters.
+    /// Only the texts from version 1.0.0 on can carry names with any characters.
     fn carries_escaping(self) -> bool {
-        matches!(self, ScrapeProtocol::OpenMetricsText1_0_0 | ScrapeProtocol::PrometheusText1_0_0)
+        matches!(self, ScrapeProtocol::OpenMetricsText2_0_0 | ScrapeProtocol::OpenMetricsText1_0_0 | ScrapeProtocol::PrometheusText1_0_0)
     }
 }
 
@@ -110,7 +124,7 @@ impl Escaping {
 /// least of all.
 pub fn accept_header(protocols: &[ScrapeProtocol], escaping: Escaping) -> String {
     let mut header = String::new();
-    let mut weight = ScrapeProtocol::ALL.len() + 1;
+    let mut weight = ScrapeProtocol::DEFAULTS.len().max(protocols.len().min(ScrapeProtocol::ALL.len())) + 1;
     for protocol in protocols.iter().take(ScrapeProtocol::ALL.len()) {
         header.push_str(protocol.media_type());
         if protocol.carries_escaping() {

@@ -2,26 +2,21 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
-use yaml::{Node, Position, YamlError};
+use yaml::{Kind, Node, Position, YamlError};
+
+use crate::labels::NameValidation;
 
 use super::alerting::Alerting;
 use super::files::{Files, has_star_only_in_name};
 use super::global::Global;
+use super::left_out::{ConfigError, LeftOut, Part};
 use super::remote::{RemoteRead, RemoteWrite};
 use super::scrape_config::ScrapeConfig;
 use super::section::Fields;
 use super::server_sections::{Otlp, Runtime, Storage, Tracing};
 use super::setting::{Context, FilePath, Setting, read_or_zero};
-
-/// Why a configuration is refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
-    #[error("{}:{line}: {message}", file.display())]
-    Invalid { file: PathBuf, line: usize, message: String },
-    #[error("{}: {reason}", file.display())]
-    Unreadable { file: PathBuf, reason: String },
-}
 
 /// Prometheus' configuration, checked, with all defaults filled in.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -41,91 +36,99 @@ pub struct Config {
     pub runtime: Option<Runtime>,
     /// What is accepted but may surprise, to be logged once.
     pub warnings: Vec<String>,
+    /// What cannot be used; see [`Config::load_usable`].
+    pub left_out: Vec<LeftOut>,
+    /// Whether `global.evaluation_interval` is written, and not just the default.
+    pub has_evaluation_interval: bool,
     /// How many jobs stand in the file itself.
     own_jobs: usize,
 }
 
 impl Config {
-    /// Reads a file and those that it names.
+    /// Reads a file and those that it names. Any mistake is an error.
     pub fn load(path: &Path, files: &dyn Files) -> Result<Config, ConfigError> {
-        let text = read(path, files)?;
-        Self::parse(path, &text, files)
+        Self::parse(path, &read(path, files)?, files)
     }
 
     /// The same for a text that was read already; `path` is for messages and relative paths.
     pub fn parse(path: &Path, text: &str, files: &dyn Files) -> Result<Config, ConfigError> {
-        let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        let in_file = |error: YamlError| at(path, error);
-        let mut config = yaml::parse(text).and_then(|tree| Config::read(&tree, &folder)).map_err(in_file)?;
+        let config = Self::parse_usable(path, text, files)?;
+        config.left_out.first().map(|first| first.error.clone()).map_or(Ok(config), Err)
+    }
+
+    /// Reads what can be used of a file and those that it names; the rest is listed in [`Config::left_out`]. Errs only when the file
+    /// itself is unreadable or no YAML map.
+    pub fn load_usable(path: &Path, files: &dyn Files) -> Result<Config, ConfigError> {
+        Self::parse_usable(path, &read(path, files)?, files)
+    }
+
+    fn parse_usable(path: &Path, text: &str, files: &dyn Files) -> Result<Config, ConfigError> {
+        let mut reader = Reader::new(path, NameValidation::default());
+        let mut config = yaml::parse(text).and_then(|tree| reader.config(&tree)).map_err(|error| ConfigError::at(path, error))?;
+        config.left_out = reader.finish();
         config.expand_external_labels(files);
         let mut places: HashMap<String, PathBuf> =
             config.scrape_configs.iter().map(|job| (job.job_name.clone(), path.to_owned())).collect();
         for pattern in config.scrape_config_files.clone() {
-            for file in files.matching(&pattern.0).map_err(|error| unreadable(&pattern.0, &error))? {
-                let jobs = config.jobs_of(&file, files)?;
-                for (position, job) in jobs {
-                    if let Some(other) = places.insert(job.job_name.clone(), file.clone()) {
-                        let message =
-                            format!("the job {:?} is in {} too; names must be unique over all files", job.job_name, other.display());
-                        return Err(at(&file, YamlError::new(position, message)));
-                    }
-                    config.scrape_configs.push(job);
-                }
+            let matching = files.matching(&pattern.0).map_err(|error| unreadable(&pattern.0, &error));
+            for file in config.or_no_jobs(matching) {
+                let taken_in = config.take_in(&file, files, &mut places);
+                config.or_no_jobs(taken_in);
             }
         }
         Ok(config)
     }
 
-    fn read(tree: &Node, folder: &Path) -> Result<Config, YamlError> {
-        let mut fields = Fields::new(tree)?;
-        let mut config = Config::default();
-        let mut context = Context { folder: folder.to_owned(), ..Context::default() };
-        let null = Node::from(yaml::Kind::Null);
-        let global = fields.take("global").filter(|node| !node.is_null());
-        // Rules in `global`'s own file follow its names, so it comes first.
-        config.global = match global {
-            Some(node) => Global::read(node, &context)?,
-            None => Global::read(&Node::from_entries::<&str>([]), &context)?,
-        };
-        context.names = config.global.metric_name_validation_scheme;
-        let mut take = |name| fields.take(name).unwrap_or(&null);
-        config.runtime = read_or_zero(take("runtime"), &context)?;
-        config.rule_files = patterns(take("rule_files"), &context)?;
-        config.scrape_config_files = patterns(take("scrape_config_files"), &context)?;
-        let jobs = read_jobs(take("scrape_configs"), &config.global, &context)?;
-        config.scrape_configs = jobs.into_iter().map(|(_, job)| job).collect();
-        config.own_jobs = config.scrape_configs.len();
-        config.alerting = read_or_zero(take("alerting"), &context)?;
-        let (writes, reads) = (take("remote_write"), take("remote_read"));
-        config.remote_write = read_or_zero(writes, &context)?;
-        config.remote_read = read_or_zero(reads, &context)?;
-        check_names(writes, config.remote_write.iter().map(|write| write.name.as_str()))?;
-        check_names(reads, config.remote_read.iter().map(|read| read.name.as_str()))?;
-        config.storage = read_or_zero(take("storage"), &context)?;
-        config.tracing = read_or_zero(take("tracing"), &context)?;
-        config.otlp = read_or_zero(take("otlp"), &context)?;
-        let keeps_utf8 = config.otlp.as_ref().is_some_and(|otlp| !otlp.translation_strategy.escapes());
-        if keeps_utf8 && context.names == crate::labels::NameValidation::Legacy {
-            let message = "this translation_strategy keeps names that metric_name_validation_scheme legacy refuses; change one of the two";
-            return Err(fields.error("otlp", message));
-        }
-        fields.finish()?;
-        Ok(config)
+    fn or_no_jobs<T: Default>(&mut self, result: Result<T, ConfigError>) -> T {
+        result.map_err(|error| self.left_out.push(LeftOut { part: Part::UnnamedJobs, error })).unwrap_or_default()
     }
 
-    /// The jobs of a file that is taken in, with their lines.
-    fn jobs_of(&self, path: &Path, files: &dyn Files) -> Result<Vec<(Position, ScrapeConfig)>, ConfigError> {
-        let text = read(path, files)?;
-        let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        let jobs = || {
-            let tree = yaml::parse(&text)?;
-            let mut fields = Fields::new(&tree)?;
-            let context = Context { folder, names: self.global.metric_name_validation_scheme };
-            let jobs = fields.take("scrape_configs").map_or(Ok(Vec::new()), |node| read_jobs(node, &self.global, &context));
-            fields.finish()?;
-            jobs
+    /// Adds the jobs of a file of `scrape_config_files`. `places` has the file of each job so far.
+    fn take_in(&mut self, path: &Path, files: &dyn Files, places: &mut HashMap<String, PathBuf>) -> Result<(), ConfigError> {
+        let in_file = |error| ConfigError::at(path, error);
+        let tree = yaml::parse(&read(path, files)?).map_err(in_file)?;
+        let mut fields = Fields::new(&tree).map_err(in_file)?;
+        let mut reader = Reader::new(path, self.global.metric_name_validation_scheme);
+        let jobs = fields.take("scrape_configs").map(|node| reader.jobs(node, &self.global)).unwrap_or_default();
+        reader.or_left_out(Part::UnnamedJobs, fields.finish_in(&reader.context));
+        for (position, job) in jobs {
+            if let Some(other) = places.get(&job.job_name) {
+                let message = format!("the job {:?} is in {} too; names must be unique over all files", job.job_name, other.display());
+                reader.leave_out(Part::Job(job.job_name), YamlError::new(position, message));
+            } else {
+                places.insert(job.job_name.clone(), path.to_owned());
+                self.scrape_configs.push(job);
+            }
+        }
+        self.left_out.append(&mut reader.finish());
+        Ok(())
+    }
+
+    /// Takes the parts that are left out here from an earlier configuration, so that a mistake stops nothing that ran. Answers whether
+    /// there were any.
+    pub fn keep_from(&mut self, earlier: &Config) -> bool {
+        let lacks = |part: Part| self.left_out.iter().any(|left_out| left_out.part == part);
+        let lacks_job = |job: &&ScrapeConfig| {
+            (lacks(Part::UnnamedJobs) || lacks(Part::Job(job.job_name.clone())))
+                && self.scrape_configs.iter().all(|own| own.job_name != job.job_name)
         };
-        jobs().map_err(|error| at(path, error))
+        let lacks_store = |store: &&RemoteWrite| {
+            let is_same = |own: &RemoteWrite| own.name == store.name && (own.url == store.url || !own.name.is_empty());
+            lacks(Part::RemoteWrite) && !self.remote_write.iter().any(is_same)
+        };
+        let jobs: Vec<_> = earlier.scrape_configs.iter().filter(lacks_job).cloned().collect();
+        let stores: Vec<_> = earlier.remote_write.iter().filter(lacks_store).cloned().collect();
+        let alerting = earlier.alerting.clone().filter(|_| lacks(Part::Alerting) && self.alerting.is_none());
+        let keeps_any = !jobs.is_empty() || !stores.is_empty() || alerting.is_some();
+        self.scrape_configs.extend(jobs);
+        self.remote_write.extend(stores);
+        self.alerting = self.alerting.take().or(alerting);
+        keeps_any
+    }
+
+    /// The first mistake in a setting on which others depend.
+    pub fn shared_mistake(&self) -> Option<&ConfigError> {
+        self.left_out.iter().find(|left_out| left_out.part == Part::Shared).map(|left_out| &left_out.error)
     }
 
     /// `$VAR`, `${VAR}` and `$$` in the values of the external labels, and nowhere else.
@@ -185,10 +188,6 @@ fn list<T: Setting + Clone>(elements: &Vec<T>) -> Option<Node> {
     (!elements.is_empty()).then(|| elements.write())
 }
 
-fn at(path: &Path, error: YamlError) -> ConfigError {
-    ConfigError::Invalid { file: path.to_owned(), line: error.position.line, message: error.message }
-}
-
 fn unreadable(path: &Path, error: &std::io::Error) -> ConfigError {
     ConfigError::Unreadable { file: path.to_owned(), reason: error.to_string() }
 }
@@ -197,18 +196,115 @@ fn read(path: &Path, files: &dyn Files) -> Result<String, ConfigError> {
     files.read(path).map_err(|error| unreadable(path, &error))
 }
 
-/// Jobs with the lines that they begin at. Their names are unique.
-fn read_jobs(node: &Node, global: &Global, context: &Context) -> Result<Vec<(Position, ScrapeConfig)>, YamlError> {
-    let elements = node.elements().ok_or_else(|| node.error("scrape_configs must be a list; write - before each job"))?;
-    let mut jobs: Vec<(Position, ScrapeConfig)> = Vec::new();
-    for element in elements {
-        let job = ScrapeConfig::read_effective(element, global, context)?;
-        if let Some((first, _)) = jobs.iter().find(|(_, other)| other.job_name == job.job_name) {
-            return Err(element.error(format!("the job {:?} is there twice, first at line {}; rename one", job.job_name, first.line)));
-        }
-        jobs.push((element.position, job));
+/// Reads one file part by part.
+struct Reader<'p> {
+    path: &'p Path,
+    context: Context,
+    left_out: Vec<LeftOut>,
+}
+
+impl<'p> Reader<'p> {
+    fn new(path: &'p Path, names: NameValidation) -> Reader<'p> {
+        let folder = path.parent().unwrap_or(Path::new("")).to_owned();
+        Reader { path, context: Context { folder, names, unknown_fields: Some(Rc::default()) }, left_out: Vec::new() }
     }
-    Ok(jobs)
+
+    fn config(&mut self, tree: &Node) -> Result<Config, YamlError> {
+        let mut fields = Fields::new(tree)?;
+        let null = Node::from(Kind::Null);
+        let mut take = |name| fields.take(name).unwrap_or(&null);
+        // Rules in `global`'s own file follow its names, so it comes first.
+        let global = take("global");
+        let has_evaluation_interval = global.get("evaluation_interval").is_some();
+        let mut config = Config { global: self.global(global), has_evaluation_interval, ..Config::default() };
+        self.context.names = config.global.metric_name_validation_scheme;
+        config.runtime = self.section(Part::Unused, take("runtime"));
+        config.rule_files = self.or_left_out(Part::Shared, patterns(take("rule_files"), &self.context));
+        config.scrape_config_files = self.or_left_out(Part::UnnamedJobs, patterns(take("scrape_config_files"), &self.context));
+        config.scrape_configs = self.jobs(take("scrape_configs"), &config.global).into_iter().map(|(_, job)| job).collect();
+        config.own_jobs = config.scrape_configs.len();
+        config.alerting = self.section(Part::Alerting, take("alerting"));
+        config.remote_write = self.stores(&Part::RemoteWrite, take("remote_write"), |store: &RemoteWrite| &store.name);
+        config.remote_read = self.stores(&Part::Unused, take("remote_read"), |store: &RemoteRead| &store.name);
+        config.storage = self.section(Part::Unused, take("storage"));
+        config.tracing = self.section(Part::Unused, take("tracing"));
+        config.otlp = self.section(Part::Unused, take("otlp"));
+        let keeps_utf8 = config.otlp.as_ref().is_some_and(|otlp| !otlp.translation_strategy.escapes());
+        if keeps_utf8 && self.context.names == NameValidation::Legacy {
+            let message = "this translation_strategy keeps names that metric_name_validation_scheme legacy refuses; change one of the two";
+            self.leave_out(Part::Unused, fields.error("otlp", message));
+            config.otlp = None;
+        }
+        self.or_left_out(Part::Shared, fields.finish_in(&self.context));
+        Ok(config)
+    }
+
+    /// Leaves out the fields at which there are mistakes, one after the other.
+    fn global(&mut self, node: &Node) -> Global {
+        let mut entries = self.or_left_out(Part::Shared, Fields::new(node).and_then(|_| node.map())).to_vec();
+        loop {
+            let rest = Node { position: node.position, kind: Kind::Map(entries.clone().into()) };
+            let error = match Global::read(&rest, &self.context) {
+                Ok(global) => return global,
+                Err(error) => error,
+            };
+            let field = entries.iter().map(|(key, _)| key.position).filter(|position| *position <= error.position).max();
+            self.leave_out(Part::Shared, error);
+            let Some(field) = field else { return Global::default() };
+            entries.retain(|(key, _)| key.position != field);
+        }
+    }
+
+    /// Jobs with the lines that they begin at. Their names are unique.
+    fn jobs(&mut self, node: &Node, global: &Global) -> Vec<(Position, ScrapeConfig)> {
+        let elements = node.elements().ok_or_else(|| node.error("scrape_configs must be a list; write - before each job"));
+        let mut jobs: Vec<(Position, ScrapeConfig)> = Vec::new();
+        for element in self.or_left_out(Part::UnnamedJobs, elements) {
+            let job = ScrapeConfig::read_effective(element, global, &self.context).and_then(|job| {
+                let Some((first, _)) = jobs.iter().find(|(_, other)| other.job_name == job.job_name) else { return Ok(job) };
+                Err(element.error(format!("the job {:?} is there twice, first at line {}; rename one", job.job_name, first.line)))
+            });
+            let name = element.get("job_name").and_then(Node::as_text).filter(|name| !name.is_empty());
+            let part = name.map_or(Part::UnnamedJobs, |name| Part::Job(name.to_owned()));
+            jobs.extend(self.or_left_out(part, job.map(|job| Some((element.position, job)))));
+        }
+        jobs
+    }
+
+    /// Remote stores. Their names are unique where they are given.
+    fn stores<T: Setting>(&mut self, part: &Part, node: &Node, name: impl Fn(&T) -> &String) -> Vec<T> {
+        let mut stores: Vec<T> = Vec::new();
+        for element in self.or_left_out(part.clone(), node.list()) {
+            let store = T::read_element(element, &self.context).and_then(|store| {
+                let is_taken = !name(&store).is_empty() && stores.iter().any(|other| name(other) == name(&store));
+                if is_taken { Err(element.error(format!("two sections have the name {:?}; rename one", name(&store)))) } else { Ok(store) }
+            });
+            stores.extend(self.or_left_out(part.clone(), store.map(Some)));
+        }
+        stores
+    }
+
+    fn section<T: Setting + Default>(&mut self, part: Part, node: &Node) -> T {
+        self.or_left_out(part, read_or_zero(node, &self.context))
+    }
+
+    fn or_left_out<T: Default>(&mut self, part: Part, result: Result<T, YamlError>) -> T {
+        result.map_err(|error| self.leave_out(part, error)).unwrap_or_default()
+    }
+
+    fn leave_out(&mut self, part: Part, error: YamlError) {
+        self.left_out.push(LeftOut { part, error: ConfigError::at(self.path, error) });
+    }
+
+    /// All that was left out: mistakes, then unknown fields.
+    fn finish(mut self) -> Vec<LeftOut> {
+        let mut unknown = self.context.unknown_fields.take().unwrap_or_default().take();
+        // A section may have been read twice: `global`, or through an alias.
+        unknown.sort_by_key(|error| error.position);
+        unknown.dedup();
+        unknown.into_iter().for_each(|error| self.leave_out(Part::UnknownField, error));
+        self.left_out
+    }
 }
 
 fn patterns(node: &Node, context: &Context) -> Result<Vec<FilePath>, YamlError> {
@@ -218,15 +314,6 @@ fn patterns(node: &Node, context: &Context) -> Result<Vec<FilePath>, YamlError> 
         }
     }
     read_or_zero(node, context)
-}
-
-/// Names of remote stores are unique where they are given.
-fn check_names<'a>(node: &Node, names: impl Iterator<Item = &'a str>) -> Result<(), YamlError> {
-    let mut seen = std::collections::HashSet::new();
-    match names.filter(|name| !name.is_empty()).find(|name| !seen.insert(*name)) {
-        Some(name) => Err(node.error(format!("two sections have the name {name:?}; rename one"))),
-        None => Ok(()),
-    }
 }
 
 /// Go's `os.Expand` with `$$` for a dollar.

@@ -1,4 +1,5 @@
-//! Prometheus' configuration file, read as strictly as Prometheus 3.14 does.
+//! Prometheus' configuration file, read as strictly as Prometheus 3.15 does ([`Config::load`]), or as far as it can be used
+//! ([`Config::load_usable`]).
 //!
 //! ```no_run
 //! use scraping::prometheus_config::{Config, Disk};
@@ -25,12 +26,14 @@ pub mod scrape_config;
 pub mod remote;
 pub mod alerting;
 pub mod server_sections;
+mod left_out;
 mod config;
 
-pub use config::{Config, ConfigError};
+pub use config::Config;
 pub use files::{Disk, Files};
 pub use global::Global;
 pub use http_config::HttpConfig;
+pub use left_out::{ConfigError, LeftOut, Part};
 pub use scrape_config::ScrapeConfig;
 pub use service_discovery::ServiceDiscovery;
 pub use setting::{ByteSize, FilePath, Secret, Setting};

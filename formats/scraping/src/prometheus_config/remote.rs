@@ -33,6 +33,7 @@ section! {
         send_exemplars: bool = false,
         send_native_histograms: bool = false,
         round_robin_dns: bool = false,
+        failed_request_logging: bool = false,
         queue_config: QueueConfig = QueueConfig::default(),
         metadata_config: MetadataConfig = MetadataConfig::default(),
         sigv4: Option<SigV4> = None,
@@ -76,6 +77,8 @@ section! {
         profile: String = String::new(),
         role_arn: String = String::new(),
         external_id: String = String::new(),
+        session_name: String = String::new(),
+        tags: BTreeMap<String, String> = BTreeMap::new(),
         use_fips_sts_endpoint: bool = false,
         service_name: String = String::new(),
     }

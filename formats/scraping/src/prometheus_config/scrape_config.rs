@@ -141,7 +141,7 @@ impl ScrapeConfig {
         }
         if self.scrape_protocols.is_empty() {
             let first = usize::from(self.scrape_native_histograms != Some(true));
-            self.scrape_protocols = ScrapeProtocol::ALL[first..].to_vec();
+            self.scrape_protocols = ScrapeProtocol::DEFAULTS[first..].to_vec();
         }
     }
 

@@ -3,7 +3,7 @@
 //! [`section!`] makes the type, its defaults, its reader and its writer from one list, so that a field stands
 //! in one place.
 
-use yaml::{Node, YamlError};
+use yaml::{Key, Node, YamlError};
 
 use super::setting::Context;
 
@@ -45,14 +45,29 @@ impl<'n> Fields<'n> {
 
     /// Refuses fields that nobody asked for.
     pub fn finish(&self) -> Result<(), YamlError> {
-        let unknown = self.node.entries().unwrap_or_default().iter().find(|(key, _)| !self.known.contains(&key.name.as_str()));
-        let Some((key, _)) = unknown else { return Ok(()) };
+        self.unknown().next().map_or(Ok(()), |key| Err(self.refusal(key)))
+    }
+
+    /// The same where the context does not collect unknown fields. Else only misspelt ones are refused: their section would not do
+    /// what was meant.
+    pub fn finish_in(&self, context: &Context) -> Result<(), YamlError> {
+        let Some(collected) = &context.unknown_fields else { return self.finish() };
+        let (misspelt, others): (Vec<&Key>, Vec<&Key>) = self.unknown().partition(|key| key.misspells(&self.known).is_some());
+        collected.borrow_mut().extend(others.into_iter().map(|key| self.refusal(key)));
+        misspelt.first().map_or(Ok(()), |key| Err(self.refusal(key)))
+    }
+
+    fn unknown(&self) -> impl Iterator<Item = &'n Key> {
+        self.node.entries().unwrap_or_default().iter().map(|(key, _)| key).filter(|key| !self.known.contains(&key.name.as_str()))
+    }
+
+    fn refusal(&self, key: &Key) -> YamlError {
         let near = self.known.iter().map(|known| (strsim::levenshtein(known, &key.name), *known)).min();
         let cure = match near {
             Some((steps, known)) if steps <= 2 => format!("did you mean {known}?"),
             _ => format!("known here are {}", self.known.join(", ")),
         };
-        Err(key.error(format!("the field {:?} is unknown in this section; {cure}", key.name)))
+        key.error(format!("the field {:?} is unknown in this section; {cure}", key.name))
     }
 }
 
@@ -129,7 +144,7 @@ macro_rules! section {
                 let mut fields = $crate::prometheus_config::section::Fields::new(node)?;
                 let mut section = Self::default();
                 $crate::prometheus_config::section::Inline::take(&mut section, &mut fields, context)?;
-                fields.finish()?;
+                fields.finish_in(context)?;
                 Ok(section)
             }
 

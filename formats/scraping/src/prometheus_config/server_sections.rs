@@ -183,6 +183,7 @@ section! {
     /// Settings of Go's runtime: read, and of no effect.
     pub struct Runtime {
         gogc: i64 = 75,
+        log_level: String = String::new(),
     }
 }
 

@@ -1,7 +1,9 @@
 //! How the value of a field is read, checked, and written back.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 
 use crate::duration;
@@ -15,6 +17,8 @@ pub struct Context {
     pub folder: PathBuf,
     /// Which names rules may write.
     pub names: NameValidation,
+    /// Collects the unknown fields that were left out. `None`: they are errors.
+    pub unknown_fields: Option<Rc<RefCell<Vec<YamlError>>>>,
 }
 
 /// A type that a field may have.
@@ -99,7 +103,8 @@ macro_rules! number_setting {
         impl Setting for $type {
             fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
                 let text = scalar(node, $expected)?;
-                text.parse().map_err(|_| node.error(format!("expected {}, found {text:?}", $expected)))
+                let whole = node.integer().map(|number| number.to_string());
+                whole.as_deref().unwrap_or(text).parse().map_err(|_| node.error(format!("expected {}, found {text:?}", $expected)))
             }
 
             fn zero() -> Self {

@@ -1,0 +1,70 @@
+//! Parts of a rule file that cannot be used.
+//!
+//! One mistake takes away only the rule or group that it is in. If that was in force before, its last good version stays: a typing
+//! error must not resolve an alert.
+
+use std::fmt;
+
+use super::definition::{GroupDefinition, RuleDefinition};
+use super::problem::Problem;
+
+/// A part of a rule file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// A field that this version does not know.
+    UnknownField,
+    /// `name` is empty when it cannot be read.
+    Rule {
+        group: String,
+        name: String,
+    },
+    /// The name is empty when it cannot be read.
+    Group(String),
+    File,
+}
+
+/// A part that cannot be used, and why.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeftOut {
+    pub part: Part,
+    pub problem: Problem,
+}
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let part = match self.part {
+            Part::UnknownField => "field",
+            Part::Rule { .. } => "rule",
+            Part::Group(_) => "group",
+            Part::File => "file",
+        };
+        write!(out, "{} (left out: this {part})", self.problem)
+    }
+}
+
+impl Part {
+    /// Whether this may be the group `name` as a whole.
+    pub fn may_be_group(&self, name: &str) -> bool {
+        match self {
+            Part::Group(own) => own.is_empty() || own == name,
+            part => *part == Part::File,
+        }
+    }
+
+    fn may_be_rule(&self, in_group: &str, rule: &RuleDefinition) -> bool {
+        matches!(self, Part::Rule { group, name } if group == in_group && (name.is_empty() || *name == rule.name))
+    }
+}
+
+impl GroupDefinition {
+    /// Takes the rules that are `left_out` from the group as it was `before`, at their places.
+    pub fn keep_rules(&mut self, before: &GroupDefinition, left_out: &[Part]) {
+        let good = self.rules.clone();
+        for (index, rule) in before.rules.iter().enumerate() {
+            let is_there = || good.iter().any(|own| own.name == rule.name && own.labels == rule.labels);
+            if left_out.iter().any(|part| part.may_be_rule(&self.name, rule)) && !is_there() {
+                self.rules.insert(index.min(self.rules.len()), rule.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Tells what this node cannot use of its files: Prometheus' configuration, rule files, the alert manager's configuration.
+//!
+//! A node starts in spite of them, for the cluster may have a good configuration. So they must be seen: in this node's
+//! `/api/v1/notifications`, and through the meta group's store in `/api/v1/status/cluster` and `tern admin status` of every node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::MetaState;
+use raft::meta::kv::KvChange;
+use tokio::time::Instant;
+
+use crate::http::App;
+use crate::meta_store;
+
+/// Followed by a node's id. The value is a JSON list of texts; without problems there is no key.
+const PREFIX: &str = "tern/file-problems/";
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The log has all of them, in full.
+const PROBLEMS_MAX: usize = 20;
+const PROBLEM_BYTES_MAX: usize = 1000;
+
+/// Keeps notifications and store up to date, until it is dropped.
+pub async fn tell_file_problems(app: Arc<App>) {
+    let mut told: Vec<String> = Vec::new();
+    loop {
+        let problems = own(&app);
+        told.iter().filter(|text| !problems.contains(text)).for_each(|text| app.notifications.remove(&notification(text)));
+        problems.iter().filter(|text| !told.contains(text)).for_each(|text| app.notifications.add(&notification(text)));
+        told = problems;
+        if app.node.is_ready() && of_node(&app.node.meta(), app.node.id()) != told {
+            store(&app, &told).await;
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// What a node has told last.
+pub fn of_node(meta: &MetaState, node: u64) -> Vec<String> {
+    meta.kv.get(&format!("{PREFIX}{node}")).and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default()
+}
+
+fn notification(problem: &str) -> String {
+    format!("Configuration is not in force as written: {problem}")
+}
+
+fn own(app: &App) -> Vec<String> {
+    let alertmanager = "the alert manager's file cannot be used; the log and `tern check alertmanager FILE` say why";
+    let alertmanager = app.alertmanager.has_failed_to_reload().then(|| alertmanager.to_owned());
+    let errors = [app.scraper.reload_error(), alertmanager, app.rules.last_reload().error];
+    let mut lines = errors.iter().flatten().flat_map(|error| error.lines());
+    let shortened = |line: &str| line[..line.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned();
+    let mut problems: Vec<String> = lines.by_ref().take(PROBLEMS_MAX).map(shortened).collect();
+    // Scraping and rules both report an unreadable prometheus.yml.
+    problems.dedup();
+    let more = lines.count();
+    problems.extend((more > 0).then(|| format!("{more} more problems are in the log")));
+    problems
+}
+
+async fn store(app: &App, problems: &[String]) {
+    let key = format!("{PREFIX}{}", app.node.id());
+    let value = serde_json::Value::from(problems).to_string().into_bytes();
+    let change = if problems.is_empty() { KvChange::Delete { key } } else { KvChange::Put { key, value } };
+    if let Err(error) = meta_store::write(&app.node, Vec::new(), vec![change], Instant::now() + WRITE_TIMEOUT).await {
+        tracing::debug!(%error, "store the problems of this node's files");
+    }
+}
