@@ -38,7 +38,7 @@ prometheus_config: ""
 scrape: ""
 
 # Parts that are off unless named here, separated by commas, by the names of Prometheus' --enable-feature:
-# promql-experimental-functions, promql-duration-expr, promql-extended-range-selectors, promql-binop-fill-modifiers,
+# promql-experimental-functions, promql-extended-range-selectors, promql-binop-fill-modifiers,
 # promql-delayed-name-removal, search-api.
 features: ""
 
@@ -238,8 +238,8 @@ query:
   points_max: 11000
   # How far an instant value looks back for the newest sample.
   lookback: 5m
-  # Length of a query's text.
-  text_bytes: 64KiB
+  # Length of a query's text. One regular expression may have 256 KiB, and an address 64 KiB: send long queries by POST.
+  text_bytes: 1MiB
   # Series that /api/v1/series and the label calls may look at without a limit= of their own; 0: no bound.
   series_max: 1000000
   # Queries that take longer are logged with their text and stages. 0s: none.
@@ -276,7 +276,7 @@ scraping:
   discovery_bytes_max: 256MiB
 
 # Labels that /federate and remote read add to series that lack them, so that many systems can be told apart:
-# NAME=VALUE,… Example: region=eu,replica=a
+# NAME=VALUE,… Example: region=eu,replica=a. They win over global.external_labels of prometheus_config, which are added too.
 external_labels: ""
 
 # ---- Rules: recorded series and alerts ----
@@ -284,7 +284,7 @@ rules:
   # Rule files as Prometheus reads them, separated by commas; patterns such as /etc/tern/rules/*.yml are allowed. They are read at the start, by
   # SIGHUP and by POST /-/reload, and hold for the whole cluster: give all nodes the same files. The node whose files changed last is believed.
   files: ""
-  # For groups without an interval of their own.
+  # For groups without an interval of their own, and for subqueries without a step where prometheus_config has no global.evaluation_interval.
   evaluation_interval: 1m
   # How far back the queries of groups lie that do not say it themselves.
   query_offset: 0s

@@ -32,7 +32,7 @@ use crate::notifications::Notifications;
 use crate::notifier::Notifier;
 use crate::peers::Peers;
 use crate::query::peer_service::PeerService;
-use crate::query::runner::Runner;
+use crate::query::runner::{Runner, SubqueryStep};
 use crate::remote_write::Forwarder;
 use crate::rules::{RuleDriver, RuleParts, RuleSources, Tell};
 use crate::scrape::{ScrapeService, Scraper};
@@ -120,6 +120,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let telling = tokio::spawn(Arc::clone(&app.notifier).run(stop.clone()));
     let forwarding = tokio::spawn(Arc::clone(&app.forwarder).run(stop.clone()));
     let scraping = tokio::spawn(Arc::clone(&app.scraper).run(stop.clone()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(http::tell_file_problems(Arc::clone(&app))));
     tracing::info!(node = app.node.id(), "tern serves");
     tokio::spawn(service_manager::announce(Arc::clone(&app.node), stop.clone()));
 
@@ -191,7 +192,7 @@ async fn start(
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping);
     scrape_service.attach(Arc::clone(&scraper));
     let queries = Runner::new(Arc::clone(&node), peers, settings.query.clone(), settings.features, history, Arc::clone(&metrics));
-    let queries = Arc::new(queries);
+    let queries = Arc::new(queries.with_subquery_step(evaluation_interval(&settings, &scraper)));
     let notifier = Arc::new(Notifier::new(&settings.rules, Arc::clone(&scraper))?);
     let configuration = scraper.watch_configuration();
     let parts = RuleParts {
@@ -254,6 +255,15 @@ fn tell_everybody(alertmanager: AlertManager, notifier: Arc<Notifier>) -> Tell {
             notifier.queue(&alerts);
             alertmanager.post(alerts).await
         })
+    })
+}
+
+/// `global.evaluation_interval` of the cluster's configuration; where that has none, `rules.evaluation_interval`.
+fn evaluation_interval(settings: &Settings, scraper: &Scraper) -> SubqueryStep {
+    let (own, configuration) = (settings.rules.evaluation_interval, scraper.watch_configuration());
+    Box::new(move || {
+        let (_, config) = &*configuration.borrow();
+        if config.has_evaluation_interval { config.global.evaluation_interval } else { own }
     })
 }
 

@@ -144,6 +144,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Read {
 /// Answers a request of `client` through `next`, or refuses it: with 503 when the client's share of the queue or of the budget is full.
 pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next: Next) -> Response {
     let is_native = is_native(request.uri().path());
+    let is_search = request.uri().path().starts_with("/api/v1/search/");
     let delivery = Delivery {
         budget: Arc::clone(if lane == Lane::Write { &app.lanes.write_budget } else { &app.read_budget }),
         client,
@@ -154,6 +155,7 @@ pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next
     let refusal = match try_admit(app, lane, &delivery, request, next).await {
         Ok(response) => return response,
         Err(failure) if is_native => NativeFailure::from(failure).into_response(),
+        Err(failure) if is_search => failure.for_search().into_response(),
         Err(failure) => failure.into_response(),
     };
     deliver(delivery, refusal, ()).await

@@ -29,8 +29,10 @@ mod routes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub use admin::file_problems::tell_file_problems;
 pub use admin::health::reload_files;
 pub use admission::Lanes;
+use promql::labels::{Labels, LabelsBuilder};
 use raft::{Node, RateLimitedLog};
 pub use routes::{below, router, starting_router};
 use storage::{Engine, LogDb};
@@ -40,7 +42,7 @@ pub use transport::read_budget::ReadBudget;
 
 use crate::alertmanager::AlertManager;
 use crate::auth::Authenticator;
-use crate::config::{Layers, Settings};
+use crate::config::{BulkReadSettings, Layers, Settings};
 use crate::ingest::writer::Writer;
 use crate::notifications::Notifications;
 use crate::notifier::Notifier;
@@ -87,5 +89,15 @@ pub struct App {
 impl App {
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
+    }
+
+    /// The settings of federation and remote read, with the external labels of Prometheus' configuration. Tern's own setting wins.
+    pub fn bulk_read_settings(&self) -> BulkReadSettings {
+        let config = Arc::clone(&self.scraper.watch_configuration().borrow().1);
+        let mut labels = LabelsBuilder::from_labels(&Labels::from_pairs(&config.global.external_labels));
+        for label in &self.settings.bulk_read.external_labels {
+            labels.set(label.name.clone(), label.value.clone());
+        }
+        BulkReadSettings { external_labels: labels.build(), ..self.settings.bulk_read.clone() }
     }
 }

@@ -55,3 +55,9 @@ fn parsed_selectors(app: &App, params: &Params) -> Result<Vec<Vec<Matcher>>, Str
     let selectors = texts.into_iter().map(|text| app.queries.parse_selector(text, &mut patterns).map_err(|failure| failure.to_string()));
     selectors.collect()
 }
+
+/// `count_first_value=`: whether `rate`, `irate` and `increase` count the first value of a new counter.
+pub fn count_first_value(params: &Params) -> Result<bool, Failure> {
+    let flag = params.flag("count_first_value").map_err(|_| Failure::parameter("count_first_value", "must be true or false"))?;
+    Ok(flag.unwrap_or_default())
+}

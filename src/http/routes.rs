@@ -112,6 +112,7 @@ fn queries() -> Routes {
         .route("/api/v1/query_range", get(query::range).post(query::range))
         .route("/api/v1/labels", get(labels::names).post(labels::names))
         .route("/api/v1/label/{name}/values", get(labels::values))
+        .route("/api/v1/label/{name}/{*rest}", get(labels::values_of_name_with_slash))
         .route("/api/v1/series", get(labels::series).post(labels::series))
         .route("/api/v1/series/count", get(labels::series_count))
 }

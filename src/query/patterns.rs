@@ -1,4 +1,7 @@
 //! A bound for the memory that the regular expressions of one request take. A few bytes of a pattern can mean megabytes of automaton.
+//!
+//! A query may be long because of its strings (Grafana's "All" names every pod), not because of its structure: the numbers of tokens
+//! and of patterns are bounded too, for the time of parsing and evaluating grows with them.
 
 use std::collections::HashMap;
 
@@ -14,6 +17,11 @@ use crate::query::failure::QueryFailure;
 pub const BYTES_MAX: usize = 32 << 20;
 /// So few patterns are bounded by their own limits.
 const UNMEASURED: usize = 3;
+/// What a pattern counts as that cannot be compiled.
+const REFUSED_BYTES: usize = BYTES_MAX / 8;
+const PATTERNS_MAX: usize = 4096;
+/// Of one text.
+const TOKENS_MAX: usize = 64 << 10;
 
 /// What the patterns of one request take together.
 #[derive(Default)]
@@ -47,7 +55,12 @@ impl PatternBudget {
         let mut lexer = Lexer::new(text, Language::Expression);
         let mut open: Vec<Bracket> = Vec::new();
         let (mut follows_operator, mut follows_label_replace) = (false, false);
+        let mut tokens = 0;
         while let Ok(token) = lexer.next_token() {
+            tokens += 1;
+            if tokens > TOKENS_MAX {
+                return Err(QueryFailure::BadQuery(format!("more than {TOKENS_MAX} tokens; name many values in one regular expression")));
+            }
             let in_pattern = open.last().is_some_and(Bracket::is_at_pattern);
             match token.kind {
                 TokenKind::EndOfInput => break,
@@ -74,13 +87,17 @@ impl PatternBudget {
         if self.seen <= UNMEASURED {
             return Ok(());
         }
+        if self.seen > PATTERNS_MAX {
+            return Err(QueryFailure::BadQuery(format!("more than {PATTERNS_MAX} regular expressions; join them with |")));
+        }
         self.bytes += match self.known.get(literal) {
             Some(&bytes) => bytes,
             None => {
                 let pattern = unquote(literal)
                     .ok()
                     .and_then(|pattern| AnchoredRegex::new(&pattern).or_else(|_| AnchoredRegex::for_matching(&pattern)).ok());
-                let bytes = pattern.map_or(0, |pattern| pattern.memory_bytes());
+                // Refusing a pattern can take as long as compiling the largest one.
+                let bytes = pattern.map_or(REFUSED_BYTES, |pattern| pattern.memory_bytes());
                 self.known.insert(literal.to_owned(), bytes);
                 bytes
             }
@@ -109,6 +126,14 @@ mod tests {
         assert!(take(r#"a!~".{1000}""#, 1100).is_err());
         assert!(take(r#"instance=~"host-(1|2|3).*""#, 200).is_ok());
         assert!(take(r#"a=".{1000}""#, 1100).is_ok(), "no pattern");
+    }
+
+    #[test]
+    fn a_text_may_be_long_by_its_strings_only() {
+        assert!(take(&format!("a=\"{}\"", "x".repeat(100_000)), 10).is_ok());
+        assert!(take(r#"a="b""#, 20_000).is_err());
+        assert!(take(r#"a=~"""#, 5_000).is_err());
+        assert!(take(r#"a=~"(""#, 20).is_err());
     }
 
     #[test]

@@ -30,6 +30,7 @@ pub struct Question<'a> {
     pub expression: &'a Expr,
     pub times: Times,
     pub lookback_ms: i64,
+    pub subquery_step_ms: i64,
     /// Samples before this are hidden, whether they are there or not.
     pub oldest_ms: i64,
 }
@@ -44,6 +45,7 @@ struct Name {
     /// From the first to the last step: panels with the same query over an hour and a day do not take each other's place.
     span_ms: i64,
     lookback_ms: i64,
+    subquery_step_ms: i64,
 }
 
 struct Answer {
@@ -104,7 +106,14 @@ impl RememberedAnswers {
         let marks = shards.iter().map(|shard| shard.change_mark()).collect();
         let phase_ms = start_ms.rem_euclid(step_ms);
         let span_ms = end_ms - start_ms;
-        let name = Name { text: question.text.into(), step_ms, phase_ms, span_ms, lookback_ms: question.lookback_ms };
+        let name = Name {
+            text: question.text.into(),
+            step_ms,
+            phase_ms,
+            span_ms,
+            lookback_ms: question.lookback_ms,
+            subquery_step_ms: question.subquery_step_ms,
+        };
         let answer = self
             .use_answer(&name)
             .filter(|answer| (answer.start_ms..=answer.end_ms).contains(&start_ms) && answer.marks.len() == shards.len());
@@ -212,7 +221,7 @@ mod tests {
     #[test]
     fn the_answers_used_last_stay_within_the_bound() {
         let remembered = RememberedAnswers::new(400_000, Duration::ZERO);
-        let name = |number: i64| Name { text: "q".into(), step_ms: 1, phase_ms: number, span_ms: 5, lookback_ms: 5 };
+        let name = |number: i64| Name { text: "q".into(), step_ms: 1, phase_ms: number, span_ms: 5, lookback_ms: 5, subquery_step_ms: 5 };
         for number in 0..1000 {
             remembered.remember(name(number), (0, 5), Vec::new(), &[series(&"x".repeat(1000), 0..5)]);
             assert!(remembered.use_answer(&name(0)).is_some());

@@ -32,6 +32,9 @@ use crate::query::tracking::name_use::NameUse;
 pub use crate::query::tracking::times::Times;
 use crate::self_metrics::SelfMetrics;
 
+/// So much of a slow query is logged.
+const LOGGED_BYTES_MAX: usize = 16 << 10;
+
 /// A query that has been parsed.
 pub struct Query {
     pub text: String,
@@ -42,6 +45,8 @@ pub struct Query {
     pub consistency: Consistency,
     pub timeout: Option<Duration>,
     pub lookback_ms: Option<i64>,
+    /// See [`QueryOptions::count_first_value`].
+    pub count_first_value: bool,
     pub stats: StatsDetail,
     /// Whether nothing may be taken from an earlier answer.
     pub no_cache: bool,
@@ -64,16 +69,21 @@ pub struct Answer {
 /// waiting.
 struct Work {
     query: Query,
+    subquery_step_ms: i64,
     progress: Arc<Progress>,
     cancel: Arc<AtomicBool>,
     admitted: Admitted,
     _active: Entry,
 }
 
+/// The step of subqueries that name none; it changes with the configuration.
+pub type SubqueryStep = Box<dyn Fn() -> Duration + Send + Sync>;
+
 /// Runs queries; one a node.
 pub struct Runner {
     engine: Arc<Engine>,
     parser: ParserOptions,
+    subquery_step: SubqueryStep,
     node: Arc<Node>,
     peers: Peers,
     active: Arc<ActiveQueries>,
@@ -105,7 +115,9 @@ impl Runner {
             delayed_name_removal: features.delayed_name_removal,
             ..EngineOptions::default()
         };
+        let subquery_step = Duration::from_millis(options.subquery_step_ms.unsigned_abs());
         Runner {
+            subquery_step: Box::new(move || subquery_step),
             engine: Arc::new(Engine::new(options)),
             parser: parser_options(&settings, features),
             active: Arc::default(),
@@ -120,6 +132,10 @@ impl Runner {
             retention,
             metrics,
         }
+    }
+
+    pub fn with_subquery_step(self, subquery_step: SubqueryStep) -> Runner {
+        Runner { subquery_step, ..self }
     }
 
     /// Reads a query's text.
@@ -174,7 +190,8 @@ impl Runner {
         let start = Instant::now();
         let cancel = Cancel::new();
         let canceled = CountCanceled { metrics: &self.metrics, is_done: false };
-        let work = Work { query, progress, cancel: cancel.flag(), admitted: admitted.clone(), _active: entry };
+        let subquery_step_ms = ((self.subquery_step)().as_millis() as i64).max(1);
+        let work = Work { query, subquery_step_ms, progress, cancel: cancel.flag(), admitted: admitted.clone(), _active: entry };
         let result = self.run_stages(Arc::new(work), &admitted, replicas).await;
         cancel.done();
         canceled.done();
@@ -197,7 +214,7 @@ impl Runner {
             None => self.read_barrier(consistency, deadline).await?,
         };
         let barrier = start.elapsed();
-        let mut recall = self.recall(&work.query, &replicas);
+        let mut recall = self.recall(&work, &replicas);
         self.metrics.query.remembered.add(u64::from(recall.as_ref().is_some_and(Recall::knows_some)));
         let rest = recall.as_ref().map_or(Some(work.query.times), Recall::rest);
         let mut output = match rest {
@@ -222,11 +239,13 @@ impl Runner {
     }
 
     /// What is remembered of the answer. Who is shown only some series gets an answer of his own.
-    fn recall(&self, query: &Query, replicas: &Replicas) -> Option<Recall> {
+    fn recall(&self, work: &Work, replicas: &Replicas) -> Option<Recall> {
+        let Work { query, subquery_step_ms, .. } = work;
         let Query { text, expression, times, lookback_ms, .. } = query;
         let lookback_ms = lookback_ms.unwrap_or(self.settings.lookback.as_millis() as i64);
-        let question = Question { text, expression, times: *times, lookback_ms, oldest_ms: self.oldest_ms() };
-        let may_recall = !query.no_cache && query.conditions.is_empty();
+        let question =
+            Question { text, expression, times: *times, lookback_ms, subquery_step_ms: *subquery_step_ms, oldest_ms: self.oldest_ms() };
+        let may_recall = !query.no_cache && !query.count_first_value && query.conditions.is_empty();
         may_recall.then(|| self.remembered.recall(&question, replicas)).flatten()
     }
 
@@ -234,7 +253,15 @@ impl Runner {
         let query = &work.query;
         let text = Some(QueryText { text: query.text.as_str().into(), parser: self.parser });
         let cancel = Some(Arc::clone(&work.cancel));
-        let options = QueryOptions { lookback_ms: query.lookback_ms, cancel, deadline: None, stats: query.stats, text };
+        let options = QueryOptions {
+            lookback_ms: query.lookback_ms,
+            subquery_step_ms: Some(work.subquery_step_ms),
+            count_first_value: query.count_first_value,
+            cancel,
+            deadline: None,
+            stats: query.stats,
+            text,
+        };
         let mut source = self.source(replicas, query.consistency, deadline);
         source.conditions = query.conditions.clone();
         source.client = work.admitted.queue_id();
@@ -304,6 +331,7 @@ impl Runner {
             return;
         }
         self.metrics.query.slow.add(1);
+        let text = &text[..text.floor_char_boundary(LOGGED_BYTES_MAX)];
         match result {
             Ok(answer) => tracing::warn!(
                 query = text, ?took, waited = ?answer.waited, barrier = ?answer.barrier, evaluated = ?answer.evaluated,
@@ -321,7 +349,6 @@ fn timed_out() -> QueryFailure {
 fn parser_options(settings: &QuerySettings, features: Features) -> ParserOptions {
     ParserOptions {
         experimental_functions: features.experimental_functions,
-        duration_expressions: features.duration_expressions,
         extended_range_selectors: features.extended_range_selectors,
         fill_modifiers: features.fill_modifiers,
         text_bytes_max: settings.text_bytes,

@@ -11,3 +11,4 @@ mod enforced_labels;
 mod promtool;
 mod grafana;
 mod by_selector;
+mod as_prometheus;

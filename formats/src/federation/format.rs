@@ -24,7 +24,7 @@ pub struct Format {
 
 impl Format {
     /// The acceptable page with the highest weight, the first of equal ones; text when none is known. The escaping
-    /// stands with the type that it belongs to.
+    /// stands with the type that it belongs to; for that text, with any.
     pub fn negotiate(accept: &str) -> Format {
         let mut ranges: Vec<Range> = accept.split(',').map(Range::read).filter(|range| range.weight > 0.0).collect();
         ranges.sort_by(|left, right| right.weight.total_cmp(&left.weight));
@@ -33,7 +33,10 @@ impl Format {
             Some((page, range)) => {
                 Format { page, escaping: range.parameter("escaping").and_then(Escaping::parse).unwrap_or(DEFAULT_ESCAPING) }
             }
-            None => Format { page: Page::Text, escaping: DEFAULT_ESCAPING },
+            None => {
+                let escaping = ranges.iter().find_map(|range| Escaping::parse(range.parameter("escaping")?));
+                Format { page: Page::Text, escaping: escaping.unwrap_or(DEFAULT_ESCAPING) }
+            }
         }
     }
 
@@ -85,7 +88,8 @@ impl<'a> Range<'a> {
                 let is_family = self.parameter("proto") == Some("io.prometheus.client.MetricFamily");
                 (is_family && self.parameter("encoding") == Some("delimited")).then_some(Page::Protobuf)
             }
-            "text/plain" if matches!(version, "0.0.4" | "") => Some(Page::Text),
+            // 1.0.0 differs only in allowing quoted names, which is a matter of the escaping.
+            "text/plain" if matches!(version, "0.0.4" | "1.0.0" | "") => Some(Page::Text),
             _ => None,
         }
     }
@@ -121,6 +125,10 @@ mod tests {
         let format = Format::negotiate("text/plain;version=0.0.4;escaping=allow-utf-8");
         assert_eq!(format.escaping, Escaping::AllowUtf8);
         assert_eq!(format.content_type(), "text/plain; version=0.0.4; charset=utf-8; escaping=allow-utf-8");
+        for accept in ["text/plain;version=1.0.0;escaping=dots;q=0.6,*/*;q=0.5", "application/openmetrics-text;version=2.0.0;escaping=dots"]
+        {
+            assert_eq!(Format::negotiate(accept), Format { page: Page::Text, escaping: Escaping::Dots }, "{accept}");
+        }
         assert_eq!(Format::negotiate("text/plain;escaping=other").escaping, Escaping::Underscores);
         assert_eq!(Format::negotiate("text/plain").content_type(), "text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
     }

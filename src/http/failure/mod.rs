@@ -30,6 +30,8 @@ pub enum Kind {
     Internal,
     /// No quorum, or too much under way; trying again later helps.
     Unavailable,
+    /// The same in the search API; see [`Failure::for_search`].
+    SearchUnavailable,
     /// The body, or what it uncompresses to, is larger than allowed.
     TooLarge,
     /// The body has an encoding or a type that is not read here.
@@ -47,7 +49,7 @@ impl Kind {
             Kind::BadData | Kind::TooLarge | Kind::UnsupportedMediaType | Kind::SlowBody => "bad_data",
             Kind::Execution => "execution",
             Kind::Canceled => "canceled",
-            Kind::Timeout => "timeout",
+            Kind::Timeout | Kind::SearchUnavailable => "timeout",
             Kind::Internal => "internal",
             Kind::Unavailable | Kind::Disabled => "unavailable",
             Kind::NotFound => "not_found",
@@ -64,7 +66,7 @@ impl Kind {
             Kind::Execution => StatusCode::UNPROCESSABLE_ENTITY,
             // nginx's "client closed request"; it has no name in the registry.
             Kind::Canceled => StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST),
-            Kind::Timeout | Kind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Kind::Timeout | Kind::Unavailable | Kind::SearchUnavailable => StatusCode::SERVICE_UNAVAILABLE,
             Kind::Internal | Kind::Disabled => StatusCode::INTERNAL_SERVER_ERROR,
             Kind::NotFound => StatusCode::NOT_FOUND,
         }
@@ -85,6 +87,12 @@ impl Failure {
 
     pub fn bad_data(text: impl Into<String>) -> Failure {
         Failure::new(Kind::BadData, text)
+    }
+
+    /// Grafana takes the error type `unavailable` from the search API for "there is no such API" and does not ask again until the
+    /// page is reloaded. So a passing failure has the type of Prometheus' own 503 there.
+    pub fn for_search(self) -> Failure {
+        if self.kind == Kind::Unavailable { Failure { kind: Kind::SearchUnavailable, ..self } } else { self }
     }
 
     /// `invalid parameter "time": …`, the form clients match on.
@@ -133,7 +141,7 @@ impl IntoResponse for Failure {
         let text = serde_json::Value::from(self.text);
         let body = format!("{{\"status\":\"error\",\"errorType\":\"{}\",\"error\":{text}}}", self.kind.name());
         let mut response = (self.kind.status(), [(header::CONTENT_TYPE, "application/json")], body).into_response();
-        if self.kind == Kind::Unavailable {
+        if matches!(self.kind, Kind::Unavailable | Kind::SearchUnavailable) {
             add_retry_after(&mut response);
         }
         response
@@ -182,6 +190,7 @@ mod tests {
             (Kind::Timeout, "timeout", 503),
             (Kind::Internal, "internal", 500),
             (Kind::Unavailable, "unavailable", 503),
+            (Kind::SearchUnavailable, "timeout", 503),
             (Kind::Disabled, "unavailable", 500),
             (Kind::NotFound, "not_found", 404),
             (Kind::TooLarge, "bad_data", 413),

@@ -100,6 +100,7 @@ async fn run(
         consistency: request::consistency(app, params, headers)?,
         timeout: params.duration_ms("timeout")?.map(|ms| Duration::from_millis(ms.max(0).unsigned_abs())),
         lookback_ms: None,
+        count_first_value: request::count_first_value(params)?,
         stats: StatsDetail::Totals,
         no_cache: false,
         client: None,

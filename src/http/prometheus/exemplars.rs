@@ -12,6 +12,7 @@ use promql::labels::METRIC_NAME;
 use serde_json::{Map, Value, json};
 use storage::{Exemplar, Metadata};
 
+use crate::clock;
 use crate::config::Consistency;
 use crate::http::App;
 use crate::http::admission::Read;
@@ -39,6 +40,11 @@ pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderM
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let consistency = request::consistency(&app, &params, &headers)?;
+    // Grafana probes this call once, with milliseconds for seconds, and hides exemplars until the page is reloaded if it fails. Nothing
+    // can be stored so far ahead, so the answer needs no majority.
+    if start_ms > clock::now_ms().saturating_mul(2) {
+        return Ok(envelope::small(&json!([])));
+    }
     let found = app.queries.exemplars(ExemplarScope { selectors, start_ms, end_ms, consistency }, &read.admitted).await?;
     let remarks = Remarks { warnings: found.warnings, infos: Vec::new() };
     let series = found.answer;

@@ -34,7 +34,7 @@ pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     let content_type = HeaderValue::from_str(&format.content_type());
     let content_type = content_type.map_err(|error| PlainFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let series = app.queries.whole_series(consistency, read.admitted).await?;
-    let settings = app.settings.bulk_read.clone();
+    let settings = app.bulk_read_settings();
     let now_ms = clock::now_ms();
     // What is exactly as old as the lookback is too old.
     let start_ms = now_ms - app.settings.query.lookback.as_millis() as i64 + 1;

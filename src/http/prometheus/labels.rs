@@ -12,7 +12,7 @@ use formats::time_text::{EARLIEST_MS, LATEST_MS};
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers;
-use crate::http::failure::Failure;
+use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks};
 use crate::http::prometheus::query_json::{push_pair, push_text, write_list};
@@ -39,6 +39,20 @@ pub async fn values(
         return Err(Failure::bad_data(format!("invalid label name: {name:?}")));
     }
     texts(&app, read, &headers, &params, LabelQuestion::Values(name)).await
+}
+
+/// The same for `app.kubernetes.io/name` as people type it, or as a proxy has decoded it.
+pub async fn values_of_name_with_slash(
+    app: State<Arc<App>>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    read: Read,
+    headers: HeaderMap,
+    params: Params,
+) -> Result<Response, Failure> {
+    let Path((first, rest)) = path.map_err(|rejection| Failure::bad_data(format!("invalid label name: {rejection}")))?;
+    let no_such_path = || Failure::new(Kind::NotFound, format!("no such path: /api/v1/label/{first}/{rest}"));
+    let rest = rest.strip_suffix("/values").ok_or_else(no_such_path)?;
+    values(app, Ok(Path(format!("{first}/{rest}"))), read, headers, params).await
 }
 
 async fn texts(app: &App, read: Read, headers: &HeaderMap, params: &Params, question: LabelQuestion) -> Result<Response, Failure> {

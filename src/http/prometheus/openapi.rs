@@ -69,7 +69,8 @@ mod tests {
             let (_, route) = route.split_once('"').expect("a path");
             let (path, handlers) = route.split_once('"').expect("a path");
             let Some(path) = path.strip_prefix(PREFIX) else { continue };
-            let path = path.replace("{*", "{");
+            // A path parameter with slashes is another route, but the same call.
+            let path = path.replace("{name}/{*rest}", "{name}/values").replace("{*", "{");
             for method in ["get", "post", "put", "delete"] {
                 if [" ", "."].iter().any(|before| handlers.contains(&format!("{before}{method}("))) {
                     operations.insert(format!("{method} {path}"));

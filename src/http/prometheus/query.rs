@@ -134,6 +134,7 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
         consistency,
         timeout,
         lookback_ms: lookback_ms.filter(|&ms| ms > 0),
+        count_first_value: request::count_first_value(params)?,
         stats: if stats == Stats::PerStep { StatsDetail::PerStep } else { StatsDetail::Totals },
         // VictoriaMetrics' name for it.
         no_cache: stats != Stats::No || params.flag("nocache").is_ok_and(|flag| flag == Some(true)),

@@ -57,7 +57,7 @@ pub async fn read(
     drop(body);
     let consistency = request::consistency(&app, &params, &headers)?;
     let conditions = enforced_matchers::enforced(&app, &params)?;
-    let selections = Selections { queries: request.queries, conditions, settings: app.settings.bulk_read.clone() };
+    let selections = Selections { queries: request.queries, conditions, settings: app.bulk_read_settings() };
     let series = app.queries.whole_series(consistency, read.admitted.clone()).await?;
     let warnings = series.warnings.clone();
     let mut response = match request.answer_kind {

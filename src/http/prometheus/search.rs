@@ -60,22 +60,23 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, headers: Head
     let mut search = Search::read(&app, &params, "metric_names")?;
     if plain_flag(&params, "include_metadata", false).map_err(Failure::bad_data)? {
         let consistency = request::consistency(&app, &params, &headers)?;
-        search.metadata = app.queries.metadata(None, consistency, &read.admitted).await?.0;
+        let metadata = app.queries.metadata(None, consistency, &read.admitted).await;
+        search.metadata = metadata.map_err(|failure| Failure::from(failure).for_search())?.0;
     }
-    search.answer(&app, read, &headers, &params, LabelQuestion::Values("__name__".to_string()), "name").await
+    search.answer(&app, read, &headers, &params, LabelQuestion::Values("__name__".to_string()), "name").await.map_err(Failure::for_search)
 }
 
 /// `GET`, `POST /api/v1/search/label_names`
 pub async fn label_names(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let search = Search::read(&app, &params, "label_names")?;
-    search.answer(&app, read, &headers, &params, LabelQuestion::Names, "name").await
+    search.answer(&app, read, &headers, &params, LabelQuestion::Names, "name").await.map_err(Failure::for_search)
 }
 
 /// `GET`, `POST /api/v1/search/label_values`
 pub async fn label_values(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let search = Search::read(&app, &params, "label_values")?;
     let label = params.get("label").ok_or_else(|| Failure::bad_data("missing required parameter \"label\""))?;
-    search.answer(&app, read, &headers, &params, LabelQuestion::Values(label.to_string()), "value").await
+    search.answer(&app, read, &headers, &params, LabelQuestion::Values(label.to_string()), "value").await.map_err(Failure::for_search)
 }
 
 impl Search {

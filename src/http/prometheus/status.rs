@@ -1,7 +1,8 @@
 //! `/api/v1/status/*` about the process, and `/version`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::UNIX_EPOCH;
 
 use axum::extract::State;
 use axum::response::Response;
@@ -13,6 +14,13 @@ use crate::clock;
 use crate::http::App;
 use crate::http::prometheus::envelope::small;
 use crate::version;
+
+/// `20260131-23:59:59`, which clients parse. Builds are reproducible and hold no date, so it is when the program's file was written.
+static BUILD_DATE: LazyLock<String> = LazyLock::new(|| {
+    let written = std::env::current_exe().and_then(std::fs::metadata).and_then(|file| file.modified()).unwrap_or(UNIX_EPOCH);
+    let seconds = written.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    rfc3339(seconds as i64 * 1000).replace(['-', 'Z'], "").replace('T', "-")
+});
 
 /// Clients switch features on by this version, so it is the level of the Prometheus API that Tern speaks. `features` makes Grafana take
 /// Tern for a Mimir, whose rules can be edited.
@@ -32,7 +40,7 @@ fn build_fields() -> serde_json::Value {
         "revision": format!("tern-{}", version::TERN),
         "branch": "main",
         "buildUser": "",
-        "buildDate": "",
+        "buildDate": &*BUILD_DATE,
         "goVersion": "",
     })
 }

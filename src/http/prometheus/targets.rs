@@ -107,7 +107,7 @@ fn active(app: &App, job: &str, target: &Target, fates: &Fates) -> Value {
 /// `GET /api/v1/targets/metadata`
 pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let limit = params.get("limit").filter(|text| !text.is_empty()).map(str::parse::<i64>).transpose();
-    let limit = limit.map_err(|_| Failure::bad_data("limit must be a number"))?.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(0);
+    let limit = limit.map_err(|_| Failure::bad_data("limit must be a number"))?.and_then(|limit| u32::try_from(limit).ok());
     let metric = params.get("metric").unwrap_or("").to_owned();
     let mut labels: BTreeMap<(String, u64), Labels> = BTreeMap::new();
     let selector = params.get("match_target").filter(|text| !text.is_empty());
@@ -117,7 +117,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
         let is_wanted = |target: &&Arc<Target>| selector.iter().flatten().all(|matcher| matcher.matches(target.labels.get(&matcher.name)));
         labels.extend(pool.active.iter().filter(is_wanted).map(|target| ((job.clone(), target.hash), target.labels.clone())));
     }
-    if labels.is_empty() {
+    if labels.is_empty() || limit == Some(0) {
         return Ok(small(&json!([])));
     }
     let targets = match selector {
@@ -125,15 +125,22 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
         None => Vec::new(),
     };
     let shows_metric = metric.is_empty();
-    let found = app.scraper.metadata(wire::MetadataRequest { targets, metric, limit }).await;
+    let found = app.scraper.metadata(wire::MetadataRequest { targets, metric, limit: limit.unwrap_or(0) }).await;
     let values = found.iter().map(|of_target| of_target.metrics.len() * TARGET_VALUES).sum();
     envelope::success(read, Remarks::default(), values, move |out| {
         let known = found.iter().filter_map(|of_target| {
             let id = of_target.target.as_ref()?;
             Some((labels.get(&(id.job.clone(), id.hash))?, &of_target.metrics))
         });
+        // As in Prometheus, whole targets are taken until there are `limit` entries.
+        let mut left = limit.map_or(usize::MAX, |limit| limit as usize);
+        let known = known.take_while(move |(_, metrics)| {
+            let is_wanted = left > 0;
+            left = left.saturating_sub(metrics.len());
+            is_wanted
+        });
         let entries = known.flat_map(|(target, metrics)| metrics.iter().map(move |entry| (target, entry)));
-        let shown = entries.take(if limit > 0 { limit as usize } else { usize::MAX }).map(|(target, entry)| {
+        let shown = entries.map(|(target, entry)| {
             let target: BTreeMap<_, _> = target.iter().collect();
             let mut shown = json!({"target": target, "type": entry.r#type, "help": entry.help, "unit": entry.unit});
             if shows_metric {

@@ -30,6 +30,7 @@ use crate::http::transport::activity::Activity;
 pub use crate::http::transport::client::PeerAddress;
 use crate::http::transport::connections::{Connections, Place};
 use crate::http::transport::paced_body::{Pace, PacedBody};
+use crate::http::transport::raw_target::EscapedTargets;
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
 
 /// Idle HTTP/2 connections are probed this often, and dropped when the answer takes as long.
@@ -125,7 +126,7 @@ where
     let settings = &web.settings;
     let activity = Arc::clone(&place.activity);
     let timeouts = Timeouts { head: settings.header_timeout, idle: settings.idle_timeout, write: settings.write_timeout };
-    let stream = TimedStream::new(stream, Arc::clone(&activity), timeouts);
+    let stream = EscapedTargets::new(TimedStream::new(stream, Arc::clone(&activity), timeouts));
     let answering = Arc::clone(web);
     let service = hyper::service::service_fn(move |request| {
         let running = activity.request(request.version() == Version::HTTP_2);

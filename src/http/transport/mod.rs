@@ -10,5 +10,6 @@ pub mod activity;
 pub mod paced_body;
 pub mod body;
 pub mod timeouts;
+pub mod raw_target;
 pub mod connections;
 pub mod listener;

@@ -11,20 +11,24 @@ use storage::histogram::{self as disk, Counts, ResetHint};
 
 /// Converts the histograms of one series: positions among its samples, which rise.
 ///
-/// The hints are those that Prometheus' storage would give: of a counter it says of each sample that directly follows another
-/// whether a reset lies between them, and it finds that out by comparison, except that a reset which the sender reports is believed.
+/// The hints are those that Prometheus' storage would give: "no reset" of a counter's sample that continues the one directly before it,
+/// else "unknown", which functions decide by comparison. It never says "reset", for `a + b` has no result where the hints contradict each
+/// other. Here that hint remains only where the sender reports a reset that no comparison would find.
 pub fn to_engine(histograms: impl Iterator<Item = (u32, Histogram)>, into: &mut Vec<(u32, Arc<FloatHistogram>)>) {
     for (position, histogram) in histograms {
         let mut float = float_histogram(histogram);
+        let is_reported = float.counter_reset_hint == CounterResetHint::Reset;
+        if is_reported {
+            float.counter_reset_hint = CounterResetHint::Unknown;
+        }
         let before = into.last().filter(|(before, _)| before + 1 == position).map(|(_, before)| before);
         if let Some(before) = before.filter(|before| !is_stale(before.sum)) {
             if float.custom_values == before.custom_values {
                 float.custom_values = Arc::clone(&before.custom_values);
             }
             let comparable = before.counter_reset_hint != CounterResetHint::Gauge && !is_stale(float.sum);
-            if comparable && float.counter_reset_hint == CounterResetHint::Unknown {
-                let is_reset = float.detect_reset(before);
-                float.counter_reset_hint = if is_reset { CounterResetHint::Reset } else { CounterResetHint::NotReset };
+            if comparable && float.counter_reset_hint == CounterResetHint::Unknown && !float.detect_reset(before) {
+                float.counter_reset_hint = if is_reported { CounterResetHint::Reset } else { CounterResetHint::NotReset };
             }
         }
         into.push((position, Arc::new(float)));
@@ -128,7 +132,7 @@ mod tests {
         to_engine(samples.into_iter(), &mut converted);
         let hints: Vec<CounterResetHint> = converted.iter().map(|(_, histogram)| histogram.counter_reset_hint).collect();
         use CounterResetHint::{Gauge, NotReset, Reset, Unknown};
-        assert_eq!(hints, [Unknown, NotReset, Reset, Reset, Unknown, Gauge, Unknown]);
+        assert_eq!(hints, [Unknown, NotReset, Unknown, Reset, Unknown, Gauge, Unknown]);
     }
 
     #[test]

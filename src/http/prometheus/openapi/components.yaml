@@ -13,6 +13,11 @@ components:
       in: query
       description: How old a sample may be; the setting query.lookback.
       schema: {$ref: '#/components/schemas/Duration'}
+    countFirstValue:
+      name: count_first_value
+      in: query
+      description: rate, irate and increase count the first value of a counter that appears on a target which was scraped without it before.
+      schema: {type: boolean}
     stats: {name: stats, in: query, description: 'Statistics: all has them for each step too.', schema: {type: string, enum: ['true', all]}}
     limit: {name: limit, in: query, description: The most results; 0 for all., schema: {type: integer, minimum: 0}}
     match: {name: 'match[]', in: query, description: 'Selectors, of which one must match.', schema: {$ref: '#/components/schemas/Texts'}}
@@ -95,6 +100,7 @@ components:
               timeout: {$ref: '#/components/schemas/Duration'}
               limit: {type: integer}
               lookback_delta: {$ref: '#/components/schemas/Duration'}
+              count_first_value: {type: boolean}
               stats: {type: string}
     QueryRange:
       required: true
@@ -111,6 +117,7 @@ components:
               timeout: {$ref: '#/components/schemas/Duration'}
               limit: {type: integer}
               lookback_delta: {$ref: '#/components/schemas/Duration'}
+              count_first_value: {type: boolean}
               stats: {type: string}
     Exemplars:
       required: true
@@ -1026,6 +1033,7 @@ components:
               diskBytes: {type: [integer, 'null']}
               version: {type: [string, 'null']}
               startedMs: {type: [integer, 'null'], description: 'By the node''s own clock, in milliseconds since 1970.'}
+              fileProblems: {type: array, items: {type: string}, description: What the node cannot use of its configuration and rule files.}
               damagedGroups: {type: array, items: {type: integer}}
               mismatches:
                 type: array

@@ -33,6 +33,7 @@ paths:
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/keep'}
         - {$ref: '#/components/parameters/lookbackDelta'}
+        - {$ref: '#/components/parameters/countFirstValue'}
         - {$ref: '#/components/parameters/stats'}
         - {$ref: '#/components/parameters/consistency'}
         - {$ref: '#/components/parameters/extraLabel'}
@@ -64,6 +65,7 @@ paths:
         - {$ref: '#/components/parameters/keep'}
         - {$ref: '#/components/parameters/columns'}
         - {$ref: '#/components/parameters/lookbackDelta'}
+        - {$ref: '#/components/parameters/countFirstValue'}
         - {$ref: '#/components/parameters/stats'}
         - {$ref: '#/components/parameters/consistency'}
         - {$ref: '#/components/parameters/extraLabel'}

@@ -1,0 +1,215 @@
+//! Percent-encodes what curl sends raw in the address of a request: `/api/v1/query?query=up{job="node"}>0`.
+//!
+//! Go's server accepts that, and Prometheus' documentation has such examples; hyper answers 400 without a reason and has no switch for
+//! it. So the bytes are changed before hyper reads them. To find the request lines of a connection, this follows the framing of HTTP/1
+//! (RFC 9112, section 6). It decides nothing: at anything it is not sure of, HTTP/2 included, it passes the rest on unchanged.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// So much of a line is looked at; enough for the headers that frame a body.
+const LINE_BYTES: usize = 48;
+
+/// A connection whose request targets arrive percent-encoded.
+pub struct EscapedTargets<S> {
+    stream: S,
+    framing: Framing,
+    /// The rest of a read that became longer; at most three times its size.
+    waiting: Bytes,
+}
+
+impl<S> EscapedTargets<S> {
+    pub fn new(stream: S) -> EscapedTargets<S> {
+        EscapedTargets { stream, framing: Framing::default(), waiting: Bytes::new() }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for EscapedTargets<S> {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        if this.waiting.is_empty() {
+            let before = buffer.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            let unchanged = before + this.framing.pass(&buffer.filled()[before..]);
+            this.waiting = this.framing.escape(&buffer.filled()[unchanged..]).into();
+            buffer.set_filled(unchanged);
+        }
+        let bytes = this.waiting.len().min(buffer.remaining());
+        buffer.put_slice(&this.waiting[..bytes]);
+        this.waiting.advance(bytes);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for EscapedTargets<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+
+    fn poll_write_vectored(mut self: Pin<&mut Self>, context: &mut Context<'_>, slices: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+/// Where in a request the next byte stands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Place {
+    #[default]
+    Method,
+    Target,
+    Version,
+    /// With what the headers so far say about the body.
+    Header(Option<Body>),
+    /// With the bytes that are left.
+    Body(u64),
+    ChunkSize,
+    /// With the bytes that are left, the line end behind them included.
+    Chunk(u64),
+    Trailer,
+    Unknown,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Body {
+    Bytes(u64),
+    Chunked,
+}
+
+#[derive(Default)]
+struct Framing {
+    place: Place,
+    /// The beginning of the present line.
+    line: Vec<u8>,
+}
+
+impl Framing {
+    /// Follows `bytes` up to the first one that must be encoded, and answers how many come before it.
+    fn pass(&mut self, bytes: &[u8]) -> usize {
+        let mut at = 0;
+        while let Some(&byte) = bytes.get(at) {
+            let rest = &bytes[at..];
+            let (taken, next) = match self.place {
+                Place::Unknown => return bytes.len(),
+                Place::Method => (1, if byte == b' ' { Place::Target } else { Place::Method }),
+                Place::Target if matches!(byte, b'"' | b'<' | b'>' | b'`' | b'^' | b'\\' | 0x80..) => return at,
+                Place::Target => (1, if byte == b' ' { Place::Version } else { Place::Target }),
+                Place::Body(left) if left > rest.len() as u64 => (rest.len(), Place::Body(left - rest.len() as u64)),
+                Place::Chunk(left) if left > rest.len() as u64 => (rest.len(), Place::Chunk(left - rest.len() as u64)),
+                Place::Body(left) => (left as usize, Place::Method),
+                Place::Chunk(left) => (left as usize, Place::ChunkSize),
+                Place::Version | Place::Header(_) | Place::ChunkSize | Place::Trailer => self.take_line(rest),
+            };
+            at += taken;
+            self.place = next;
+        }
+        at
+    }
+
+    /// `bytes` begin where [`Framing::pass`] has stopped.
+    fn escape(&mut self, mut bytes: &[u8]) -> Vec<u8> {
+        let mut escaped = Vec::new();
+        while let [raw, rest @ ..] = bytes {
+            let unchanged = self.pass(rest);
+            escaped.extend_from_slice(format!("%{raw:02X}").as_bytes());
+            escaped.extend_from_slice(&rest[..unchanged]);
+            bytes = &rest[unchanged..];
+        }
+        escaped
+    }
+
+    /// How many of the bytes belong to the present line, and the place behind them.
+    fn take_line(&mut self, bytes: &[u8]) -> (usize, Place) {
+        let end = bytes.iter().position(|byte| *byte == b'\n');
+        let part = &bytes[..end.unwrap_or(bytes.len())];
+        self.line.extend_from_slice(&part[..part.len().min(LINE_BYTES - self.line.len())]);
+        let Some(end) = end else { return (bytes.len(), self.place) };
+        self.line.make_ascii_lowercase();
+        let next = self.after_line().unwrap_or(Place::Unknown);
+        self.line.clear();
+        (end + 1, next)
+    }
+
+    fn after_line(&self) -> Option<Place> {
+        let is_empty = matches!(self.line[..], [] | [b'\r']);
+        let whole = |value| std::str::from_utf8(value).ok().map(str::trim).filter(|_| self.line.len() < LINE_BYTES);
+        Some(match self.place {
+            Place::Version if self.line.starts_with(b"http/1.") => Place::Header(None),
+            Place::Header(Some(Body::Chunked)) if is_empty => Place::ChunkSize,
+            Place::Header(Some(Body::Bytes(bytes))) if is_empty => Place::Body(bytes),
+            Place::Header(None) | Place::Trailer if is_empty => Place::Method,
+            Place::Header(body) => match (self.line.strip_prefix(b"content-length:"), self.line.strip_prefix(b"transfer-encoding:")) {
+                (None, None) => Place::Header(body),
+                (Some(bytes), _) if body.is_none() => Place::Header(Some(Body::Bytes(whole(bytes)?.parse().ok()?))),
+                (_, Some(coding)) if body.is_none() && whole(coding)? == "chunked" => Place::Header(Some(Body::Chunked)),
+                _ => return None,
+            },
+            Place::ChunkSize => match u64::from_str_radix(whole(&self.line)?, 16).ok()? {
+                0 => Place::Trailer,
+                bytes => Place::Chunk(bytes.checked_add(2)?),
+            },
+            Place::Trailer => Place::Trailer,
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    /// What arrives when `sent` comes in pieces of at most `piece` bytes.
+    async fn arrives(sent: &str, piece: usize) -> String {
+        let (mut far, near) = tokio::io::duplex(piece);
+        let (mut near, mut text) = (EscapedTargets::new(near), String::new());
+        let sending = async move { far.write_all(sent.as_bytes()).await };
+        let (written, read) = tokio::join!(sending, near.read_to_string(&mut text));
+        written.and(read).expect("in memory");
+        text
+    }
+
+    #[tokio::test]
+    async fn only_targets_change_however_the_bytes_are_cut() {
+        let connection = |target: &str| {
+            let body = "GET /\"in-a-body\" HTTP/1.1\r\n\r\n";
+            let bytes = body.len();
+            format!(
+                "GET {target} HTTP/1.1\r\nIf-Match: \"a\"\r\n\r\nPOST {target} HTTP/1.1\r\nContent-Length: {bytes}\r\n\r\n{body}\
+                 POST {target} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{bytes:X}\r\n{body}\r\n0\r\nA: \"b\"\r\n\r\n\
+                 PUT {target} HTTP/1.0\r\ncontent-length: 0\r\n\r\nGET {target} HTTP/1.1\r\n\r\n"
+            )
+        };
+        for piece in [1, 2, 7, 4096] {
+            assert_eq!(arrives(&connection("/q?a{b=\"é\"}>1"), piece).await, connection("/q?a{b=%22%C3%A9%22}%3E1"));
+        }
+    }
+
+    #[tokio::test]
+    async fn what_is_not_understood_stays_as_it_is() {
+        for start in [
+            "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+            "POST / HTTP/1.1\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n",
+            "POST / HTTP/1.1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n",
+            "POST / HTTP/1.1\r\nContent-Length: 0000000000000000000000000000000000000000099\r\n\r\n",
+        ] {
+            let sent = format!("{start}GET /\"a\" HTTP/1.1\r\n\r\n");
+            assert_eq!(arrives(&sent, 5).await, sent);
+        }
+    }
+}
