@@ -22,7 +22,7 @@ QUICK := --config .config/quick.toml
 # Says how far RocksDB is, the first time.
 CARGO := deploy/progress.sh cargo
 
-.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
+.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
 
 help:
 	@echo 'make cluster        three nodes that scrape this machine, and a load balancer'
@@ -37,6 +37,8 @@ help:
 	@echo 'make ui             builds the web page (needs Node); make ui-dev serves it while you write; make ui-test tests it in Chromium, make ui-budgets measures it'
 	@echo 'make bench          Tern, VictoriaMetrics and Prometheus side by side (BENCH_ARGUMENTS=…)'
 	@echo 'make flood          floods every route of one node on loopback for four minutes; others must still be served (FLOOD_ARGUMENTS=…)'
+	@echo "make compare        the same samples and over 9 000 queries for Tern and today's Prometheus from Debian's newest suite; lists the differences"
+	@echo "make grafana-test   Grafana's own Prometheus data source from npm against three nodes"
 	@echo 'make fuzz           every fuzz target for SECONDS=60'
 	@echo 'make cluster-netns  three nodes in network namespaces to be partitioned by hand (jepsen/partition.sh); cluster-netns-down stops them'
 	@echo 'make jepsen         a cluster hurt at random for MINUTES=10 and judged (SEED=, NODES=3|5, JEPSEN_ARGUMENTS=…); needs root'
@@ -172,6 +174,18 @@ seeded-bugs:
 # Beside a real Prometheus in full length; `make test` runs both shortened.
 acceptance:
 	TERN_ACCEPTANCE_SECONDS=600 cargo test --release --locked --workspace --test tests -- --nocapture prometheus_writes_while_nodes_restart prometheus_and_tern_scrape_the_same
+
+# `make test` does the same with fewer queries and Debian 12's Prometheus. SEED varies the random queries.
+compare:
+	tests/differential/todays-prometheus.sh $(CARGO_TARGET_DIR)/todays-prometheus
+	PATH=$(CARGO_TARGET_DIR)/todays-prometheus/usr/bin:$$PATH TERN_DIFFERENTIAL_QUERIES=6000 TERN_DIFFERENTIAL_SEED=$(SEED) \
+	  $(CARGO) $(QUICK) test --release --locked --workspace --test tests -- --nocapture prometheus_and_tern_answer_the_same
+
+# Needs Node 20.19 or newer. TERN=FILE tests a binary that is there already.
+grafana-test:
+	@[ -n "$(TERN)" ] || $(MAKE) build
+	cd tests/grafana && npm ci --legacy-peer-deps --ignore-scripts --no-audit --no-fund
+	TERN=$(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) node tests/grafana/data-source.test.cjs
 
 # Needs cargo-fuzz (cargo install cargo-fuzz). On stable, so without sanitizers; what was found in earlier runs is kept in fuzz/corpus.
 # A query may take time and memory, the reading of 4096 bytes may not.

@@ -1,5 +1,8 @@
-//! Prometheus 2.42 and three nodes of Tern get the same samples by remote write and answer the same queries, templates and random ones; what they
-//! answer must be the same, but for what Prometheus 3 has changed ([`rules`]).
+//! A real Prometheus and three nodes of Tern get the same samples by remote write and answer the same queries, templates and random ones; what they
+//! answer must be the same, but for what later versions of Prometheus have changed ([`rules`]).
+//!
+//! It is the first `prometheus` in `PATH`: Debian 12's 2.42 in `make test`, today's in `make compare`. Prometheus 3 is also asked about native
+//! histograms and its newer syntax ([`version_3`]), and at times that put samples on the edges of ranges.
 //!
 //! `TERN_DIFFERENTIAL_SEED` repeats or varies the random queries, `TERN_DIFFERENTIAL_QUERIES` says how many.
 
@@ -10,11 +13,13 @@ mod random;
 mod remembered;
 mod rules;
 mod templates;
+mod version_3;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use tern_jepsen::client::{Client, RemoteWriteVersion};
+use tern_jepsen::cluster::Cluster;
 use tern_jepsen::peers;
 use tern_jepsen::remote_write::{encode_v1, encode_v2};
 use tern_jepsen::run_directory::RunDirectory;
@@ -47,6 +52,7 @@ enum Times {
 /// What came of all queries.
 #[derive(Default)]
 struct Account {
+    is_version_3: bool,
     queries: usize,
     equal: usize,
     /// Equal ones that were errors in both, and those that had series.
@@ -58,28 +64,43 @@ struct Account {
 
 #[tokio::test]
 async fn prometheus_and_tern_answer_the_same() -> TestResult {
-    if peers::installed("prometheus").is_none() {
+    let Some(program) = peers::installed("prometheus") else {
         eprintln!("\n*** SKIPPED: prometheus is not installed. apt-get install prometheus ***\n");
         return Ok(());
-    }
-    let cluster = three_nodes().await?;
+    };
+    let version = version_of(&program)?;
+    let is_version_3 = !version.starts_with("2.");
+    let cluster = Cluster::start_with(TERN, 3, &["--features", "promql-experimental-functions"]).await?;
     let mut directory = RunDirectory::create()?;
-    let prometheus = peers::prometheus(directory.path(), "global: {}\n").await?;
+    let flags: &[&str] = if is_version_3 { &[version_3::FEATURES] } else { &[] };
+    let prometheus = peers::prometheus_with(directory.path(), "global: {}\n", flags).await?;
     let end_second = recent_second() - 600;
     write_everywhere(&data::all(end_second), &cluster.client(1), &prometheus.client()).await?;
+    let mut queries = all_queries(end_second);
+    if is_version_3 {
+        version_3::write_histograms(end_second, [&cluster.client(1), &prometheus.client()]).await?;
+        version_3::add_queries(&mut queries, end_second);
+    }
 
-    let mut account = Account::default();
+    let mut account = Account { is_version_3, ..Account::default() };
     let (nodes, reference) = (cluster.clients(), prometheus.client());
-    for (number, query) in all_queries(end_second).iter().enumerate() {
+    for (number, query) in queries.iter().enumerate() {
         let (_, node) = &nodes[number % nodes.len()];
         account.compare(query, &ask(&reference, query).await?, &ask(node, query).await?);
     }
-    println!("{}", account.report());
+    println!("Prometheus {version} and Tern\n{}", account.report());
     assert!(account.queries >= 500 && account.equal_with_series * 2 > account.queries, "too little was asked: see above");
     assert!(account.failures.is_empty(), "{} of {} queries differ: see above", account.failures.len(), account.queries);
     cluster.finish()?;
     directory.succeeded();
     Ok(())
+}
+
+/// `3.5.3`; Prometheus 2 may print it as an error.
+fn version_of(program: &std::path::Path) -> anyhow::Result<String> {
+    let output = std::process::Command::new(program).arg("--version").output()?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    text.split_whitespace().nth(2).map(str::to_owned).ok_or_else(|| anyhow::anyhow!("no version in {text:?}"))
 }
 
 /// In the order of time, as a sender would: Prometheus takes no sample older than the last of its series.
@@ -154,7 +175,9 @@ impl Account {
             self.equal += 1;
             self.equal_errors += usize::from(matches!(old, Answer::Error { .. }));
             self.equal_with_series += usize::from(old.series_count() > 0);
-        } else if let Some(rule) = rules::excuse(&query.text, old, new) {
+        } else if let Some(rule) =
+            rules::excuse(if self.is_version_3 { rules::OF_VERSION_3 } else { rules::OF_VERSION_2 }, &query.text, old, new)
+        {
             self.excused.entry(rule.name).or_insert((0, rule.reason)).0 += 1;
         } else {
             self.failures.push(difference(query, old, new));
@@ -187,5 +210,6 @@ fn difference(query: &Query, old: &Answer, new: &Answer) -> String {
         Times::At(time_ms) => format!("at {time_ms} ms"),
         Times::Range { start_ms, end_ms, step_seconds } => format!("from {start_ms} to {end_ms} ms, step {step_seconds} s"),
     };
+    let (old, new) = (old.differing_from(new), new.differing_from(old));
     format!("{} ({times})\n  Prometheus: {:.900}\n  Tern:       {:.900}", query.text, format!("{old:?}"), format!("{new:?}"))
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
-use serde_json::Value;
-use tern_jepsen::client::{Answer as HttpAnswer, parse_sample, parse_samples};
+use serde_json::{Value, json};
+use tern_jepsen::client::{Answer as HttpAnswer, parse_sample};
 
 /// Rounding: the order of adding, and libraries of mathematics, may show in the last digits.
 const RELATIVE_ERROR_MAX: f64 = 1e-9;
@@ -43,7 +43,7 @@ impl Answer {
             "string" => Ok(Answer::Text(data["result"].to_string())),
             "vector" | "matrix" => {
                 let series = data["result"].as_array().context("result is not a list")?.iter().map(read_series);
-                Ok(Answer::Series { kind: kind.to_owned(), series: series.collect::<anyhow::Result<_>>()? })
+                Ok(Answer::Series { kind: kind.to_owned(), series: series.collect::<anyhow::Result<Vec<_>>>()?.concat() })
             }
             other => bail!("result type {other}"),
         }
@@ -86,6 +86,22 @@ impl Answer {
         })
     }
 
+    pub fn without_labels(&self) -> Answer {
+        self.map_series(|(_, samples)| (String::new(), samples.clone()))
+    }
+
+    /// For people: only the samples that `other` lacks or has with another value. Where there are none, all.
+    pub fn differing_from(&self, other: &Answer) -> Answer {
+        let (Answer::Series { kind, series }, Answer::Series { series: theirs, .. }) = (self, other) else { return self.clone() };
+        let differing = series.iter().map(|(labels, samples)| {
+            let theirs = theirs.iter().find(|(other, _)| other == labels).map_or(&[][..], |(_, samples)| samples);
+            let differs = |sample: &&(i64, f64)| !theirs.iter().any(|other| other.0 == sample.0 && near(other.1, sample.1));
+            (labels.clone(), samples.iter().filter(differs).copied().collect::<Samples>())
+        });
+        let series: Vec<_> = differing.filter(|(_, samples)| !samples.is_empty()).collect();
+        if series.is_empty() { self.clone() } else { Answer::Series { kind: kind.clone(), series } }
+    }
+
     /// Of each series only the first sample.
     pub fn first_samples(&self) -> Answer {
         self.map_series(|(labels, samples)| (labels.clone(), samples.iter().take(1).copied().collect()))
@@ -104,9 +120,24 @@ impl Answer {
     }
 }
 
-fn read_series(one: &Value) -> anyhow::Result<(String, Samples)> {
-    let samples = if one["values"].is_null() { vec![parse_sample(&one["value"])?] } else { parse_samples(&one["values"])? };
-    Ok((one["metric"].to_string(), samples))
+/// The floats of a series; of its histograms, count, sum and each bucket become a series with a label `part`.
+fn read_series(one: &Value) -> anyhow::Result<Vec<(String, Samples)>> {
+    let pairs = |single: &str, list: &str| one[list].as_array().into_iter().flatten().chain(one.get(single));
+    let floats: Samples = pairs("value", "values").map(parse_sample).collect::<anyhow::Result<_>>()?;
+    let mut parts: BTreeMap<String, Samples> = BTreeMap::new();
+    for pair in pairs("histogram", "histograms") {
+        let number = |text: &Value| parse_sample(&json!([pair[0], text]));
+        let mut found = vec![("count".to_owned(), number(&pair[1]["count"])?), ("sum".to_owned(), number(&pair[1]["sum"])?)];
+        for bucket in pair[1]["buckets"].as_array().into_iter().flatten() {
+            found.push((format!("{} {:.6e} {:.6e}", bucket[0], number(&bucket[1])?.1, number(&bucket[2])?.1), number(&bucket[3])?));
+        }
+        for (part, sample) in found {
+            let mut labels = one["metric"].clone();
+            labels["part"] = part.into();
+            parts.entry(labels.to_string()).or_default().push(sample);
+        }
+    }
+    Ok((!floats.is_empty()).then(|| (one["metric"].to_string(), floats)).into_iter().chain(parts).collect())
 }
 
 fn same_series(one: &[(String, Samples)], other: &[(String, Samples)], equal: fn(f64, f64) -> bool) -> bool {

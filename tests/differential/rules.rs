@@ -1,4 +1,4 @@
-//! Where Tern, which follows Prometheus 3, may answer other than Debian's Prometheus 2.42. Each rule knows the shape of its difference, so that
+//! Where Tern, which follows Prometheus 3.15, may answer other than an older Prometheus. Each rule knows the shape of its difference, so that
 //! it excuses nothing else.
 
 use super::answer::{Answer, near};
@@ -10,7 +10,8 @@ pub struct Rule {
     applies: fn(query: &str, old: &Answer, new: &Answer) -> bool,
 }
 
-pub const RULES: [Rule; 5] = [
+/// Against Debian 12's Prometheus 2.42.
+pub const OF_VERSION_2: &[Rule] = &[
     Rule {
         name: "holt_winters",
         reason: "Prometheus 3 calls it double_exponential_smoothing and keeps it behind the switch for experimental functions",
@@ -38,17 +39,38 @@ pub const RULES: [Rule; 5] = [
             query.starts_with("predict_linear(") && query.contains("] @ ") && old.first_samples().agrees(&new.first_samples())
         },
     },
+    TIMESTAMP_WITH_AT_AND_OFFSET,
+];
+
+/// Against Prometheus 3.5 and later.
+pub const OF_VERSION_3: &[Rule] = &[
+    TIMESTAMP_WITH_AT_AND_OFFSET,
     Rule {
-        name: "timestamp with @ and offset",
-        reason: "Prometheus, 3.14 as well, forgets the offset of a selector with @ directly inside of timestamp, and so finds what is older than the lookback gone",
+        name: "absent with two matchers of one label",
+        reason: "whether the label is in the result depends on the order of the matchers, which Prometheus' index changes while it reads; Tern keeps the written one",
         applies: |query, old, new| {
-            let long_ago = query.starts_with("timestamp(") && query.contains(" @ ") && query.ends_with(" offset 10m)");
-            long_ago && matches!(old, Answer::Series { series, .. } if series.is_empty()) && new.series_count() > 0
+            query.starts_with("absent") && has_label_twice(query) && old.without_labels().agrees(&new.without_labels())
         },
     },
 ];
 
+const TIMESTAMP_WITH_AT_AND_OFFSET: Rule = Rule {
+    name: "timestamp with @ and offset",
+    reason: "Prometheus, 3.14 as well, forgets the offset of a selector with @ directly inside of timestamp, and so finds what is older than the lookback gone",
+    applies: |query, old, new| {
+        let long_ago = query.starts_with("timestamp(") && query.contains(" @ ") && query.ends_with(" offset 10m)");
+        long_ago && matches!(old, Answer::Series { series, .. } if series.is_empty()) && new.series_count() > 0
+    },
+};
+
+/// Of the first selector.
+fn has_label_twice(query: &str) -> bool {
+    let matchers = query.split(['{', '}']).nth(1).unwrap_or_default().split(", ");
+    let names: Vec<&str> = matchers.filter_map(|matcher| matcher.split(['=', '!']).next()).collect();
+    names.iter().enumerate().any(|(at, name)| names[..at].contains(name))
+}
+
 /// The first rule that excuses a difference.
-pub fn excuse(query: &str, old: &Answer, new: &Answer) -> Option<&'static Rule> {
-    RULES.iter().find(|rule| (rule.applies)(query, old, new))
+pub fn excuse(rules: &'static [Rule], query: &str, old: &Answer, new: &Answer) -> Option<&'static Rule> {
+    rules.iter().find(|rule| (rule.applies)(query, old, new))
 }

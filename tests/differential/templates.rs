@@ -84,9 +84,14 @@ const TEMPLATES: &[&str] = &[
 
 /// Every query of every template. `at` is what stands for `<at>`, a time for `@`.
 pub fn queries(at: &str) -> Vec<String> {
+    queries_of(TEMPLATES, at)
+}
+
+/// The same of other templates.
+pub fn queries_of(templates: &[&str], at: &str) -> Vec<String> {
     let at_words = [at];
     let words: Vec<(&str, &[&str])> = WORDS.into_iter().chain([("at", &at_words[..])]).collect();
-    TEMPLATES.iter().flat_map(|template| expand((*template).to_owned(), &words)).collect()
+    templates.iter().flat_map(|template| expand((*template).to_owned(), &words)).collect()
 }
 
 fn expand(template: String, words: &[(&str, &[&str])]) -> Vec<String> {
