@@ -11,5 +11,6 @@ pub mod paced_body;
 pub mod grpc;
 pub mod body;
 pub mod timeouts;
+pub mod raw_target;
 pub mod connections;
 pub mod listener;
