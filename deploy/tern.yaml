@@ -34,7 +34,8 @@ join: ""
 # (file_sd_configs), certificates and passwords must lie on every node. `tern check config FILE` checks it.
 prometheus_config: ""
 
-# Targets to scrape without any file, at /metrics every minute: HOST:PORT,… Example: localhost:9100
+# Targets to scrape without any file, every minute: HOST:PORT (at /metrics) or a URL, with commas between them. An answer without a known
+# Content-Type is read as text. Example: localhost:9100,http://localhost:9901/stats/prometheus
 scrape: ""
 
 # Parts that are off unless named here, separated by commas, by the names of Prometheus' --enable-feature:

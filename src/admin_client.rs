@@ -1,20 +1,20 @@
 //! `tern admin …`: one HTTP request to a member, and its JSON answer. The members forward what only a leader can do.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::{Method, Request, Response, StatusCode, header};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, Response, StatusCode};
+use scraping::prometheus_config::HttpConfig;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
-use crate::http_config::HttpConfig;
+use crate::web_client::request::Request;
+use crate::web_client::{Limits, WebClient, read_http_config};
 
 /// Replacing a node copies its shards, which takes as long as it takes.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -62,20 +62,20 @@ impl AdminRequest {
 
 /// Sends the request to the first node that answers, and returns the answer's `data`; an error answer is an error.
 pub async fn run(cluster: &Reached, request: &AdminRequest) -> anyhow::Result<Value> {
-    let config = &cluster.config;
+    let client = &cluster.client;
     let (last, others) = cluster.addresses.split_last().context("no address")?;
     for address in others {
         // Only a question is asked twice.
-        if call(address, config, &AdminRequest::Health, STATUS_TIMEOUT).await.is_ok() {
-            return call(address, config, request, TIMEOUT).await;
+        if call(address, client, &AdminRequest::Health, STATUS_TIMEOUT).await.is_ok() {
+            return call(address, client, request, TIMEOUT).await;
         }
     }
-    call(last, config, request, TIMEOUT).await
+    call(last, client, request, TIMEOUT).await
 }
 
 /// Ids and gRPC addresses of the members of the cluster that the node at this HTTP address belongs to.
 pub async fn members(address: &str) -> anyhow::Result<BTreeMap<u64, String>> {
-    let status = call(address, &HttpConfig::default(), &AdminRequest::Health, STATUS_TIMEOUT).await?;
+    let status = call(address, &client(&HttpConfig::default()), &AdminRequest::Health, STATUS_TIMEOUT).await?;
     let listed = status["members"].as_array().into_iter().flatten();
     let living = listed.filter(|member| member["state"] != "removed");
     let members: BTreeMap<u64, String> =
@@ -84,8 +84,8 @@ pub async fn members(address: &str) -> anyhow::Result<BTreeMap<u64, String>> {
     Ok(members)
 }
 
-async fn call(address: &str, config: &HttpConfig, request: &AdminRequest, timeout: Duration) -> anyhow::Result<Value> {
-    let answer = tokio::time::timeout(timeout, exchange(address.trim_end_matches('/'), config, request)).await;
+async fn call(address: &str, client: &WebClient, request: &AdminRequest, timeout: Duration) -> anyhow::Result<Value> {
+    let answer = tokio::time::timeout(timeout, exchange(address.trim_end_matches('/'), client, request)).await;
     let (status, body) = answer.with_context(|| format!("{address} did not answer within {} s", timeout.as_secs()))??;
     let parsed: Result<Value, _> = serde_json::from_slice(&body);
     let text = || String::from_utf8_lossy(&body).trim_end().to_string();
@@ -96,9 +96,9 @@ async fn call(address: &str, config: &HttpConfig, request: &AdminRequest, timeou
     Ok(json["data"].take())
 }
 
-async fn exchange(address: &str, config: &HttpConfig, request: &AdminRequest) -> anyhow::Result<(StatusCode, Bytes)> {
+async fn exchange(address: &str, client: &WebClient, request: &AdminRequest) -> anyhow::Result<(StatusCode, Bytes)> {
     let (method, path) = request.method_and_path();
-    let response = open(address, config, &Ask { method, path, body: Bytes::new() }).await?;
+    let response = open(address, client, &Ask { method, path, body: Bytes::new() }).await?;
     let status = response.status();
     Ok((status, response.into_body().collect().await?.to_bytes()))
 }
@@ -136,20 +136,26 @@ impl Refused {
 pub struct Reached {
     /// `HOST:PORT`, with `https://` in front where the node speaks TLS. A path behind it goes before that of each request.
     pub addresses: Vec<String>,
-    pub config: HttpConfig,
+    client: Arc<WebClient>,
 }
 
 impl Reached {
+    /// `http_config` is a file as promtool takes it (`--http.config.file`).
+    pub fn new(addresses: Vec<String>, http_config: Option<&Path>) -> anyhow::Result<Reached> {
+        let config = http_config.map(read_http_config).transpose()?.unwrap_or_default();
+        Ok(Reached { addresses, client: Arc::new(client(&config)) })
+    }
+
     /// One of its nodes alone.
     pub fn at(&self, address: String) -> Reached {
-        Reached { addresses: vec![address], config: self.config.clone() }
+        Reached { addresses: vec![address], client: Arc::clone(&self.client) }
     }
 
     /// The answer of the first node that has one, from its head on; [`Refused`] when all refuse, or one says that the request is wrong.
     pub async fn ask(&self, ask: &Ask) -> anyhow::Result<Response<Incoming>> {
         let mut failure = None;
         for address in &self.addresses {
-            let answer = tokio::time::timeout(HEAD_TIMEOUT, open(address, &self.config, ask)).await;
+            let answer = tokio::time::timeout(HEAD_TIMEOUT, open(address, &self.client, ask)).await;
             let answer = answer.with_context(|| format!("{address} did not answer within {} s", HEAD_TIMEOUT.as_secs())).flatten();
             let error = match answer {
                 Ok(response) if response.status().is_success() => return Ok(response),
@@ -174,42 +180,15 @@ async fn refusal(response: Response<Incoming>) -> anyhow::Error {
     }
 }
 
-async fn open(address: &str, config: &HttpConfig, ask: &Ask) -> anyhow::Result<Response<Incoming>> {
-    let (is_secure, authority) = match address.strip_prefix("https://") {
-        Some(authority) => (true, authority),
-        None => (false, address.strip_prefix("http://").unwrap_or(address)),
-    };
-    // As that of a VictoriaMetrics cluster: http://vmselect:8481/select/0/prometheus
-    let (authority, folder) = authority.split_once('/').unwrap_or((authority, ""));
-    let folder = folder.trim_end_matches('/');
-    let path = if folder.is_empty() { ask.path.clone() } else { format!("/{folder}{}", ask.path) };
-    let mut request = Request::builder().method(&ask.method).uri(path).header(header::HOST, authority);
-    if let Some(authorization) = &config.authorization {
-        let mut value = header::HeaderValue::from_str(authorization).map_err(|_| anyhow::anyhow!("the credentials fit no header"))?;
-        value.set_sensitive(true);
-        request = request.header(header::AUTHORIZATION, value);
-    }
-    let request = request.body(Full::new(ask.body.clone()))?;
-    let reaching = || format!("reach {address}; is the node up?");
-    let has_port = authority.rsplit(']').next().is_some_and(|rest| rest.contains(':'));
-    let target = if has_port { authority.to_owned() } else { format!("{authority}:{}", if is_secure { 443 } else { 80 }) };
-    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(target));
-    let stream = connecting.await.with_context(reaching)?.with_context(reaching)?;
-    if !is_secure {
-        return send(stream, request).await.with_context(reaching);
-    }
-    let host = if has_port { authority.rsplit_once(':').map_or(authority, |(host, _)| host) } else { authority }.trim_matches(['[', ']']);
-    let name = config.tls.server_name.as_deref().unwrap_or(host);
-    let stream = config.client_tls()?.connect(stream, name).await.with_context(|| format!("speak TLS with {address}"))?;
-    send(stream, request).await.with_context(reaching)
+fn client(config: &HttpConfig) -> WebClient {
+    WebClient::with_limits(config, Limits { connect_timeout: CONNECT_TIMEOUT, silence_timeout: HEAD_TIMEOUT, ..Limits::default() })
 }
 
-async fn send<S>(stream: S, request: Request<Full<Bytes>>) -> anyhow::Result<Response<Incoming>>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // Ends with the sender and the answer.
-    tokio::spawn(connection);
-    Ok(sender.send_request(request).await?)
+async fn open(address: &str, client: &WebClient, ask: &Ask) -> anyhow::Result<Response<Incoming>> {
+    let scheme = if address.contains("://") { "" } else { "http://" };
+    // It may have a path, as that of a VictoriaMetrics cluster: http://vmselect:8481/select/0/prometheus
+    let url = format!("{scheme}{}{}", address.trim_end_matches('/'), ask.path);
+    let request = Request::new(ask.method.clone(), &url).map_err(anyhow::Error::msg).with_context(|| address.to_owned())?;
+    let answer = client.send(request.with_body(ask.body.clone())).await;
+    answer.map_err(anyhow::Error::msg).with_context(|| format!("reach {address}; is the node up?"))
 }

@@ -15,7 +15,6 @@ mod config;
 mod fairness;
 mod auth;
 mod trust;
-mod http_config;
 mod logging;
 mod system;
 mod self_metrics;
@@ -48,7 +47,6 @@ use std::process::ExitCode;
 
 use admin_client::{AdminRequest, Reached};
 use command_line::{AdminTarget, Invocation, Report};
-use http_config::HttpConfig;
 use operator::ClusterFolder;
 
 /// Does what the process's arguments say. A server returns when it was asked to stop.
@@ -104,7 +102,7 @@ fn reach(target: &AdminTarget) -> anyhow::Result<Reached> {
             (addresses, Some(folder.http_config()))
         }
     };
-    Ok(Reached { addresses, config: http_config.as_deref().map(HttpConfig::read).transpose()?.unwrap_or_default() })
+    Reached::new(addresses, http_config.as_deref())
 }
 
 fn wait_for<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {

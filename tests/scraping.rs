@@ -334,6 +334,8 @@ fn redirecting(_: u64, head: &str) -> Option<String> {
         // Without an interface, such an address cannot be connected to: nothing leaves this machine if the redirect is followed.
         "/to-link-local" => redirect("http://[fe80::1]/"),
         "/circle" => redirect("/circle"),
+        "/to-refusal" => redirect("/refusal"),
+        "/refusal" => response("403 Forbidden", "text/html", "<p>\n  ask hunter2\n"),
         "/page" => text("password hunter2\n"),
         "/type" => response("200 OK", "text/hunter2", ""),
         _ => text("found 1\n"),
@@ -349,21 +351,27 @@ async fn last_error(client: &Client, job: &str) -> anyhow::Result<String> {
 #[tokio::test]
 async fn redirects_keep_away_from_link_local_addresses_and_are_not_quoted() -> TestResult {
     let target = Target::start(redirecting).await?;
-    let failing =
-        [("to-page", "redirect led to"), ("to-type", "redirect led to"), ("to-link-local", "link-local"), ("circle", "10 redirects")];
+    let failing = [
+        ("to-page", "redirect led to"),
+        ("to-refusal", "status 403"),
+        ("to-type", "redirect led to"),
+        ("to-link-local", "link-local"),
+        ("circle", "10 redirects"),
+    ];
     let job =
         |path: &str| format!("- {{job_name: {path}, metrics_path: /{path}, static_configs: [{{targets: ['{}']}}]}}\n", target.address);
-    let jobs: String = failing.iter().map(|(path, _)| job(path)).chain([job("moved"), job("page")]).collect();
+    let jobs: String = failing.iter().map(|(path, _)| job(path)).chain([job("moved"), job("page"), job("refusal")]).collect();
     let configuration = Configuration::new(&format!("global: {{scrape_interval: 1s}}\nscrape_configs:\n{jobs}"))?;
     let cluster = cluster(1, &configuration.path()).await?;
     let client = cluster.client(1);
     expect_now(&client, "found{job=\"moved\"}", Some(1.0)).await?;
-    expect_now(&client, "count(up == 0)", Some(5.0)).await?;
+    expect_now(&client, "count(up == 0)", Some(7.0)).await?;
     for (job, expected) in failing {
         let error = last_error(&client, job).await?;
         ensure!(error.contains(expected) && !error.contains("hunter2"), "{job}: {error}");
     }
-    ensure!(last_error(&client, "page").await?.contains("hunter2"), "what the configuration names is quoted");
+    ensure!(last_error(&client, "page").await?.ends_with("the line is `password hunter2`"), "what the configuration names is quoted");
+    ensure!(last_error(&client, "refusal").await?.ends_with("403, not 200; the answer begins with `<p> ask hunter2`"));
     cluster.finish()?;
     Ok(())
 }

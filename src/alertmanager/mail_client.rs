@@ -9,37 +9,35 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lettre::address::Envelope;
 use lettre::transport::smtp::authentication::{Credentials, Mechanism as Offered};
-use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, CertificateStore, Identity, TlsParameters, TlsVersion};
+use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
 use lettre::transport::smtp::extension::ClientId;
+use tokio::net::TcpStream;
 
+use super::client_config::tls_config;
+use super::mail_tls;
 use super::secret_files::SecretFiles;
 use crate::web_client::destinations::Destinations;
 
 /// Delivers one mail.
 pub async fn send(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Answer {
-    match tokio::time::timeout(timeout, deliver(mail, tls, files, destinations, timeout)).await {
+    match tokio::time::timeout(timeout, deliver(mail, tls, files, destinations)).await {
         Ok(Ok(())) => Answer::MailTaken,
         Ok(Err(cause)) => Answer::NoAnswer(cause),
         Err(_) => Answer::NoAnswer(format!("the mail server did not take the mail within {timeout:?}")),
     }
 }
 
-async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Result<(), String> {
+async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations) -> Result<(), String> {
     let envelope = envelope(mail)?;
     let port = mail.port.parse().map_err(|_| format!("{:?} is no port of a mail server; write host:port with a number", mail.port))?;
-    let hello = ClientId::Domain(mail.hello.clone());
-    let encrypted = match mail.encryption {
-        Encryption::None => None,
-        Encryption::Implicit | Encryption::Required => Some(tls_parameters(mail, tls, files)?),
-    };
     let addresses = destinations.resolve(&mail.host, port).await.map_err(|error| format!("look up {}: {error}", mail.host))?;
-    let implicit = encrypted.clone().filter(|_| mail.encryption == Encryption::Implicit);
-    let connection = AsyncSmtpConnection::connect_tokio1(&addresses[..], Some(timeout), &hello, implicit, None).await;
+    let stream = TcpStream::connect(&addresses[..]).await.map_err(|error| format!("reach the mail server: {error}"))?;
+    let stream: Box<dyn AsyncTokioStream> = match mail.encryption {
+        Encryption::None => Box::new(stream),
+        Encryption::Implicit | Encryption::Required => Box::new(mail_tls::encrypt(stream, mail, &tls_config(tls, files)?).await?),
+    };
+    let connection = AsyncSmtpConnection::connect_with_transport(stream, &ClientId::Domain(mail.hello.clone())).await;
     let mut connection = connection.map_err(|error| described("reach the mail server", &error))?;
-    if let (Encryption::Required, Some(parameters)) = (mail.encryption, encrypted) {
-        let upgraded = connection.starttls(parameters, &hello).await;
-        upgraded.map_err(|error| described("encrypt with STARTTLS (require_tls: false does without)", &error))?;
-    }
     if let Some(login) = &mail.login {
         log_in(&mut connection, login, &mail.hello).await?;
     }
@@ -53,26 +51,6 @@ fn envelope(mail: &Mail) -> Result<Envelope, String> {
     let address = |text: &String| text.parse().map_err(|error| format!("{text:?}: {error}"));
     let to = mail.to.iter().map(address).collect::<Result<_, String>>()?;
     Envelope::new(Some(address(&mail.from)?), to).map_err(|error| error.to_string())
-}
-
-fn tls_parameters(mail: &Mail, tls: &Tls, files: &SecretFiles) -> Result<TlsParameters, String> {
-    let name = if tls.server_name.is_empty() { &mail.host } else { &tls.server_name };
-    // Without authorities of its own it trusts those of the machine.
-    let mut parameters = TlsParameters::builder(name.clone());
-    if let Some(authorities) = files.either(&tls.ca, &tls.ca_file)? {
-        let certificate = Certificate::from_pem(&authorities).map_err(|_| "tls_config.ca holds no certificates")?;
-        parameters = parameters.certificate_store(CertificateStore::None).add_root_certificate(certificate);
-    }
-    let own = (files.either(&tls.cert, &tls.cert_file)?, files.either(&tls.key.0, &tls.key_file)?);
-    if let (Some(certificate), Some(key)) = own {
-        let identity = Identity::from_pem(&certificate, &key).map_err(|_| "tls_config.cert and key are not usable together")?;
-        parameters = parameters.identify_with(identity);
-    }
-    if tls.min_version == "TLS13" {
-        parameters = parameters.set_min_tls_version(TlsVersion::Tlsv13);
-    }
-    let parameters = parameters.dangerous_accept_invalid_certs(tls.insecure_skip_verify);
-    parameters.build().map_err(|error| described("read tls_config", &error))
 }
 
 async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, hello: &str) -> Result<(), String> {

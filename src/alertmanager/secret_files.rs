@@ -15,11 +15,16 @@ pub enum SecretFiles {
 }
 
 impl SecretFiles {
-    pub fn read(&self, file: &str) -> Result<Vec<u8>, String> {
+    /// Where a file lies; an error if none may be named.
+    pub fn path(&self, file: &str) -> Result<PathBuf, String> {
         let SecretFiles::Below(folder) = self else {
             return Err("a configuration that was set over HTTP cannot name files; write the secret itself".to_string());
         };
-        let path = folder.join(Path::new(file));
+        Ok(folder.join(Path::new(file)))
+    }
+
+    pub fn read(&self, file: &str) -> Result<Vec<u8>, String> {
+        let path = self.path(file)?;
         let metadata = std::fs::metadata(&path).map_err(|error| error.to_string())?;
         if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
             return Err(format!("it must be a file of at most {FILE_BYTES_MAX} bytes"));
@@ -29,15 +34,6 @@ impl SecretFiles {
 
     pub fn read_text(&self, file: &str) -> Result<String, String> {
         String::from_utf8(self.read(file)?).map_err(|_| "it is no text".to_string())
-    }
-
-    /// What stands in the configuration itself, or in the file that it names; `None` when it has neither.
-    pub fn either(&self, inline: &str, file: &str) -> Result<Option<Vec<u8>>, String> {
-        match (inline, file) {
-            ("", "") => Ok(None),
-            ("", file) => self.read(file).map(Some).map_err(|cause| format!("read {file}: {cause}")),
-            (inline, _) => Ok(Some(inline.as_bytes().to_vec())),
-        }
     }
 }
 
@@ -51,8 +47,6 @@ mod tests {
         std::fs::write(folder.path().join("key"), "secret").expect("write");
         let files = SecretFiles::Below(folder.path().to_path_buf());
         assert_eq!(files.read_text("key"), Ok("secret".to_string()));
-        assert_eq!(files.either("a", ""), Ok(Some(b"a".to_vec())));
-        assert!(files.either("", "missing").is_err_and(|error| error.starts_with("read missing: ")));
         assert!(files.read(".").is_err(), "a folder");
         assert!(SecretFiles::Refused.read("key").is_err_and(|error| error.contains("over HTTP")));
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::Outcome;
-use alerting::manager::config::http::Http;
 use alerting::manager::config::integration::Settings;
 use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{Answer, Request, Step};
@@ -14,14 +13,14 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::mail_client;
+use super::receiver_clients::ReceiverClients;
 use super::secret_files::SecretFiles;
-use super::web_client::WebClients;
 use crate::clock;
 use crate::config::AlertmanagerSettings;
 use crate::fairness::FairSemaphore;
 use crate::web_client::destinations::Destinations;
 
-/// Tokens that services do not hand out at will, kept for as long as they hold.
+/// Answers with keys that a receiver asks its own service for (WeChat), kept for as long as they hold.
 const TOKENS_MAX: usize = 64;
 
 /// Memory for the notifications that are being sent, in KiB.
@@ -31,7 +30,7 @@ const SMALL_KIB: u32 = 512;
 
 /// Sends notifications: a bounded number at once, in bounded memory.
 pub struct Sender {
-    clients: WebClients,
+    clients: ReceiverClients,
     destinations: Destinations,
     timeout: Duration,
     /// Shared by receivers, so that one that hangs does not hold up the others.
@@ -52,9 +51,9 @@ struct Token {
 
 impl Sender {
     pub fn new(settings: &AlertmanagerSettings) -> Sender {
-        let destinations = Destinations { allow_link_local: settings.allow_link_local };
+        let destinations = Destinations::Notifications { allow_link_local: settings.allow_link_local };
         Sender {
-            clients: WebClients::new(destinations),
+            clients: ReceiverClients::new(destinations),
             destinations,
             timeout: settings.timeout,
             places: FairSemaphore::new(settings.concurrency, usize::MAX),
@@ -89,21 +88,28 @@ impl Sender {
             };
             let left = Duration::from_millis(left_ms);
             answers.push(match next {
-                Step::Request(request) => self.request(&notification, answers.is_empty(), &files, request, left).await,
+                Step::Request(request) => self.request(&notification, &files, request, left, &may_send).await?,
                 Step::Mail(mail) => self.mail(&notification, &files, &mail, left).await,
                 Step::End(outcome) => return Some(outcome),
             });
         }
     }
 
-    async fn request(&self, notification: &Notification, is_first: bool, files: &SecretFiles, request: Request, left: Duration) -> Answer {
+    async fn request(
+        &self,
+        notification: &Notification,
+        files: &SecretFiles,
+        request: Request,
+        left: Duration,
+        may_send: impl Fn() -> bool,
+    ) -> Option<Answer> {
         if let Some(answer) = self.known(&request) {
-            return answer;
+            return Some(answer);
         }
         let own_timeout = request.timeout_ms.and_then(|timeout_ms| u64::try_from(timeout_ms).ok()).map(Duration::from_millis);
         let timeout = own_timeout.unwrap_or(self.timeout).min(left);
-        let http = notification.settings.http().map(|http| if is_first { of_first_request(http) } else { http.clone() });
-        let answer = self.clients.send(&http.unwrap_or_default(), files, &request, timeout).await;
+        let http = notification.settings.http().cloned().unwrap_or_default();
+        let answer = self.clients.send(&http, files, &request, timeout, may_send).await?;
         let is_success = matches!(&answer, Answer::Http(answer) if answer.status == 200);
         if let Some(kept_ms) = u64::try_from(request.reusable_ms).ok().filter(|kept_ms| *kept_ms > 0 && is_success) {
             let mut tokens = self.tokens.lock();
@@ -112,7 +118,7 @@ impl Sender {
             }
             tokens.push(Token { request, answer: answer.clone(), until: Instant::now() + Duration::from_millis(kept_ms) });
         }
-        answer
+        Some(answer)
     }
 
     /// The answer to an equal request, while it may be used again. Who wants no old answer says that the one we know is over.
@@ -129,19 +135,6 @@ impl Sender {
             _ => Default::default(),
         };
         mail_client::send(mail, &tls, files, self.destinations, self.timeout.min(left)).await
-    }
-}
-
-/// The first request of a receiver with `oauth2` asks for a token, and has settings of its own for the way there.
-fn of_first_request(http: &Http) -> Http {
-    let Some(oauth2) = &http.oauth2 else { return http.clone() };
-    Http {
-        tls_config: oauth2.tls_config.clone(),
-        proxy_url: oauth2.proxy_url.clone(),
-        no_proxy: oauth2.no_proxy.clone(),
-        proxy_from_environment: oauth2.proxy_from_environment,
-        proxy_connect_header: oauth2.proxy_connect_header.clone(),
-        ..http.clone()
     }
 }
 

@@ -10,14 +10,12 @@ mod roles;
 mod password;
 mod accounts;
 mod credentials;
-mod aws_signature;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use accounts::Accounts;
 pub use accounts::hash_token;
-pub use aws_signature::{AwsKeys, AwsRequest};
 use credentials::Credentials;
 pub use credentials::basic;
 use password::PasswordChecker;

@@ -24,7 +24,7 @@ pub use features::Features;
 pub use layers::{Layers, Origin};
 pub use manual::{DEFAULT_FILE, Manual};
 pub use rules::{AlertmanagerAddress, RuleSettings};
-pub use scraping::ScrapeSettings;
+pub use scraping::{PlainTarget, ScrapeSettings};
 pub use security::AuthSettings;
 pub use settings::{
     AdminAccess, Consistency, IngestSettings, Join, LogSettings, Peer, QuerySettings, SeriesLimitSettings, Settings, WebSettings,

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use alerting::manager::alert::PostedAlert;
 use bytes::Bytes;
 use formats::time_text::rfc3339;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use parking_lot::Mutex;
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 

@@ -7,12 +7,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use reqwest::{Method, Response, Url};
+use hyper::Method;
 use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, ListObjectsV2};
 use rusty_s3::{Credentials, S3Action, UrlStyle};
 use scraping::prometheus_config::HttpConfig;
+use url::Url;
 
 use crate::web_client::WebClient;
+use crate::web_client::answer::{Response, next_piece, read_whole};
+use crate::web_client::request::Request;
 
 /// Larger files go in parts of this size; S3 takes up to 10 000.
 const PART_BYTES: usize = 64 << 20;
@@ -126,7 +129,7 @@ impl Bucket {
         let get = self.bucket.get_object(Some(&self.credentials), &key);
         let mut answer = self.call(Method::GET, get.sign(VALID), Vec::new()).await?;
         let mut file = tokio::fs::File::create(path).await?;
-        while let Some(piece) = tokio::time::timeout(LIMIT, answer.chunk()).await.context("the bucket stopped sending")?? {
+        while let Some(piece) = in_time(next_piece(&mut answer)).await? {
             tokio::io::AsyncWriteExt::write_all(&mut file, &piece).await?;
         }
         file.sync_all().await?;
@@ -146,10 +149,11 @@ impl Bucket {
 
     /// Makes a signed request; all of them may be repeated. What the bucket cannot do now is tried again.
     async fn call(&self, method: Method, url: Url, body: Vec<u8>) -> anyhow::Result<Response> {
+        let request = Request::new(method, url.as_str()).map_err(anyhow::Error::msg)?.with_body(body);
         let mut tries = 0;
         loop {
             tries += 1;
-            let sending = self.client.send(method.clone(), url.as_str(), body.clone());
+            let sending = self.client.send(request.clone());
             let problem = match tokio::time::timeout(LIMIT, sending).await {
                 Err(_) => "the bucket does not answer".to_owned(),
                 Ok(Err(error)) => error,
@@ -168,7 +172,11 @@ impl Bucket {
 }
 
 async fn text(answer: Response) -> anyhow::Result<String> {
-    tokio::time::timeout(LIMIT, answer.text()).await.context("the bucket stopped sending")?.map_err(|error| error.without_url().into())
+    Ok(String::from_utf8_lossy(&in_time(read_whole(answer, PART_BYTES)).await?).into_owned())
+}
+
+async fn in_time<T>(reading: impl Future<Output = Result<T, String>>) -> anyhow::Result<T> {
+    tokio::time::timeout(LIMIT, reading).await.context("the bucket stopped sending")?.map_err(anyhow::Error::msg)
 }
 
 /// Up to `bytes_max` bytes; empty at the end.

@@ -24,7 +24,6 @@ use serde_json::Value;
 
 use crate::admin_client::{Ask, Reached, Refused};
 use crate::clock;
-use crate::http_config::HttpConfig;
 use crate::operator::backup::date;
 use crate::operator::part::{Part, Wanted};
 
@@ -121,8 +120,7 @@ impl Importing<'_> {
     }
 
     async fn import_server(&mut self) -> anyhow::Result<()> {
-        let config = self.import.source_config.as_deref().map(HttpConfig::read).transpose()?.unwrap_or_default();
-        let source = Reached { addresses: vec![self.import.source.clone()], config };
+        let source = Reached::new(vec![self.import.source.clone()], self.import.source_config.as_deref())?;
         // VictoriaMetrics keeps no other NaN than the marker of a series that has ended, and exports it as `null`.
         let ends = match source.ask(&Ask::get("/api/v1/status/cluster")).await {
             Ok(_) => false,

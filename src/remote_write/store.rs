@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use formats::stored_series::StoredSeries;
 use formats::write_request;
+use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use parking_lot::Mutex;
 use promql::labels::Labels;
 use raft::RateLimitedLog;
-use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use scraping::prometheus_config::remote::RemoteWrite;
 use storage::{Histogram, Metadata};
 use tokio::time::Instant;

@@ -1,10 +1,33 @@
-//! Reads the body of an answer within bounds.
+//! Reads the body of an answer within bounds, and says what of it an error may quote.
+
+use std::error::Error;
+use std::net::IpAddr;
 
 use bytes::{Bytes, BytesMut};
-use reqwest::Response;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::header::HeaderValue;
 
-use super::connections::described;
+use super::destinations::is_guarded;
 use crate::fairness::{Lease, NoRoom};
+
+/// The most characters that a quotation has.
+const QUOTED_CHARACTERS: usize = 200;
+/// Shorter values of headers are taken for no secrets: they would be found in any text.
+const SECRET_BYTES_MIN: usize = 6;
+
+/// The head of an answer, and its body, which is still to be read.
+pub type Response = hyper::Response<Incoming>;
+
+/// How an answer came about. Every [`Response`] of the client has it as an extension.
+#[derive(Clone, Default)]
+pub(super) struct Provenance {
+    /// Not known for a Unix socket, nor for a name that a proxy has looked up.
+    pub server: Option<IpAddr>,
+    pub is_redirected: bool,
+    /// The sensitive headers of the request.
+    pub secrets: Vec<HeaderValue>,
+}
 
 /// Why there is no body.
 #[derive(Debug, thiserror::Error)]
@@ -17,13 +40,33 @@ pub enum ReadFailure {
     Broken(String),
 }
 
+/// Whether a redirect has led to this answer.
+pub fn is_redirected(response: &Response) -> bool {
+    response.extensions().get::<Provenance>().is_some_and(|provenance| provenance.is_redirected)
+}
+
+/// Whether no error may quote this answer, because it may be a page that only this node can reach: a server has chosen it by a redirect,
+/// or it is from a link-local or metadata address.
+pub fn is_private(response: &Response) -> bool {
+    let provenance = response.extensions().get::<Provenance>();
+    provenance.is_none_or(|provenance| provenance.is_redirected || provenance.server.is_some_and(is_guarded))
+}
+
+/// The next bytes of the body; None at its end.
+pub async fn next_piece(response: &mut Response) -> Result<Option<Bytes>, String> {
+    while let Some(frame) = response.body_mut().frame().await {
+        if let Ok(piece) = frame.map_err(|error| described(&error))?.into_data() {
+            return Ok(Some(piece));
+        }
+    }
+    Ok(None)
+}
+
 /// Reads up to `bytes_max` bytes, each of them counted.
 pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut Lease) -> Result<Bytes, ReadFailure> {
     let mut first = None;
     let mut body = BytesMut::new();
-    loop {
-        let piece = response.chunk().await.map_err(|error| ReadFailure::Broken(described(error)))?;
-        let Some(piece) = piece else { break };
+    while let Some(piece) = next_piece(&mut response).await.map_err(ReadFailure::Broken)? {
         held.grow(piece.len())?;
         if first.as_ref().map_or(0, Bytes::len) + body.len() + piece.len() > bytes_max {
             return Err(ReadFailure::TooLarge(bytes_max));
@@ -43,12 +86,41 @@ pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut L
 
 /// The same for answers that are asked for one at a time.
 pub async fn read_whole(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, String> {
+    let body = read_beginning(&mut response, bytes_max.saturating_add(1)).await?;
+    if body.len() > bytes_max { Err(ReadFailure::TooLarge(bytes_max).to_string()) } else { Ok(body) }
+}
+
+/// The first `bytes_max` bytes, or all where there are fewer.
+pub async fn read_beginning(response: &mut Response, bytes_max: usize) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
-    while let Some(piece) = response.chunk().await.map_err(described)? {
-        if body.len() + piece.len() > bytes_max {
-            return Err(format!("the answer has more than {bytes_max} bytes"));
-        }
-        body.extend_from_slice(&piece);
+    while body.len() < bytes_max {
+        let Some(piece) = next_piece(response).await? else { break };
+        body.extend_from_slice(&piece[..piece.len().min(bytes_max - body.len())]);
     }
     Ok(body)
+}
+
+/// The beginning of `body` on one line, for an error; without credentials that the server echoes. Empty where [`is_private`].
+pub fn quote(response: &Response, body: &[u8]) -> String {
+    let Some(provenance) = response.extensions().get::<Provenance>().filter(|_| !is_private(response)) else { return String::new() };
+    let mut text = String::from_utf8_lossy(body).into_owned();
+    for secret in &provenance.secrets {
+        let secret = String::from_utf8_lossy(secret.as_bytes());
+        // Without the type, such as Bearer.
+        if let Some(secret) = secret.rsplit(' ').next().filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
+            text = text.replace(secret, "<secret>");
+        }
+    }
+    text.split_whitespace().flat_map(|word| " ".chars().chain(word.chars())).skip(1).take(QUOTED_CHARACTERS).collect()
+}
+
+/// An error with its causes.
+pub(super) fn described(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string) {
+        if !text.ends_with(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }

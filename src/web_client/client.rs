@@ -1,16 +1,22 @@
-//! Makes requests as an `http_config` says, to targets and to places where targets are found.
+//! Makes requests as an `http_config` says.
 
 use std::path::Path;
 
 use anyhow::Context as _;
-use reqwest::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName};
-use reqwest::{Client, Method, Response, Url};
+use hyper::header::HeaderMap;
+use hyper::{Method, StatusCode};
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{HttpConfig, Setting};
 
-use super::answer::read_whole;
-use super::connections::{Connections, Way, header_value, is_redirected};
-use super::credentials::{Credentials, read_secret};
+use super::answer::{Response, quote, read_beginning, read_whole};
+use super::connection::Limits;
+use super::credentials::Credentials;
+use super::redirects::follow;
+use super::request::Request;
+use super::transport::Transport;
+
+/// What is read of an answer that is an error.
+const ERROR_BYTES_MAX: usize = 16 << 10;
 
 /// Reads a file that holds an `http_config`, as promtool takes it (`--http.config.file`). Paths in it are taken from its folder.
 pub fn read_http_config(path: &Path) -> anyhow::Result<HttpConfig> {
@@ -20,94 +26,60 @@ pub fn read_http_config(path: &Path) -> anyhow::Result<HttpConfig> {
     read.map_err(|error| anyhow::anyhow!("{}:{}: {}", path.display(), error.position.line, error.message))
 }
 
-/// Everything of one `http_config`.
+/// Everything of one `http_config`: its connections, certificates and token. Making one reads no file and cannot fail.
 pub struct WebClient {
-    config: HttpConfig,
     credentials: Credentials,
-    connections: Connections,
+    transport: Transport,
 }
 
 impl WebClient {
     pub fn new(config: &HttpConfig) -> WebClient {
-        WebClient { config: config.clone(), credentials: Credentials::new(config), connections: Connections::new(config) }
+        WebClient::with_limits(config, Limits::default())
     }
 
-    /// Sends a GET and answers with the head of the response. Errors never show the URL, which may hold a password. The caller minds the
-    /// time.
-    pub async fn get(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap) -> Result<Response, String> {
-        self.request(Method::GET, url, unix_socket, headers, None).await
+    pub fn with_limits(config: &HttpConfig, limits: Limits) -> WebClient {
+        WebClient { credentials: Credentials::new(config, limits), transport: Transport::new(config, limits) }
     }
 
-    /// The same with a POST.
-    pub async fn post(&self, url: &str, headers: HeaderMap, body: Vec<u8>) -> Result<Response, String> {
-        self.request(Method::POST, url, None, headers, Some(body)).await
-    }
-
-    /// The same with any method.
-    pub async fn send(&self, method: Method, url: &str, body: Vec<u8>) -> Result<Response, String> {
-        self.request(method, url, None, HeaderMap::new(), Some(body)).await
-    }
-
-    async fn request(
-        &self,
-        method: Method,
-        url: &str,
-        unix_socket: Option<&str>,
-        mut headers: HeaderMap,
-        body: Option<Vec<u8>>,
-    ) -> Result<Response, String> {
-        let mut url = Url::parse(url).map_err(|error| format!("the address is not valid: {error}"))?;
-        self.add_headers(&mut headers).await?;
-        let mut way = Way { unix_socket: unix_socket.map(str::to_owned), ..Way::default() };
-        let server_name = &self.config.tls_config.server_name;
-        let host = url.host_str().unwrap_or_default().to_owned();
-        if url.scheme() == "https" && !server_name.is_empty() && !server_name.eq_ignore_ascii_case(&host) {
-            // The client checks the certificate against the address, so that gets the name, and the resolver leads it to the host.
-            let authority = url.port().map_or(host.clone(), |port| format!("{host}:{port}"));
-            headers.insert(HOST, header_value(&authority)?);
-            url.set_host(Some(server_name)).map_err(|error| format!("tls_config.server_name: {error}"))?;
-            way.alias_of = Some(host);
+    /// Sends a request and answers with the head of the response, whatever its status. Errors never show the URL, which may hold a
+    /// password. The caller minds the time.
+    pub async fn send(&self, mut request: Request) -> Result<Response, String> {
+        self.credentials.add_to(&mut request.headers).await?;
+        let response = follow(&self.transport, request).await?;
+        if let (Some(tokens), StatusCode::UNAUTHORIZED) = (&self.credentials.tokens, response.status()) {
+            tokens.note_refusal();
         }
-        let build = |client: &Client| {
-            let request = client.request(method, url).headers(headers);
-            match body {
-                Some(body) => request.body(body),
-                None => request,
-            }
-        };
-        self.connections.send(way, build).await
+        Ok(response)
+    }
+
+    /// [`WebClient::send`] for a GET.
+    pub async fn get(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap) -> Result<Response, String> {
+        let mut request = Request::new(Method::GET, url)?.with_headers(headers);
+        request.unix_socket = unix_socket.map(str::to_owned);
+        self.send(request).await
+    }
+
+    /// [`WebClient::send`] for a POST.
+    pub async fn post(&self, url: &str, headers: HeaderMap, body: Vec<u8>) -> Result<Response, String> {
+        self.send(Request::new(Method::POST, url)?.with_headers(headers).with_body(body)).await
     }
 
     /// Asks for a list of at most `bytes_max` bytes; only status 200 will do.
     pub async fn get_list(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap, bytes_max: usize) -> Result<Vec<u8>, String> {
-        let response = self.get(url, unix_socket, headers).await?;
-        let status = response.status().as_u16();
-        if status != 200 && is_redirected(&response) {
-            return Err(format!("the server that a redirect led to answered with status {status}"));
+        let mut response = self.get(url, unix_socket, headers).await?;
+        if response.status() == StatusCode::OK {
+            return read_whole(response, bytes_max).await;
         }
-        let body = read_whole(response, bytes_max).await?;
-        if status == 200 {
-            return Ok(body);
-        }
-        let words: String = String::from_utf8_lossy(&body).trim().chars().take(200).collect();
-        Err(format!("the server answered with status {status}: {words}"))
+        let body = read_beginning(&mut response, ERROR_BYTES_MAX).await.unwrap_or_default();
+        let words = quote(&response, &body);
+        Err(format!("the server answered with status {}{}{words}", response.status().as_u16(), if words.is_empty() { "" } else { ": " }))
     }
 
-    async fn add_headers(&self, headers: &mut HeaderMap) -> Result<(), String> {
-        if let Some(value) = self.credentials.header().await? {
-            headers.insert(AUTHORIZATION, value);
+    /// Gets the token of `oauth2` now if the next request needs a new one, so that this request does not have to wait for it.
+    pub async fn renew_token(&self) -> Result<(), String> {
+        match &self.credentials.tokens {
+            Some(tokens) => tokens.header().await.map(drop),
+            None => Ok(()),
         }
-        for (name, given) in &self.config.http_headers {
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| format!("http_headers: {name:?} is no name of a header"))?;
-            let mut values = given.values.clone();
-            values.extend(given.secrets.iter().map(|secret| secret.0.clone()));
-            for file in &given.files {
-                values.push(read_secret(&file.0).await?);
-            }
-            for value in values {
-                headers.append(name.clone(), header_value(&value)?);
-            }
-        }
-        Ok(())
     }
 }

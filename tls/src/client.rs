@@ -1,57 +1,134 @@
-//! TLS of a client that asks a node over HTTPS.
+//! TLS of a client: of scrapes, notifications and every other request to a server, and of `tern admin`.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
+use rustls::client::Resumption;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{AlertDescription, CertificateError, ClientConfig, Error, InconsistentKeys, InvalidMessage};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 
-use crate::TlsStream;
 use crate::material;
-use crate::watched::FileError;
+use crate::server_verifier::{NoVerifier, ServerVerifier};
 
-/// Authorities that the machine trusts, on Debian and its kin.
-const MACHINE_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+/// A `tls_config` of Prometheus, with what its files hold.
+pub struct ClientSettings {
+    /// Certificates in PEM. None: those that the machine trusts, or that `SSL_CERT_FILE` and `SSL_CERT_DIR` name.
+    pub authorities: Option<Vec<u8>>,
+    /// Certificate and key in PEM, for servers that ask for one.
+    pub own: Option<(Vec<u8>, Vec<u8>)>,
+    pub allows_tls12: bool,
+    pub allows_tls13: bool,
+    pub insecure_skip_verify: bool,
+}
 
-/// Whom a client trusts, and what it shows.
+/// Whom a client trusts, and what it shows. Cheap to clone.
+#[derive(Clone)]
 pub struct ClientTls {
-    config: Arc<ClientConfig>,
+    connector: TlsConnector,
 }
 
 impl ClientTls {
-    /// `authority`: none are those that the machine trusts. `own`: certificate and key, when servers ask for one.
-    pub fn open(authority: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Self, FileError> {
-        let authority = authority.unwrap_or(Path::new(MACHINE_AUTHORITIES));
-        let roots = from_file(authority, material::roots)?;
-        let builder = ClientConfig::builder_with_provider(material::provider()).with_safe_default_protocol_versions();
-        let builder = builder.map_err(|error| fault(authority, error.to_string()))?.with_root_certificates(roots);
-        let mut config = match own {
+    /// May read the machine's authorities from its disk. Errors name the setting, never what it holds.
+    pub fn new(settings: &ClientSettings) -> Result<ClientTls, String> {
+        let versions = [settings.allows_tls12.then_some(&TLS12), settings.allows_tls13.then_some(&TLS13)];
+        let versions: Vec<_> = versions.into_iter().flatten().collect();
+        let builder = ClientConfig::builder_with_provider(material::provider()).with_protocol_versions(&versions);
+        let builder = builder.map_err(|_| "min_version and max_version must allow TLS12 or TLS13; older versions are not supported")?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier(settings)?);
+        let mut config = match &settings.own {
             None => builder.with_no_client_auth(),
-            Some((certificate, key)) => {
-                let (chain, key_content) = (from_file(certificate, material::chain)?, from_file(key, material::key)?);
-                let config = builder.with_client_auth_cert(chain, key_content);
-                config.map_err(|error| fault(certificate, format!("does not work with {}: {error}", key.display())))?
-            }
+            Some((certificate, key)) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own(certificate, key)?))),
         };
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Self { config: Arc::new(config) })
+        // As in Go, every connection checks the certificate anew.
+        config.resumption = Resumption::disabled();
+        Ok(ClientTls { connector: Arc::new(config).into() })
     }
 
-    /// Makes sure that the other end may use this host name or IP address.
-    pub async fn connect(&self, stream: TcpStream, host: &str) -> io::Result<TlsStream> {
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        Ok(TlsConnector::from(Arc::clone(&self.config)).connect(name, stream).await?.into())
+    /// Makes sure that the other end may use this host name or IP address. `protocols` are offered by ALPN, the preferred one first.
+    pub async fn connect<S>(&self, stream: S, host: &str, protocols: &[&str]) -> Result<ClientStream<S>, String>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let name =
+            ServerName::try_from(host.to_owned()).map_err(|_| "TLS: no certificate can have this name; set tls_config.server_name")?;
+        let connector = self.connector.with_alpn(protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect());
+        connector.connect(name, stream).await.map(ClientStream).map_err(|error| format!("TLS: {}", in_words(&error)))
     }
 }
 
-fn from_file<T>(path: &Path, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, FileError> {
-    let content = std::fs::read(path).map_err(|error| fault(path, error.to_string()))?;
-    parse(&content).map_err(|problem| fault(path, problem))
+fn verifier(settings: &ClientSettings) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    if settings.insecure_skip_verify {
+        return Ok(Arc::new(NoVerifier));
+    }
+    let Some(pem) = &settings.authorities else { return Ok(Arc::new(ServerVerifier::new(rustls_native_certs::load_native_certs().certs))) };
+    let verifier = ServerVerifier::new(CertificateDer::pem_slice_iter(pem).flatten().collect());
+    if verifier.trusts_nothing() {
+        return Err("the authority (ca or ca_file) holds no certificate in PEM (-----BEGIN CERTIFICATE-----)".to_owned());
+    }
+    Ok(Arc::new(verifier))
 }
 
-fn fault(path: &Path, problem: String) -> FileError {
-    FileError { paths: vec![PathBuf::from(path)], problem }
+/// Takes a certificate of version 1 too, as `openssl x509 -req` makes them: whether that will do is up to the server.
+fn own(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
+    let chain = material::chain(certificate).map_err(|problem| format!("cert: {problem}"))?;
+    let key = material::key(key).map_err(|problem| format!("key: {problem}"))?;
+    let key = material::provider().key_provider.load_private_key(key);
+    let own = CertifiedKey::new(chain, key.map_err(|_| "key: use RSA with 2048 bits or more, P-256, P-384 or Ed25519")?);
+    match own.keys_match() {
+        Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => Err("cert and key do not belong together".to_owned()),
+        _ => Ok(own),
+    }
+}
+
+fn in_words(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        Some(Error::InvalidCertificate(CertificateError::Other(problem))) => format!("the server's certificate is not trusted: {problem}"),
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => "the server does not speak TLS; try http".to_owned(),
+        Some(Error::PeerIncompatible(_) | Error::AlertReceived(AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion)) => {
+            format!("{error}; the server may want a client certificate, or lack TLS 1.2 with ECDHE and AES-GCM")
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// An encrypted connection to a server.
+///
+/// A server that closes without `close_notify`, as Python's do, has ended the stream all the same. The protocol above must notice a
+/// message that is cut off; HTTP does wherever it gives a length.
+pub struct ClientStream<S>(tokio_rustls::client::TlsStream<S>);
+
+impl<S> ClientStream<S> {
+    /// What the server has chosen by ALPN.
+    pub fn protocol(&self) -> Option<&[u8]> {
+        self.0.get_ref().1.alpn_protocol()
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientStream<S> {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let read = ready!(Pin::new(&mut self.0).poll_read(context, buffer));
+        Poll::Ready(read.or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(()) } else { Err(error) }))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
 }

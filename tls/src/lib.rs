@@ -1,4 +1,4 @@
-//! Who is on the other end: TLS for connections between nodes, from users, and of `tern admin`. The only crate that knows rustls.
+//! Who is on the other end: TLS for connections between nodes, from users, and to other servers. The only crate that knows rustls.
 //!
 //! A node's certificate names the ids that the node may use ([`node_name`]); both ends of a connection between nodes check the other's
 //! against one certificate authority. A connection is made with what the files held when it began ([`Watched`]), so a new certificate
@@ -15,11 +15,13 @@ mod watched;
 mod material;
 mod node;
 mod web;
+mod certificate;
+mod server_verifier;
 mod client;
 mod authority;
 
 pub use authority::{Authority, Issued};
-pub use client::ClientTls;
+pub use client::{ClientSettings, ClientStream, ClientTls};
 pub use node::{NodeTls, node_name};
 pub use watched::{FileError, Watched};
 pub use web::WebTls;

@@ -416,16 +416,6 @@ fn email() {
 }
 
 #[test]
-fn a_token_of_oauth2_comes_first() {
-    let settings = "{url: 'http://a.test', http_config: {oauth2: {client_id: i, client_secret: s, token_url: 'http://t.test'}}}";
-    let fires = notification("webhook_configs", settings, false);
-    let Step::Request(token) = step(&fires, &[], &no_file) else { panic!() };
-    assert_eq!((token.url.as_str(), token.body.as_slice()), ("http://t.test", &b"grant_type=client_credentials"[..]));
-    let sent = request(&fires, &[answer(200, &json!({"access_token": "T"}))]);
-    assert_eq!((sent.url.as_str(), sent.header("Authorization")), ("http://a.test", Some("Bearer T")));
-}
-
-#[test]
 fn secrets_in_files_are_read_for_each_notification() {
     let fires = notification("pagerduty_configs", "{routing_key_file: /run/key}", false);
     let read = |file: &str| Ok(format!("{file}-content\n"));

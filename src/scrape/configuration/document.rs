@@ -13,6 +13,9 @@ use scraping::prometheus_config::remote::WriteMessage;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{Config, Disk, Files, ScrapeConfig};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::config::PlainTarget;
 
 /// The job of the targets that the setting `scrape` names.
 const PLAIN_JOB: &str = "scrape";
@@ -73,15 +76,19 @@ impl Document {
             if config.scrape_configs.iter().any(|job| job.job_name == PLAIN_JOB) {
                 return Err(format!("the targets of the setting scrape make the job {PLAIN_JOB:?}; rename the file's job of this name"));
             }
-            config.scrape_configs.push(self.plain_job(&config).map_err(|error| format!("the setting scrape: {}", error.message))?);
+            config.scrape_configs.push(self.plain_job(&config).map_err(|error| format!("the setting scrape: {error}"))?);
         }
         Ok(config)
     }
 
-    /// Any JSON is YAML.
-    fn plain_job(&self, config: &Config) -> Result<ScrapeConfig, yaml::YamlError> {
-        let text = serde_json::json!({"job_name": PLAIN_JOB, "static_configs": [{"targets": self.targets}]}).to_string();
-        ScrapeConfig::read_effective(&yaml::parse(&text)?, &config.global, &Context::default())
+    /// Whoever has no file cannot set `fallback_scrape_protocol`, so an answer of an unknown type is read as text.
+    fn plain_job(&self, config: &Config) -> Result<ScrapeConfig, String> {
+        let targets = self.targets.iter().map(|text| PlainTarget::parse(text)).collect::<Result<Vec<_>, _>>()?;
+        let groups: Vec<Value> = targets.iter().map(|target| plain_group(target, &targets)).collect();
+        let job = json!({"job_name": PLAIN_JOB, "fallback_scrape_protocol": "PrometheusText0.0.4", "static_configs": groups});
+        // Any JSON is YAML.
+        let job = yaml::parse(&job.to_string()).and_then(|job| ScrapeConfig::read_effective(&job, &config.global, &Context::default()));
+        job.map_err(|error| error.message)
     }
 
     /// The form that is stored.
@@ -100,6 +107,20 @@ impl Document {
             compression::decompress("zstd", Bytes::copy_from_slice(stored), UNPACKED_BYTES_MAX).map_err(|error| error.to_string())?;
         serde_json::from_slice(&text).map_err(|error| error.to_string())
     }
+}
+
+/// Several pages of one server have their whole URL as `instance`, or their series would collide.
+fn plain_group(target: &PlainTarget, all: &[PlainTarget]) -> Value {
+    let PlainTarget { scheme, address, path, parameters } = target;
+    let mut labels = json!({"__scheme__": scheme, "__metrics_path__": path});
+    for (name, value) in parameters {
+        labels[format!("__param_{name}")] = json!(value);
+    }
+    if all.iter().any(|other| other.address == *address && other != target) {
+        let parameters = parameters.iter().map(|(name, value)| (name.clone(), vec![value.clone()])).collect();
+        labels["instance"] = json!(scraping::scrape_target::scrape_url(scheme, address, path, &parameters));
+    }
+    json!({"targets": [address], "labels": labels})
 }
 
 fn needs_signed_token(job: &ScrapeConfig) -> bool {
@@ -196,6 +217,25 @@ mod tests {
     }
 
     #[test]
+    fn the_setting_scrape_takes_urls() {
+        let cases = [
+            ("a:1", "a:1", "http://a:1/metrics"),
+            ("http://b:1/", "b:1", "http://b:1/metrics"),
+            ("https://c/stats/a%20b?format=prometheus", "c", "https://c/stats/a%20b?format=prometheus"),
+            ("[fe80::1%eth0]:1", "[fe80::1%eth0]:1", "http://[fe80::1%25eth0]:1/metrics"),
+            ("http://d:1/probe?target=x", "http://d:1/probe?target=x", "http://d:1/probe?target=x"),
+            ("d:1", "http://d:1/metrics", "http://d:1/metrics"),
+        ];
+        let config = Document::read(None, &cases.map(|case| case.0.to_owned())).and_then(|document| document.configuration());
+        let job = config.expect("valid").scrape_configs.remove(0);
+        assert!(job.fallback_scrape_protocol.is_some());
+        let targets = scraping::scrape_target::targets_of(&job, &job.service_discovery.static_configs).active;
+        for (_, instance, url) in cases {
+            assert!(targets.iter().any(|target| target.labels.get("instance") == instance && target.url == url), "{url}");
+        }
+    }
+
+    #[test]
     fn errors_name_file_and_line() {
         let folder = tempfile::tempdir().expect("temporary folder");
         let path = folder.path().join("prometheus.yml");
@@ -204,7 +244,7 @@ mod tests {
         assert!(error.contains("prometheus.yml:3:") && error.contains("did you mean scrape_interval?"), "{error}");
         std::fs::write(&path, "scrape_configs: [{job_name: scrape}]").expect("write");
         assert!(Document::read(Some(&path), &["h:1".to_owned()]).expect_err("twice").contains("rename"));
-        assert!(Document::read(None, &["http://h:1/x".to_owned()]).expect_err("no address").contains("scrape"));
+        assert!(Document::read(None, &["h:1/x".to_owned()]).expect_err("no address").contains("scrape"));
         assert!(Document::read(None, &[]).expect("nothing is valid").is_empty());
     }
 }

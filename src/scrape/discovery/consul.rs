@@ -1,8 +1,8 @@
 //! `consul_sd_configs`: services of a Consul catalogue, asked for anew at each refresh.
 
 use futures::{StreamExt, TryStreamExt};
+use hyper::header::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::HeaderMap;
 use scraping::discovery::consul::{group, services};
 use scraping::discovery::limits::Room;
 use scraping::prometheus_config::http_config::BasicAuth;
@@ -11,7 +11,7 @@ use scraping::prometheus_config::{HttpConfig, Setting};
 use scraping::target_group::TargetGroup;
 
 use crate::web_client::WebClient;
-use crate::web_client::connections::header_value;
+use crate::web_client::request::header_value;
 
 /// Services that are asked for at once.
 const AT_ONCE: usize = 8;

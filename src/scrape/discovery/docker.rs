@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use hyper::header::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::HeaderMap;
 use scraping::discovery::limits::Room;
 use scraping::discovery::{docker, docker_swarm};
 use scraping::prometheus_config::WebUrl;

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use alerting::manager::receivers::{exchange, sigv4};
+use hyper::Method;
+use hyper::header::{HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::{HeaderMap, HeaderName};
 use scraping::discovery::ec2;
 use scraping::discovery::limits::Room;
 use scraping::prometheus_config::service_discovery::Ec2Sd;
@@ -13,11 +15,10 @@ use scraping::prometheus_config::{HttpConfig, Setting};
 use scraping::target_group::TargetGroup;
 use serde_json::Value;
 
-use crate::auth::{AwsKeys, AwsRequest};
 use crate::clock;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
-use crate::web_client::connections::{Connections, Way, described, header_value};
+use crate::web_client::request::{Request, header_map, header_value};
 
 /// What an instance may ask about itself.
 const INSTANCE: &str = "http://169.254.169.254/latest";
@@ -61,7 +62,7 @@ fn filters(config: &Ec2Sd) -> Parameters {
 struct Service<'a> {
     client: &'a WebClient,
     region: &'a str,
-    keys: AwsKeys,
+    keys: sigv4::Credentials,
     /// Empty: Amazon's own.
     endpoint: &'a str,
 }
@@ -79,15 +80,10 @@ impl Service<'_> {
             own if own.contains("://") => own.to_owned(),
             own => format!("https://{own}"),
         };
-        let host = base.split_once("://").map_or("", |(_, host)| host);
-        // `2015-08-30T12:36:00.000Z` without its marks.
-        let now = formats::time_text::rfc3339(clock::now_ms()).replace(['-', ':'], "");
-        let time = format!("{}Z", now.get(..15).unwrap_or_default());
-        let mut headers = HeaderMap::new();
-        for (name, value) in self.keys.headers(&AwsRequest { host, region: self.region, service, query: &query, time: &time }) {
-            headers.insert(HeaderName::from_static(name), header_value(&value)?);
-        }
-        let response = self.client.get(&format!("{base}/?{query}"), None, headers).await?;
+        let signed =
+            sigv4::sign(exchange::Request::new("GET", format!("{base}/?{query}")), service, self.region, &self.keys, clock::now_ms());
+        let proof = signed.headers.iter().filter(|(name, _)| name != "User-Agent").map(|(name, value)| (name, value));
+        let response = self.client.get(&signed.url, None, header_map(proof)?).await?;
         let status = response.status().as_u16();
         let body = String::from_utf8_lossy(&read_whole(response, 64 * ANSWER_BYTES_MAX).await?).into_owned();
         match status {
@@ -107,14 +103,14 @@ async fn region(config: &Ec2Sd) -> Result<String, String> {
     }
 }
 
-async fn keys(config: &Ec2Sd, client: &WebClient, region: &str) -> Result<AwsKeys, String> {
+async fn keys(config: &Ec2Sd, client: &WebClient, region: &str) -> Result<sigv4::Credentials, String> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let keys = if !config.access_key.is_empty() {
-        AwsKeys { access_key: config.access_key.clone(), secret_key: config.secret_key.0.clone(), session_token: None }
+        sigv4::Credentials { access_key: config.access_key.clone(), secret_key: config.secret_key.0.clone(), session_token: None }
     } else if let (true, Some(access_key), Some(secret_key)) =
         (config.profile.is_empty(), variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY"))
     {
-        AwsKeys { access_key, secret_key, session_token: variable("AWS_SESSION_TOKEN") }
+        sigv4::Credentials { access_key, secret_key, session_token: variable("AWS_SESSION_TOKEN") }
     } else if let Some(keys) = of_profile(&config.profile).await {
         keys
     } else if config.profile.is_empty() {
@@ -126,19 +122,19 @@ async fn keys(config: &Ec2Sd, client: &WebClient, region: &str) -> Result<AwsKey
 }
 
 /// Of the file that Amazon's own tools write.
-async fn of_profile(profile: &str) -> Option<AwsKeys> {
+async fn of_profile(profile: &str) -> Option<sigv4::Credentials> {
     let path = std::env::var("AWS_SHARED_CREDENTIALS_FILE").ok();
     let path = path.or_else(|| Some(format!("{}/.aws/credentials", std::env::var("HOME").ok()?)))?;
     let text = tokio::fs::read_to_string(path).await.ok()?;
     keys_in(&text, if profile.is_empty() { "default" } else { profile })
 }
 
-fn keys_in(text: &str, profile: &str) -> Option<AwsKeys> {
+fn keys_in(text: &str, profile: &str) -> Option<sigv4::Credentials> {
     let heading = format!("[{profile}]");
     let lines = text.lines().map(str::trim).skip_while(|line| *line != heading).skip(1).take_while(|line| !line.starts_with('['));
     let fields: BTreeMap<&str, &str> =
         lines.filter_map(|line| line.split_once('=')).map(|(name, value)| (name.trim(), value.trim())).collect();
-    Some(AwsKeys {
+    Some(sigv4::Credentials {
         access_key: (*fields.get("aws_access_key_id")?).to_owned(),
         secret_key: (*fields.get("aws_secret_access_key")?).to_owned(),
         session_token: fields.get("aws_session_token").map(|token| (*token).to_owned()),
@@ -146,30 +142,32 @@ fn keys_in(text: &str, profile: &str) -> Option<AwsKeys> {
 }
 
 /// Those of the role that the instance has.
-async fn of_role() -> Result<AwsKeys, String> {
+async fn of_role() -> Result<sigv4::Credentials, String> {
     let role = of_instance("meta-data/iam/security-credentials/").await?;
     let answer = of_instance(&format!("meta-data/iam/security-credentials/{}", role.lines().next().unwrap_or_default())).await?;
     let answer: Value = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
     let field = |name: &str| answer.get(name).and_then(Value::as_str).map(str::to_owned);
     let (access_key, secret_key) = (field("AccessKeyId"), field("SecretAccessKey"));
     let (Some(access_key), Some(secret_key)) = (access_key, secret_key) else { return Err("the instance's role has no keys".to_owned()) };
-    Ok(AwsKeys { access_key, secret_key, session_token: field("Token") })
+    Ok(sigv4::Credentials { access_key, secret_key, session_token: field("Token") })
 }
 
 async fn of_instance(path: &str) -> Result<String, String> {
     let asking = async {
-        let client = Connections::new(&HttpConfig::default()).client(Way::default()).await?;
-        let token = client.put(format!("{INSTANCE}/api/token")).header("x-aws-ec2-metadata-token-ttl-seconds", "60").send();
-        let token = read_whole(token.await.map_err(described)?, ANSWER_BYTES_MAX).await?;
-        let request = client.get(format!("{INSTANCE}/{path}")).header("x-aws-ec2-metadata-token", token);
-        let response = request.send().await.and_then(reqwest::Response::error_for_status).map_err(described)?;
-        Ok(String::from_utf8_lossy(&read_whole(response, ANSWER_BYTES_MAX).await?).trim().to_owned())
+        let client = WebClient::new(&HttpConfig::default());
+        let mut request = Request::new(Method::PUT, &format!("{INSTANCE}/api/token"))?;
+        request.headers.insert("x-aws-ec2-metadata-token-ttl-seconds", HeaderValue::from(60));
+        let token = read_whole(client.send(request).await?, ANSWER_BYTES_MAX).await?;
+        let mut headers = HeaderMap::new();
+        headers.insert("x-aws-ec2-metadata-token", header_value(&String::from_utf8_lossy(&token))?);
+        let body = client.get_list(&format!("{INSTANCE}/{path}"), None, headers, ANSWER_BYTES_MAX).await?;
+        Ok(String::from_utf8_lossy(&body).trim().to_owned())
     };
     tokio::time::timeout(INSTANCE_TIMEOUT, asking).await.map_err(|_| "the metadata service does not answer".to_owned())?
 }
 
 /// Keys of another role (`role_arn`).
-async fn lent(config: &Ec2Sd, client: &WebClient, region: &str, keys: AwsKeys) -> Result<AwsKeys, String> {
+async fn lent(config: &Ec2Sd, client: &WebClient, region: &str, keys: sigv4::Credentials) -> Result<sigv4::Credentials, String> {
     let mut parameters =
         Parameters::from([("RoleArn".to_owned(), config.role_arn.clone()), ("RoleSessionName".to_owned(), "tern".to_owned())]);
     if !config.external_id.is_empty() {
@@ -182,7 +180,7 @@ async fn lent(config: &Ec2Sd, client: &WebClient, region: &str, keys: AwsKeys) -
     };
     let keys = (field("AccessKeyId"), field("SecretAccessKey"), field("SessionToken"));
     let (Some(access_key), Some(secret_key), session_token) = keys else { return Err("AssumeRole answered without keys".to_owned()) };
-    Ok(AwsKeys { access_key, secret_key, session_token })
+    Ok(sigv4::Credentials { access_key, secret_key, session_token })
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use hyper::header::HeaderMap;
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::HeaderMap;
 use scraping::discovery::kubernetes::{Change, Cluster, Kind, kinds_needed};
 use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
 use tokio::sync::Notify;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::finding::Finding;
 use super::kubernetes_access::Access;
 use crate::web_client::WebClient;
-use crate::web_client::connections::described;
+use crate::web_client::answer::next_piece;
 
 /// After a failure.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -181,7 +181,7 @@ impl Watch {
             status => return Err(format!("the API server answered with status {status}")),
         }
         let mut buffer = Vec::new();
-        while let Some(piece) = response.chunk().await.map_err(described)? {
+        while let Some(piece) = next_piece(&mut response).await? {
             buffer.extend_from_slice(&piece);
             while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = buffer.drain(..=end).collect();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::header::{HeaderMap, HeaderValue};
+use hyper::header::{HeaderMap, HeaderValue};
 use scraping::discovery::limits::Room;
 use scraping::discovery::{dns, target_list};
 use scraping::prometheus_config::ServiceDiscovery;

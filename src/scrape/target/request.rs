@@ -1,11 +1,12 @@
 //! One request to a target, and its answer within all limits.
 
+use std::io::Read;
 use std::time::Duration;
 
 use bytes::Bytes;
 use formats::compression;
 use formats::decode_error::DecodeError;
-use reqwest::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use scraping::exposition::Format;
 use scraping::exposition::protocol::format_of_answer;
 use scraping::prometheus_config::ScrapeConfig;
@@ -13,11 +14,13 @@ use scraping::scrape_target::{Failure, Target};
 
 use crate::fairness::{Lease, NoRoom};
 use crate::web_client::WebClient;
-use crate::web_client::answer::{ReadFailure, read_counted};
-use crate::web_client::connections::is_redirected;
+use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted};
 
 /// See [`Packed::is_small`].
 const SMALL_BYTES: usize = 8 << 10;
+/// What is read of an answer that is only quoted, and the part of the timeout that this may take.
+const QUOTED_BYTES: usize = 8 << 10;
+const QUOTING_SHARE: u32 = 10;
 
 /// A job with what its requests need.
 pub struct Job {
@@ -30,7 +33,7 @@ pub struct Job {
 pub struct Packed {
     format: Format,
     is_gzip: bool,
-    is_redirected: bool,
+    is_private: bool,
     body: Bytes,
 }
 
@@ -40,9 +43,9 @@ impl Packed {
         !self.is_gzip && self.body.len() <= SMALL_BYTES
     }
 
-    /// See [`is_redirected`].
-    pub fn is_redirected(&self) -> bool {
-        self.is_redirected
+    /// See [`is_private`].
+    pub fn is_private(&self) -> bool {
+        self.is_private
     }
 }
 
@@ -91,16 +94,20 @@ impl Job {
             HeaderValue::from_str(&target.timeout.as_secs_f64().to_string()).map_err(|error| Failure::Request(error.to_string()))?;
         headers.insert("x-prometheus-scrape-timeout-seconds", timeout);
         let response = self.client.get(&target.url, target.unix_socket.as_deref(), headers).await.map_err(Failure::Request)?;
-        if response.status().as_u16() != 200 {
-            return Err(Failure::Status(response.status().as_u16()).into());
-        }
-        let header = |name| response.headers().get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-        let is_redirected = is_redirected(&response);
-        let format = format_of_answer(header(CONTENT_TYPE), self.config.fallback_scrape_protocol);
-        let format = format.map_err(|error| if is_redirected { Failure::AfterRedirect } else { error.into() })?;
-        let is_gzip = header(CONTENT_ENCODING) == Some("gzip");
+        let is_private = is_private(&response);
+        let header = |name| response.headers().get(name).map(|value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()));
+        let is_gzip = header(CONTENT_ENCODING).as_deref() == Some("gzip");
+        let format = match response.status().as_u16() {
+            200 => format_of_answer(header(CONTENT_TYPE).as_deref(), self.config.fallback_scrape_protocol).map_err(Failure::from),
+            status => Err(Failure::Status(status)),
+        };
+        let format = match format {
+            Ok(format) => format,
+            Err(failure) if is_private => return Err(failure.without_quotes().into()),
+            Err(failure) => return Err(with_beginning(failure, response, target.timeout / QUOTING_SHARE).await.into()),
+        };
         match read_counted(response, if is_gzip { usize::MAX } else { self.unpacked_max() }, held).await {
-            Ok(body) => Ok(Packed { format, is_gzip, is_redirected, body }),
+            Ok(body) => Ok(Packed { format, is_gzip, is_private, body }),
             Err(ReadFailure::TooLarge(_)) => Err(Failure::BodyTooLarge { limit: self.config.body_size_limit.0 }.into()),
             Err(ReadFailure::NoRoom(error)) => Err(NoAnswer::NoRoom(error)),
             Err(ReadFailure::Broken(cause)) => Err(Failure::Request(cause).into()),
@@ -120,6 +127,18 @@ impl Job {
     fn unpacked_max(&self) -> usize {
         usize::try_from(self.config.body_size_limit.0).ok().and_then(|limit| limit.checked_sub(1)).unwrap_or(usize::MAX)
     }
+}
+
+/// Adds what the target has said, if that comes within `patience`.
+async fn with_beginning(failure: Failure, mut response: Response, patience: Duration) -> Failure {
+    let Ok(Ok(mut body)) = tokio::time::timeout(patience, read_beginning(&mut response, QUOTED_BYTES)).await else { return failure };
+    if response.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip") {
+        let packed = std::mem::take(&mut body);
+        // It may be cut off; what was unpacked until then will do.
+        let _ = flate2::read::GzDecoder::new(&packed[..]).take(QUOTED_BYTES as u64).read_to_end(&mut body);
+    }
+    let beginning = quote(&response, &body);
+    if beginning.is_empty() { failure } else { Failure::Quoting { failure: Box::new(failure), beginning } }
 }
 
 fn in_words(duration: Duration) -> String {

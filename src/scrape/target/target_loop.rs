@@ -261,7 +261,7 @@ impl TargetLoop {
         mut held: Lease,
     ) -> Result<Digest, String> {
         let Assignment { job, target, .. } = assignment;
-        let is_redirected = answer.as_ref().is_ok_and(Packed::is_redirected);
+        let is_private = answer.as_ref().is_ok_and(Packed::is_private);
         let unpacked = answer.and_then(|packed| job.unpack(packed, &mut held));
         let mut no_room = if let Err(NoAnswer::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
         let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(no_room.insert(refusal)));
@@ -280,7 +280,7 @@ impl TargetLoop {
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed(), out_of_order_window: Duration::MAX };
         let mut batch = Batch::default();
         let mut report = state.apply(&scrape, answer, &mut |labels: &Labels| keys.add(&target.labels, labels), &mut batch);
-        if is_redirected {
+        if is_private {
             report.failure = report.failure.map(Failure::without_quotes);
         }
         *scrapes_since += 1;

@@ -17,7 +17,7 @@ mod victorops;
 mod teams;
 mod messengers;
 mod wechat;
-mod sigv4;
+pub mod sigv4;
 mod sns;
 mod jira;
 
@@ -25,14 +25,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 
-use super::config::http::Oauth2;
 use super::config::integration::Settings;
-use super::config::url::query_escape;
 use super::flush::Outcome;
 use super::notification::Notification;
 use crate::template;
 
-use self::exchange::{Answer, IDEMPOTENCY_HEADER, Request, Step, refused};
+use self::exchange::{Answer, IDEMPOTENCY_HEADER, Step};
 use self::texts::{ReadFile, Texts};
 
 /// The next step of a notification, given the answers to the steps before.
@@ -48,17 +46,10 @@ pub fn step(notification: &Notification, answers: &[Answer], read_file: ReadFile
     next_step.unwrap_or_else(Step::End)
 }
 
-fn next(texts: &Texts, mut answers: &[Answer]) -> Result<Step, Outcome> {
+fn next(texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     let settings = &texts.notification.settings;
     let Some(http) = settings.http() else { return step_of_kind(settings, texts, answers) };
     let mut headers = texts.http_headers(http)?;
-    if let Some(oauth2) = &http.oauth2 {
-        let Some((token, rest)) = answers.split_first() else { return token_request(oauth2, texts).map(Step::Request) };
-        let token = token.success(&[])?.json().and_then(|body| Some(body["access_token"].as_str()?.to_owned()));
-        let token = token.ok_or_else(|| refused("the answer of oauth2.token_url holds no access_token"))?;
-        headers.push(("Authorization".to_owned(), format!("Bearer {token}")));
-        answers = rest;
-    }
     let mut request = match step_of_kind(settings, texts, answers)? {
         Step::Request(request) => request,
         other => return Ok(other),
@@ -90,20 +81,6 @@ fn step_of_kind(settings: &Settings, texts: &Texts, answers: &[Answer]) -> Resul
         Settings::RocketChat(rocketchat) => rocketchat::step(rocketchat, texts, answers),
         Settings::Mattermost(mattermost) => mattermost::step(mattermost, texts, answers),
     }
-}
-
-/// Asks for a token with client credentials (RFC 6749, section 4.4).
-fn token_request(oauth2: &Oauth2, texts: &Texts) -> Result<Request, Outcome> {
-    const TOKEN_MS: i64 = 300_000;
-    let secret = texts.secret(&oauth2.client_secret.0, &oauth2.client_secret_file)?;
-    let mut form = vec![("grant_type", "client_credentials".to_owned())];
-    form.extend((!oauth2.scopes.is_empty()).then(|| ("scope", oauth2.scopes.join(" "))));
-    form.extend(oauth2.endpoint_params.iter().map(|(name, value)| (name.as_str(), value.clone())));
-    let form: Vec<String> = form.iter().map(|(name, value)| format!("{}={}", query_escape(name), query_escape(value))).collect();
-    let user = format!("{}:{}", query_escape(&oauth2.client_id), query_escape(&secret));
-    let request = Request { body: form.join("&").into_bytes(), reusable_ms: TOKEN_MS, ..Request::new("POST", &oauth2.token_url) };
-    let request = request.with_header("Content-Type", "application/x-www-form-urlencoded");
-    Ok(request.with_header("Authorization", format!("Basic {}", base64(user.as_bytes()))))
 }
 
 fn base64(bytes: &[u8]) -> String {

@@ -16,7 +16,7 @@ pub struct Credentials {
     pub session_token: Option<String>,
 }
 
-/// Adds the headers that prove who sends a POST request to a service in a region.
+/// Adds the headers that prove who sends a request to a service in a region. Its parameters must be sorted by name and escaped.
 pub fn sign(request: Request, service: &str, region: &str, credentials: &Credentials, now_ms: i64) -> Request {
     let url = Url::new(&request.url).unwrap_or_default();
     let time = Timestamp::from_millisecond(now_ms).unwrap_or_default().strftime("%Y%m%dT%H%M%SZ").to_string();
@@ -65,5 +65,8 @@ mod tests {
                         SignedHeaders=content-type;host;x-amz-date, \
                         Signature=ff11897932ad3f4e8b18135d722051e5ac45fc38421b1da7b9d196a0fe09473a";
         assert_eq!(signed.header("Authorization"), Some(expected));
+        // The example `get-vanilla`.
+        let signed = sign(Request::new("GET", "https://example.amazonaws.com/"), "service", "us-east-1", &credentials, now_ms);
+        assert!(signed.header("Authorization").unwrap().ends_with("=5fa00fa31553b73ebf1942676e86291e8372ff2a2260956d9b8aae1d763fbf31"));
     }
 }

@@ -83,7 +83,7 @@ impl<'a> Texts<'a> {
         (self.read_file)(file).map(|text| text.trim().to_owned()).map_err(failed)
     }
 
-    /// The headers that `http_config` asks for. A token of OAuth 2 comes from elsewhere.
+    /// The headers that `http_config` asks for. The HTTP client adds the token of `oauth2`.
     pub fn http_headers(&self, http: &Http) -> Result<Vec<(String, String)>, Outcome> {
         let mut headers = Vec::new();
         if let Some(auth) = &http.basic_auth {

@@ -35,7 +35,8 @@ pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) 
     let mut number = 0;
     while !rest.0.is_empty() {
         number += 1;
-        let header = reader.family(&mut rest).map_err(|problem| ReadError::in_family(number, problem))?;
+        let (mut header, bytes) = (Header::default(), rest.0);
+        reader.family(&mut rest, &mut header).map_err(|problem| ReadError::in_family(number, header.name, bytes, problem))?;
         headers_hash = headers_hash.rotate_left(7) ^ header.hash();
         if headers.len() < FAMILIES_MAX {
             headers.push(header);
@@ -81,9 +82,8 @@ struct Part<'p> {
 const WHOLE: Part<'static> = Part { suffix: "", bound: None };
 
 impl<S: Sink> Families<'_, S> {
-    fn family<'a>(&mut self, rest: &mut Message<'a>) -> Result<Header<'a>, Problem> {
+    fn family<'a>(&mut self, rest: &mut Message<'a>, header: &mut Header<'a>) -> Result<(), Problem> {
         let family = Message(rest.delimited()?);
-        let mut header = Header::default();
         let mut fields = family;
         while let Some((number, field)) = fields.next()? {
             match number {
@@ -98,10 +98,10 @@ impl<S: Sink> Families<'_, S> {
         let mut fields = family;
         while let Some((number, field)) = fields.next()? {
             if number == 4 {
-                self.metric(&header, &Metric::read(check_entry(field.bytes())?, header.metric_type)?)?;
+                self.metric(header, &Metric::read(check_entry(field.bytes())?, header.metric_type)?)?;
             }
         }
-        Ok(header)
+        Ok(())
     }
 
     fn metric(&mut self, header: &Header<'_>, metric: &Metric<'_>) -> Result<(), Problem> {

@@ -55,7 +55,7 @@ pub fn read<S: Sink>(
     sink: &mut S,
 ) -> Result<(), ReadError> {
     if u32::try_from(body.len()).is_err() {
-        return Err(ReadError::at(1, Problem::TooLarge));
+        return Err(ReadError::at(&[], 0, Problem::TooLarge));
     }
     let feed = feed::Feed::new(memory, sink, body.len());
     match format {

@@ -8,6 +8,8 @@ pub(super) const EXEMPLARS_MAX: usize = 256;
 pub(super) const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Metric families whose metadata are kept.
 pub(super) const FAMILIES_MAX: usize = 100_000;
+/// Bytes of a line that an error quotes.
+const QUOTED_BYTES: usize = 200;
 
 /// What is wrong, without the place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,21 +69,45 @@ pub enum Problem {
 
 /// A problem and where it is: a line of a text, from 1, or a family of protobuf.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{unit} {place}: {problem}", unit = if *.is_text { "line" } else { "metric family" })]
+#[error("{unit} {place}: {problem}{context}", unit = if *.is_text { "line" } else { "metric family" })]
 pub struct ReadError {
     pub place: usize,
     pub is_text: bool,
     pub problem: Problem,
+    /// Quotes the line, or names the family.
+    context: String,
 }
 
 impl ReadError {
-    pub(super) fn at(line: usize, problem: Problem) -> Self {
-        ReadError { place: line, is_text: true, problem }
+    /// For the line of `body` that the byte `at` belongs to.
+    pub(super) fn at(body: &[u8], at: usize, problem: Problem) -> Self {
+        let before = &body[..at.min(body.len())];
+        let rest = &body[memchr::memrchr(b'\n', before).map_or(0, |end| end + 1)..];
+        let line = &rest[..memchr::memchr(b'\n', rest).unwrap_or(rest.len())];
+        let context = if line.is_empty() { String::new() } else { format!("; the line is `{}`", quoted(line)) };
+        ReadError { place: 1 + memchr::memchr_iter(b'\n', before).count(), is_text: true, problem, context }
     }
 
-    pub(super) fn in_family(number: usize, problem: Problem) -> Self {
-        ReadError { place: number, is_text: false, problem }
+    /// `name` is empty where the family has none that can be read; `bytes` begin with the family.
+    pub(super) fn in_family(number: usize, name: &str, bytes: &[u8], problem: Problem) -> Self {
+        let context = match name {
+            "" => format!("; it begins with `{}`", quoted(&bytes[..bytes.len().min(40)])),
+            name => format!("; the family is `{}`", quoted(name.as_bytes())),
+        };
+        ReadError { place: number, is_text: false, problem, context }
     }
+}
+
+/// Up to [`QUOTED_BYTES`] as they were written. Characters that cannot be seen, such as a byte order mark, are spelled out.
+fn quoted(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for character in String::from_utf8_lossy(&bytes[..bytes.len().min(QUOTED_BYTES)]).chars() {
+        match character {
+            '"' | '\'' | '\\' => text.push(character),
+            _ => text.extend(character.escape_debug()),
+        }
+    }
+    if bytes.len() > QUOTED_BYTES { text + "…" } else { text }
 }
 
 /// Errs beyond [`ENTRY_BYTES_MAX`].

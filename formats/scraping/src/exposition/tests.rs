@@ -122,9 +122,25 @@ fn an_error_names_the_line_and_leaves_the_memory() {
     let (mut memory, mut sink) = (SeriesMemory::new(3), Lines::default());
     read(Format::Text, b"a 1\nb 1\n", PLAIN, &mut memory, &mut sink).unwrap();
     let error = read(Format::Text, b"c 1\n\nb x\n", PLAIN, &mut memory, &mut sink).unwrap_err();
-    assert_eq!(error.to_string(), "line 3: expected a number as value, found \"x\"");
+    assert_eq!(error.to_string(), "line 3: expected a number as value, found \"x\"; the line is `b x`");
     read(Format::Text, b"a 1\nb 1\n", PLAIN, &mut memory, &mut sink).unwrap();
     assert_eq!(sink.met, ["a", "b", "c"]);
+}
+
+#[test]
+fn an_error_quotes_the_line_or_names_the_family() {
+    let long = format!("a{{b=\"{}", "x".repeat(300));
+    for (format, body, end) in [
+        (Format::Text, &b"a 1\nb{c=d} 1\r\ne 1\n"[..], "; the line is `b{c=d} 1\\r`"),
+        (Format::Text, "\u{feff}a{b=\"c\"} 1".as_bytes(), "; the line is `\\u{feff}a{b=\"c\"} 1`"),
+        (Format::Text, long.as_bytes(), "xxx…`"),
+        (Format::OpenMetrics, b"a 1\n", "should be text/plain"),
+        (Format::Protobuf, b"\x06\x0a\x02up\x22\x7f", "; the family is `up`"),
+        (Format::Protobuf, b"up 1\n", "; it begins with `up 1\\n`"),
+    ] {
+        let error = read(format, body, PLAIN, &mut SeriesMemory::new(3), &mut Lines::default()).unwrap_err().to_string();
+        assert!(error.ends_with(end) && error.len() < 400, "{error}");
+    }
 }
 
 /// Writes protobuf.

@@ -63,10 +63,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
                 self.feed.finish(self.comments_hash, || comments::families(lines, is_openmetrics));
                 Ok(())
             }
-            Err(problem) => {
-                let before = &self.body[..self.at.min(self.body.len())];
-                Err(ReadError::at(1 + memchr::memchr_iter(b'\n', before).count(), problem))
-            }
+            Err(problem) => Err(ReadError::at(self.body, self.at, problem)),
         }
     }
 

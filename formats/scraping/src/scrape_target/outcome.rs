@@ -56,9 +56,12 @@ pub enum Failure {
     /// The answer does not fit into the memory of the node, or cannot be unpacked: the words of the embedder.
     #[error("{0}")]
     Refused(String),
-    /// In place of a failure that would quote the answer, where a redirect has led to it.
-    #[error("the answer that a redirect led to cannot be used; scrape that address itself to see why")]
-    AfterRedirect,
+    /// In place of a failure that would quote the answer, where a redirect has led to it or a link-local address gave it.
+    #[error("the answer cannot be used; what a redirect led to or a link-local address gave is not quoted, so ask it with curl to see why")]
+    NotQuoted,
+    /// A status or a format, with the first characters of the body.
+    #[error("{failure}; the answer begins with `{beginning}`")]
+    Quoting { failure: Box<Failure>, beginning: String },
     #[error(transparent)]
     Format(#[from] UnknownFormat),
     #[error("{0}")]
@@ -70,10 +73,11 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The failure as readers may see it when a redirect has led to the answer.
+    /// The failure as readers may see it when the answer must not be quoted.
     pub fn without_quotes(self) -> Failure {
         match self {
-            Failure::Format(_) | Failure::Body(_) => Failure::AfterRedirect,
+            Failure::Format(_) | Failure::Body(_) => Failure::NotQuoted,
+            Failure::Quoting { failure, .. } => failure.without_quotes(),
             other => other,
         }
     }

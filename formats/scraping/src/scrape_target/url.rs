@@ -23,6 +23,8 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.'
 /// Parameters are sorted by name. A `?` in the path is escaped: it begins no parameters.
 pub fn scrape_url(scheme: &str, address: &str, path: &str, parameters: &BTreeMap<String, Vec<String>>) -> String {
     let slash = if path.is_empty() || path.starts_with('/') { "" } else { "/" };
+    // The zone of an IPv6 address (RFC 6874).
+    let address = address.replace('%', "%25");
     let mut url = format!("{scheme}://{address}{slash}{}", utf8_percent_encode(path, PATH));
     let pairs = parameters.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value)));
     for (place, (name, value)) in pairs.enumerate() {

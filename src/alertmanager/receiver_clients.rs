@@ -1,0 +1,172 @@
+//! Makes the requests of receivers. Those with the same `http_config` share a client, and so its connections and its token.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use alerting::manager::config::http::Http;
+use alerting::manager::receivers::exchange::{self, Answer, HttpAnswer, IDEMPOTENCY_HEADER};
+use hyper::Method;
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
+use parking_lot::Mutex;
+use scraping::prometheus_config::HttpConfig;
+
+use super::client_config::http_config;
+use super::secret_files::SecretFiles;
+use crate::web_client::answer::{Response, is_redirected, read_beginning};
+use crate::web_client::destinations::Destinations;
+use crate::web_client::request::{Request, header_map};
+use crate::web_client::{Limits, WebClient};
+
+/// What is read of an answer. Receivers answer with a few words, or an id.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+const CLIENTS_MAX: usize = 256;
+/// A receiver may take its time to answer, its machine may not: what is sent must be acknowledged within this time.
+const MACHINE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The clients that were used last.
+pub struct ReceiverClients {
+    limits: Limits,
+    /// The most recently used one is last.
+    clients: Mutex<Vec<(HttpConfig, Arc<WebClient>)>>,
+}
+
+impl ReceiverClients {
+    pub fn new(destinations: Destinations) -> ReceiverClients {
+        let limits = Limits { destinations, connect_timeout: MACHINE_TIMEOUT, silence_timeout: MACHINE_TIMEOUT };
+        ReceiverClients { limits, clients: Mutex::default() }
+    }
+
+    /// Makes one request. Its address is in no error. Getting a token takes time, so `may_send` is asked after that; None if it says no.
+    pub async fn send(
+        &self,
+        http: &Http,
+        files: &SecretFiles,
+        request: &exchange::Request,
+        timeout: Duration,
+        may_send: impl Fn() -> bool,
+    ) -> Option<Answer> {
+        let exchange = async {
+            let client = self.client(http_config(http, files)?);
+            client.renew_token().await?;
+            if !may_send() {
+                return Ok(None);
+            }
+            read(client.send(for_client(request)?).await?).await.map(Some)
+        };
+        match tokio::time::timeout(timeout, exchange).await {
+            Ok(Ok(answer)) => answer.map(Answer::Http),
+            Ok(Err(cause)) => Some(Answer::NoAnswer(cause)),
+            Err(_) => Some(Answer::NoAnswer(format!("no answer within {timeout:?}"))),
+        }
+    }
+
+    fn client(&self, config: HttpConfig) -> Arc<WebClient> {
+        let mut clients = self.clients.lock();
+        let client = match clients.iter().rposition(|(known, _)| *known == config) {
+            Some(place) => clients.remove(place).1,
+            None => Arc::new(WebClient::with_limits(&config, self.limits)),
+        };
+        if clients.len() >= CLIENTS_MAX {
+            clients.remove(0);
+        }
+        clients.push((config, Arc::clone(&client)));
+        client
+    }
+}
+
+/// Services have their own headers for keys, so all count as secrets but those that are known to be none.
+fn for_client(request: &exchange::Request) -> Result<Request, String> {
+    let method = Method::from_bytes(request.method.as_bytes()).map_err(|error| error.to_string())?;
+    let mut headers = header_map(request.headers.iter().map(|(name, value)| (name, value)))?;
+    for name in [CONTENT_TYPE.as_str(), USER_AGENT.as_str(), IDEMPOTENCY_HEADER] {
+        if let Some(value) = headers.get_mut(name) {
+            value.set_sensitive(false);
+        }
+    }
+    Ok(Request::new(method, &request.url)?.with_headers(headers).with_body(request.body.clone()))
+}
+
+async fn read(mut response: Response) -> Result<HttpAnswer, String> {
+    let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.as_str().to_string(), value.to_str().ok()?.to_string()));
+    let (status, headers) = (response.status(), response.headers().iter().filter_map(text).collect());
+    // The body of a failure is quoted in its error.
+    let bytes_max = if is_redirected(&response) && !status.is_success() { 0 } else { ANSWER_BYTES_MAX };
+    Ok(HttpAnswer { status: status.as_u16(), headers, body: read_beginning(&mut response, bytes_max).await? })
+}
+
+#[cfg(test)]
+mod tests {
+    use alerting::manager::config::http::{Oauth2, ProxyUrl, Tls};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::exchange::Request;
+    use super::*;
+
+    /// Answers one request with this text, and gives what was asked.
+    async fn serve_once(answer: &'static str) -> (String, tokio::task::JoinHandle<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let served = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.expect("a connection");
+            let mut asked = vec![0; 4096];
+            let length = stream.read(&mut asked).await.expect("a request");
+            stream.write_all(answer.as_bytes()).await.expect("written");
+            String::from_utf8_lossy(&asked[..length]).into_owned()
+        });
+        (address, served)
+    }
+
+    async fn send(http: &Http, request: &Request) -> Answer {
+        let clients = ReceiverClients::new(Destinations::Notifications { allow_link_local: false });
+        clients.send(http, &SecretFiles::Refused, request, Duration::from_secs(60), || true).await.expect("allowed")
+    }
+
+    #[tokio::test]
+    async fn a_request_arrives_and_its_answer_comes_back() {
+        let (address, served) = serve_once("HTTP/1.1 429 Slow Down\r\nRetry-After: 7\r\nContent-Length: 2\r\n\r\nno").await;
+        let request = Request::json("POST", format!("http://{address}/secret"), &serde_json::json!({})).with_header("X-A", "b");
+        let Answer::Http(answer) = send(&Http::default(), &request).await else { panic!("an answer") };
+        assert_eq!((answer.status, answer.headers["retry-after"].as_str(), &answer.body[..]), (429, "7", &b"no"[..]));
+        let asked = served.await.expect("served");
+        assert!(asked.starts_with("POST /secret HTTP/1.1\r\n") && asked.contains("X-A: b\r\n"), "{asked}");
+    }
+
+    #[tokio::test]
+    async fn no_way_leads_to_guarded_addresses() {
+        let (address, _served) =
+            serve_once("HTTP/1.1 307 There\r\nLocation: http://169.254.169.254/secret\r\nContent-Length: 0\r\n\r\n").await;
+        for url in ["http://169.254.169.254/".to_string(), "http://2852039166/".to_string(), format!("http://{address}/")] {
+            let Answer::NoAnswer(cause) = send(&Http::default(), &Request::new("GET", url.clone())).await else { panic!("{url}") };
+            assert!(cause.contains("alertmanager.allow_link_local") && !cause.contains("secret"), "{url}: {cause}");
+        }
+    }
+
+    #[tokio::test]
+    async fn proxies_and_servers_of_tokens_are_guarded_too() {
+        let oauth2 = Oauth2 { token_url: "http://169.254.169.254/".to_owned(), ..Oauth2::default() };
+        let proxy_url = ProxyUrl("http://169.254.169.254".to_owned());
+        for http in [Http { oauth2: Some(oauth2), ..Http::default() }, Http { proxy_url, ..Http::default() }] {
+            let Answer::NoAnswer(cause) = send(&http, &Request::new("GET", "http://127.0.0.1:1/")).await else { panic!("no answer") };
+            assert!(cause.contains("alertmanager.allow_link_local"), "{cause}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_configuration_that_came_over_http_names_no_files() {
+        let oauth2 = Oauth2 { client_secret_file: "/etc/passwd".to_owned(), ..Oauth2::default() };
+        let tls = Tls { key_file: "/etc/passwd".to_owned(), ..Tls::default() };
+        for http in [Http { oauth2: Some(oauth2), ..Http::default() }, Http { tls_config: Some(tls), ..Http::default() }] {
+            let Answer::NoAnswer(cause) = send(&http, &Request::new("GET", "https://127.0.0.1:1/")).await else { panic!("no answer") };
+            assert!(cause.contains("cannot name files"), "{cause}");
+        }
+    }
+
+    #[tokio::test]
+    async fn errors_do_not_show_the_address() {
+        let Answer::NoAnswer(cause) = send(&Http::default(), &Request::new("GET", "http://127.0.0.1:1/secret")).await else {
+            panic!("nobody listens there")
+        };
+        assert!(cause.contains("refused") && !cause.contains("secret"), "{cause}");
+    }
+}

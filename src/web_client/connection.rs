@@ -1,0 +1,274 @@
+//! One connection: TCP or a Unix socket, then a proxy's tunnel, then TLS, then HTTP/1.1 or HTTP/2.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use http_body_util::Full;
+use hyper::Method;
+use hyper::client::conn::{http1, http2};
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use socket2::{SockRef, TcpKeepalive};
+use tls::ClientTls;
+use tokio::net::{TcpStream, UnixStream};
+
+use super::address::Origin;
+use super::answer::{Provenance, Response, described};
+use super::destinations::{Destinations, Failure, is_guarded};
+use super::first_bytes::FirstBytes;
+use super::proxy::Proxy;
+use super::request::{Request, header_value};
+use super::tunnel::{self, Stream};
+use crate::{auth, version};
+
+/// How long one address of a host may take before the next is tried beside it (RFC 8305).
+const HEAD_START: Duration = Duration::from_millis(300);
+/// Of one host.
+const ADDRESSES_MAX: usize = 16;
+/// Of one answer.
+const HEADERS_MAX: usize = 1000;
+
+/// Where a client may connect to, and how long it waits for a machine. How long an answer may take is up to the caller.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub destinations: Destinations,
+    /// For the look-up and the TCP connection.
+    pub connect_timeout: Duration,
+    /// A connection ends when the other machine acknowledges nothing for so long.
+    pub silence_timeout: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits { destinations: Destinations::Any, connect_timeout: Duration::from_secs(30), silence_timeout: Duration::from_secs(30) }
+    }
+}
+
+/// Everything that decides how a connection is made.
+pub struct Route<'a> {
+    pub server: &'a Origin,
+    pub unix_socket: Option<&'a str>,
+    pub proxy: Option<&'a Proxy>,
+    /// Needed where the server or the proxy is `https`.
+    pub tls: Option<&'a ClientTls>,
+    /// The name that the server's certificate must have.
+    pub server_name: &'a str,
+    pub allows_http2: bool,
+    /// For the server. The proxy was configured, also where a redirect has led to the server: for it those of `limits` hold.
+    pub destinations: Destinations,
+    pub limits: Limits,
+}
+
+/// An open connection. After it is dropped, answers that have begun can still be read; then it closes.
+pub struct Connection {
+    sender: Sender,
+    first_bytes: FirstBytes,
+    server: Option<IpAddr>,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<Full<Bytes>>),
+    Http2(http2::SendRequest<Full<Bytes>>),
+}
+
+/// A request without an answer.
+pub struct Broken {
+    pub progress: Progress,
+    pub cause: String,
+}
+
+/// How far a request had come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    NotSent,
+    Sent,
+    AnswerBegan,
+}
+
+impl Route<'_> {
+    /// The proxy that is given the requests themselves, not asked for a tunnel.
+    fn forwarding_proxy(&self) -> Option<&Proxy> {
+        self.proxy.filter(|proxy| !proxy.is_socks() && !self.server.is_tls())
+    }
+
+    /// A stream to the server or its forwarding proxy, and the server's address if that is known.
+    async fn reach(&self) -> Result<(Box<dyn Stream>, Option<IpAddr>), Failure> {
+        if let Some(path) = self.unix_socket {
+            return Ok((Box::new(UnixStream::connect(path).await.map_err(|error| format!("connect to {path}: {error}"))?), None));
+        }
+        let literal = self.server.literal();
+        literal.map_or(Ok(()), |address| self.destinations.check(address))?;
+        let Some(proxy) = self.proxy else {
+            let (stream, address) = dial(self.server, self.destinations, self.limits).await?;
+            return Ok((Box::new(stream), Some(address)));
+        };
+        match self.through(proxy).await {
+            Ok(stream) => Ok((stream, literal)),
+            Err(Failure::Failed(cause)) => Err(format!("the proxy: {cause}").into()),
+            Err(forbidden) => Err(forbidden),
+        }
+    }
+
+    async fn through(&self, proxy: &Proxy) -> Result<Box<dyn Stream>, Failure> {
+        let origin = &proxy.address.origin;
+        let mut stream: Box<dyn Stream> = Box::new(dial(origin, self.limits.destinations, self.limits).await?.0);
+        if origin.is_tls() {
+            stream = Box::new(self.tls()?.connect(stream, &origin.host, &[]).await?);
+        }
+        if self.forwarding_proxy().is_none() {
+            tunnel::open(&mut stream, proxy, self.server).await.map_err(|error| error.to_string())?;
+        }
+        Ok(stream)
+    }
+
+    fn tls(&self) -> Result<&ClientTls, String> {
+        self.tls.ok_or_else(|| "tls_config has not been read".to_owned())
+    }
+}
+
+impl Connection {
+    pub async fn open(route: &Route<'_>) -> Result<Connection, Failure> {
+        let (mut stream, server) = route.reach().await?;
+        let mut is_http2 = false;
+        if route.server.is_tls() {
+            let protocols: &[&str] = if route.allows_http2 { &["h2", "http/1.1"] } else { &[] };
+            let encrypted = route.tls()?.connect(stream, route.server_name, protocols).await?;
+            is_http2 = encrypted.protocol() == Some(b"h2");
+            stream = Box::new(encrypted);
+        }
+        let first_bytes = FirstBytes::default();
+        let sender = if is_http2 { speak_http2(stream).await } else { speak_http1(first_bytes.watch(stream)).await };
+        Ok(Connection { sender: sender.map_err(|error| described(&error))?, first_bytes, server })
+    }
+
+    /// Whether it can take a request now.
+    pub fn is_ready(&self) -> bool {
+        match &self.sender {
+            Sender::Http1(sender) => sender.is_ready(),
+            Sender::Http2(sender) => sender.is_ready(),
+        }
+    }
+
+    pub fn is_closed(&self) -> bool {
+        match &self.sender {
+            Sender::Http1(sender) => sender.is_closed(),
+            Sender::Http2(sender) => sender.is_closed(),
+        }
+    }
+
+    /// Answers with the head of the response.
+    pub async fn send(&mut self, route: &Route<'_>, request: &Request) -> Result<Response, Broken> {
+        let message = self.message(route, request).map_err(|cause| Broken { progress: Progress::NotSent, cause })?;
+        let secrets = message.headers().values().filter(|value| value.is_sensitive()).cloned().collect();
+        self.first_bytes.clear();
+        let sent = match &mut self.sender {
+            Sender::Http1(sender) => sender.try_send_request(message).await,
+            Sender::Http2(sender) => sender.try_send_request(message).await,
+        };
+        let mut response = sent.map_err(|mut error| match error.take_message() {
+            Some(_) => Broken { progress: Progress::NotSent, cause: described(&error.into_error()) },
+            None => self.broken(&error.into_error()),
+        })?;
+        response.extensions_mut().insert(Provenance { server: self.server, is_redirected: false, secrets });
+        Ok(response)
+    }
+
+    fn message(&self, route: &Route<'_>, request: &Request) -> Result<hyper::Request<Full<Bytes>>, String> {
+        let Request { method, address, body, .. } = request;
+        let (is_http2, authority) = (matches!(self.sender, Sender::Http2(_)), address.origin.authority());
+        let mut headers = HeaderMap::with_capacity(request.headers.len() + 4);
+        if !is_http2 {
+            headers.insert(header::HOST, HeaderValue::from_str(&authority).map_err(|_| "the host fits no header")?);
+        }
+        headers.insert(header::USER_AGENT, HeaderValue::from_str(&format!("Tern/{}", version::TERN)).map_err(|error| error.to_string())?);
+        if let Some((name, password)) = &address.user {
+            headers.insert(header::AUTHORIZATION, header_value(&auth::basic(name, password))?);
+        }
+        if body.is_empty() && [Method::POST, Method::PUT].contains(method) {
+            headers.insert(header::CONTENT_LENGTH, HeaderValue::from(0));
+        }
+        let proxy = route.forwarding_proxy();
+        headers.extend(proxy.and_then(|proxy| Some((header::PROXY_AUTHORIZATION, proxy.authorization.clone()?))));
+        // Replaces those above that have the same name.
+        headers.extend(request.headers.clone());
+        let front = if is_http2 || proxy.is_some() { format!("{}://{authority}", address.origin.scheme) } else { String::new() };
+        let message = hyper::Request::builder().method(method).uri(front + &address.path).body(Full::new(body.clone()));
+        let mut message = message.map_err(|error| format!("the address is not valid: {error}"))?;
+        *message.headers_mut() = headers;
+        Ok(message)
+    }
+
+    fn broken(&self, error: &hyper::Error) -> Broken {
+        let first = self.first_bytes.get();
+        let cause = if first.is_empty() && error.is_incomplete_message() {
+            "the server closed the connection without an answer".to_owned()
+        } else if matches!(first[..], [0x15 | 0x16, 3, ..]) {
+            "the server speaks TLS; try https".to_owned()
+        } else if error.is_parse() && !first.is_empty() && !self.server.is_some_and(is_guarded) {
+            format!("the answer is not valid HTTP ({error}); it begins with {:?}", String::from_utf8_lossy(&first))
+        } else {
+            described(error)
+        };
+        Broken { progress: if first.is_empty() { Progress::Sent } else { Progress::AnswerBegan }, cause }
+    }
+}
+
+/// Headers are written with capitals and read leniently, for devices whose HTTP was tried with few clients.
+async fn speak_http1(stream: impl Stream + 'static) -> hyper::Result<Sender> {
+    let mut builder = http1::Builder::new();
+    builder.title_case_headers(true).max_headers(HEADERS_MAX).ignore_invalid_headers_in_responses(true);
+    builder.allow_obsolete_multiline_headers_in_responses(true).allow_spaces_after_header_name_in_responses(true);
+    let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+    // Ends with the sender and the last answer.
+    tokio::spawn(connection);
+    Ok(Sender::Http1(sender))
+}
+
+async fn speak_http2(stream: impl Stream + 'static) -> hyper::Result<Sender> {
+    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    Ok(Sender::Http2(sender))
+}
+
+/// Connects to an allowed address of a server, and tells which.
+async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Result<(TcpStream, IpAddr), Failure> {
+    let host = server.zone.as_ref().map_or_else(|| server.host.clone(), |zone| format!("{}%{zone}", server.host));
+    let dialing = async {
+        let addresses = destinations.resolve(&host, server.port()).await?;
+        let connected = first_to_answer(addresses).await.and_then(|stream| {
+            let probes = TcpKeepalive::new().with_time(limits.silence_timeout / 2).with_interval(limits.silence_timeout / 2);
+            let socket = SockRef::from(&stream);
+            socket.set_tcp_keepalive(&probes)?;
+            socket.set_tcp_user_timeout(Some(limits.silence_timeout))?;
+            stream.set_nodelay(true)?;
+            let address = stream.peer_addr()?.ip();
+            Ok((stream, address))
+        });
+        connected.map_err(|error| Failure::Failed(format!("connect: {error}")))
+    };
+    let timeout = limits.connect_timeout;
+    tokio::time::timeout(timeout, dialing).await.map_err(|_| format!("connect: no answer within {timeout:?}"))?
+}
+
+/// Tries IPv6 and IPv4 in turns: a network that drops one of them then costs a moment, not the request.
+async fn first_to_answer(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let preferred = addresses.first().map(SocketAddr::is_ipv6);
+    let (first, second): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|address| Some(address.is_ipv6()) == preferred);
+    let in_turns: Vec<SocketAddr> = (0..ADDRESSES_MAX).flat_map(|place| [first.get(place), second.get(place)]).flatten().copied().collect();
+    let mut waiting = in_turns.into_iter().take(ADDRESSES_MAX);
+    let mut attempts = FuturesUnordered::new();
+    let mut failure = None;
+    loop {
+        attempts.extend(waiting.next().map(TcpStream::connect));
+        match tokio::time::timeout(HEAD_START, attempts.next()).await {
+            Ok(Some(Ok(stream))) => return Ok(stream),
+            Ok(Some(Err(error))) => failure = failure.or(Some(error)),
+            Ok(None) => return Err(failure.unwrap_or_else(|| io::Error::other("the name has no address"))),
+            Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Follows redirects (RFC 9110, 15.4), as far as the configuration and [`Destinations`] allow.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use hyper::Method;
+use hyper::header::{self, HeaderName, HeaderValue};
+
+use super::address::{Address, Origin};
+use super::answer::{Provenance, Response};
+use super::destinations::{Destinations, Failure, is_guarded, is_this_machine};
+use super::request::Request;
+use super::transport::Transport;
+
+const REDIRECTS_MAX: usize = 10;
+
+/// Sends a request, and answers with the head of the last response.
+pub async fn follow(transport: &Transport, mut request: Request) -> Result<Response, String> {
+    let own = transport.limits.destinations;
+    let mut response = transport.send(&request, own).await.map_err(|failure| failure.to_string())?;
+    if !transport.follows_redirects || location(&response).is_none() {
+        return Ok(response);
+    }
+    let configured = request.address.origin.clone();
+    let server = response.extensions().get::<Provenance>().and_then(|provenance| provenance.server);
+    let mut redirects = 0;
+    while let Some(location) = location(&response) {
+        redirects += 1;
+        if redirects > REDIRECTS_MAX {
+            return Err(format!("more than {REDIRECTS_MAX} redirects"));
+        }
+        let next = request.address.join(&location).map_err(|problem| format!("the address of a redirect is not valid: {problem}"))?;
+        let destinations = if own == Destinations::Any { destinations(&configured, server, &next.origin) } else { own };
+        redirect(&mut request, response.status().as_u16(), next);
+        response = transport.send(&request, destinations).await.map_err(without_quotes)?;
+        response.extensions_mut().get_or_insert_default::<Provenance>().is_redirected = true;
+    }
+    Ok(response)
+}
+
+/// None for a response that is no redirect.
+fn location(response: &Response) -> Option<String> {
+    let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+    let location = response.headers().get(header::LOCATION).filter(|_| is_redirect)?;
+    Some(String::from_utf8_lossy(location.as_bytes()).into_owned())
+}
+
+/// Where `next` may be. `server` is the address that answered the first request. The configured host is allowed wherever it is; but a
+/// name that led to an ordinary address may not lead to a guarded one the second time.
+fn destinations(configured: &Origin, server: Option<IpAddr>, next: &Origin) -> Destinations {
+    let is_configured_host = (&next.host, &next.zone) == (&configured.host, &configured.zone);
+    if is_configured_host && (next.literal().is_some() || server.is_some_and(is_guarded)) {
+        return Destinations::Any;
+    }
+    if server.is_some_and(is_this_machine) { Destinations::RedirectFromThisMachine } else { Destinations::RedirectFromElsewhere }
+}
+
+/// Makes a request the one that follows a redirect. Credentials stay with the server that they were meant for.
+fn redirect(request: &mut Request, status: u16, next: Address) {
+    let (from, to) = (&request.address.origin, &next.origin);
+    let is_other_host = from.host != to.host;
+    let is_upgrade = (from.port(), to.port()) == (80, 443) && to.is_tls();
+    let is_other_server = is_other_host || (from.port() != to.port() && !is_upgrade) || (from.is_tls() && !to.is_tls());
+    let loses_body = status == 303 || (status < 303 && request.method == Method::POST);
+    let stays_behind = |name: &HeaderName, value: &HeaderValue| {
+        (is_other_host && value.is_sensitive())
+            || (is_other_server && [header::AUTHORIZATION, header::COOKIE, header::HOST].contains(name))
+            || (loses_body && [header::CONTENT_TYPE, header::CONTENT_ENCODING, header::CONTENT_LENGTH].contains(name))
+    };
+    let kept = request.headers.iter().filter(|(name, value)| !stays_behind(name, value));
+    request.headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+    if loses_body {
+        (request.method, request.body) = (Method::GET, Bytes::new());
+    }
+    let user = next.user.or(request.address.user.take().filter(|_| !is_other_server));
+    request.address = Address { user, ..next };
+}
+
+/// Causes are left out: they may quote what answered, its certificate for example.
+fn without_quotes(failure: Failure) -> String {
+    match failure {
+        Failure::Forbidden(rule) => rule.to_owned(),
+        Failure::Failed(_) => "the address that a redirect led to did not answer; configure that address itself to see why".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::web_client::request::header_value;
+
+    fn address(url: &str) -> Address {
+        Address::parse(url).expect(url)
+    }
+
+    /// Whether a redirect may lead to `next`, if that is at `found`.
+    fn is_allowed(configured: &str, server: &str, next: &str, found: &str) -> bool {
+        let destinations = destinations(&address(configured).origin, server.parse().ok(), &address(next).origin);
+        destinations.check(found.parse().expect("an address")).is_ok()
+    }
+
+    #[test]
+    fn a_remote_target_leads_neither_to_metadata_nor_to_this_machine() {
+        for server in ["10.0.0.1", "behind a proxy"] {
+            for next in
+                ["http://169.254.169.254/", "http://2852039166/", "http://0x7f.1:9201/", "http://[::1]/", "http://0/", "http://localhost/"]
+            {
+                let literal = address(next).origin.literal().expect(next);
+                assert!(!is_allowed("http://app/", server, next, &literal.to_string()), "{next}");
+            }
+            for next in ["http://other/", "http://app:9201/"] {
+                assert!(is_allowed("http://app/", server, next, "10.0.0.2") && !is_allowed("http://app/", server, next, "127.0.0.1"));
+            }
+        }
+    }
+
+    #[test]
+    fn a_target_at_a_link_local_address_may_lead_to_itself() {
+        for configured in ["http://169.254.20.10/metrics", "http://dns-cache/metrics"] {
+            assert!(is_allowed(configured, "169.254.20.10", configured, "169.254.20.10"));
+            assert!(!is_allowed(configured, "169.254.20.10", "http://169.254.169.254/", "169.254.169.254"));
+        }
+    }
+
+    #[test]
+    fn secrets_do_not_follow_to_another_server() {
+        let mut request = Request::new(Method::POST, "http://name:password@a/").expect("valid");
+        for name in ["x-consul-token", "authorization"] {
+            request.headers.insert(name, header_value("secret").expect("a value"));
+        }
+        for (status, next, expected) in [
+            (307, "https://a/", (Method::POST, 2, true)),
+            (307, "https://a:1/", (Method::POST, 1, false)),
+            (302, "https://b/", (Method::GET, 0, false)),
+        ] {
+            redirect(&mut request, status, address(next));
+            assert_eq!((request.method.clone(), request.headers.len(), request.address.user.is_some()), expected, "{next}");
+        }
+    }
+}

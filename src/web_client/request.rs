@@ -1,0 +1,52 @@
+//! A request with its whole body, so that it can be sent again.
+
+use bytes::Bytes;
+use hyper::Method;
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+
+use super::address::Address;
+
+/// Cheap to clone. Never printed.
+#[derive(Clone)]
+pub struct Request {
+    pub method: Method,
+    pub(super) address: Address,
+    /// A path to connect to instead of the address' host.
+    pub unix_socket: Option<String>,
+    /// Those that are marked as sensitive follow no redirect to another host, and are not quoted from an answer.
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+impl Request {
+    /// Without headers and body. Errs if `url` is no address of `http` or `https`.
+    pub fn new(method: Method, url: &str) -> Result<Request, String> {
+        let address = Address::parse_http(url).map_err(|problem| format!("the address is not valid: {problem}"))?;
+        Ok(Request { method, address, unix_socket: None, headers: HeaderMap::new(), body: Bytes::new() })
+    }
+
+    pub fn with_headers(self, headers: HeaderMap) -> Request {
+        Request { headers, ..self }
+    }
+
+    pub fn with_body(self, body: impl Into<Bytes>) -> Request {
+        Request { body: body.into(), ..self }
+    }
+}
+
+/// A value that is marked as sensitive.
+pub fn header_value(value: &str) -> Result<HeaderValue, String> {
+    let mut value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| "the value of a header has characters that fit none")?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+/// Headers whose values are all marked as sensitive.
+pub fn header_map<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> Result<HeaderMap, String> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in pairs {
+        let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| format!("{name:?} is no name of a header"))?;
+        headers.append(name, header_value(value)?);
+    }
+    Ok(headers)
+}

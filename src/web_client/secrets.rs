@@ -1,0 +1,31 @@
+//! Secrets in files. They are read for every request, so that a new one holds at once.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use scraping::prometheus_config::{FilePath, Setting};
+
+/// No secret and no bundle of certificates is larger.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// What the file holds if one is named, else the text.
+pub async fn text_or_file(text: &str, file: &FilePath) -> Result<String, String> {
+    if file.is_zero() {
+        return Ok(text.to_owned());
+    }
+    let path = file.0.clone();
+    let content = tokio::task::spawn_blocking(move || read_file(&path)).await.map_err(|error| error.to_string())??;
+    // Blanks and line breaks around it do not count.
+    Ok(String::from_utf8_lossy(&content).trim().to_owned())
+}
+
+/// Blocks. Errors name the file.
+pub fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+    let mut content = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content));
+    match read.map_err(|error| format!("read {}: {error}", path.display()))? as u64 {
+        ..=FILE_BYTES_MAX => Ok(content),
+        _ => Err(format!("{} has more than {FILE_BYTES_MAX} bytes", path.display())),
+    }
+}

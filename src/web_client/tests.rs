@@ -1,0 +1,238 @@
+//! The client against servers that send exactly the given bytes. Prometheus 3.5 takes and refuses the same.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::header::HeaderMap;
+use parking_lot::Mutex;
+use scraping::prometheus_config::setting::Context;
+use scraping::prometheus_config::{HttpConfig, Setting};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::WebClient;
+use super::answer::read_whole;
+use super::tunnel::Stream;
+
+const PAGE: &str = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\npage";
+
+fn client(config: &str) -> WebClient {
+    WebClient::new(&HttpConfig::read(&yaml::parse(config).expect("YAML"), &Context::default()).expect("an http_config"))
+}
+
+async fn get(client: &WebClient, url: &str) -> Result<String, String> {
+    let body = read_whole(client.get(url, None, HeaderMap::new()).await?, 1000).await?;
+    Ok(String::from_utf8_lossy(&body).into_owned())
+}
+
+/// Gives every connection to `handle`; answers with the address.
+async fn serve<F: Future<Output = Option<()>> + Send + 'static>(handle: impl Fn(TcpStream) -> F + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(handle(stream));
+        }
+    });
+    address
+}
+
+/// Head and body of the next request.
+async fn request(stream: &mut impl Stream) -> Option<String> {
+    let (mut stream, mut text) = (BufReader::new(stream), String::new());
+    while !text.ends_with("\r\n\r\n") {
+        stream.read_line(&mut text).await.ok().filter(|length| *length > 0)?;
+    }
+    let length = text.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok()).unwrap_or(0);
+    stream.take(length).read_to_string(&mut text).await.ok()?;
+    Some(text)
+}
+
+/// Reads a request, and answers it.
+async fn answer(stream: &mut impl Stream, text: &str) -> Option<()> {
+    request(stream).await?;
+    stream.write_all(text.as_bytes()).await.ok()?;
+    stream.flush().await.ok()
+}
+
+/// Answers a request with itself.
+async fn echo(stream: &mut impl Stream) -> Option<()> {
+    let asked = request(stream).await?;
+    stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{asked}").as_bytes()).await.ok()
+}
+
+async fn answered_with(text: &str) -> Result<String, String> {
+    let text: Arc<str> = text.into();
+    let address = serve(move |mut stream| {
+        let text = Arc::clone(&text);
+        async move { answer(&mut stream, &text).await }
+    });
+    get(&client("{}"), &format!("http://{}/", address.await)).await
+}
+
+#[tokio::test]
+async fn heads_are_read_as_devices_write_them() {
+    let many = format!("HTTP/1.1 200 OK\r\n{}\r\n", "A: b\r\n".repeat(300));
+    for head in [
+        "HTTP/1.0 200 OK\n\n",
+        "HTTP/2.0 200 OK\r\n\r\n",
+        "HTTP/1.1 200\r\n\r\n",
+        "HTTP/1.1   200 OK\r\n\r\n",
+        "HTTP/1.1 200 OK\r\nA: b,\r\n c\r\n\r\n",
+        "HTTP/1.1 200 OK\r\nServer : x\r\nMy Header: y\r\n\r\n",
+        &many,
+    ] {
+        assert_eq!(answered_with(&format!("{head}page")).await.as_deref(), Ok("page"), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn what_is_no_whole_answer_fails_and_is_quoted() {
+    for (text, words) in [
+        ("a_metric 1\n", "it begins with \"a_metric 1\\n\""),
+        ("\x15\x03\x01\x00\x02\x02", "speaks TLS"),
+        ("", "without an answer"),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\npage", "end of file"),
+    ] {
+        let error = answered_with(text).await.expect_err(text);
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_may_answer_before_it_is_asked() {
+    let (ours, mut theirs) = tokio::io::duplex(1000);
+    theirs.write_all(PAGE.as_bytes()).await.expect("written");
+    let stream = hyper_util::rt::TokioIo::new(super::first_bytes::FirstBytes::default().watch(ours));
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.expect("a connection");
+    tokio::spawn(connection);
+    tokio::task::yield_now().await;
+    assert!(sender.send_request(hyper::Request::new(String::new())).await.is_ok());
+}
+
+#[tokio::test]
+async fn only_a_get_is_repeated_when_its_kept_connection_ends_without_an_answer() {
+    for (farewell, is_repeated) in [("", true), ("HTTP/1.1 408 Timeout\r\n\r\n", true), ("HTTP/1.1 2", false)] {
+        let address = serve(move |mut stream| async move {
+            answer(&mut stream, PAGE).await?;
+            answer(&mut stream, farewell).await
+        });
+        let (client, url) = (client("{}"), format!("http://{}/", address.await));
+        assert!(get(&client, &url).await.is_ok());
+        assert_eq!(get(&client, &url).await.is_ok(), is_repeated, "{farewell}");
+        let posted = client.post(&url, HeaderMap::new(), b"once".to_vec()).await;
+        assert_eq!(posted.is_ok_and(|response| response.status() == 200), !is_repeated, "only a new connection is answered");
+    }
+}
+
+#[tokio::test]
+async fn an_error_does_not_quote_credentials() {
+    let address = serve(|mut stream| async move { answer(&mut stream, "HTTP/1.0 401 No\r\n\r\nthe token\n hunter2 is unknown").await });
+    let url = format!("http://{}/", address.await);
+    let error = client("bearer_token: hunter2").get_list(&url, None, HeaderMap::new(), 10).await.expect_err("refused");
+    assert_eq!(error, "the server answered with status 401: the token <secret> is unknown");
+}
+
+#[tokio::test]
+async fn a_socks_proxy_is_given_password_and_name() {
+    let proxy = serve(|mut stream| async move {
+        let conversation: [(&[u8], &[u8]); 3] = [
+            (b"\x05\x02\0\x02", b"\x05\x02"),
+            (b"\x01\x01u\x02p@", b"\x01\0"),
+            (b"\x05\x01\0\x03\x05web.1\0\x50", b"\x05\0\0\x03\x01x\0\0"),
+        ];
+        for (expected, reply) in conversation {
+            let mut found = vec![0; expected.len()];
+            stream.read_exact(&mut found).await.ok().filter(|_| found == expected)?;
+            stream.write_all(reply).await.ok()?;
+        }
+        echo(&mut stream).await
+    });
+    let asked = get(&client(&format!("proxy_url: socks5://u:p%40@{}", proxy.await)), "http://web.1/a").await.expect("an answer");
+    assert!(asked.starts_with("GET /a HTTP/1.1\r\nHost: web.1\r\n") && !asked.contains("Authorization"), "{asked}");
+}
+
+#[tokio::test]
+async fn an_http_proxy_is_given_the_whole_address() {
+    let proxy = serve(|mut stream| async move { echo(&mut stream).await }).await;
+    let asked = get(&client(&format!("proxy_url: http://u:p@{proxy}")), "http://a:b@web:1/a").await.expect("an answer");
+    for line in ["GET http://web:1/a HTTP/1.1", "Proxy-Authorization: Basic dTpw", "Authorization: Basic YTpi"] {
+        assert!(asked.lines().any(|found| found == line), "{asked}");
+    }
+}
+
+#[tokio::test]
+async fn tls_goes_through_a_tunnel_and_may_end_without_close_notify() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let now = Duration::from_millis(crate::clock::now_ms().unsigned_abs());
+    let issued = tls::Authority::create("test", now).and_then(|(authority, _)| authority.issue("web", vec!["web".to_owned()]));
+    let (issued, certificate, key) = (issued.expect("issued"), folder.path().join("certificate"), folder.path().join("key"));
+    std::fs::write(&certificate, issued.certificate).and(std::fs::write(&key, issued.key)).expect("written");
+    let server = Arc::new(tls::WebTls::open(certificate.clone(), key, None).expect("usable"));
+    let proxy = serve(move |mut stream| {
+        let server = Arc::clone(&server);
+        async move {
+            request(&mut stream).await.filter(|asked| asked.starts_with("CONNECT ") && asked.contains("x-key: k\r\n"))?;
+            stream.write_all(b"HTTP/1.0 200 Connection established\r\n\r\n").await.ok()?;
+            answer(&mut server.accept(stream).await.ok()?, "HTTP/1.0 200 OK\r\n\r\npage").await
+        }
+    });
+    let config = format!("proxy_url: http://{}\nproxy_connect_header: {{X-Key: [k]}}\nenable_http2: false\n", proxy.await);
+    let with = |tls: &str| client(&format!("{config}tls_config: {{ca_file: {}, {tls}}}", certificate.display()));
+    assert_eq!(get(&with(""), "https://web/").await.as_deref(), Ok("page"));
+    assert_eq!(get(&with("server_name: web"), "https://10.0.0.1/").await.as_deref(), Ok("page"));
+    assert!(get(&with(""), "https://other/").await.expect_err("another name").contains("not valid for other"));
+}
+
+/// A client whose server of tokens wants the secret in the form, and the requests that this server gets. `/` echoes, `/no` refuses.
+async fn with_tokens(expires_in: &'static str) -> (WebClient, String, Arc<Mutex<Vec<String>>>) {
+    let all = Arc::new(Mutex::new(Vec::new()));
+    let noted = Arc::clone(&all);
+    let address = serve(move |mut stream| {
+        let noted = Arc::clone(&noted);
+        async move {
+            let asked = request(&mut stream).await?;
+            let (status, body) = if asked.starts_with("GET / ") {
+                (200, asked.lines().find_map(|line| line.strip_prefix("Authorization: "))?.to_owned())
+            } else if asked.ends_with("client_id=c&client_secret=s%26&grant_type=client_credentials") {
+                (200, format!(r#"{{"access_token": "t{}", "token_type": "bearer", "expires_in": {expires_in}}}"#, noted.lock().len()))
+            } else {
+                (401, String::new())
+            };
+            noted.lock().extend(asked.starts_with("POST").then_some(asked));
+            stream.write_all(format!("HTTP/1.0 {status} x\r\n\r\n{body}").as_bytes()).await.ok()
+        }
+    });
+    let url = format!("http://{}/", address.await);
+    (client(&format!("oauth2: {{client_id: c, client_secret: 's&', token_url: '{url}token'}}")), url, all)
+}
+
+async fn let_pass(seconds: u64) {
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(seconds)).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn one_token_serves_until_shortly_before_its_end() {
+    for expires_in in ["3600", "\"3600\""] {
+        let (client, url, asked) = with_tokens(expires_in).await;
+        let answers = futures::future::join_all((0..5).map(|_| get(&client, &url))).await;
+        assert!(answers.iter().all(|answer| answer.as_deref() == Ok("Bearer t1")), "{answers:?}");
+        let_pass(3000).await;
+        assert_eq!(get(&client, &url).await.as_deref(), Ok("Bearer t1"));
+        let_pass(595).await;
+        assert_eq!(get(&client, &url).await.as_deref(), Ok("Bearer t2"));
+        assert_eq!(asked.lock().len(), 3, "the header is tried once");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_token_is_replaced_unless_it_is_new() {
+    let (client, url, _) = with_tokens("1e30").await;
+    for (seconds, expected) in [(0, "Bearer t1"), (60, "Bearer t2")] {
+        let_pass(seconds).await;
+        assert!(get(&client, &format!("{url}no")).await.is_ok());
+        assert_eq!(get(&client, &url).await.as_deref(), Ok(expected));
+    }
+}

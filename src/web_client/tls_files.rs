@@ -1,0 +1,91 @@
+//! A `tls_config` with what its files hold now. Nothing is read before a connection needs TLS.
+
+use std::os::unix::fs::MetadataExt;
+use std::time::{Duration, Instant};
+
+use scraping::prometheus_config::http_config::{TlsConfig, TlsVersion};
+use scraping::prometheus_config::{FilePath, Setting};
+use tls::{ClientSettings, ClientTls};
+use tokio::sync::Mutex;
+
+use super::secrets::read_file;
+
+/// How often the files are looked at.
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Reads the files again when they have changed.
+pub struct TlsFiles {
+    config: TlsConfig,
+    current: Mutex<Option<Current>>,
+}
+
+/// One state of the files.
+#[derive(Clone)]
+pub struct Tls {
+    pub client: ClientTls,
+    /// Grows with every change. Connections of an earlier generation are not used again.
+    pub generation: u64,
+}
+
+struct Current {
+    tls: Tls,
+    stamps: Vec<Option<Stamp>>,
+    looked: Instant,
+}
+
+/// Tells one state of a file from the next; swapped links have another inode.
+type Stamp = (i64, i64, u64, u64);
+
+impl TlsFiles {
+    pub fn new(config: &TlsConfig) -> TlsFiles {
+        TlsFiles { config: config.clone(), current: Mutex::default() }
+    }
+
+    /// The name that the certificate of `host` must have.
+    pub fn server_name<'a>(&'a self, host: &'a str) -> &'a str {
+        if self.config.server_name.is_empty() { host } else { &self.config.server_name }
+    }
+
+    /// Errs while a file is missing or not usable.
+    pub async fn current(&self) -> Result<Tls, String> {
+        let mut current = self.current.lock().await;
+        if let Some(known) = current.as_mut() {
+            if known.looked.elapsed() >= LOOK_INTERVAL && known.stamps == stamps(&self.config) {
+                known.looked = Instant::now();
+            }
+            if known.looked.elapsed() < LOOK_INTERVAL {
+                return Ok(known.tls.clone());
+            }
+        }
+        let config = self.config.clone();
+        let reading = tokio::task::spawn_blocking(move || (stamps(&config), read(&config)));
+        let (stamps, client) = reading.await.map_err(|error| error.to_string())?;
+        let client = client.map_err(|problem| format!("tls_config: {problem}"))?;
+        let tls = Tls { client, generation: current.as_ref().map_or(0, |before| before.tls.generation + 1) };
+        *current = Some(Current { tls: tls.clone(), stamps, looked: Instant::now() });
+        Ok(tls)
+    }
+}
+
+fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
+    let files = [&config.ca_file, &config.cert_file, &config.key_file].into_iter().filter(|file| !file.is_zero());
+    files.map(|file| std::fs::metadata(&file.0).ok().map(|found| (found.mtime(), found.mtime_nsec(), found.ino(), found.size()))).collect()
+}
+
+fn read(config: &TlsConfig) -> Result<ClientTls, String> {
+    ClientTls::new(&ClientSettings {
+        authorities: text_or_file(&config.ca, &config.ca_file)?,
+        own: text_or_file(&config.cert, &config.cert_file)?.zip(text_or_file(&config.key.0, &config.key_file)?),
+        allows_tls12: config.min_version != Some(TlsVersion::Tls13)
+            && !matches!(config.max_version, Some(TlsVersion::Tls10 | TlsVersion::Tls11)),
+        allows_tls13: matches!(config.max_version, None | Some(TlsVersion::Tls13)),
+        insecure_skip_verify: config.insecure_skip_verify,
+    })
+}
+
+fn text_or_file(text: &str, file: &FilePath) -> Result<Option<Vec<u8>>, String> {
+    if file.is_zero() {
+        return Ok((!text.is_empty()).then(|| text.as_bytes().to_vec()));
+    }
+    read_file(&file.0).map(Some)
+}

@@ -1,0 +1,82 @@
+//! Brings one request to its server, on a kept connection or a new one.
+//!
+//! A server may close an idle connection just as a request is on its way; with an idle limit equal to the scrape interval that is common.
+//! So a GET whose kept connection ends before the first byte of an answer is sent once more, on a new one (RFC 9110, 9.2.2). Other
+//! requests are repeated only if they never left: their callers know whether they may arrive twice.
+
+use hyper::{Method, StatusCode};
+use scraping::prometheus_config::HttpConfig;
+
+use super::answer::Response;
+use super::connection::{Broken, Connection, Limits, Progress, Route};
+use super::destinations::{Destinations, Failure};
+use super::pool::{Key, Pool};
+use super::proxy::Proxies;
+use super::request::Request;
+use super::tls_files::TlsFiles;
+
+/// The connections of one `http_config`.
+pub struct Transport {
+    pub limits: Limits,
+    pub follows_redirects: bool,
+    allows_http2: bool,
+    proxies: Proxies,
+    tls: TlsFiles,
+    pool: Pool,
+}
+
+impl Transport {
+    pub fn new(config: &HttpConfig, limits: Limits) -> Transport {
+        Transport {
+            limits,
+            follows_redirects: config.follow_redirects,
+            allows_http2: config.enable_http2,
+            proxies: Proxies::new(&config.proxy, |name| std::env::var(name).ok()),
+            tls: TlsFiles::new(&config.tls_config),
+            pool: Pool::default(),
+        }
+    }
+
+    /// Answers with the head of the response, whatever its status.
+    pub async fn send(&self, request: &Request, destinations: Destinations) -> Result<Response, Failure> {
+        let (server, unix_socket) = (&request.address.origin, request.unix_socket.as_deref());
+        let proxy = if unix_socket.is_some() { None } else { self.proxies.to(server)? };
+        let needs_tls = server.is_tls() || proxy.is_some_and(|proxy| proxy.address.origin.is_tls());
+        let tls = if needs_tls { Some(self.tls.current().await?) } else { None };
+        let route = Route {
+            server,
+            unix_socket,
+            proxy,
+            tls: tls.as_ref().map(|tls| &tls.client),
+            server_name: self.tls.server_name(&server.host),
+            allows_http2: self.allows_http2,
+            destinations,
+            limits: self.limits,
+        };
+        let tls_generation = tls.as_ref().map(|tls| tls.generation);
+        let key = Key { server: server.clone(), unix_socket: request.unix_socket.clone(), destinations, tls_generation };
+        let mut kept = self.pool.take(&key);
+        loop {
+            let is_kept = kept.is_some();
+            let mut connection = match kept.take() {
+                Some(connection) => connection,
+                // Boxed, or each of thousands of scrape loops would have room for a TLS handshake.
+                None => Box::pin(Connection::open(&route)).await?,
+            };
+            let sent = connection.send(&route, request).await;
+            if !(is_kept && may_be_repeated(&request.method, &sent)) {
+                let response = sent.map_err(|broken| broken.cause)?;
+                self.pool.put(key, connection);
+                return Ok(response);
+            }
+        }
+    }
+}
+
+/// Some servers say 408 when they close an idle connection.
+fn may_be_repeated(method: &Method, sent: &Result<Response, Broken>) -> bool {
+    match sent {
+        Ok(response) => method == Method::GET && response.status() == StatusCode::REQUEST_TIMEOUT,
+        Err(Broken { progress, .. }) => *progress == Progress::NotSent || (method == Method::GET && *progress == Progress::Sent),
+    }
+}
