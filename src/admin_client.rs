@@ -190,5 +190,5 @@ async fn open(address: &str, client: &WebClient, ask: &Ask) -> anyhow::Result<Re
     let url = format!("{scheme}{}{}", address.trim_end_matches('/'), ask.path);
     let request = Request::new(ask.method.clone(), &url).map_err(anyhow::Error::msg).with_context(|| address.to_owned())?;
     let answer = client.send(request.with_body(ask.body.clone())).await;
-    answer.map_err(anyhow::Error::msg).with_context(|| format!("reach {address}; is the node up?"))
+    answer.map_err(anyhow::Error::msg).with_context(|| format!("reach {address}"))
 }

@@ -86,3 +86,58 @@ async fn offered(connection: &mut AsyncSmtpConnection, login: &Login, hello: &st
 fn described(deed: &str, error: &lettre::transport::smtp::Error) -> String {
     format!("{deed}: {error}")
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Takes one mail, after STARTTLS only.
+    async fn serve(listener: TcpListener, server: tls::WebTls) -> std::io::Result<()> {
+        let mut plain = BufReader::new(listener.accept().await?.0);
+        for reply in ["220 hello\r\n", "250-mail\r\n250 STARTTLS\r\n"] {
+            plain.write_all(reply.as_bytes()).await?;
+            plain.read_line(&mut String::new()).await?;
+        }
+        plain.write_all(b"220 go ahead\r\n").await?;
+        let mut lines = BufReader::new(server.accept(plain.into_inner()).await?).lines();
+        while let Some(line) = lines.next_line().await? {
+            let reply = match line.as_str() {
+                "the message" => continue,
+                "DATA" => "354 go ahead\r\n",
+                _ => "250 ok\r\n",
+            };
+            lines.get_mut().write_all(reply.as_bytes()).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn starttls_trusts_a_certificate_that_is_given_as_its_own_authority() {
+        let now = Duration::from_millis(crate::clock::now_ms().unsigned_abs());
+        let (authority, _) = tls::Authority::create("test", now).expect("an authority");
+        let [own, other] = [(); 2].map(|()| authority.issue("mail", vec!["127.0.0.1".to_owned()]).expect("issued"));
+        let folder = tempfile::tempdir().expect("a folder");
+        let (certificate, key) = (folder.path().join("certificate"), folder.path().join("key"));
+        std::fs::write(&certificate, &own.certificate).and(std::fs::write(&key, own.key)).expect("written");
+        for (ca, is_taken) in [(own.certificate, true), (other.certificate, false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let mail = Mail {
+                host: "127.0.0.1".to_owned(),
+                port: listener.local_addr().expect("an address").port().to_string(),
+                hello: "tern".to_owned(),
+                encryption: Encryption::Required,
+                login: None,
+                from: "a@b.test".to_owned(),
+                to: vec!["c@d.test".to_owned()],
+                message: b"the message".to_vec(),
+            };
+            tokio::spawn(serve(listener, tls::WebTls::open(certificate.clone(), key.clone(), None).expect("usable")));
+            let answer =
+                send(&mail, &Tls { ca, ..Tls::default() }, &SecretFiles::Refused, Destinations::Any, Duration::from_secs(60)).await;
+            assert_eq!(answer == Answer::MailTaken, is_taken, "{answer:?}");
+        }
+    }
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use alerting::manager::config::url::query_escape;
 use hyper::Method;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue};
 use scraping::prometheus_config::http_config::{HttpConfig, OAuth2};
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -121,6 +121,8 @@ impl Tokens {
         let OAuth2 { client_id, scopes, endpoint_params, token_url, .. } = &self.config;
         let mut request = Request::new(Method::POST, &token_url.0)?;
         request.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+        // Tokens are asked for seldom, and a POST is not repeated when its kept connection has just ended.
+        request.headers.insert(CONNECTION, HeaderValue::from_static("close"));
         // `endpoint_params` may replace the grant type.
         let mut form = endpoint_params.clone();
         form.entry("grant_type".to_owned()).or_insert_with(|| "client_credentials".to_owned());

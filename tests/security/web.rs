@@ -231,7 +231,7 @@ async fn prometheus_writes_and_scrapes_and_promtool_and_admin_ask_with_credentia
     let (refused, said) = admin(Some(&reader))?;
     assert!(!refused && said.contains("this needs the role admin; user reader has read"), "{said}");
     let (stranger, said) = admin(None)?;
-    assert!(!stranger && said.contains("speak TLS"), "an authority that the machine does not know: {said}");
+    assert!(!stranger && said.contains("unknown authority"), "an authority that the machine does not know: {said}");
     secured.finish()
 }
 

@@ -91,9 +91,14 @@ fn own(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
 fn in_words(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(CertificateError::Other(problem))) => format!("the server's certificate is not trusted: {problem}"),
+        Some(Error::InvalidCertificate(CertificateError::BadSignature)) => {
+            "the server's signature does not fit the key of its certificate, or that is RSA below 2048 bits".to_owned()
+        }
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => "the server does not speak TLS; try http".to_owned(),
         Some(Error::PeerIncompatible(_) | Error::AlertReceived(AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion)) => {
-            format!("{error}; the server may want a client certificate, or lack TLS 1.2 with ECDHE and AES-GCM")
+            format!(
+                "{error}; the server may want a client certificate, have a key of P-521, or have no version or cipher in common with Tern"
+            )
         }
         _ => error.to_string(),
     }

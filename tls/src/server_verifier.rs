@@ -131,6 +131,8 @@ fn in_words(error: webpki::Error) -> String {
         webpki::Error::UnknownIssuer => "it is signed by an unknown authority; give that, or the certificate itself, as tls_config.ca_file",
         webpki::Error::InvalidSignatureForPublicKey => "its signature does not fit its authority's key, or that is RSA below 2048 bits",
         webpki::Error::UnsupportedCertVersion => "it is of version 1, which has no subjectAltName; issue one that has",
+        webpki::Error::UnsupportedCriticalExtension => "it has a critical extension that is not supported; issue it without critical",
+        webpki::Error::NameConstraintViolation => "its authority may not sign for its names (nameConstraints)",
         webpki::Error::CertExpired { .. } => "an authority that signed it has expired; renew it",
         webpki::Error::UnsupportedSignatureAlgorithmContext(_) | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
             "its signature is of a kind that is not supported; use RSA, P-256, P-384 or Ed25519, and neither SHA-1 nor ECDSA with SHA-512"
