@@ -9,9 +9,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lettre::address::Envelope;
 use lettre::transport::smtp::authentication::{Credentials, Mechanism as Offered};
-use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, CertificateStore, Identity, TlsParameters, TlsVersion};
+use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
 use lettre::transport::smtp::extension::ClientId;
+use tokio::net::TcpStream;
 
+use super::client_config::tls_config;
+use super::mail_tls;
 use super::secret_files::SecretFiles;
 use crate::web_client::destinations::Destinations;
 
@@ -20,29 +23,24 @@ const CONTENT_CODES: [&str; 3] = ["550", "552", "554"];
 
 /// Delivers one mail.
 pub async fn send(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Answer {
-    match tokio::time::timeout(timeout, deliver(mail, tls, files, destinations, timeout)).await {
+    match tokio::time::timeout(timeout, deliver(mail, tls, files, destinations)).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(cause)) => Answer::NoAnswer(cause),
         Err(_) => Answer::NoAnswer(format!("the mail server did not take the mail within {timeout:?}")),
     }
 }
 
-async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Result<Answer, String> {
+async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations) -> Result<Answer, String> {
     let envelope = envelope(mail)?;
     let port = mail.port.parse().map_err(|_| format!("{:?} is no port of a mail server; write host:port with a number", mail.port))?;
-    let hello = ClientId::Domain(mail.hello.clone());
-    let encrypted = match mail.encryption {
-        Encryption::None => None,
-        Encryption::Implicit | Encryption::Required => Some(tls_parameters(mail, tls, files)?),
-    };
     let addresses = destinations.resolve(&mail.host, port).await.map_err(|error| format!("look up {}: {error}", mail.host))?;
-    let implicit = encrypted.clone().filter(|_| mail.encryption == Encryption::Implicit);
-    let connection = AsyncSmtpConnection::connect_tokio1(&addresses[..], Some(timeout), &hello, implicit, None).await;
+    let stream = TcpStream::connect(&addresses[..]).await.map_err(|error| format!("reach the mail server: {error}"))?;
+    let stream: Box<dyn AsyncTokioStream> = match mail.encryption {
+        Encryption::None => Box::new(stream),
+        Encryption::Implicit | Encryption::Required => Box::new(mail_tls::encrypt(stream, mail, &tls_config(tls, files)?).await?),
+    };
+    let connection = AsyncSmtpConnection::connect_with_transport(stream, &ClientId::Domain(mail.hello.clone())).await;
     let mut connection = connection.map_err(|error| described("reach the mail server", &error))?;
-    if let (Encryption::Required, Some(parameters)) = (mail.encryption, encrypted) {
-        let upgraded = connection.starttls(parameters, &hello).await;
-        upgraded.map_err(|error| described("encrypt with STARTTLS (require_tls: false does without)", &error))?;
-    }
     let mut deed = "hand the mail over";
     if let Some(login) = &mail.login {
         // As Alertmanager: a relay that trusts its network offers no login, and gets the mail without one.
@@ -64,26 +62,6 @@ fn envelope(mail: &Mail) -> Result<Envelope, String> {
     let address = |text: &String| text.parse().map_err(|error| format!("{text:?}: {error}"));
     let to = mail.to.iter().map(address).collect::<Result<_, String>>()?;
     Envelope::new(Some(address(&mail.from)?), to).map_err(|error| error.to_string())
-}
-
-fn tls_parameters(mail: &Mail, tls: &Tls, files: &SecretFiles) -> Result<TlsParameters, String> {
-    let name = if tls.server_name.is_empty() { &mail.host } else { &tls.server_name };
-    // Without authorities of its own it trusts those of the machine.
-    let mut parameters = TlsParameters::builder(name.clone());
-    if let Some(authorities) = files.either(&tls.ca, &tls.ca_file)? {
-        let certificate = Certificate::from_pem(&authorities).map_err(|_| "tls_config.ca holds no certificates")?;
-        parameters = parameters.certificate_store(CertificateStore::None).add_root_certificate(certificate);
-    }
-    let own = (files.either(&tls.cert, &tls.cert_file)?, files.either(&tls.key.0, &tls.key_file)?);
-    if let (Some(certificate), Some(key)) = own {
-        let identity = Identity::from_pem(&certificate, &key).map_err(|_| "tls_config.cert and key are not usable together")?;
-        parameters = parameters.identify_with(identity);
-    }
-    if tls.min_version == "TLS13" {
-        parameters = parameters.set_min_tls_version(TlsVersion::Tlsv13);
-    }
-    let parameters = parameters.dangerous_accept_invalid_certs(tls.insecure_skip_verify);
-    parameters.build().map_err(|error| described("read tls_config", &error))
 }
 
 async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms: &str) -> Result<(), String> {
@@ -165,7 +143,7 @@ mod tests {
             to: vec!["b@example.org".into()],
             message: b"Subject: a\r\n\r\nb".to_vec(),
         };
-        let (tls, files, destinations) = (Tls::default(), SecretFiles::Refused, Destinations { allow_link_local: false });
+        let (tls, files, destinations) = (Tls::default(), SecretFiles::Refused, Destinations::Any);
         let (answer, commands) =
             tokio::join!(send(&mail, &tls, &files, destinations, Duration::from_secs(60)), relay(listener, greeting, verdict));
         (answer, commands.iter().any(|command| command == "AUTH"))
@@ -183,5 +161,52 @@ mod tests {
     async fn a_refusal_of_the_content_is_told_from_other_failures() {
         assert!(matches!(send_with_password("250 relay", "552 too large").await.0, Answer::MailRefused(_)));
         assert!(matches!(send_with_password("250 relay", "451 later").await.0, Answer::NoAnswer(_)));
+    }
+
+    /// Takes one mail, after STARTTLS only.
+    async fn serve(listener: TcpListener, server: tls::WebTls) -> std::io::Result<()> {
+        let mut plain = BufReader::new(listener.accept().await?.0);
+        for reply in ["220 hello\r\n", "250-mail\r\n250 STARTTLS\r\n"] {
+            plain.write_all(reply.as_bytes()).await?;
+            plain.read_line(&mut String::new()).await?;
+        }
+        plain.write_all(b"220 go ahead\r\n").await?;
+        let mut lines = BufReader::new(server.accept(plain.into_inner()).await?).lines();
+        while let Some(line) = lines.next_line().await? {
+            let reply = match line.as_str() {
+                "the message" => continue,
+                "DATA" => "354 go ahead\r\n",
+                _ => "250 ok\r\n",
+            };
+            lines.get_mut().write_all(reply.as_bytes()).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn starttls_trusts_a_certificate_that_is_given_as_its_own_authority() {
+        let now = Duration::from_millis(crate::clock::now_ms().unsigned_abs());
+        let (authority, _) = tls::Authority::create("test", now).expect("an authority");
+        let [own, other] = [(); 2].map(|()| authority.issue("mail", vec!["127.0.0.1".to_owned()]).expect("issued"));
+        let folder = tempfile::tempdir().expect("a folder");
+        let (certificate, key) = (folder.path().join("certificate"), folder.path().join("key"));
+        std::fs::write(&certificate, &own.certificate).and(std::fs::write(&key, own.key)).expect("written");
+        for (ca, is_taken) in [(own.certificate, true), (other.certificate, false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let mail = Mail {
+                host: "127.0.0.1".to_owned(),
+                port: listener.local_addr().expect("an address").port().to_string(),
+                hello: "tern".to_owned(),
+                encryption: Encryption::Required,
+                login: None,
+                from: "a@b.test".to_owned(),
+                to: vec!["c@d.test".to_owned()],
+                message: b"the message".to_vec(),
+            };
+            tokio::spawn(serve(listener, tls::WebTls::open(certificate.clone(), key.clone(), None).expect("usable")));
+            let answer =
+                send(&mail, &Tls { ca, ..Tls::default() }, &SecretFiles::Refused, Destinations::Any, Duration::from_secs(60)).await;
+            assert_eq!(answer == Answer::MailTaken, is_taken, "{answer:?}");
+        }
     }
 }

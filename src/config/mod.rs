@@ -28,7 +28,7 @@ pub use log::LogSettings;
 pub use manual::{DEFAULT_FILE, Manual};
 pub use push::PushSettings;
 pub use rules::{AlertmanagerAddress, RuleSettings};
-pub use scraping::ScrapeSettings;
+pub use scraping::{PlainTarget, ScrapeSettings};
 pub use security::AuthSettings;
 pub use settings::{AdminAccess, Consistency, IngestSettings, Join, Peer, QuerySettings, SeriesLimitSettings, Settings, WebSettings};
 pub use storage::{ScrubSettings, SpaceSettings};

@@ -13,7 +13,6 @@ use serde_json::{Map, Value, json};
 use storage::{Exemplar, Metadata, MetricType};
 
 use crate::clock;
-use crate::config::Consistency;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers;
