@@ -13,6 +13,7 @@ use storage::{Engine, EngineOptions, LogDb, LogOptions, RollupRetention, Storage
 use tls::NodeTls;
 
 use crate::config::Settings;
+use crate::system::blocking::spawn_blocking;
 use crate::system::open_files::OpenFiles;
 
 /// Opens log and state, mended if need be. Mending the log waits until the others answer.
@@ -45,7 +46,7 @@ type Opened<T> = Result<T, String>;
 
 async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogDb>> {
     let folder = folder.to_path_buf();
-    let job = tokio::task::spawn_blocking(move || {
+    let job = spawn_blocking(move || {
         let options = LogOptions { open_files_max: files.for_log(), ..LogOptions::default() };
         let opened = LogDb::open(&folder.join("log"), options).and_then(|log| Ok((log.check_high_water()?, log)));
         match judge(opened, &folder, "log")? {
@@ -76,7 +77,7 @@ async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Ope
         open_files_max: files.for_state(),
         ..EngineOptions::default()
     };
-    let job = tokio::task::spawn_blocking(move || judge(Engine::open(&folder.join("state"), options), &folder, "state"));
+    let job = spawn_blocking(move || judge(Engine::open(&folder.join("state"), options), &folder, "state"));
     job.await?
 }
 

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::config::ScrubSettings;
+use crate::system::blocking::spawn_blocking;
 
 /// Pieces of a past hour appear when a head is sealed, that is every few minutes.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
@@ -21,7 +22,7 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, stop: CancellationToken) 
             let (engine, stop) = (Arc::clone(&engine), stop.clone());
             // Compaction needs room before it gives some back.
             let has_room = node.space() == Space::Ample;
-            tokio::task::spawn_blocking(move || {
+            spawn_blocking(move || {
                 if has_room {
                     compact(&engine, &stop);
                 }
@@ -55,7 +56,7 @@ pub async fn scrub(node: Arc<Node>, engine: Arc<Engine>, log_db: Arc<LogDb>, set
         let begun = Instant::now();
         let job = {
             let (engine, log_db, stop) = (Arc::clone(&engine), Arc::clone(&log_db), stop.clone());
-            tokio::task::spawn_blocking(move || scrub_once(&engine, &log_db, &mut Pace::new(settings.bytes_per_second, stop)))
+            spawn_blocking(move || scrub_once(&engine, &log_db, &mut Pace::new(settings.bytes_per_second, stop)))
         };
         match job.await {
             Ok(Ok(bytes)) => tracing::info!(bytes, took = ?begun.elapsed(), "scrubbed"),

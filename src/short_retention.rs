@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::BySelector;
 use crate::ingest::writer::Writer;
 use crate::meta_store;
+use crate::system::blocking::spawn_blocking;
 
 const KEY: &str = "tern/short-retention";
 /// How often is looked whether a day has become too old.
@@ -71,7 +72,7 @@ pub async fn run(node: Arc<Node>, writer: Arc<Writer>, engine: Arc<Engine>, rule
         }
         cleaned = reached;
         let (engine, stop) = (Arc::clone(&engine), stop.clone());
-        match tokio::task::spawn_blocking(move || engine.clean_tombstones(&|| !stop.is_cancelled())).await {
+        match spawn_blocking(move || engine.clean_tombstones(&|| !stop.is_cancelled())).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::error!(%error, "clean tombstones"),
             Err(error) => tracing::error!(%error, "clean tombstones"),

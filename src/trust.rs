@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::auth::Authenticator;
 use crate::config::Settings;
+use crate::system::blocking::spawn_blocking;
 
 /// None where a setting is empty: in the clear, or everybody may do everything. Cheap to copy.
 #[derive(Clone)]
@@ -35,7 +36,7 @@ impl Trust {
     pub async fn keep_fresh(self, interval: Duration, stop: CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
             let trust = self.clone();
-            let _ = tokio::task::spawn_blocking(move || trust.refresh()).await;
+            let _ = spawn_blocking(move || trust.refresh()).await;
         }
     }
 

@@ -28,6 +28,7 @@ use super::store::{CONFIG, HISTORY, PUBLISHED, barrier, write};
 use crate::clock;
 use crate::config::AlertmanagerSettings;
 use crate::self_metrics::Page;
+use crate::system::blocking::spawn_blocking;
 use crate::version;
 
 /// Calls and their answers between nodes.
@@ -258,7 +259,7 @@ impl AlertManager {
     /// Reads the configuration file again, and gives it to all nodes if it has changed. Errs, and changes nothing, when it can't be used.
     pub async fn reload(&self) -> Result<(), String> {
         let path = self.0.settings.config_file.clone();
-        let reading = tokio::task::spawn_blocking(move || path.map(|path| Document::read(&path)).transpose());
+        let reading = spawn_blocking(move || path.map(|path| Document::read(&path)).transpose());
         let document = reading.await.map_err(|error| error.to_string())?;
         self.0.world.metrics.reloaded(clock::now_ms(), document.is_ok());
         self.publish(document?.as_ref()).await.map_err(|error| format!("publish the alert manager's configuration: {error}"))

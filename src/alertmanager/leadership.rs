@@ -24,6 +24,7 @@ use super::secret_files::SecretFiles;
 use super::sender::Sender;
 use super::store::{Epoch, EpochError, barrier};
 use crate::clock;
+use crate::system::blocking::spawn_blocking;
 
 /// How often a leader looks whether it still is one, and the clock whether it jumped.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -197,7 +198,7 @@ impl Leadership {
         let look = |counted: &mut Counted| (counted.desk.manager.snapshot(), counted.desk.manager.group_count());
         while let Ok((snapshot, groups)) = self.at_desk(Line::Readers, look).await {
             let pause = times(COUNT_PAUSE_PER_ALERT, snapshot.alert_count()).clamp(LOOK_INTERVAL, COUNT_PAUSE_MAX);
-            if let Ok(counts) = tokio::task::spawn_blocking(move || snapshot.counts(clock::now_ms())).await {
+            if let Ok(counts) = spawn_blocking(move || snapshot.counts(clock::now_ms())).await {
                 *self.counts.lock() = AlertCounts { groups, ..counts };
             }
             tokio::time::sleep(pause).await;

@@ -18,6 +18,7 @@ use super::secret_files::SecretFiles;
 use crate::clock;
 use crate::config::AlertmanagerSettings;
 use crate::fairness::FairSemaphore;
+use crate::system::blocking::spawn_blocking;
 use crate::web_client::destinations::Destinations;
 
 /// Answers with keys that a receiver asks its own service for (WeChat), kept for as long as they hold.
@@ -147,7 +148,7 @@ impl Sender {
 /// Rendering texts and reading secrets may take a while.
 async fn next_step(notification: &Arc<Notification>, answers: &[Answer], files: &SecretFiles) -> Step {
     let (notification, answers, files) = (Arc::clone(notification), answers.to_vec(), files.clone());
-    let rendered = tokio::task::spawn_blocking(move || step(&notification, &answers, &|file| files.read_text(file)));
+    let rendered = spawn_blocking(move || step(&notification, &answers, &|file| files.read_text(file)));
     // A template that makes us panic would do so again.
     rendered.await.unwrap_or_else(|error| Step::End(Outcome::Refused { cause: error.to_string() }))
 }

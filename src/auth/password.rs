@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use ring::hmac;
 
 use crate::fairness::{Client, FairSemaphore, QueueFull};
+use crate::system::blocking::spawn_blocking;
 
 /// The most that one check may take: 256 MiB and so many passes, or a mistake in the file could stop the node.
 const MEMORY_KIB_MAX: u32 = 256 << 10;
@@ -52,7 +53,7 @@ impl PasswordChecker {
         }
         let hash = hash.to_string();
         // The place goes along: who hangs up does not make room for another check.
-        let checking = tokio::task::spawn_blocking(move || {
+        let checking = spawn_blocking(move || {
             let _place = place;
             fits(&password, &hash)
         });

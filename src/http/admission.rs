@@ -29,6 +29,7 @@ use crate::http::transport::encoding::Encoding;
 use crate::http::transport::read_budget::{REQUEST_BYTES, ReadBudget};
 use crate::query::admission::{Admission, Admitted};
 use crate::query::failure::QueryFailure;
+use crate::system::blocking::spawn_blocking;
 
 /// Parameters up to this size are read in a fraction of a millisecond, unless there are patterns in them.
 const QUICK_BYTES_MAX: usize = 4 << 10;
@@ -257,7 +258,7 @@ impl Call {
         let gone = CancellationToken::new();
         let _gone_when_dropped = lane.is_cancellable().then(|| gone.clone().drop_guard());
         let runtime = Handle::current();
-        match tokio::task::spawn_blocking(move || runtime.block_on(gone.run_until_cancelled(answer))).await {
+        match spawn_blocking(move || runtime.block_on(gone.run_until_cancelled(answer))).await {
             Ok(response) => response.ok_or_else(|| Failure::new(Kind::Canceled, "the client has gone")),
             // Around every request there is one that tells of panics.
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

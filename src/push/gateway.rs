@@ -25,6 +25,7 @@ use crate::ingest::stage::Stage;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::{WriteRules, Writer};
 use crate::meta_store::{self, StoreError};
+use crate::system::blocking::spawn_blocking;
 
 /// Pushes that are worked on at once. Each is an entry in the log of the meta group, which alerts need too.
 const PLACES: usize = 16;
@@ -266,7 +267,7 @@ pub(super) async fn work<T: Send + 'static>(
 ) -> Result<T, PushFailure> {
     match Stage::of(bytes) {
         Stage::Here => job(),
-        Stage::Aside => tokio::task::spawn_blocking(job).await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?,
+        Stage::Aside => spawn_blocking(job).await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?,
     }
 }
 

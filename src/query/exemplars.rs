@@ -17,6 +17,7 @@ use crate::query::runner::Runner;
 use crate::query::shards::convert::{labels_from_canonical, labels_from_disk, matchers_to_disk, matchers_to_wire};
 use crate::query::shards::remote::source_error;
 use crate::query::shards::source::ClusterSource;
+use crate::system::blocking::spawn_blocking;
 
 /// Which exemplars are meant: those of the series of any selector.
 #[derive(Clone, Debug)]
@@ -72,7 +73,7 @@ impl Runner {
         let admitted = admitted.clone();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
         let source = self.source(replicas, consistency, deadline);
-        let job = tokio::task::spawn_blocking(move || {
+        let job = spawn_blocking(move || {
             let _held = admitted;
             let mut items = Vec::new();
             for shard in 0..source.replicas.shards() {

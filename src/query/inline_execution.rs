@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::query::failure::QueryFailure;
+use crate::system::blocking::spawn_blocking;
 
 /// What took longer is not quick the next time. A few times what two changes of threads cost.
 const QUICK: Duration = Duration::from_millis(1);
@@ -51,7 +52,7 @@ impl InlineExecution {
                 return answer;
             }
         }
-        let job = tokio::task::spawn_blocking(move || {
+        let job = spawn_blocking(move || {
             let begun = Instant::now();
             (work(deadline), begun.elapsed())
         });

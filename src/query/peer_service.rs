@@ -35,6 +35,7 @@ use crate::query::shards::histograms;
 use crate::query::shards::local::LocalCursor;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
+use crate::system::blocking::spawn_blocking;
 
 /// A frame is sent when it holds this much.
 const FRAME_BYTES: usize = 256 * 1024;
@@ -108,7 +109,7 @@ where
     if sent.is_empty() {
         return read(&sent).map_err(status);
     }
-    let job = tokio::task::spawn_blocking(move || read(&sent));
+    let job = spawn_blocking(move || read(&sent));
     job.await.map_err(|error| Status::internal(error.to_string()))?.map_err(status)
 }
 
@@ -175,7 +176,7 @@ impl Query for PeerService {
         let request = request.into_inner();
         let selected = self.open(request.selection).await?;
         let limit = limit_of(request.limit);
-        let job = tokio::task::spawn_blocking(move || {
+        let job = spawn_blocking(move || {
             let Selected { replica, matchers, start_ms, end_ms, .. } = selected;
             if request.with_counts {
                 let (texts, counts) = replica.label_value_counts(&request.name, &matchers, start_ms, end_ms).into_iter().unzip();
@@ -190,7 +191,7 @@ impl Query for PeerService {
 
     async fn count(&self, request: Request<wire::CountRequest>) -> Result<Response<wire::CountAnswer>, Status> {
         let selected = self.open(request.into_inner().selection).await?;
-        let job = tokio::task::spawn_blocking(move || {
+        let job = spawn_blocking(move || {
             let Selected { replica, matchers, start_ms, end_ms, .. } = selected;
             replica.count(&matchers, start_ms, end_ms)
         });
@@ -202,7 +203,7 @@ impl Query for PeerService {
         let request = request.into_inner();
         let Selected { replica, start_ms, end_ms, .. } = self.open(request.selection).await?;
         let selectors = request.selectors;
-        let job = tokio::task::spawn_blocking(move || {
+        let job = spawn_blocking(move || {
             let selectors = selectors.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<Vec<_>, _>>();
             let found = replica.exemplars(&selectors.map_err(status)?, start_ms, end_ms).into_iter();
             Ok::<_, Status>(found.map(|(labels, exemplars)| series_to_wire(canonical_from_disk(&labels), exemplars)).collect())
@@ -246,7 +247,7 @@ where
     F: FnOnce(&mpsc::Sender<Result<T, Status>>) -> Result<(), Status> + Send + 'static,
 {
     let (sender, receiver) = mpsc::channel(FRAMES_WAITING);
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         if let Err(status) = send(&sender) {
             let _ = sender.blocking_send(Err(status));
         }

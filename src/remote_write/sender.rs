@@ -11,7 +11,6 @@ use futures::future::join_all;
 use raft::meta::kv::Expect;
 use raft::{Node, ShardId, group_of};
 use storage::Shard;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +20,7 @@ use super::store::{Request, Store};
 use crate::meta_store::StoreError;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
+use crate::system::blocking::spawn_blocking;
 
 /// Between two looks at a log that had little to send, or at a checkpoint of another node.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -30,6 +30,7 @@ use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
 use crate::query::runner::Runner;
 use crate::self_metrics::Page;
+use crate::system::blocking::spawn_blocking;
 use crate::workers::Workers;
 
 /// The store changes with every state that is written; so often, at most, this node looks whether groups are affected.
@@ -170,7 +171,7 @@ impl RuleDriver {
 
     async fn read_and_publish(&self, sources: &RuleSources) -> Result<(), StoreError> {
         let (sources, options) = (sources.clone(), self.catalog.options());
-        let read = tokio::task::spawn_blocking(move || files::read(&sources, &options)).await;
+        let read = spawn_blocking(move || files::read(&sources, &options)).await;
         let read = read.unwrap_or_else(|error| Err(error.to_string())).map_err(StoreError::Refused)?;
         if files::publish(&self.evaluator.node, &read, PUBLISH_TIMEOUT).await? {
             tracing::info!(files = read.files, rules = read.rules, "the rule files of this node are in force in the whole cluster");
@@ -224,7 +225,7 @@ impl RuleDriver {
 
     async fn groups(&self, meta: &Arc<MetaState>) -> Vec<Arc<RuleGroup>> {
         let (catalog, meta) = (Arc::clone(&self.catalog), Arc::clone(meta));
-        tokio::task::spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default()
+        spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default()
     }
 
     /// Ends the tasks of groups that are not this node's any more, or that were changed, and starts those that are missing.
@@ -267,6 +268,6 @@ impl RuleDriver {
         node.meta_barrier(Instant::now() + timeout).await.map_err(|error| error.to_string())?;
         let mut views = Arc::clone(&self.views).lock_owned().await;
         let (catalog, meta) = (Arc::clone(&self.catalog), node.meta());
-        tokio::task::spawn_blocking(move || views.of(&catalog, &meta, is_wanted)).await.map_err(|error| error.to_string())
+        spawn_blocking(move || views.of(&catalog, &meta, is_wanted)).await.map_err(|error| error.to_string())
     }
 }

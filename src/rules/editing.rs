@@ -13,6 +13,7 @@ use super::driver::RuleDriver;
 use super::native_rule::{Mistake, NAMESPACE, NativeRule, shown_address};
 use super::store::{self, RULES, RuleGroupId, Source, StoreError, folder};
 use crate::query::patterns::PatternBudget;
+use crate::system::blocking::spawn_blocking;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The store is for more than rules: once it is full, nobody is notified, and no node takes over from another.
@@ -55,7 +56,7 @@ impl RuleDriver {
             let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
             Ok::<(GroupDefinition, String), String>((definition, text))
         };
-        let read = tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.to_string()));
+        let read = spawn_blocking(read).await.unwrap_or_else(|error| Err(error.to_string()));
         let (definition, text) = read.map_err(EditError::invalid)?;
         let id = RuleGroupId { source: Source::Ruler, namespace: namespace.to_owned(), name: definition.name };
         id.check().and_then(|()| store::check_size(&text)).map_err(EditError::invalid)?;

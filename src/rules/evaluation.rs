@@ -26,6 +26,7 @@ use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
 use crate::query::failure::QueryFailure;
 use crate::query::runner::{Query, Runner, Times};
+use crate::system::blocking::spawn_blocking;
 
 /// Groups under way for each query that may run: most of the time they wait for disks and other nodes.
 pub const GROUPS_A_QUERY: usize = 16;
@@ -232,7 +233,7 @@ impl Evaluator {
         }
         let kept = state.clone();
         let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
-        let work = tokio::task::spawn_blocking(move || {
+        let work = spawn_blocking(move || {
             let query = |text: &str| {
                 allowance.reserve(0)?;
                 let answer = Handle::current().block_on(evaluator.query_text(text, slot_ms));

@@ -21,6 +21,7 @@ use super::metrics::GroupMetrics;
 use super::state::StoredState;
 use super::store::{self, RuleGroupId, STATES, StoreError};
 use crate::clock;
+use crate::system::blocking::spawn_blocking;
 use crate::workers::Workers;
 
 /// A state without news is written when the one in the log is this old.
@@ -233,7 +234,7 @@ impl Owner {
             return Err(StoreError::Conflict(store::EVALUATORS.to_owned()));
         }
         let stored = std::mem::take(&mut self.stored);
-        let work = tokio::task::spawn_blocking(move || (stored.encode(), stored)).await;
+        let work = spawn_blocking(move || (stored.encode(), stored)).await;
         // The state went with the thread that failed; the log has it.
         let (value, stored) = work.map_err(|error| StoreError::Conflict(error.to_string()))?;
         self.stored = stored;
@@ -317,7 +318,7 @@ pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: 
 /// The names of all rules that are in force.
 async fn names_of_all(evaluator: &Evaluator, catalog: &Arc<Catalog>) -> BTreeSet<String> {
     let (meta, catalog) = (evaluator.node.meta(), Arc::clone(catalog));
-    let groups = tokio::task::spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default();
+    let groups = spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default();
     groups.iter().flat_map(|group| &group.definition.rules).map(|rule| rule.name.clone()).collect()
 }
 

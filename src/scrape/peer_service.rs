@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::scraper::Scraper;
 use super::sharing::target_list::{ListVersion, MESSAGE_BYTES_MAX};
+use crate::system::blocking::spawn_blocking;
 
 /// Serves before the scraper exists: the node starts with its routes. Until then peers are told to come back.
 #[derive(Clone, Default)]
@@ -42,7 +43,7 @@ impl Scrape for ScrapeService {
             true => scraper.knowledge().follow(version, list),
             // A long list takes a while, and heartbeats travel on these threads.
             false => {
-                let taking = tokio::task::spawn_blocking(move || scraper.knowledge().follow(version, list));
+                let taking = spawn_blocking(move || scraper.knowledge().follow(version, list));
                 taking.await.map_err(|error| Status::internal(error.to_string()))?
             }
         };
@@ -70,7 +71,7 @@ impl Scrape for ScrapeService {
     async fn metadata(&self, request: Request<wire::MetadataRequest>) -> Result<Response<wire::MetadataReply>, Status> {
         let scraper = Arc::clone(self.scraper()?);
         let request = request.into_inner();
-        let looking = tokio::task::spawn_blocking(move || scraper.own_metadata(&request));
+        let looking = spawn_blocking(move || scraper.own_metadata(&request));
         let targets = looking.await.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(wire::MetadataReply { targets }))
     }

@@ -32,6 +32,7 @@ use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::meta_store::StoreError;
 use crate::self_metrics::Page;
+use crate::system::blocking::spawn_blocking;
 use crate::workers::Workers;
 
 /// How often a node that has just started looks whether it knows the cluster's time.
@@ -203,7 +204,7 @@ impl Scraper {
             return;
         }
         let version = entry.version;
-        let reading = tokio::task::spawn_blocking(move || Document::decode(&entry.value)?.configuration());
+        let reading = spawn_blocking(move || Document::decode(&entry.value)?.configuration());
         let read = reading.await.unwrap_or_else(|error| Err(error.to_string()));
         let config = match read {
             Ok(config) => config,
@@ -258,7 +259,7 @@ impl Scraper {
     async fn assign(&self) {
         let (jobs, list, before) = (self.knowledge.jobs(), self.knowledge.list(), self.pools.load_full());
         let begin = std::time::Instant::now();
-        let computing = tokio::task::spawn_blocking(move || pools::compute(&jobs, &list.found, &before));
+        let computing = spawn_blocking(move || pools::compute(&jobs, &list.found, &before));
         let Ok((pools, computed)) = computing.await else { return };
         if computed > 0 {
             self.metrics.pools_computed.add(computed as u64);

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use scraping::prometheus_config::{FilePath, Setting};
 
+use crate::system::blocking::spawn_blocking;
+
 /// No secret and no bundle of certificates is larger.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -15,7 +17,7 @@ pub async fn text_or_file(text: &str, file: &FilePath) -> Result<String, String>
         return Ok(text.to_owned());
     }
     let path = file.0.clone();
-    let content = tokio::task::spawn_blocking(move || read_file(&path)).await.map_err(|error| error.to_string())??;
+    let content = spawn_blocking(move || read_file(&path)).await.map_err(|error| error.to_string())??;
     // Blanks and line breaks around it do not count.
     Ok(String::from_utf8_lossy(&content).trim().to_owned())
 }

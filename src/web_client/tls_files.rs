@@ -9,6 +9,7 @@ use tls::{ClientSettings, ClientTls};
 use tokio::sync::Mutex;
 
 use super::secrets::read_file;
+use crate::system::blocking::spawn_blocking;
 
 /// How often the files are looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -58,7 +59,7 @@ impl TlsFiles {
             }
         }
         let config = self.config.clone();
-        let reading = tokio::task::spawn_blocking(move || (stamps(&config), read(&config)));
+        let reading = spawn_blocking(move || (stamps(&config), read(&config)));
         let (stamps, client) = reading.await.map_err(|error| error.to_string())?;
         let client = client.map_err(|problem| format!("tls_config: {problem}"))?;
         let tls = Tls { client, generation: current.as_ref().map_or(0, |before| before.tls.generation + 1) };

@@ -298,7 +298,17 @@ impl Written {
         let (labels, annotations) = (map("labels")?, map("annotations")?);
         let count_first_value = fields.take("count_first_value").map(Node::boolean).transpose()?.unwrap_or_default();
         fields.finish_leaving_out(unknown)?;
-        Ok(Written { record, alert, expr, count_first_value, for_ms, keep_firing_for_ms, keep_firing_unscraped_for_ms, labels, annotations })
+        Ok(Written {
+            record,
+            alert,
+            expr,
+            count_first_value,
+            for_ms,
+            keep_firing_for_ms,
+            keep_firing_unscraped_for_ms,
+            labels,
+            annotations,
+        })
     }
 }
 

@@ -22,6 +22,7 @@ use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::http::transport::client::PeerAddress;
+use crate::system::blocking::spawn_blocking;
 
 /// `shards` are those of the whole cluster, `groups` those with a replica here.
 pub fn status_json(status: &wire::NodeStatus, shards: u32) -> Value {
@@ -109,7 +110,7 @@ pub async fn content_hash(
     // What is older goes from each replica at a time of its own, a bucket at a time.
     let oldest_ms = clock::earliest_now_ms().saturating_sub(app.settings.storage.retention.as_millis() as i64);
     let start_ms = oldest_ms - oldest_ms.rem_euclid(BUCKET_MS) + BUCKET_MS;
-    let hash = tokio::task::spawn_blocking(move || replica.content_hash(start_ms)).await;
+    let hash = spawn_blocking(move || replica.content_hash(start_ms)).await;
     let hash = hash.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
     let hash = hash.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
     Ok(axum::Json(json!({"shard": shard, "hash": format!("{hash:x}")})))
@@ -125,7 +126,7 @@ pub async fn log(
     allow(&app, peer)?;
     let (group, range) = (number(&params, "group")?, number(&params, "from")?..number(&params, "to")?);
     let node = Arc::clone(&app.node);
-    let lines = tokio::task::spawn_blocking(move || node.log_listing(group, range)).await;
+    let lines = spawn_blocking(move || node.log_listing(group, range)).await;
     let lines = lines.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
     let lines = lines.ok_or_else(|| Failure::new(Kind::NotFound, format!("this node holds no replica of group {group}")))?;
     let lines = lines.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;

@@ -15,6 +15,7 @@ use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::self_metrics::Page;
+use crate::system::blocking::spawn_blocking;
 use crate::system::disk_space;
 use crate::system::process_stats::ProcessStats;
 use crate::version;
@@ -72,7 +73,7 @@ async fn collect(app: &App) -> Page {
     app.forwarder.write_metrics(&mut page);
     write_raft(&mut page, &app.node.status());
     let engine = Arc::clone(&app.engine);
-    match tokio::task::spawn_blocking(move || engine.stats()).await {
+    match spawn_blocking(move || engine.stats()).await {
         Ok(Ok(stats)) => write_storage(&mut page, &stats),
         // The page's other figures are needed most when the disk has a fault.
         Ok(Err(error)) => tracing::error!(%error, "read sizes of the engine"),

@@ -22,6 +22,7 @@ use crate::http::prometheus::envelope::small;
 use crate::http::request;
 use crate::http::transport::client::PeerAddress;
 use crate::query::shards::convert::matchers_to_disk;
+use crate::system::blocking::spawn_blocking;
 
 /// Snapshots lie here in the data directory.
 const SNAPSHOTS: &str = "snapshots";
@@ -115,7 +116,7 @@ fn internal(error: &impl std::fmt::Display) -> Failure {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| internal(&error))?
+    spawn_blocking(work).await.map_err(|error| internal(&error))?
 }
 
 #[cfg(test)]

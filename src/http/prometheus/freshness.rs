@@ -11,6 +11,7 @@ use crate::config::Consistency;
 use crate::http::App;
 use crate::query::replicas;
 use crate::query::top_series::HeadTotals;
+use crate::system::blocking::spawn_blocking;
 
 pub const HEADER: &str = "x-tern-freshness";
 
@@ -33,7 +34,7 @@ pub async fn tell(response: &mut Response, app: &App, consistency: Consistency) 
 /// Looks at every series in memory.
 async fn newest_here(app: &App) -> Option<i64> {
     let node = Arc::clone(&app.node);
-    let totals = tokio::task::spawn_blocking(move || HeadTotals::collect(&node)).await.ok()?;
+    let totals = spawn_blocking(move || HeadTotals::collect(&node)).await.ok()?;
     totals.range_ms.map(|(_, newest_ms)| newest_ms)
 }
 

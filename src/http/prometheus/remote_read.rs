@@ -27,6 +27,7 @@ use crate::http::transport::encoding::Encoding;
 use crate::query::admission::Cancel;
 use crate::query::failure::QueryFailure;
 use crate::query::whole_series::WholeSeries;
+use crate::system::blocking::spawn_blocking;
 
 /// Prometheus' own bound of a request after decompression: matchers are short.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
@@ -71,7 +72,7 @@ pub async fn read(
 async fn samples(read: Read, series: WholeSeries, selections: Selections) -> Result<Response, PlainFailure> {
     let cancel = Cancel::new();
     let is_gone = cancel.flag();
-    let job = tokio::task::spawn_blocking(move || collect_samples(&series, &selections, &is_gone));
+    let job = spawn_blocking(move || collect_samples(&series, &selections, &is_gone));
     let joined = job.await.map_err(|error| PlainFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let pieces = joined?.finish().map_err(PlainFailure::bad_request)?;
     cancel.done();

@@ -24,6 +24,7 @@ use crate::http::failure::Failure;
 use crate::http::transport::encoding::{Compressor, Encoding, compress_whole};
 use crate::http::transport::read_budget::{AnswerReceiver, AnswerSender, ReadBudget};
 use crate::query::failure::QueryFailure;
+use crate::system::blocking::spawn_blocking;
 
 /// Bytes a piece holds.
 const PIECE_BYTES: usize = 32 << 10;
@@ -93,7 +94,7 @@ where
     let Delivery { budget, client, places, encoding, deadline } = delivery;
     let (sender, mut receiver) = budget.answer(&client, places);
     let sender = Arc::new(sender);
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         let pieces = Pieces { buffer: Vec::new(), sender: Arc::clone(&sender), deadline };
         sender.end(write_whole(encoding, pieces, write));
     });

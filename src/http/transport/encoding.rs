@@ -7,6 +7,8 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
 
+use crate::system::blocking::spawn_blocking;
+
 /// Zstandard at this level is as fast as gzip at its fastest and packs metrics a third tighter.
 const ZSTD_LEVEL: i32 = 1;
 
@@ -75,7 +77,7 @@ pub async fn compress_whole(encoding: Encoding, body: Bytes) -> (Encoding, Bytes
         compressed(encoding, &body)
     } else {
         let body = body.clone();
-        tokio::task::spawn_blocking(move || compressed(encoding, &body)).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+        spawn_blocking(move || compressed(encoding, &body)).await.unwrap_or_else(|error| Err(io::Error::other(error)))
     };
     // Sent as it is, it is right as well.
     compressed.map_or((Encoding::Identity, body), |compressed| (encoding, compressed.into()))

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::document::Document;
 use crate::meta_store::{self, StoreError};
 use crate::scrape::store::{CONFIG, PUBLISHED};
+use crate::system::blocking::spawn_blocking;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,7 +26,7 @@ impl Sources {
     /// Reads the files. Beside the document: one line for each part that is left out.
     pub async fn read(&self) -> Result<(Document, Vec<String>), String> {
         let sources = self.clone();
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = spawn_blocking(move || {
             let document = Document::read(sources.file.as_deref(), &sources.targets)?;
             let left_out = document.configuration()?.left_out.iter().map(ToString::to_string).collect();
             Ok((document, left_out))

@@ -13,6 +13,7 @@ use scraping::prometheus_config::{Disk, Files};
 use scraping::target_group::TargetGroup;
 
 use super::finding::Finding;
+use crate::system::blocking::spawn_blocking;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -28,7 +29,7 @@ pub async fn follow(config: FileSd, finding: &Finding) {
     let mut known = BTreeMap::new();
     loop {
         let (config, room) = (config.clone(), finding.room);
-        let looking = tokio::task::spawn_blocking(move || {
+        let looking = spawn_blocking(move || {
             let errors = look(&config, room, &mut known);
             (known, errors)
         });

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 
 use super::finding::Finding;
 use super::kubernetes_access::Access;
+use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
 use crate::web_client::answer::next_piece;
 
@@ -44,7 +45,7 @@ struct Shared {
 pub async fn follow(config: KubernetesSd, finding: &Finding) {
     loop {
         let settings = config.clone();
-        match tokio::task::spawn_blocking(move || Access::find(&settings)).await {
+        match spawn_blocking(move || Access::find(&settings)).await {
             Ok(Ok(access)) => return follow_cluster(&config, access, finding).await,
             Ok(Err(error)) => finding.failed(&error),
             Err(_) => return,
@@ -94,7 +95,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, finding: &Finding
             continue;
         }
         let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), finding.room);
-        let Ok(groups) = tokio::task::spawn_blocking(move || shared.cluster.lock().groups(role, &attach, room)).await else { return };
+        let Ok(groups) = spawn_blocking(move || shared.cluster.lock().groups(role, &attach, room)).await else { return };
         match groups {
             Ok(groups) => finding.found(groups),
             Err(error) => finding.failed(&error.to_string()),
@@ -155,7 +156,7 @@ impl Watch {
         let asking = tokio::time::timeout(LIST_TIMEOUT, self.shared.client.get_list(&url, None, HeaderMap::new(), LIST_BYTES_MAX));
         let body = asking.await.map_err(|_| format!("no answer within {LIST_TIMEOUT:?}"))??;
         let (shared, kind, namespace) = (Arc::clone(&self.shared), self.kind, self.namespace.clone());
-        let taking = tokio::task::spawn_blocking(move || shared.cluster.lock().replace(kind, namespace.as_deref(), &body));
+        let taking = spawn_blocking(move || shared.cluster.lock().replace(kind, namespace.as_deref(), &body));
         taking.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 

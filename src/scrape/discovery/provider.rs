@@ -14,6 +14,7 @@ use scraping::target_group::TargetGroup;
 use super::dns_client::Resolver;
 use super::finding::Finding;
 use super::{consul, docker, ec2, files, kubernetes};
+use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 
@@ -140,7 +141,7 @@ async fn look_by_http(config: &HttpSd, client: &WebClient, room: Room) -> Result
     target_list::check_content_type(content_type).map_err(|error| error.to_string())?;
     let body = read_whole(response, room.answer_bytes_max()).await?;
     let url = config.url.redacted();
-    let reading = tokio::task::spawn_blocking(move || target_list::read_answer(&url, &body, room));
+    let reading = spawn_blocking(move || target_list::read_answer(&url, &body, room));
     reading.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 

@@ -21,6 +21,7 @@ use crate::scrape::discovery::{Provider, Search, providers};
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::scrape::store::SCRAPERS;
 use crate::scrape::target::request::Job;
+use crate::system::blocking::spawn_blocking;
 use crate::workers::Workers;
 
 /// How often all nodes are asked.
@@ -154,7 +155,7 @@ impl Leadership {
         if is_same && known.version.term == term && !self.packed.is_empty() {
             return Ok(());
         }
-        let packing = tokio::task::spawn_blocking(move || pack(&found).map(|packed| (packed, found)));
+        let packing = spawn_blocking(move || pack(&found).map(|packed| (packed, found)));
         let (packed, found) = packing.await.map_err(|error| error.to_string())??;
         let number = if known.version.term == term { known.version.number + 1 } else { 1 };
         self.packed = packed;

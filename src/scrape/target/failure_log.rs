@@ -6,6 +6,8 @@ use std::io::Write;
 use formats::time_text::rfc3339;
 use scraping::prometheus_config::{ScrapeConfig, Setting};
 
+use crate::system::blocking::spawn_blocking;
+
 /// Appends a line, if the job wants that. The file is opened anew each time, so it may be moved away.
 pub fn write(job: &ScrapeConfig, url: &str, failure: &str, now_ms: i64) {
     if job.scrape_failure_log_file.is_zero() {
@@ -15,7 +17,7 @@ pub fn write(job: &ScrapeConfig, url: &str, failure: &str, now_ms: i64) {
     let entry = serde_json::json!({
         "time": rfc3339(now_ms), "level": "ERROR", "msg": failure, "scrape_pool": job.job_name, "target": url,
     });
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         let opened = OpenOptions::new().create(true).append(true).open(&path);
         // One call, so that lines do not mix.
         if let Err(error) = opened.and_then(|mut file| file.write_all(format!("{entry}\n").as_bytes())) {

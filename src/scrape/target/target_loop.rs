@@ -21,6 +21,7 @@ use crate::clock;
 use crate::fairness::{Client, Lease, NoRoom, Share};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::scrape::metrics::ScrapeMetrics;
+use crate::system::blocking::spawn_blocking;
 use formats::columns::SampleColumns;
 
 /// What targets say about their metrics is sent again after so many scrapes: a shard may have had no room for it.
@@ -257,7 +258,7 @@ impl TargetLoop {
             return self.digest(assignment, time_ms, began, answer, held);
         }
         let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));
-        let reading = tokio::task::spawn_blocking(move || target_loop.digest(&assignment, time_ms, began, answer, held));
+        let reading = spawn_blocking(move || target_loop.digest(&assignment, time_ms, began, answer, held));
         reading.await.map_err(|error| error.to_string())?
     }
 
