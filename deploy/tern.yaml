@@ -238,7 +238,7 @@ query:
   points_max: 11000
   # How far an instant value looks back for the newest sample.
   lookback: 5m
-  # Length of a query's text. One regular expression may have 256 KiB, and an address 64 KiB: send long queries by POST.
+  # Length of a query's text. One regular expression may have 256 KiB at most, an address 64 KiB (send long queries by POST), format_query 64 KiB.
   text_bytes: 1MiB
   # Series that /api/v1/series and the label calls may look at without a limit= of their own; 0: no bound.
   series_max: 1000000

@@ -92,7 +92,7 @@ async fn the_global_section_and_the_options_of_rules_reach_queries() -> TestResu
     let (now, target) = (recent_second(), [("job", "api"), ("instance", "a")]);
     let samples = [element("up", &target, now - 10, 1), element("up", &target, now, 1), element("errors_total", &target, now, 3)];
     expect_status(&client.ingest(&json!(samples)).await?, 204);
-    let increase = format!("/api/v1/query?query=increase(errors_total[1m])&time={now}");
+    let increase = format!("/api/v1/query?query=sum(increase(errors_total[1m]))&time={now}");
     expect(&client, &increase, value, Value::Null).await?;
     expect(&client, &format!("{increase}&count_first_value=true"), value, json!("3")).await?;
     expect(&client, "/api/v1/query?query=errors>=bool+3", value, json!("1")).await?;
@@ -114,6 +114,7 @@ async fn a_query_may_name_thousands_of_pods() -> TestResult {
     let query = format!("sum(of_many_pods{{pod=~\"({})\"}})", pods.join("|"));
     let answer = client.send_form("POST", "/api/v1/query", &[("query", &query)]).await?.data()?;
     assert_eq!(answer["result"][0]["value"][1], "30");
+    expect_status(&client.send_form("POST", "/api/v1/format_query", &[("query", &query)]).await?, 400);
     shared.finish()
 }
 

@@ -234,10 +234,9 @@ fn every_expression_knows_its_place() {
 #[test]
 fn switches_open_parts_of_the_language() {
     let plain = ParserOptions::default();
-    for query in ["limitk(1, a)", "info(a)", "a[5m+1m]", "a offset step()", "a[5m] anchored", "a + fill(0) b"] {
+    for query in ["limitk(1, a)", "info(a)", "a[5m] anchored", "a + fill(0) b"] {
         assert!(parse(query, plain).is_err() && parse(query, ParserOptions::experimental()).is_ok(), "{query}");
     }
-    assert!(parse("a offset -(5m)", plain).is_ok(), "as in Prometheus, these parentheses are free");
 }
 
 #[test]

@@ -27,6 +27,9 @@ use crate::http::transport::encoding::Encoding;
 use crate::query::progress::Progress;
 use crate::query::runner::{Query, Times};
 
+/// Printing a query takes time and memory for its length times its depth.
+const PRINTED_BYTES_MAX: usize = 64 << 10;
+
 /// `GET`, `POST /api/v1/query`
 pub async fn instant(
     State(app): State<Arc<App>>,
@@ -55,14 +58,25 @@ pub async fn range(
 
 /// `GET`, `POST /api/v1/format_query`
 pub async fn format(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
-    let expression = app.queries.parse(params.get("query").unwrap_or(""))?;
+    let expression = app.queries.parse(text_to_print(&params)?)?;
     Ok(envelope::small(&promql::pretty(&expression).into()))
 }
 
 /// `GET`, `POST /api/v1/parse_query`
 pub async fn parse(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
-    let expression = app.queries.parse(params.get("query").unwrap_or(""))?;
+    let expression = app.queries.parse(text_to_print(&params)?)?;
     Ok(envelope::small(&promql::ast_json(&expression)))
+}
+
+fn text_to_print(params: &Params) -> Result<&str, Failure> {
+    let text = params.get("query").unwrap_or("");
+    if text.len() > PRINTED_BYTES_MAX {
+        return Err(Failure::parameter(
+            "query",
+            format!("only queries of up to {PRINTED_BYTES_MAX} bytes are formatted or shown as a tree"),
+        ));
+    }
+    Ok(text)
 }
 
 fn range_times(params: &Params, points_max: usize) -> Result<Times, Failure> {

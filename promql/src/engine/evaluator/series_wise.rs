@@ -16,7 +16,7 @@ use super::super::plan::{Call, Node, RangeCall, RangeSource, SampleTime, Selecto
 use super::super::{binary, column};
 use super::Evaluator;
 use super::reading::Each;
-use super::sink::Sink;
+use super::sink::{PartOptions, Sink};
 use crate::annotations::AnnotationKind;
 use crate::ast::Extension;
 use crate::function_signatures::Function;
@@ -230,7 +230,8 @@ impl Evaluator<'_> {
                 selector,
                 range,
                 grid,
-                sink.parts,
+                // A series' target is found by all its labels, whichever the query keeps.
+                PartOptions { labels: sink.parts.labels.filter(|_| scrapes.is_none()), ..sink.parts },
                 &Each::Column {
                     take: sink.push,
                     make: &|scratch, notes| {
