@@ -213,13 +213,14 @@ async fn a_bad_rule_file_leaves_the_old_rules() -> TestResult {
     };
     assert_eq!(is_well().await?, (true, true));
 
-    std::fs::write(folder.path().join("a.yml"), "groups: []")?;
+    std::fs::write(folder.path().join("a.yml"), "groups: [")?;
     std::fs::write(folder.path().join("b.yml"), "groups:\n- name: new\n  rules:\n  - alert: A\n    expr: sum(\n")?;
     let refused = client.post("/-/reload", &[], "").await?;
     expect_status(&refused, 500);
     assert!(refused.text().contains("b.yml: 5:") && refused.text().contains("parse error"), "{}", refused.text());
-    assert_eq!((is_well().await?, names().await), ((false, false), Ok(vec!["new".to_owned()])), "all but the rule is in force");
+    assert_eq!((is_well().await?, names().await), ((false, false), Ok(vec!["levels".to_owned()])));
 
+    std::fs::write(folder.path().join("a.yml"), "groups: []")?;
     std::fs::write(folder.path().join("b.yml"), "groups:\n- name: new\n  rules:\n  - alert: A\n    expr: sum(x) > 1\n")?;
     expect_status(&client.post("/-/reload", &[], "").await?, 200);
     wait_for(&["new"]).await?;
