@@ -5,8 +5,11 @@
 //! `/-/healthy`. Therefore the threads that answer HTTP hand their work to one thread that does the waiting.
 
 use std::cell::Cell;
+use std::pin::Pin;
 use std::sync::{LazyLock, mpsc};
+use std::task::{Context, Poll};
 
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
@@ -30,7 +33,7 @@ pub fn never_wait_on_this_thread() {
 }
 
 /// As `tokio::task::spawn_blocking`: the work begins whether or not the answer is awaited, and an error is its panic.
-pub fn spawn_blocking<T, W>(work: W) -> impl Future<Output = Result<T, JoinError>> + Send + Unpin + use<T, W>
+pub fn spawn_blocking<T, W>(work: W) -> BlockingJob<T>
 where
     T: Send + 'static,
     W: FnOnce() -> T + Send + 'static,
@@ -41,13 +44,24 @@ where
         Some(starter) => starter.send(start).unwrap_or_else(|unsent| unsent.0()),
         None => start(),
     }
-    Box::pin(async move {
+    BlockingJob(Box::pin(async move {
         match job.await {
             Ok(job) => job.await,
             // Tokio panics when it has no thread and cannot start one.
             Err(_) => std::panic::resume_unwind(Box::new("no thread could be started")),
         }
-    })
+    }))
+}
+
+/// The answer of [`spawn_blocking`]. Dropping it does not end the work.
+pub struct BlockingJob<T>(BoxFuture<'static, Result<T, JoinError>>);
+
+impl<T> Future for BlockingJob<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.as_mut().poll(context)
+    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ struct Door {
     mend: &'static str,
 }
 
-const DOORS: [Door; 8] = [
+const DOORS: [Door; 9] = [
     Door { signs: &["rocksdb::"], allowed: &["storage/src/rocks/"], mend: "Give storage/src/rocks the operation, and call that." },
     Door { signs: &["croaring::"], allowed: &["storage/src/series_set.rs"], mend: "Use SeriesSet; only its own file knows the library." },
     Door {
@@ -28,6 +28,11 @@ const DOORS: [Door; 8] = [
         signs: &["ring::digest", "ring::hmac", "argon2::", "subtle::"],
         allowed: &["src/auth/", "alerting/src/manager/hash.rs"],
         mend: "Only src/auth knows how secrets are hashed; ask it who somebody is.",
+    },
+    Door {
+        signs: &["task::spawn_blocking"],
+        allowed: &["src/system/blocking.rs", "raft/", "tests/", "jepsen/", "bench/"],
+        mend: "Call system::blocking::spawn_blocking, so that no thread that answers HTTP waits for the pool.",
     },
     Door { signs: &["axum::"], allowed: &["src/http/", "src/http.rs"], mend: "Answer with a plain value; src/http turns it into HTTP." },
     Door {
