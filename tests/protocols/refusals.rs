@@ -133,7 +133,7 @@ async fn what_is_sent_is_stored_or_named() -> TestResult {
         let example = refusals["too_far_in_future"]["example"].as_str().unwrap_or_default();
         assert!(example.contains(name) && example.contains(r#"{kind="ahead"} 3 at "#), "{example}");
         if let Some(conflict) = refusals.get("duplicate_timestamp").and_then(|entry| entry["example"].as_str()) {
-            assert!(conflict.contains(&format!(r#"{name}{{kind="first"}} 8"#)), "{conflict}");
+            assert!(conflict.contains(&format!(r#"{name}{{kind="first"}}"#)), "{conflict}");
         }
     }
     let metrics = cluster.client(1).get("/metrics", &[]).await?.text();

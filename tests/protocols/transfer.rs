@@ -87,7 +87,6 @@ async fn what_cannot_be_imported_is_named_with_its_line() -> TestResult {
         ("/api/v1/import/csv?format=1:metric:m", "1\nx\n".to_string(), "line 2: column 1: \"x\" is not a number"),
         ("/api/v1/import/csv", "1\n".to_string(), "format: "),
         ("/api/v1/import?extra_label=wrong", good.clone(), "extra_label \"wrong\""),
-        ("/api/v1/import/prometheus/metrics/instance/a", "up 1\n".to_string(), "the path must be"),
     ];
     for (path, body, expected) in cases {
         let answer = client.post(path, &[], body).await?;
@@ -95,6 +94,8 @@ async fn what_cannot_be_imported_is_named_with_its_line() -> TestResult {
         let error = answer.json()?["error"].as_str().unwrap_or_default().to_string();
         assert!(error.contains(expected), "{path}: {error}");
     }
+    let answer = client.post("/api/v1/import/prometheus/metrics/instance/a", &[], "up 1\n").await?;
+    assert!(answer.status == 400 && answer.text().contains("the path must be"), "{}", answer.text());
     assert_eq!(client.number("good", at as f64).await?, Some(1.0), "the good line is written");
     let cut = gzip(&good);
     let answer = client.post("/api/v1/import", &[("content-encoding", "gzip")], cut[..cut.len() - 4].to_vec()).await?;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use formats::columns::SampleColumns;
 use parking_lot::Mutex;
 use storage::batch::ConflictPolicy;
+use tokio::sync::oneshot;
 
 use super::staging::{WRITE_WEIGHT, weight};
 use crate::fairness::{FairBudget, Lease};
@@ -60,7 +61,12 @@ pub struct Parcel {
     pub markers: Vec<SampleColumns>,
     /// Of the target's share.
     pub held: Lease,
+    /// Dropped when the parcel is written.
+    pub written: Option<oneshot::Sender<()>>,
 }
+
+/// What a parcel keeps until it is written.
+type Kept = (Lease, Option<oneshot::Sender<()>>);
 
 /// Parcels that wait for others.
 #[derive(Default)]
@@ -108,8 +114,7 @@ impl Outbox {
         self.gather(parcel, GATHERED);
     }
 
-    /// The same at once, for a scrape that has failed: the next one may begin right behind it, and its samples would overtake the markers, which
-    /// are then refused.
+    /// The same at once, for a scrape that has failed: the next one may begin right behind it, and waits for its markers.
     pub fn send_now(self: &Arc<Self>, parcel: Parcel) {
         self.gather(parcel, Duration::ZERO);
     }
@@ -163,7 +168,7 @@ impl Outbox {
     }
 
     /// The samples, markers and leases of parcels.
-    fn open(&self, parcels: Vec<Parcel>) -> (Vec<Part>, Vec<Part>, Vec<Lease>) {
+    fn open(&self, parcels: Vec<Parcel>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
         for mut parcel in parcels {
             // While it waits, its target may go on to other series, and then the labels are kept for this parcel alone.
@@ -174,7 +179,7 @@ impl Outbox {
             }
             samples.extend(parcel.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&parcel.origin)))));
             markers.extend(parcel.markers.into_iter().map(|columns| (Arc::new(columns), None)));
-            held.push(parcel.held);
+            held.push((parcel.held, parcel.written));
         }
         (samples, markers, held)
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use scraping::labels::Labels;
 use scraping::scrape_target::{Answer, Batch, Failure, Report, Scrape, ScrapeState, Target};
 use storage::Metadata;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::contact::Contact;
 use super::failure_log;
@@ -80,6 +80,8 @@ pub struct TargetLoop {
     memory: Mutex<Memory>,
     /// Markers from moments at which this node had lost touch. They are due once it is back, and do no harm if others have gone on.
     withheld: Mutex<Vec<Vec<SampleColumns>>>,
+    /// Ends when the markers of the last scrape, which failed, are written. Behind newer samples they would be refused.
+    markers_written: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
 /// What is kept from one scrape to the next.
@@ -118,6 +120,7 @@ impl TargetLoop {
             outcome: Mutex::default(),
             memory: Mutex::new(memory),
             withheld: Mutex::default(),
+            markers_written: Mutex::default(),
         }
     }
 
@@ -196,7 +199,7 @@ impl TargetLoop {
             None => opinion.ask(&assignment.job, &assignment.target, &mut held).await,
         };
         let is_silent = is_silence(&answer);
-        let digest = match self.digest_where_it_fits(assignment, time_ms, began, answer, held).await {
+        let mut digest = match self.digest_where_it_fits(assignment, time_ms, began, answer, held).await {
             Ok(digest) => digest,
             Err(cause) => return outbox.lose(&self.origin, 0, &cause),
         };
@@ -207,6 +210,7 @@ impl TargetLoop {
         }
         let has_failed = failure.is_some();
         *self.outcome.lock() = Some(Outcome { failure, warning: None, began_ms, duration: began.elapsed() });
+        self.keep_order(&mut digest.parcel, has_failed, assignment.target.interval).await;
         if let Some(no_room) = digest.no_room {
             metrics.scrapes_lost.add(1);
             // When others or waiting samples have filled the memory, that says nothing about this target.
@@ -222,6 +226,16 @@ impl TargetLoop {
             let is_at_fault = this.around.opinion.is_at_fault(&assignment.job, &assignment.target, began).await;
             this.tell(digest, true, was_in_touch && is_at_fault, &orders);
         });
+    }
+
+    /// Waits for the markers of the scrape before, for half an interval at most, and lets the next one wait for those of this.
+    async fn keep_order(&self, parcel: &mut Parcel, has_failed: bool, interval: Duration) {
+        let (written, next) = (has_failed && !parcel.markers.is_empty()).then(oneshot::channel).unzip();
+        parcel.written = written;
+        let before = std::mem::replace(&mut *self.markers_written.lock(), next);
+        if let Some(before) = before.filter(|_| !has_failed) {
+            let _ = tokio::time::timeout(interval / 2, before).await;
+        }
     }
 
     /// Writes what a scrape came to, but for bad news that may be false.
@@ -308,7 +322,8 @@ impl TargetLoop {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
-        let parcel = Parcel { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held };
+        let parcel =
+            Parcel { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };
         Ok(Digest { report, parcel, no_room })
     }
 
@@ -335,8 +350,8 @@ impl TargetLoop {
         state.end(first_ms, &mut batch);
         match staging::stale_markers(&batch, keys) {
             Ok(markers) => {
-                let origin = Arc::clone(&self.origin);
-                self.around.outbox.send(Parcel { origin, has_timestamps: false, samples: Vec::new(), markers, held: self.share.lease() })
+                let (origin, held) = (Arc::clone(&self.origin), self.share.lease());
+                self.around.outbox.send(Parcel { origin, has_timestamps: false, samples: Vec::new(), markers, held, written: None })
             }
             Err(error) => self.around.outbox.lose(&self.origin, 0, &error.to_string()),
         }
