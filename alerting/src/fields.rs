@@ -22,6 +22,10 @@ pub struct Fields<'n> {
     known: Vec<&'static str>,
 }
 
+/// Keys that have a meaning at some depth of a rule file: fields, and the usual label and annotations.
+const RULE_FILE_KEYS: &str =
+    "interval query_offset limit rules alert record expr for keep_firing_for labels annotations severity summary description runbook_url";
+
 impl<'n> Fields<'n> {
     /// The fields of `node`, a map or null.
     pub fn of(node: &'n Node, thing: &'static str) -> Result<Fields<'n>, YamlError> {
@@ -46,9 +50,10 @@ impl<'n> Fields<'n> {
         self.unknown().next().map_or(Ok(()), |key| Err(self.refusal(key)))
     }
 
-    /// Refuses a field that is a known one misspelt. Other unknown fields may be of a later version: they go to `left_out`.
+    /// Refuses a known field that is misspelt or at the wrong depth. Other unknown fields may be of a later version: they go to `left_out`.
     pub fn finish_leaving_out(self, left_out: &mut Vec<YamlError>) -> Result<(), YamlError> {
-        if let Some(key) = self.unknown().find(|key| key.misspells(&self.known).is_some()) {
+        let is_misplaced = |key: &Key| RULE_FILE_KEYS.split(' ').any(|name| name == key.name);
+        if let Some(key) = self.unknown().find(|key| is_misplaced(key) || key.misspells(&self.known).is_some()) {
             return Err(self.refusal(key));
         }
         left_out.extend(self.unknown().map(|key| self.refusal(key)));

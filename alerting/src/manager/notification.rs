@@ -85,7 +85,12 @@ pub const FALLBACK_REASON: &str = "fallback_reason";
 impl Notification {
     /// The same with the default text, which names the fault of the configured one.
     pub fn with_default_text(&self, fault: String) -> Notification {
-        Notification { text_fault: Some(fault), ..self.clone() }
+        let mut alerts = self.alerts.clone();
+        // These get few alerts in the default text, and one that is new must be among them.
+        if matches!(self.settings, Settings::Webhook(_) | Settings::IncidentIo(_)) {
+            alerts.sort_by_key(|one| (!one.firing, std::cmp::Reverse(one.alert.starts_ms)));
+        }
+        Notification { alerts, text_fault: Some(fault), ..self.clone() }
     }
 
     /// The key that its requests carry. The default text has its own, for a service may remember what it answered to the other.

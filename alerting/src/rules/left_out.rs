@@ -59,10 +59,13 @@ impl Part {
 impl GroupDefinition {
     /// Takes the rules that are `left_out` from the group as it was `before`, at their places.
     pub fn keep_rules(&mut self, before: &GroupDefinition, left_out: &[Part]) {
-        let good = self.rules.clone();
-        for (index, rule) in before.rules.iter().enumerate() {
-            let is_there = || good.iter().any(|own| own.name == rule.name && own.labels == rule.labels);
-            if left_out.iter().any(|part| part.may_be_rule(&self.name, rule)) && !is_there() {
+        // Rules may share name and labels, so each good one stands for one earlier rule only; for an equal one first.
+        let mut good = self.rules.clone();
+        let mut pair = |is_same: &dyn Fn(&RuleDefinition) -> bool| good.iter().position(is_same).map(|at| good.swap_remove(at)).is_some();
+        let changed: Vec<_> = before.rules.iter().enumerate().filter(|(_, rule)| !pair(&|own| own == *rule)).collect();
+        for (index, rule) in changed {
+            let is_there = pair(&|own| own.name == rule.name && own.labels == rule.labels);
+            if !is_there && left_out.iter().any(|part| part.may_be_rule(&self.name, rule)) {
                 self.rules.insert(index.min(self.rules.len()), rule.clone());
             }
         }

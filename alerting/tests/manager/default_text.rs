@@ -112,6 +112,16 @@ fn what_another_text_cannot_mend_is_refused() {
 }
 
 #[test]
+fn the_newest_alert_is_among_the_few_that_a_webhook_gets() {
+    let mut fires = notification("webhook_configs", "{url: 'http://a.test'}", false);
+    fires.alerts = vec![fires.alerts[0].clone(); 50];
+    let newest = Arc::make_mut(&mut fires.alerts[49].alert);
+    (newest.starts_ms, newest.generator_url) = (newest.starts_ms + 1, "http://newest.test".to_owned());
+    let body = last_body(&send(fires, vec![answer(413, &json!({}))]).0);
+    assert_eq!(body["alerts"][0]["generatorURL"], "http://newest.test");
+}
+
+#[test]
 fn very_many_alerts_make_a_short_text_that_counts_them() {
     let many = |list: &str, settings: &str| {
         let mut fires = notification(list, settings, false);

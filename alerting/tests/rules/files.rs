@@ -2,12 +2,38 @@
 
 use proptest::prelude::*;
 
-use alerting::rules::{Group, GroupDefaults, NameScheme, ReadOptions, read_file, read_group};
+use alerting::rules::{Group, GroupDefaults, NameScheme, Part, ReadOptions, read_file, read_group, read_usable};
 
 use crate::{read, shared, table};
 
 fn problems(text: &str) -> Vec<String> {
     read_file(text, &ReadOptions::default()).expect_err(text).iter().map(ToString::to_string).collect()
+}
+
+fn group_of(rules: &str) -> String {
+    format!("groups: [{{name: g, rules: [{rules}]}}]")
+}
+
+#[test]
+fn a_field_that_is_misspelt_or_misplaced_takes_its_rule_along() {
+    let left_out = |field: &str| {
+        let text = group_of(&format!("{{alert: A, expr: up, {field}: 5m}}"));
+        read_usable(&text, &ReadOptions::default()).1.remove(0).part
+    };
+    for field in ["fro", "severity", "interval"] {
+        assert_eq!(left_out(field), Part::Rule { group: "g".into(), name: "A".into() }, "{field}");
+    }
+    assert_eq!(left_out("of_a_later_version"), Part::UnknownField);
+}
+
+#[test]
+fn a_broken_rule_is_kept_beside_a_good_one_of_the_same_name() {
+    let read =
+        |first: &str| read_usable(&group_of(&format!("{{alert: A, expr: '{first}'}}, {{alert: A, expr: b}}")), &ReadOptions::default());
+    let (before, (mut now, left_out)) = (read("a").0, read("a +"));
+    now.groups[0].keep_rules(&before.groups[0], &[left_out[0].part.clone()]);
+    let expressions = |file: &alerting::rules::RuleFile| file.groups[0].rules.iter().map(|rule| rule.expr.clone()).collect::<Vec<_>>();
+    assert_eq!(expressions(&now), expressions(&before));
 }
 
 #[test]

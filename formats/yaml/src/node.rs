@@ -38,7 +38,7 @@ impl Key {
     pub fn misspells<'k>(&self, known: &[&'k str]) -> Option<&'k str> {
         let similar = known.iter().filter(|known| known.len().abs_diff(self.name.len()) <= 2);
         let (edits, nearest) = similar.map(|known| (strsim::osa_distance(known, &self.name), *known)).min()?;
-        (edits <= 2 && edits * 3 < nearest.len()).then_some(nearest)
+        (edits == 1 || edits == 2 && nearest.len() > 6).then_some(nearest)
     }
 
     /// An error about this key.

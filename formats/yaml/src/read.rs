@@ -44,6 +44,9 @@ pub fn load(text: &str) -> Result<Documents, YamlError> {
         return Err(YamlError::new(begin, format!("the text is longer than {TEXT_BYTES_MAX} bytes")));
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    if has_costly_tags(text) {
+        return Err(YamlError::new(begin, "the text has too many or too long %TAG directives; leave them out"));
+    }
     let empty = || Node { position: begin, kind: Kind::Null };
     let mut builder = Builder { nodes_max: NODES_MAX.min(NODES_MIN + NODES_PER_BYTE * text.len()), ..Builder::default() };
     let mut first = None;
@@ -61,6 +64,12 @@ pub fn load(text: &str) -> Result<Documents, YamlError> {
         }
     }
     Ok(Documents { first: first.unwrap_or_else(empty), second: None })
+}
+
+/// No configuration needs more than a few short ones, and the parser does not bound them.
+fn has_costly_tags(text: &str) -> bool {
+    let mut directives = text.split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']).filter(|line| line.starts_with("%TAG"));
+    directives.by_ref().take(8).any(|line| line.len() > 256) || directives.next().is_some()
 }
 
 /// A list or map that is not complete. The values of a map are keys and values by turns.

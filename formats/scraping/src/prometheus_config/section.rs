@@ -7,6 +7,16 @@ use yaml::{Key, Node, YamlError};
 
 use super::setting::Context;
 
+/// Fields of this version that decide what is scraped or sent, and how safely. In a section that does not have them they are wrongly
+/// indented, not of a later version.
+const NEVER_LEFT_OUT: &str = "global alerting alertmanagers rule_files scrape_configs scrape_config_files remote_write remote_read \
+    external_labels job_name scheme metrics_path params url headers http_headers static_configs file_sd_configs http_sd_configs dns_sd_configs \
+    kubernetes_sd_configs consul_sd_configs docker_sd_configs dockerswarm_sd_configs ec2_sd_configs targets labels files honor_labels \
+    honor_timestamps scrape_interval scrape_timeout evaluation_interval sample_limit body_size_limit relabel_configs metric_relabel_configs \
+    write_relabel_configs alert_relabel_configs source_labels target_label regex replacement action separator modulus tls_config ca ca_file cert \
+    cert_file key key_file server_name min_version insecure_skip_verify basic_auth authorization oauth2 sigv4 username password password_file \
+    credentials credentials_file bearer_token bearer_token_file proxy_url follow_redirects";
+
 /// The written fields of a section while it is read.
 pub struct Fields<'n> {
     node: &'n Node,
@@ -48,11 +58,12 @@ impl<'n> Fields<'n> {
         self.unknown().next().map_or(Ok(()), |key| Err(self.refusal(key)))
     }
 
-    /// The same where the context does not collect unknown fields. Else only misspelt ones are refused: their section would not do
-    /// what was meant.
+    /// The same where the context does not collect unknown fields. Else only misspelt and misplaced ones are refused: their
+    /// section would not do what was meant.
     pub fn finish_in(&self, context: &Context) -> Result<(), YamlError> {
         let Some(collected) = &context.unknown_fields else { return self.finish() };
-        let (misspelt, others): (Vec<&Key>, Vec<&Key>) = self.unknown().partition(|key| key.misspells(&self.known).is_some());
+        let is_mistake = |key: &&Key| key.misspells(&self.known).is_some() || NEVER_LEFT_OUT.split(' ').any(|name| name == key.name);
+        let (misspelt, others): (Vec<&Key>, Vec<&Key>) = self.unknown().partition(is_mistake);
         collected.borrow_mut().extend(others.into_iter().map(|key| self.refusal(key)));
         misspelt.first().map_or(Ok(()), |key| Err(self.refusal(key)))
     }
