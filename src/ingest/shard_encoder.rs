@@ -222,4 +222,12 @@ mod tests {
             [(BATCH_SAMPLES_MAX as u64, 1), (1, 1)]
         );
     }
+
+    #[test]
+    fn batches_of_one_shard_stay_together_and_in_order() {
+        let batch = |shard, samples| ShardBatch { shard, samples, histograms: 0, payload: Bytes::new() };
+        let parts = by_shard(vec![batch(0, 1), batch(0, 2), batch(2, 3)]);
+        let shown: Vec<Vec<u64>> = parts.iter().map(|part| part.iter().map(|batch| batch.samples).collect()).collect();
+        assert_eq!(shown, [vec![1, 2], vec![3]]);
+    }
 }

@@ -208,6 +208,7 @@ impl Writer {
         }
         let start = Instant::now();
         routed.refuse_out_of_bounds();
+        let rules = if routed.columns().must_not_replace { WriteRules { conflicts: ConflictPolicy::Reject, ..rules } } else { rules };
         let batches = routed.encode(rules.conflicts, topology, |metadata| !self.sent_metadata.knows(metadata));
         self.metrics.ingest.route.observe_since(start);
         let report = self.commit(&routed, batches, rules, deadline).await;
@@ -494,18 +495,5 @@ impl Writer {
         if pool.len() < POOLED_MAX && pool.iter().chain([&columns]).map(SampleColumns::capacity_bytes).sum::<usize>() <= POOLED_BYTES_MAX {
             pool.push(columns);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn batches_of_one_shard_stay_together_and_in_order() {
-        let batch = |shard, samples| ShardBatch { shard, samples, histograms: 0, payload: Bytes::new() };
-        let parts = by_shard(vec![batch(0, 1), batch(0, 2), batch(2, 3)]);
-        let shown: Vec<Vec<u64>> = parts.iter().map(|part| part.iter().map(|batch| batch.samples).collect()).collect();
-        assert_eq!(shown, [vec![1, 2], vec![3]]);
     }
 }

@@ -171,7 +171,7 @@ async fn a_replica_that_rolls_up_later_deletes_and_imports_the_same() -> TestRes
     restart(&mut cluster, &[1, 2, 3]).await?;
     // One beside an aggregate, and one where it was deleted.
     let imported = cluster.client(1).ingest(&[start + 30, noon + 30].map(|time| element("x", &[], time, 1)).into_iter().collect()).await?;
-    assert!(imported.header("x-tern-warning").is_some_and(|text| text.starts_with("1 samples")), "{:?}", imported.headers);
+    assert!(imported.header("x-tern-warning").is_some_and(|text| text.starts_with("1 sample is not stored")), "{:?}", imported.headers);
     for (node, client) in cluster.clients() {
         assert_eq!(client.number("count_over_time(x[1d])", (start + DAY_S) as f64).await?, Some(1381.0), "node {node}");
         assert!(!has_logged(&cluster, node, "replicas differ"));

@@ -176,6 +176,11 @@ async fn line_protocol_becomes_series() -> TestResult {
     assert!(answer.text().contains("future") && answer.text().contains("dropped=2"), "{}", answer.text());
     assert_eq!(client.number("good_f + good_h", at as f64).await?, Some(3.0));
 
+    let in_ms = |ms: i64, ns: i64, value| format!("moved value={value} {}\n", (at * 1000 + ms) * 1_000_000 + ns);
+    expect_status(&client.post("/write", &[], in_ms(1, 0, 100)).await?, 204);
+    expect_status(&client.post("/write", &[], in_ms(0, 1, 1) + &in_ms(0, 2, 2)).await?, 400);
+    assert_eq!(client.number("sum_over_time(moved_value[1m])", at as f64 + 1.0).await?, Some(101.0), "a moved point replaces none");
+
     let events: String = (0..4).map(|event| format!("events value=1 {}\n", at * 1_000_000_000 + event)).collect();
     for _ in 0..2 {
         expect_status(&client.post("/write", &[], events.clone()).await?, 204);

@@ -52,6 +52,8 @@ pub struct SampleColumns {
     /// What was left out; see [`Self::refuse`].
     pub refused: Vec<RefusedSeries>,
     refusal_count: usize,
+    /// Whether a sample is refused where its series has another value, whatever the protocol's rule is.
+    pub must_not_replace: bool,
     /// Series whose keys stand in the arena, and their places; see [`Self::remember_place`].
     places: Vec<(u32, u32)>,
     /// Whether series are elements of a JSON array. Those without a place are the element of their own number.
@@ -88,6 +90,7 @@ impl SampleColumns {
         self.spelled_kept_bytes = 0;
         self.refused.clear();
         self.refusal_count = 0;
+        self.must_not_replace = false;
         self.places.clear();
         self.has_elements = false;
         self.exempt.clear();

@@ -16,6 +16,10 @@ use crate::sample_text::parse_sample_text;
 /// More columns than anyone names.
 const COLUMNS_MAX: usize = 1024;
 
+/// So often the end of a row is looked for in vain on later lines. Each search may read the whole block.
+const FAILED_SEARCHES_MAX: usize = 8;
+const UNTERMINATED: &str = "unterminated quoted field";
+
 /// What a column holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Column {
@@ -98,14 +102,20 @@ pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, c
     // Each metric of a row has all of its labels, so honest rows grow more than other requests.
     let arena_max = columns.arena_mark() + 2 * arena_bytes_max(rows.len());
     let metric_count = format.metrics().count();
-    let mut line = first_line;
+    let (mut line, mut searches_left) = (first_line, FAILED_SEARCHES_MAX);
     let mut rest = &*text;
     let mut fields = Vec::new();
     while !rest.is_empty() {
         fields.clear();
-        let split = split_row(rest, &mut fields);
+        let (own_line, next_lines) = rest.split_at(rest.find('\n').map_or(rest.len(), |end| end + 1));
+        let mut split = split_row(own_line, &mut fields).map(|_| next_lines);
+        if split == Err(UNTERMINATED) && searches_left > 0 {
+            fields.clear();
+            split = split_row(rest, &mut fields);
+            searches_left -= usize::from(split.is_err());
+        }
         // Behind a row that cannot be split, the next line is tried.
-        let after = split.unwrap_or_else(|_| rest.split_once('\n').map_or("", |(_, after)| after));
+        let after = split.unwrap_or(next_lines);
         let row = Row { text: &rest[..rest.len() - after.len()], line, fields: &fields };
         match split {
             Err(reason) => row.refuse(metric_count, reason, columns)?,
@@ -209,7 +219,7 @@ fn split_row<'a>(text: &'a str, fields: &mut Vec<Cow<'a, str>>) -> Result<&'a st
 fn quoted_field(quoted: &str) -> Result<(Cow<'_, str>, &str), &'static str> {
     let mut from = 0;
     loop {
-        let mark = from + quoted[from..].find('"').ok_or("unterminated quoted field")?;
+        let mark = from + quoted[from..].find('"').ok_or(UNTERMINATED)?;
         let after = &quoted[mark + 1..];
         if after.starts_with('"') {
             from = mark + 2;

@@ -4,7 +4,7 @@
 //! of them would make every count too low. Instead they keep their order, and each takes the next free millisecond. The result depends
 //! on the request alone, so sending it again changes nothing.
 //!
-//! Points of other requests are not seen here: where two requests use the same millisecond of a series, the later one wins.
+//! Points of other requests are not seen here. So a request with moved points replaces no stored value: such points are refused.
 
 /// How far a point may be moved. A series that has more than a point a millisecond for long would drift into its next request.
 pub const DELAY_MS_MAX: i64 = 100;

@@ -13,6 +13,7 @@
 //! A field whose value is no number is refused alone, and a malformed line with its fields. The rest of the request stands.
 
 mod milliseconds;
+mod precision;
 
 use std::borrow::Cow;
 
@@ -22,58 +23,16 @@ use crate::columns::{RefusalCause, SampleColumns, arena_bytes_max};
 use crate::decode_error::DecodeError;
 use crate::label_forms::{self, LABELS_MAX, LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
 use milliseconds::{DELAY_MS_MAX, Move, PointTime};
+pub use precision::Precision;
 
+/// Fields of one line.
+const FIELDS_MAX: usize = 65_536;
 /// So much of a line is quoted in a reason,
 const QUOTED_LINE_BYTES_MAX: usize = 200;
 /// and so much of a field's name or value.
 const QUOTED_WORD_BYTES_MAX: usize = 64;
 
 const DB_LABEL: &str = "db";
-
-/// The unit of a request's timestamps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Precision {
-    /// Nanoseconds from 1e17 on, microseconds from 1e14, milliseconds from 1e11, else seconds: right for years from 1973 on.
-    BySize,
-    Nanoseconds,
-    Microseconds,
-    Milliseconds,
-    Seconds,
-    Minutes,
-    Hours,
-}
-
-impl Precision {
-    /// Reads `precision=`; none if there is no such unit.
-    pub fn parse(text: &str) -> Option<Precision> {
-        Some(match text {
-            "" => Precision::BySize,
-            "n" | "ns" => Precision::Nanoseconds,
-            "u" | "us" | "µ" | "µs" => Precision::Microseconds,
-            "ms" => Precision::Milliseconds,
-            "s" => Precision::Seconds,
-            "m" => Precision::Minutes,
-            "h" => Precision::Hours,
-            _ => return None,
-        })
-    }
-
-    /// Milliseconds, and nanoseconds after them. None if the time is beyond what milliseconds can say.
-    fn split(self, timestamp: i64) -> Option<(i64, u32)> {
-        let whole = |unit_ms: i64| Some((timestamp.checked_mul(unit_ms)?, 0));
-        match self {
-            Precision::BySize if timestamp >= 100_000_000_000_000_000 => Precision::Nanoseconds.split(timestamp),
-            Precision::BySize if timestamp >= 100_000_000_000_000 => Precision::Microseconds.split(timestamp),
-            Precision::BySize if timestamp >= 100_000_000_000 => whole(1),
-            Precision::BySize | Precision::Seconds => whole(1000),
-            Precision::Nanoseconds => Some((timestamp.div_euclid(1_000_000), timestamp.rem_euclid(1_000_000) as u32)),
-            Precision::Microseconds => Some((timestamp.div_euclid(1000), timestamp.rem_euclid(1000) as u32 * 1000)),
-            Precision::Milliseconds => whole(1),
-            Precision::Minutes => whole(60_000),
-            Precision::Hours => whole(3_600_000),
-        }
-    }
-}
 
 /// What the request says beside its lines.
 #[derive(Clone, Copy, Debug)]
@@ -95,6 +54,7 @@ pub fn decode(body: &[u8], options: Options, columns: &mut SampleColumns) -> Res
     if !moves.is_empty() {
         columns.restart();
         Staging::new(body, &moves, columns).run(options)?;
+        columns.must_not_replace = true;
     }
     Ok(())
 }
@@ -219,6 +179,8 @@ enum Problem {
     NoFields,
     #[error("expected '=' after a field's name")]
     NoFieldEquals,
+    #[error("more than {FIELDS_MAX} fields; send several lines")]
+    TooManyFields,
     #[error("a field has no name")]
     NoFieldName,
     #[error("unterminated quoted text")]
@@ -398,6 +360,10 @@ impl<'a> Reader<'a> {
         };
         if line.prefix.len() + field.len() > SERIES_BYTES_MAX {
             line.fail(Problem::Labels(LabelProblem::SeriesTooLong));
+        }
+        if line.fields.len() == FIELDS_MAX {
+            line.bad_values += 1;
+            return line.fail(Problem::TooManyFields);
         }
         line.names.extend_from_slice(field);
         line.fields.push((line.names.len(), value));

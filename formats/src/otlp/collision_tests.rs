@@ -71,6 +71,15 @@ fn sums_and_histograms_whose_attributes_become_the_same_labels_are_added() {
 }
 
 #[test]
+fn a_point_that_is_sent_twice_is_added_once() {
+    let [number, text] = codes();
+    let points = json!([point(3, &number), point(4, &text), point(4, &text), point(3, &number)]);
+    let lines = lines(&settings(), &request(&json!({}), &json!([counter("c", &points)])));
+    assert_eq!(lines[0], "c_total{code=200} 7 @1000");
+    assert!(lines[1..].iter().all(|line| line.starts_with("refused")), "{lines:?}");
+}
+
+#[test]
 fn other_second_points_are_refused_with_the_cure() {
     let [number, text] = codes();
     let of_resource = |metrics: Value| request(&json!({}), &metrics);

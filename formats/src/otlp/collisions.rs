@@ -96,19 +96,33 @@ pub enum Fate {
 
 /// The first point of each series and millisecond of a request.
 #[derive(Default)]
-pub struct StagedPoints<'a>(HashMap<(u64, i64), Origin<'a>>);
+pub struct StagedPoints<'a> {
+    first: HashMap<(u64, i64), First<'a>>,
+    /// Series, time and attributes of the points that were added to a first one.
+    added: HashSet<(u64, i64, u64)>,
+}
+
+struct First<'a> {
+    origin: Origin<'a>,
+    /// Computed once: the point may be large, and those that meet it many.
+    attributes_hash: Option<u64>,
+    is_added_to: bool,
+}
 
 impl<'a> StagedPoints<'a> {
     /// `series` is the hash of name and labels.
     pub fn admit(&mut self, series: u64, timestamp_ms: i64, origin: Origin<'a>) -> Result<Fate, DecodeError> {
-        let first = match self.0.entry((series, timestamp_ms)) {
-            Entry::Occupied(first) => *first.get(),
+        let slot = match self.first.entry((series, timestamp_ms)) {
+            Entry::Occupied(first) => first.into_mut(),
             Entry::Vacant(free) => {
-                free.insert(origin);
+                free.insert(First { origin, attributes_hash: None, is_added_to: false });
                 return Ok(Fate::Stage);
             }
         };
-        Ok(if first.point.rest() == origin.point.rest() {
+        let (first, own_hash) = (slot.origin, origin.attributes_hash()?);
+        let first_hash = slot.attributes_hash.map_or_else(|| first.attributes_hash(), Ok)?;
+        slot.attributes_hash = Some(first_hash);
+        Ok(if first.point.rest() == origin.point.rest() && !slot.is_added_to {
             // Sent twice: the store counts it as a duplicate.
             Fate::Stage
         } else if first.resource != origin.resource {
@@ -120,9 +134,11 @@ impl<'a> StagedPoints<'a> {
             Fate::Refuse(
                 "two metrics write this series at one time; rename one of them, or set otlp.promote_scope_metadata if their scopes differ",
             )
-        } else if first.attributes_hash()? == origin.attributes_hash()? {
+        } else if first_hash == own_hash || self.added.contains(&(series, timestamp_ms, own_hash)) {
             Fate::Refuse("two points of this series fall into one millisecond; aggregate them before sending")
         } else if first.layout.is_some() && first.layout == origin.layout {
+            slot.is_added_to = true;
+            self.added.insert((series, timestamp_ms, own_hash));
             Fate::AddTo(first.first_sample)
         } else {
             Fate::Refuse(

@@ -234,7 +234,7 @@ impl<'a> Translation<'_, 'a> {
         let name = match self.check(&metric) {
             Ok(name) => name,
             Err((cause, reason)) => {
-                self.refuse(cause, count, &reason);
+                self.refuse(if count == 0 { RefusalCause::Warning } else { cause }, count, &reason);
                 self.points += count;
                 return Ok(());
             }
