@@ -42,6 +42,8 @@ pub struct Pushed {
     /// Samples that are left out, and why the first one is.
     pub refused: usize,
     pub failure: Option<PushFailure>,
+    /// Of a failure that is noted after its push was committed: the time of the last success before that.
+    pub earlier_push_time: Option<Series>,
 }
 
 impl Pushed {
@@ -84,6 +86,8 @@ impl Body {
         let encoding = if is_framed { "x-snappy-framed" } else { &self.encoding };
         let reserve = |bytes| reader.memory.grow(bytes).map_err(PushFailure::from);
         let plain = compression::decompress_counted(encoding, self.bytes.clone(), decompressed_bytes_max, reserve)?;
+        // The reader makes the metadata at its end, before it shows them.
+        reader.memory.grow(plain.len() + MEMORY_FACTOR * plain.len().min(GROUP_BYTES_MAX))?;
         let result = read(self.format, &plain, HISTOGRAMS, &mut SeriesMemory::new(0), reader);
         result.map_err(|error| reader.stop.take().unwrap_or_else(|| PushFailure::Invalid(error.to_string())))
     }
@@ -178,6 +182,11 @@ impl Sink for Reader<'_> {
             series.family.truncate(length);
         }
         families.retain(|family| family.metric_type != MetricType::Unknown || !family.help.is_empty() || !family.unit.is_empty());
+        let mut bytes = 0;
+        families.retain(|family| {
+            bytes += size_of::<Metadata>() + family.metric.len() + family.help.len() + family.unit.len();
+            bytes <= GROUP_BYTES_MAX / 2
+        });
         self.pushed.metadata = families;
     }
 }

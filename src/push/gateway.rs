@@ -15,12 +15,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::body::{Body, MEMORY_FACTOR, Pushed};
 use super::failure::PushFailure;
-use super::group::{Group, Grouping, Head};
+use super::group::{Group, Grouping, Head, Series};
 use super::store;
 use crate::clock;
 use crate::config::{PushSettings, Settings};
 use crate::fairness::{Client, FairSemaphore};
-use crate::ingest::origin::Origin;
+use crate::ingest::origin::{Origin, Origins};
 use crate::ingest::stage::Stage;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::{WriteRules, Writer};
@@ -75,6 +75,7 @@ struct Prepared {
     /// The value for the time when its stale markers are written, if there are any.
     settled: Option<Vec<u8>>,
     failure: Option<PushFailure>,
+    earlier_push_time: Series,
 }
 
 impl Gateway {
@@ -114,14 +115,23 @@ impl Gateway {
             Ok((pushed.unwrap_or_default(), memory))
         })
         .await?;
-        let report = self.apply(&request, pushed, deadline).await?;
+        let (report, earlier_push_time) = self.apply(&request, pushed, deadline).await?;
         let Some(refused) = report.refusals.errors().filter(|_| request.method != Method::Delete) else { return Ok(()) };
         // Limits of series are known to the writer alone. The group keeps these series, and every round tries them again.
         let failure = PushFailure::Invalid(refused.to_string());
-        self.apply(&request, Pushed::failed(0, failure), deadline).await.map(drop)
+        self.apply(&request, Pushed { earlier_push_time: Some(earlier_push_time), ..Pushed::failed(0, failure) }, deadline).await.map(drop)
     }
 
-    async fn apply(self: &Arc<Self>, request: &Arc<Request>, pushed: Pushed, deadline: Instant) -> Result<WriteReport, PushFailure> {
+    /// Answers also the time of the last success before.
+    async fn apply(
+        self: &Arc<Self>,
+        request: &Arc<Request>,
+        pushed: Pushed,
+        deadline: Instant,
+    ) -> Result<(WriteReport, Series), PushFailure> {
+        // Stale markers are no loss, and what a push has lost is recorded once.
+        let is_recorded = request.method != Method::Delete && pushed.earlier_push_time.is_none();
+        let origins = if is_recorded { Origins::from(&request.origin) } else { Origins::default() };
         let key = store::key_of(&request.grouping, &self.node.meta().hash_key);
         let pushed = Arc::new(pushed);
         let lock = &self.locks[xxh3_64(key.as_bytes()) as usize % LOCKS];
@@ -130,14 +140,15 @@ impl Gateway {
             let kv = self.current(deadline).await?;
             let stored = kv.get(&key).map(|entry| Head::of(&entry.value));
             if stored.is_none() && request.method == Method::Delete {
-                return Ok(WriteReport::default());
+                return Ok(Default::default());
             }
             let stored = stored.unwrap_or_default();
             let mut memory = self.writer.budget().reservation(request.origin.client.clone());
             memory.grow(MEMORY_FACTOR * stored.bytes as usize)?;
             let now_ms = clock::now_ms();
             let at_ms = now_ms.max(store::round_ms(&kv, now_ms).max(store::believed(stored.changed_ms, now_ms)) + 1);
-            let conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, store::ROUND)];
+            let mut conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, store::ROUND)];
+            let no_growth = store::unchanged(&kv, store::GROWTH);
             let bytes = stored.bytes as usize + pushed.bytes + kv.len() * HEAD_BYTES;
             let change = Change { settings: self.settings.clone(), request: Arc::clone(request), kv, key: key.clone(), at_ms };
             let shared = Arc::clone(&pushed);
@@ -146,19 +157,24 @@ impl Gateway {
                 Err(failure @ PushFailure::Invalid(_)) => {
                     let mut columns = SampleColumns::new();
                     pushed.refused_whole(failure.clone()).stage_refusal(&mut columns);
-                    return self.write(&request.origin, columns).await.and(Err(failure));
+                    return self.write(origins, columns).await.and(Err(failure));
                 }
                 result => result?,
             };
-            let put = KvChange::Put { key: key.clone(), value: std::mem::take(&mut prepared.value) };
-            match meta_store::write(&self.node, conditions, vec![put], deadline).await {
+            let mut changes = Vec::new();
+            if Head::of(&prepared.value).bytes > stored.bytes + store::SMALL_GROWTH_BYTES {
+                conditions.push(no_growth);
+                changes.push(KvChange::Put { key: store::GROWTH.to_owned(), value: Vec::new() });
+            }
+            changes.push(KvChange::Put { key: key.clone(), value: std::mem::take(&mut prepared.value) });
+            match meta_store::write(&self.node, conditions, changes, deadline).await {
                 Ok(version) => break (prepared, version, at_ms, memory),
                 Err(StoreError::Conflict(_)) if Instant::now() < deadline => {}
                 Err(error) => return Err(error.into()),
             }
         };
         drop(locked);
-        let report = self.write(&request.origin, prepared.columns).await?;
+        let report = self.write(origins, prepared.columns).await?;
         if let Some(value) = prepared.settled {
             self.settle(version, KvChange::Put { key, value }, deadline).await;
         }
@@ -166,7 +182,7 @@ impl Gateway {
         if ahead_ms > 0 {
             tokio::time::sleep(Duration::from_millis(ahead_ms as u64)).await;
         }
-        prepared.failure.map_or(Ok(report), Err)
+        prepared.failure.map_or(Ok((report, prepared.earlier_push_time)), Err)
     }
 
     /// The store with everything that was committed before the call.
@@ -176,9 +192,9 @@ impl Gateway {
         Ok(Arc::clone(&self.node.meta().kv))
     }
 
-    pub(super) async fn write(&self, origin: &Arc<Origin>, staged: SampleColumns) -> Result<WriteReport, PushFailure> {
+    pub(super) async fn write(&self, origins: Origins, staged: SampleColumns) -> Result<WriteReport, PushFailure> {
         let bytes = staged.bytes();
-        let written = self.writer.write(origin.into(), Bytes::new(), Some(bytes), RULES, move |body, columns| {
+        let written = self.writer.write(origins, Bytes::new(), Some(bytes), RULES, move |body, columns| {
             *columns = staged;
             Ok(body)
         });
@@ -217,7 +233,7 @@ impl Change {
     }
 
     fn prepare_as_it_is(&self, pushed: &Pushed) -> Result<Prepared, PushFailure> {
-        let mut group = self.changed(pushed)?;
+        let (mut group, earlier_push_time) = self.changed(pushed)?;
         let value = group.encode()?;
         store::check_room(&self.kv, &self.key, &Head::of(&value), self.settings.bytes_max)?;
         let mut columns = SampleColumns::new();
@@ -230,10 +246,10 @@ impl Change {
         let has_markers = group.has_ended_series();
         group.forget_ended();
         let settled = has_markers.then(|| group.encode()).transpose()?;
-        Ok(Prepared { value, columns, settled, failure: pushed.failure.clone() })
+        Ok(Prepared { value, columns, settled, failure: pushed.failure.clone(), earlier_push_time })
     }
 
-    fn changed(&self, pushed: &Pushed) -> Result<Group, PushFailure> {
+    fn changed(&self, pushed: &Pushed) -> Result<(Group, Series), PushFailure> {
         let request = &self.request;
         let stored = self.kv.get(&self.key).map(|entry| Group::decode(&entry.value));
         let mut group = stored.transpose()?.unwrap_or_default();
@@ -241,8 +257,9 @@ impl Change {
         if group.head.is_expired(self.at_ms) || request.method == Method::Delete {
             group.end_all();
         }
+        let earlier_push_time = group.push_time(&request.grouping);
         if request.method == Method::Delete {
-            return Ok(group);
+            return Ok((group, earlier_push_time));
         }
         // A push of which nothing is taken does not keep old values alive.
         if pushed.failure.is_none() || !pushed.series.is_empty() || group.is_gone() {
@@ -256,7 +273,8 @@ impl Change {
             (None, _) => group.end_families_of(&pushed.series),
         }
         group.add(&request.grouping, &pushed.series, pushed.failure.as_ref().map_or(Ok(()), Err));
-        Ok(group)
+        pushed.earlier_push_time.iter().for_each(|time| group.set_push_time(&request.grouping, time.clone()));
+        Ok((group, earlier_push_time))
     }
 }
 

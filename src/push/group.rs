@@ -121,10 +121,6 @@ impl Series {
         let mark = columns.arena_mark();
         columns.push_prefixed(key);
         columns.begin_series_from_arena(mark)?;
-        // The group's own times, which alerts on missing pushes need.
-        if self.family.is_empty() {
-            columns.exempt_from_limits();
-        }
         match (self.histogram.is_empty(), self.has_ended) {
             (true, false) => columns.push_sample(at_ms, f64::from_bits(self.bits)),
             (true, true) => columns.push_sample(at_ms, f64::from_bits(STALE_MARKER_BITS)),
@@ -177,6 +173,15 @@ impl Group {
     /// Drops the series whose stale markers are written.
     pub fn forget_ended(&mut self) {
         self.series.retain(|_, series| !series.has_ended);
+    }
+
+    /// The series `push_time_seconds`; 0 if no push has succeeded.
+    pub fn push_time(&self, grouping: &Grouping) -> Series {
+        self.series.get(&grouping.push_time).filter(|series| !series.has_ended).cloned().unwrap_or_default()
+    }
+
+    pub fn set_push_time(&mut self, grouping: &Grouping, time: Series) {
+        self.series.insert(grouping.push_time.clone(), time);
     }
 
     /// Adds or replaces series, and notes the time of the change as that of a success or of a failure. A time that has never been is 0.

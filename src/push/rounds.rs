@@ -88,7 +88,7 @@ async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure>
         let part;
         (part, round) = work(Some(round.bytes), move || Ok((round.next_part(), round))).await?;
         // A shard without a leader costs only its own series.
-        match gateway.write(&origin, part.columns).await {
+        match gateway.write((&origin).into(), part.columns).await {
             Ok(_) => {
                 let settle = |(version, change)| gateway.settle(version, change, Instant::now() + gateway.timeout);
                 futures::stream::iter(part.settled).for_each_concurrent(REMOVALS_AT_ONCE, settle).await;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `tern/push/groups/HASH` | a group: [`super::group::Group::encode`] |
 //! | `tern/push/round` | the timestamp of the last round that has begun, in milliseconds as decimal digits |
+//! | `tern/push/growth` | empty; every push that grows a group by much changes it, on the condition that no other one has |
 
 use raft::meta::kv::{Expect, Kv, KvCondition};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -14,6 +15,9 @@ use crate::fairness::Client;
 
 pub const GROUPS: &str = "tern/push/groups/";
 pub const ROUND: &str = "tern/push/round";
+pub const GROWTH: &str = "tern/push/growth";
+/// A push that grows its group by less does not wait for others.
+pub const SMALL_GROWTH_BYTES: u64 = 64 << 10;
 
 /// A stored time that is further ahead than this came from a clock that has been set right since. Waiting for it would hide all groups.
 const AHEAD_MS_MAX: i64 = 60_000;
@@ -50,7 +54,7 @@ pub fn owner_of(client: &Client) -> u64 {
 }
 
 /// Errs when the group under `key` would grow beyond its owner's share of `bytes_max`. What does not grow always fits. Pushes that are
-/// under way at the same time do not count against each other.
+/// under way at the same time count against each other by [`GROWTH`].
 pub fn check_room(kv: &Kv, key: &str, new: &Head, bytes_max: usize) -> Result<(), PushFailure> {
     if kv.get(key).is_some_and(|entry| Head::of(&entry.value).bytes >= new.bytes) {
         return Ok(());
