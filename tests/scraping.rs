@@ -423,7 +423,8 @@ async fn refusal_of(client: &Client, sender: &str, cause: &str) -> anyhow::Resul
 
 #[tokio::test]
 async fn samples_that_a_target_loses_are_recorded_under_its_name() -> TestResult {
-    let behaviours: [(&str, Behaviour, &str, &str); 6] = [
+    let behaviours: [(&str, Behaviour, &str, &str); 7] = [
+        ("down", broken, "", ""),
         ("ahead", |_, _| text(&format!("load 3 {}\n", now_ms() + 3_600_000)), "too_far_in_future", "load{"),
         ("old", |_, _| text("ancient 4 1000\n"), "too_old", "ancient{"),
         ("twice", |_, _| text("jobs 1\njobs 2\n"), "duplicate_timestamp", "job=\"twice\"} 2 at "),
@@ -444,6 +445,9 @@ async fn samples_that_a_target_loses_are_recorded_under_its_name() -> TestResult
         let entry = refusal_of(&client, &format!("of job {job}"), cause).await?;
         assert!(entry["protocol"] == "scrape" && entry["example"].as_str().is_some_and(|text| text.contains(example)), "{entry}");
     }
+    expect_now(&client, "up{job=\"down\"}", Some(0.0)).await?;
+    let all = client.get("/api/v1/status/refused_samples", &[]).await?.text();
+    assert!(!all.contains("of job down") && !all.contains("of job healthy"), "a target that is down loses nothing: {all}");
     wait::until("lastError to name what targets that are up lose", BEGIN_LIMIT, || async {
         let targets = active_targets(&client).await.map_err(|error| error.to_string())?;
         let warned = targets.iter().filter(|target| target["health"] == "up" && target["lastError"] != "");

@@ -13,6 +13,9 @@ const LAG_MAX: u64 = 10_000;
 /// Of a disk's size.
 const FREE_SHARE_MIN: f64 = 0.1;
 
+/// Causes of refusals that lose no sample which the cluster was meant to keep.
+const INTENDED_CAUSES: [&str; 4] = ["warning", "expired", "already_downsampled", "invalid_exemplar"];
+
 /// The text, and whether anything is wrong.
 pub struct StatusReport {
     pub text: String,
@@ -73,16 +76,18 @@ pub fn upgrade_report(status: &Value, version: &str) -> StatusReport {
 
 /// Who loses samples now, by the `refusals` of `/api/v1/status/refused_samples`, where the worst stands first.
 fn refused_samples(refusals: &Value) -> Option<Problem> {
-    let ongoing: Vec<&Value> =
-        refusals.as_array()?.iter().filter(|entry| entry["ongoing"] == true && entry["cause"] != "warning").collect();
+    let ongoing: Vec<&Value> = refusals
+        .as_array()?
+        .iter()
+        .filter(|entry| entry["ongoing"] == true && !INTENDED_CAUSES.iter().any(|cause| entry["cause"] == *cause))
+        .collect();
     let worst = *ongoing.first()?;
     let text = |name: &str| worst[name].as_str().unwrap_or("-");
     let senders = match ongoing.iter().map(|entry| entry["sender"].as_str()).collect::<BTreeSet<_>>().len() {
         1 => "A sender loses samples".to_owned(),
         count => format!("{count} senders lose samples, worst"),
     };
-    let unit = if text("cause") == "invalid_exemplar" { "exemplar(s)" } else { "sample(s)" };
-    let counts = [(&worst["samples"], unit), (&worst["requests"], "whole request(s)")];
+    let counts = [(&worst["samples"], "sample(s)"), (&worst["requests"], "whole request(s)")];
     let lost: Vec<String> = counts.iter().filter(|(count, _)| **count != 0).map(|(count, unit)| format!("{count} {unit}")).collect();
     let (sender, protocol, cause, since) = (text("sender"), text("protocol"), text("cause"), text("firstSeen"));
     Some((

@@ -100,17 +100,19 @@ pub async fn read_beginning(response: &mut Response, bytes_max: usize) -> Result
     Ok(body)
 }
 
+/// The credentials that the request had, without their type, such as `Bearer`.
+pub fn secrets(response: &Response) -> Vec<String> {
+    let headers = response.extensions().get::<Provenance>().into_iter().flat_map(|provenance| &provenance.secrets);
+    let last_words = headers.filter_map(|header| Some(String::from_utf8_lossy(header.as_bytes()).rsplit(' ').next()?.to_owned()));
+    last_words.filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect()
+}
+
 /// The beginning of `body` on one line, for an error; without credentials that the server echoes. Empty where [`is_private`].
 pub fn quote(response: &Response, body: &[u8]) -> String {
-    let Some(provenance) = response.extensions().get::<Provenance>().filter(|_| !is_private(response)) else { return String::new() };
-    let mut text = String::from_utf8_lossy(body).into_owned();
-    for secret in &provenance.secrets {
-        let secret = String::from_utf8_lossy(secret.as_bytes());
-        // Without the type, such as Bearer.
-        if let Some(secret) = secret.rsplit(' ').next().filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
-            text = text.replace(secret, "<secret>");
-        }
+    if is_private(response) {
+        return String::new();
     }
+    let text = secrets(response).iter().fold(String::from_utf8_lossy(body).into_owned(), |text, secret| text.replace(secret, "<secret>"));
     text.split_whitespace().flat_map(|word| " ".chars().chain(word.chars())).skip(1).take(QUOTED_CHARACTERS).collect()
 }
 

@@ -106,6 +106,14 @@ impl Route<'_> {
             let (stream, address) = dial(self.server, self.destinations, self.limits).await?;
             return Ok((Box::new(stream), Some(address)));
         };
+        // The proxy looks the name up. Where this node can too, a redirect is held to the same rules as without one.
+        if literal.is_none() && matches!(self.destinations, Destinations::RedirectFromThisMachine | Destinations::RedirectFromElsewhere) {
+            let found =
+                tokio::time::timeout(std::time::Duration::from_secs(1), self.destinations.resolve(&self.server.host, self.server.port()));
+            if let Ok(Err(forbidden @ Failure::Forbidden(_))) = found.await {
+                return Err(forbidden);
+            }
+        }
         match self.through(proxy).await {
             Ok(stream) => Ok((stream, literal)),
             Err(Failure::Failed(cause)) => Err(format!("the proxy: {cause}").into()),

@@ -1,7 +1,7 @@
 //! The fields of a certificate that `webpki` does not show: its times and what it may be used for (RFC 5280, 4.1 and 4.2).
 
 use yasna::tags::TAG_UTCTIME;
-use yasna::{ASN1Result, BERReader, Tag};
+use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, Tag};
 
 const KEY_USAGE: [u64; 4] = [2, 5, 29, 15];
 const BASIC_CONSTRAINTS: [u64; 4] = [2, 5, 29, 19];
@@ -106,14 +106,34 @@ impl Fields {
     }
 }
 
+/// Takes only the forms that RFC 5280, 4.1.2.5 allows: whole seconds in UTC.
 fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
-    Ok(match reader.lookahead_tag()? {
-        TAG_UTCTIME => reader.read_utctime()?.datetime().unix_timestamp(),
-        _ => reader.read_generalized_time()?.datetime().unix_timestamp(),
+    let der = reader.read_der()?;
+    let is_plain = matches!(&der[..], [_, 13 | 15, digits @ .., b'0'..=b'5', b'0'..=b'9', b'Z'] if digits.iter().all(u8::is_ascii_digit));
+    if !is_plain {
+        return Err(ASN1Error::new(ASN1ErrorKind::Invalid));
+    }
+    yasna::parse_der(&der, |reader| {
+        Ok(match reader.lookahead_tag()? {
+            TAG_UTCTIME => reader.read_utctime()?.datetime().unix_timestamp(),
+            _ => reader.read_generalized_time()?.datetime().unix_timestamp(),
+        })
     })
 }
 
 /// Where `part`, a slice of `whole`, ends in it.
 fn end_in(whole: &[u8], part: &[u8]) -> usize {
     part.as_ptr_range().end.addr() - whole.as_ptr().addr()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_whole_seconds_in_utc() {
+        let read = |tag: u8, text: &str| yasna::parse_der(&[&[tag, text.len() as u8], text.as_bytes()].concat(), time).ok();
+        assert_eq!([read(23, "231114221320Z"), read(24, "20231114221320Z")], [Some(1_700_000_000); 2]);
+        assert_eq!([read(24, "20231114221320.5Z"), read(24, "20231114231320+0100")], [None; 2]);
+    }
 }

@@ -152,7 +152,9 @@ impl Framing {
             Place::Version if self.line.starts_with(b"http/1.") => Place::Header(None),
             Place::Header(Some(Body::Chunked)) if is_empty => Place::ChunkSize,
             Place::Header(Some(Body::Bytes(bytes))) if is_empty => Place::Body(bytes),
-            Place::Header(None) | Place::Trailer if is_empty => Place::Method,
+            Place::Header(None) if is_empty => Place::Method,
+            // Behind trailers nothing is changed any more: where they end is for hyper alone to say.
+            Place::Trailer if self.line == b"\r" => Place::Method,
             Place::Header(body) => match (self.line.strip_prefix(b"content-length:"), self.line.strip_prefix(b"transfer-encoding:")) {
                 (None, None) => Place::Header(body),
                 (Some(bytes), _) if body.is_none() => Place::Header(Some(Body::Bytes(whole(bytes)?.parse().ok()?))),
@@ -163,7 +165,6 @@ impl Framing {
                 0 => Place::Trailer,
                 bytes => Place::Chunk(bytes.checked_add(2)?),
             },
-            Place::Trailer => Place::Trailer,
             _ => return None,
         })
     }
@@ -191,7 +192,7 @@ mod tests {
             let bytes = body.len();
             format!(
                 "GET {target} HTTP/1.1\r\nIf-Match: \"a\"\r\n\r\nPOST {target} HTTP/1.1\r\nContent-Length: {bytes}\r\n\r\n{body}\
-                 POST {target} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{bytes:X}\r\n{body}\r\n0\r\nA: \"b\"\r\n\r\n\
+                 POST {target} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{bytes:X}\r\n{body}\r\n0\r\n\r\n\
                  PUT {target} HTTP/1.0\r\ncontent-length: 0\r\n\r\nGET {target} HTTP/1.1\r\n\r\n"
             )
         };
@@ -211,5 +212,11 @@ mod tests {
             let sent = format!("{start}GET /\"a\" HTTP/1.1\r\n\r\n");
             assert_eq!(arrives(&sent, 5).await, sent);
         }
+    }
+
+    #[tokio::test]
+    async fn nothing_changes_behind_trailers() {
+        let sent = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nA: b\r\n\r\nGET /\"a\" HTTP/1.1\r\n\r\n";
+        assert_eq!(arrives(sent, 7).await, sent);
     }
 }

@@ -262,6 +262,8 @@ mod tests {
         for (text, expected) in [
             (jobs("1", "x") + "global: {scrape_interval: x}", "a1 left out 2 earlier 0"),
             (jobs("1, of_tomorrow: 1", "1") + store, "a1 b1 w left out 1 earlier 0"),
+            (jobs("7, basic_auth: {username: u, scheme: https}", "1") + store, "b1 a1 w left out 1 earlier 1"),
+            (jobs("1", "1") + store, "a1 b1 w left out 0 earlier 0"),
             (jobs("x", "2") + "remote_write: [{name: w}]", "b2 a1 w left out 2 earlier 1"),
             (jobs("x", "x"), "b2 a1 left out 2 earlier 2"),
             ("scrape_configs: [{jobname: a}]".to_owned(), "b2 a1 left out 1 earlier 2"),
@@ -269,7 +271,7 @@ mod tests {
         ] {
             assert_eq!(publish(&text).as_deref(), Ok(expected), "{text}");
         }
-        for text in ["global: {scrape_interval: x}", "scrape_config: []"] {
+        for text in ["global: {scrape_interval: x}", "scrape_config: []", "global: {scrape_configs: [{job_name: b}]}"] {
             assert!(publish(text).is_err_and(|error| error.contains("stays in force")), "{text}");
         }
     }

@@ -12,7 +12,8 @@ use crate::ingest::refusals::RefusalCause;
 pub fn record(log: &RefusalLog, origin: &Origin, report: &Report, batch: &Batch<u32>, keys: &SeriesKeys) {
     if let Some(failure) = &report.failure {
         let reason = failure.to_string();
-        return match failure {
+        let cause = if let Failure::Quoting { failure, .. } = failure { failure } else { failure };
+        return match cause {
             Failure::Request(_) | Failure::Status(_) | Failure::TargetLimit { .. } => {}
             Failure::SampleLimit { samples, .. } => log.record_samples(origin, RefusalCause::TooLarge, *samples as u64, &reason),
             Failure::BodyTooLarge { .. } | Failure::Refused(_) => log.record_request(origin, RefusalCause::TooLarge, &reason),

@@ -14,7 +14,7 @@ use scraping::scrape_target::{Failure, Target};
 
 use crate::fairness::{Lease, NoRoom};
 use crate::web_client::WebClient;
-use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted};
+use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
 
 /// See [`Packed::is_small`].
 const SMALL_BYTES: usize = 8 << 10;
@@ -34,6 +34,8 @@ pub struct Packed {
     format: Format,
     is_gzip: bool,
     is_private: bool,
+    /// The credentials of the request, which a page may repeat.
+    pub secrets: Vec<String>,
     body: Bytes,
 }
 
@@ -94,7 +96,7 @@ impl Job {
             HeaderValue::from_str(&target.timeout.as_secs_f64().to_string()).map_err(|error| Failure::Request(error.to_string()))?;
         headers.insert("x-prometheus-scrape-timeout-seconds", timeout);
         let response = self.client.get(&target.url, target.unix_socket.as_deref(), headers).await.map_err(Failure::Request)?;
-        let is_private = is_private(&response);
+        let (is_private, secrets) = (is_private(&response), secrets(&response));
         let header = |name| response.headers().get(name).map(|value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()));
         let is_gzip = header(CONTENT_ENCODING).as_deref() == Some("gzip");
         let format = match response.status().as_u16() {
@@ -107,7 +109,7 @@ impl Job {
             Err(failure) => return Err(with_beginning(failure, response, target.timeout / QUOTING_SHARE).await.into()),
         };
         match read_counted(response, if is_gzip { usize::MAX } else { self.unpacked_max() }, held).await {
-            Ok(body) => Ok(Packed { format, is_gzip, is_private, body }),
+            Ok(body) => Ok(Packed { format, is_gzip, is_private, secrets, body }),
             Err(ReadFailure::TooLarge(_)) => Err(Failure::BodyTooLarge { limit: self.config.body_size_limit.0 }.into()),
             Err(ReadFailure::NoRoom(error)) => Err(NoAnswer::NoRoom(error)),
             Err(ReadFailure::Broken(cause)) => Err(Failure::Request(cause).into()),

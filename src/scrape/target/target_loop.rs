@@ -287,6 +287,7 @@ impl TargetLoop {
     ) -> Result<Digest, String> {
         let Assignment { job, target, .. } = assignment;
         let is_private = answer.as_ref().is_ok_and(Packed::is_private);
+        let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
         let unpacked = answer.and_then(|packed| job.unpack(packed, &mut held));
         let mut no_room = if let Err(NoAnswer::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
         let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(no_room.insert(refusal)));
@@ -305,7 +306,8 @@ impl TargetLoop {
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed(), out_of_order_window: Duration::MAX };
         let mut batch = Batch::default();
         let mut report = state.apply(&scrape, answer, &mut |labels: &Labels| keys.add(&target.labels, labels), &mut batch);
-        if is_private {
+        let has_secret = |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| String::from_utf8_lossy(body).contains(secret));
+        if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
             report.failure = report.failure.map(Failure::without_quotes);
         }
         left_out::record(self.around.outbox.refusals(), &self.origin, &report, &batch, keys);

@@ -73,8 +73,10 @@ pub enum Failure {
     /// The answer does not fit into the memory of the node, or cannot be unpacked: the words of the embedder.
     #[error("{0}")]
     Refused(String),
-    /// In place of a failure that would quote the answer, where a redirect has led to it or a link-local address gave it.
-    #[error("the answer cannot be used; what a redirect led to or a link-local address gave is not quoted, so ask it with curl to see why")]
+    /// In place of a failure that would quote the answer, where a redirect or a link-local address gave it or it repeats credentials.
+    #[error(
+        "the answer cannot be used; it is not quoted after a redirect, from a link-local address or if it holds credentials, so ask with curl to see why"
+    )]
     NotQuoted,
     /// A status or a format, with the first characters of the body.
     #[error("{failure}; the answer begins with `{beginning}`")]
