@@ -22,7 +22,7 @@ QUICK := --config .config/quick.toml
 # Says how far RocksDB is, the first time.
 CARGO := deploy/progress.sh cargo
 
-.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood programs compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
+.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood programs programs-failover compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
 
 help:
 	@echo 'make cluster        three nodes that scrape this machine, and a load balancer'
@@ -38,6 +38,7 @@ help:
 	@echo 'make bench          Tern, VictoriaMetrics and Prometheus side by side (BENCH_ARGUMENTS=…)'
 	@echo 'make flood          floods every route of one node on loopback for four minutes; others must still be served (FLOOD_ARGUMENTS=…)'
 	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names)'
+	@echo 'make programs-failover   real senders write for MINUTES=10 while nodes are killed; nothing acknowledged may be missing, nothing twice (PROGRAMS=names)'
 	@echo "make compare        the same samples and over 9 000 queries for Tern and today's Prometheus from Debian's newest suite; lists the differences"
 	@echo "make grafana-test   Grafana's own Prometheus data source from npm against three nodes"
 	@echo 'make fuzz           every fuzz target for SECONDS=60'
@@ -140,11 +141,16 @@ flood:
 	@[ -n "$(TERN)" ] || $(MAKE) build
 	/usr/bin/python3 -B bench/flood/flood.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) $(FLOOD_ARGUMENTS)
 
-# Needs Python 3.11, curl, and micromamba for the program in Go.
+# Needs Python 3.11, curl, node with npm, and micromamba for Go, k6 and Traefik.
 programs:
 	@deploy/install.sh python3-venv
 	@[ -n "$(TERN)" ] || $(MAKE) build
 	python3 -B bench/programs/run.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) $(PROGRAMS)
+
+programs-failover:
+	@deploy/install.sh python3-venv zstd
+	@[ -n "$(TERN)" ] || $(MAKE) build
+	python3 -B bench/programs/failover.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) --minutes $(MINUTES) $(PROGRAMS)
 
 # One line more in jepsen/ledger.jsonl. See jepsen/README.md.
 MINUTES ?= 10

@@ -13,6 +13,12 @@ def output(*command, **options):
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, **options).stdout
 
 
+def with_dependencies(packages):
+    """These packages, then what they need and this machine lacks."""
+    plan = output("apt-get", "--simulate", "--no-install-recommends", "install", *packages) if packages else ""
+    return list(dict.fromkeys(packages + [line.split()[1] for line in plan.splitlines() if line.startswith("Inst ")]))
+
+
 class Installer:
     def __init__(self, cache, takes_newest):
         self.cache, self.takes_newest, self.has_lists = cache, takes_newest, False
@@ -21,17 +27,20 @@ class Installer:
     def environment(self, program):
         """Installs what is missing, and answers with the environment in which the program is found."""
         roots = [self.debian("sid", package) for package in program.get("sid", [])]
-        roots += [self.debian("stable", package) for package in program.get("stable", [])]
-        roots += [self.registry(kind, program[kind]) for kind in ("pypi", "conda") if kind in program]
+        roots += [self.debian("stable", package) for package in with_dependencies(program.get("stable", []))]
+        roots += [self.registry(kind, program[kind]) for kind in ("pypi", "conda", "npm") if kind in program]
 
         def folders(*names):
             return ":".join(str(root / name) for root in roots for name in names if (root / name).is_dir())
 
         return os.environ | {
-            "PATH": f"{folders('usr/bin', 'usr/sbin', 'bin')}:{os.environ['PATH']}",
-            "LD_LIBRARY_PATH": folders("usr/lib/x86_64-linux-gnu"),
+            "PATH": f"{folders('usr/bin', 'usr/sbin', 'bin', 'usr/lib/postgresql/15/bin')}:{os.environ['PATH']}",
+            "LD_LIBRARY_PATH": folders("usr/lib/x86_64-linux-gnu", "lib/x86_64-linux-gnu"),
             "GOPATH": folders("usr/share/gocode"),
+            "NODE_PATH": folders("node_modules"),
+            "PERL5LIB": folders("usr/share/perl5"),
             "GOCACHE": str(self.cache / "go-build"),
+            "AS_USER": "unshare --map-user=65534 --map-group=65534" if os.geteuid() == 0 else "",
             "ROOT": str(roots[0]) if roots else "",
         }
 
@@ -64,13 +73,15 @@ class Installer:
         return options
 
     def registry(self, kind, packages):
-        """One environment of PyPI or conda-forge with all these packages."""
+        """One environment of PyPI, conda-forge or npm with all these packages."""
         packages = [self.wanted(package) for package in packages]
-        root = self.cache / kind / "+".join(packages).replace("=", "-")
+        root = self.cache / kind / "+".join(packages).replace("=", "-").replace("/", "-")
         if not (root / "complete").exists():
             if kind == "pypi":
                 output(sys.executable, "-m", "venv", root)
                 output(root / "bin/pip", "install", "--quiet", "--disable-pip-version-check", *packages)
+            elif kind == "npm":
+                output("npm", "install", "--silent", "--ignore-scripts", "--prefix", root, *(package.replace("=", "@") for package in packages))
             else:
                 output("micromamba", "create", "--yes", "--quiet", "--prefix", root, "--channel", "conda-forge", *packages)
             (root / "complete").touch()

@@ -177,8 +177,8 @@ class Run:
         assert [float(value) for value in seen] == [expected], f"{expression} is {seen}, not {expected}"
 
     def compare(self, name):
-        # Of the times of a push only whether they are set can be the same.
-        exposed = f'{{job="{name}",__name__!~"up|scrape_.*|push_(failure_)?time_seconds"}}'
+        # Tern keeps a page's own `up` as `exported_up`. Of the times of a push only whether they are set can be the same.
+        exposed = f'{{job="{name}",__name__!~"(exported_)?up|scrape_.*|push_(failure_)?time_seconds"}}'
         times = [f'label_replace({metric}{{job="{name}"}} > bool 0, "of", "{metric}", "", "")' for metric in ("push_time_seconds", "push_failure_time_seconds")]
         ours, theirs = (query(f"http://{address}", " or ".join([exposed, *times])) for address in (self.tern, self.prometheus))
         assert theirs, "Prometheus has no series of it"
@@ -200,12 +200,17 @@ def job(name, address, path):
     return {"job_name": name, "metrics_path": path, "params": urllib.parse.parse_qs(parameters), "static_configs": [{"targets": [address]}]}
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def parser_of(description):
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("tern", type=Path)
     parser.add_argument("names", nargs="*", help="of programs; all without any")
     parser.add_argument("--cache", type=Path, default=Path.home() / ".cache/tern-programs", help="where programs are installed")
     parser.add_argument("--newest", action="store_true", help="ignore the pinned versions")
+    return parser
+
+
+def main():
+    parser = parser_of(__doc__)
     arguments = parser.parse_intermixed_args()
     programs = tomllib.loads((HERE / "programs.toml").read_text())
     reference = programs.pop("reference")
