@@ -104,6 +104,9 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let scrub = settings.storage.scrub;
     let serving = tokio::spawn(http::serve(listener, web, stop.clone()));
     tracing::info!(version = version::TERN, http = %settings.http, grpc = %settings.grpc, data = %settings.data_dir.display(), "tern starts");
+    if let Some(dialled) = settings.dialled_at_another_port() {
+        tracing::warn!(listens = %settings.grpc, dialled, "`peers` gives this node another port: set `grpc`, unless the port is forwarded");
+    }
 
     let reloading = tokio::spawn(trust.clone().keep_fresh(settings.tls.reload_interval, stop.clone()));
     let starting = start(layers, settings, files, &trust, raft_runtime);

@@ -266,6 +266,12 @@ impl Settings {
         Ok(settings)
     }
 
+    /// This node's gRPC address in `peers`, if its port is not the one that it listens on.
+    pub fn dialled_at_another_port(&self) -> Option<&str> {
+        let own = self.peers.iter().find(|peer| peer.id == self.node_id)?;
+        (!own.grpc.ends_with(&format!(":{}", self.grpc.port()))).then_some(&own.grpc)
+    }
+
     /// Where people reach this cluster, for links, without a slash at the end.
     pub fn external_url(&self) -> String {
         let scheme = if self.tls.web.is_some() { "https" } else { "http" };
@@ -511,6 +517,8 @@ mod tests {
         let peers = "1=127.0.0.1:9301/127.0.0.1:9201, 2=127.0.0.1:9302/127.0.0.1:9202";
         let settings = with(&[("peers", peers), ("node_id", "2")]).expect("valid");
         assert_eq!(settings.peers[1], Peer { id: 2, grpc: "127.0.0.1:9302".into(), http: "127.0.0.1:9202".into() });
+        assert_eq!(settings.dialled_at_another_port(), Some("127.0.0.1:9302"));
+        assert_eq!(with(&[("peers", peers), ("node_id", "1")]).expect("valid").dialled_at_another_port(), None);
     }
 
     #[test]
