@@ -64,6 +64,8 @@ mod tests {
     /// The same out of the source of the table, for a router does not tell what it has.
     fn routed() -> BTreeSet<String> {
         let table = include_str!("../routes.rs");
+        let pushes = table.lines().find(|line| line.contains("let pushes =")).expect("the methods of the push gateway");
+        let table = table.replace(pushes, "").replace("pushes()", pushes);
         let mut operations = BTreeSet::new();
         for route in table.split(".route(").skip(1) {
             let (_, route) = route.split_once('"').expect("a path");
