@@ -352,9 +352,9 @@ async fn last_error(client: &Client, job: &str) -> anyhow::Result<String> {
 async fn redirects_keep_away_from_link_local_addresses_and_are_not_quoted() -> TestResult {
     let target = Target::start(redirecting).await?;
     let failing = [
-        ("to-page", "redirect led to"),
+        ("to-page", "is not quoted"),
         ("to-refusal", "status 403"),
-        ("to-type", "redirect led to"),
+        ("to-type", "is not quoted"),
         ("to-link-local", "link-local"),
         ("circle", "10 redirects"),
     ];
