@@ -66,6 +66,7 @@ fn sums_and_histograms_whose_attributes_become_the_same_labels_are_added() {
         "h_count{code=200} 33 @1000",
         "h_bucket{code=200,le=1} 11 @1000",
         "h_bucket{code=200,le=+Inf} 33 @1000",
+        r#"refused 0: c_total{code="200"}: points whose attributes become the same labels were added up"#,
     ];
     assert_eq!(lines(&settings(), &request(&json!({}), &metrics)), expected);
 }

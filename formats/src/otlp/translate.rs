@@ -84,6 +84,7 @@ pub fn decode(
         start_times,
         start_times_left: 0,
         first_of_replicas: None,
+        first_added: None,
         interval_ns,
         info_samples: 0,
         points: 0,
@@ -95,7 +96,8 @@ pub fn decode(
             other => request.skip(other)?,
         }
     }
-    for warning in [translation.first_of_replicas.take(), translation.labeller.first_joined.take()].into_iter().flatten() {
+    let warnings = [translation.first_of_replicas.take(), translation.first_added.take(), translation.labeller.first_joined.take()];
+    for warning in warnings.into_iter().flatten() {
         translation.refuse(RefusalCause::Warning, 0, &warning);
     }
     Ok(())
@@ -112,6 +114,8 @@ struct Translation<'t, 'a> {
     start_times_left: usize,
     /// The first series that two processes write, in words.
     first_of_replicas: Option<String>,
+    /// The first series whose points were added up, in words.
+    first_added: Option<String>,
     /// Between two samples of `target_info`.
     interval_ns: u64,
     info_samples: usize,
@@ -325,7 +329,12 @@ impl<'a> Translation<'_, 'a> {
         // A classic histogram or summary has no series in common with a number of the same name.
         let adding_to = match self.staged.admit(series ^ u64::from(values.own_label().is_some()), timestamp_ms, origin)? {
             Fate::Stage => None,
-            Fate::AddTo(position) => Some(position),
+            Fate::AddTo(position) => {
+                self.first_added.get_or_insert_with(|| {
+                    format!("{}: points whose attributes become the same labels were added up", labels.series_text(name))
+                });
+                Some(position)
+            }
             Fate::Refuse(_) if !self.writer.columns.wants_reason(RefusalCause::Conflict) => {
                 return Err(Fault::Refused(RefusalCause::Conflict, String::new()));
             }
