@@ -141,8 +141,13 @@ impl RefusalLog {
         }
         drop(state);
         if is_due {
+            let message = match cause {
+                RefusalCause::Warning => "samples are stored with a warning",
+                RefusalCause::InvalidExemplar => "exemplars are not stored",
+                _ => "samples are not stored",
+            };
             let (protocol, (cause, advice)) = (origin.protocol.name(), name_and_advice(cause));
-            tracing::warn!(protocol, sender, cause, samples, requests, example, advice, "samples are not stored");
+            tracing::warn!(protocol, sender, cause, samples, requests, example, advice, "{message}");
         }
     }
 
