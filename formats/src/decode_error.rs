@@ -65,6 +65,11 @@ impl DecodeError {
 
 /// The beginning of some input, for a message: one line of valid text.
 pub fn excerpt(input: &[u8]) -> String {
-    let shown = String::from_utf8_lossy(&input[..input.len().min(EXCERPT_BYTES_MAX)]).replace(char::is_control, " ");
-    if input.len() > EXCERPT_BYTES_MAX { shown + "…" } else { shown }
+    excerpt_up_to(input, EXCERPT_BYTES_MAX)
+}
+
+/// The same of at most `bytes_max` bytes of it.
+pub(crate) fn excerpt_up_to(input: &[u8], bytes_max: usize) -> String {
+    let shown = String::from_utf8_lossy(&input[..input.len().min(bytes_max)]).replace(char::is_control, " ");
+    if input.len() > bytes_max { shown + "…" } else { shown }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use formats::columns::{RefusalCause, SampleColumns};
+use formats::columns::{RefusalCause, SampleColumns, describe_labels};
 use formats::compression;
 use formats::decode_error::excerpt;
 use scraping::exposition::{Exemplar, Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, read};
@@ -209,8 +209,6 @@ fn family_of<'a>(name: &'a str, types: &HashMap<&str, MetricType>) -> &'a str {
 /// `name{a="b"}`, shortened.
 fn shown(key: &[u8]) -> String {
     let mut pairs = Vec::new();
-    let _ = formats::label_forms::pair_labels(key, &mut pairs);
-    let name = pairs.iter().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value);
-    let others: Vec<_> = pairs.iter().filter(|(name, _)| *name != METRIC_NAME).map(|(name, value)| format!("{name}={value:?}")).collect();
-    format!("{name:.200}{{{:.500}}}", others.join(","))
+    let is_whole = formats::label_forms::pair_labels(key, &mut pairs).is_ok();
+    describe_labels(pairs, is_whole)
 }

@@ -26,6 +26,7 @@ use crate::request_limits::side_bytes_max;
 pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_ENTRIES_MAX, arena_bytes_max};
 pub use crate::staged::{KeptLabels, KeyForm, RefusalCause, RefusedSeries, Staged};
 use crate::staged::{Series, StagedHistogram};
+pub use refusals::describe_labels;
 
 /// One parsed request.
 #[derive(Clone, Debug, Default)]

@@ -96,17 +96,7 @@ impl SampleColumns {
     pub fn describe_series(&self, body: &[u8], series: usize) -> String {
         let mut pairs = Vec::new();
         let is_whole = self.pairs(body, series, &mut pairs).is_ok();
-        let name = pairs.iter().position(|(name, _)| *name == METRIC_NAME).map_or("", |at| pairs.remove(at).1);
-        let mut text = excerpt(name.as_bytes()) + "{";
-        let mut rest = pairs.iter();
-        let mut separator = "";
-        while text.len() < DESCRIPTION_BYTES_MAX
-            && let Some((name, value)) = rest.next()
-        {
-            let _ = write!(text, "{separator}{}={:?}", excerpt(name.as_bytes()), excerpt(value.as_bytes()));
-            separator = ", ";
-        }
-        text + if is_whole && rest.len() == 0 { "}" } else { "…}" }
+        describe_labels(pairs, is_whole)
     }
 
     /// `name{label="value"} 17 at 2026-01-01T00:00:00Z`; only the series if `sample` is none of its samples.
@@ -128,6 +118,21 @@ impl SampleColumns {
     pub fn is_exempt_from_limits(&self, series: usize) -> bool {
         self.exempt.binary_search(&(series as u32)).is_ok()
     }
+}
+
+/// `name{label="value"}`, for a message. It ends in `…}` if it is cut, or if `pairs` are not all labels of the series.
+pub fn describe_labels(mut pairs: Vec<(&str, &str)>, is_whole: bool) -> String {
+    let name = pairs.iter().position(|(name, _)| *name == METRIC_NAME).map_or("", |at| pairs.remove(at).1);
+    let mut text = excerpt(name.as_bytes()) + "{";
+    let mut rest = pairs.iter();
+    let mut separator = "";
+    while text.len() < DESCRIPTION_BYTES_MAX
+        && let Some((name, value)) = rest.next()
+    {
+        let _ = write!(text, "{separator}{}={:?}", excerpt(name.as_bytes()), excerpt(value.as_bytes()));
+        separator = ", ";
+    }
+    text + if is_whole && rest.len() == 0 { "}" } else { "…}" }
 }
 
 #[cfg(test)]

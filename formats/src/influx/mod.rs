@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::columns::{RefusalCause, SampleColumns, arena_bytes_max};
-use crate::decode_error::DecodeError;
+use crate::decode_error::{DecodeError, excerpt_up_to};
 use crate::label_forms::{self, LABELS_MAX, LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
 use milliseconds::{DELAY_MS_MAX, Move, PointTime};
 pub use precision::Precision;
@@ -157,15 +157,9 @@ impl<'a> Staging<'a> {
             self.counted = (start, number);
             let beginning = &self.body[start..self.body.len().min(start + QUOTED_LINE_BYTES_MAX + 1)];
             let text = beginning.split(|&byte| byte == b'\n').next().unwrap_or_default().trim_ascii_end();
-            format!("line {number} '{}': {problem}", excerpt(text, QUOTED_LINE_BYTES_MAX))
+            format!("line {number} '{}': {problem}", excerpt_up_to(text, QUOTED_LINE_BYTES_MAX))
         });
     }
-}
-
-/// The beginning of any bytes as text without control characters.
-fn excerpt(bytes: &[u8], bytes_max: usize) -> String {
-    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(bytes_max)]).replace(char::is_control, "\u{fffd}");
-    if bytes.len() > bytes_max { text + "…" } else { text }
 }
 
 /// What is wrong with a line.
@@ -338,7 +332,7 @@ impl<'a> Reader<'a> {
                 self.line.fail(Problem::NoFieldEquals);
             } else if self.peek() == Some(b'"') {
                 self.skip_quoted()?;
-                self.first_text.get_or_insert_with(|| excerpt(&name, QUOTED_WORD_BYTES_MAX));
+                self.first_text.get_or_insert_with(|| excerpt_up_to(&name, QUOTED_WORD_BYTES_MAX));
             } else {
                 self.value(&name);
             }
@@ -354,7 +348,7 @@ impl<'a> Reader<'a> {
         let (word, line) = (&self.body[start..self.at], &mut self.line);
         let Some(value) = std::str::from_utf8(word).ok().and_then(number) else {
             line.bad_values += 1;
-            let quoted = |bytes| excerpt(bytes, QUOTED_WORD_BYTES_MAX);
+            let quoted = |bytes| excerpt_up_to(bytes, QUOTED_WORD_BYTES_MAX);
             line.first_bad_value.get_or_insert_with(|| Problem::BadValue { field: quoted(field), value: quoted(word) });
             return;
         };
