@@ -2,13 +2,14 @@
 //! was acknowledged and is young enough may go, whatever a node thinks of its own disk.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tern_jepsen::cluster::{Cluster, Ground};
 use tern_jepsen::wait;
 
+use crate::failures::healing::wait_healed;
 use crate::support::*;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -134,23 +135,13 @@ async fn a_damaged_replica_keeps_what_it_has_until_there_is_another() -> TestRes
 
     cluster.start_node(2)?;
     cluster.start_node(3)?;
-    let begun = Instant::now();
-    loop {
-        // The harmed file may have samples of two shards. Then the process ends over the second one, also when others answer for it already, and a
-        // supervisor starts it again.
-        if cluster.take_ended(1).is_ok() {
-            cluster.start_node(1)?;
-        }
-        let healed = match count(&cluster).await {
-            Ok(found) if found == all => cluster.compare_replicas().await,
-            other => Err(anyhow::anyhow!("{other:?}")),
-        };
-        let Err(error) = healed else { break };
-        ensure!(begun.elapsed() < LIMIT, "the replica is not healed: {error:#}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    cluster.wait_ready().await?;
-    cluster.wait_replicas_equal().await?;
+    // The harmed file may have samples of two shards. Then the process exits over the second one, even when the first one is healed.
+    let has_all = async |cluster: &Cluster| {
+        let found = count(cluster).await?;
+        ensure!(found == all, "{found} of {all} series");
+        Ok(())
+    };
+    wait_healed(&mut cluster, 1, LIMIT, has_all).await?;
     cluster.finish()
 }
 

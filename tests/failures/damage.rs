@@ -4,7 +4,7 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
+use crate::failures::healing::{check_ready_and_undamaged, restart_if_ended, wait_healed};
 use crate::support::*;
 
 /// Longest wait for a node to be whole again: joining under a new id takes snapshots of all shards and a few changes of members.
@@ -80,7 +81,7 @@ impl Subject {
         let elements: Value = (0..SAMPLES).map(|n| element(&name, &[("n", &n.to_string())], self.at - n as i64 % 50, n)).collect();
         // A leader may have just gone, and damage that a node finds late ends it late.
         wait::until("the write to be taken", HEAL_LIMIT, || {
-            let restarted = self.restart_if_ended(through);
+            let restarted = restart_if_ended(&mut self.cluster, through);
             let (client, elements) = (self.cluster.client(through), &elements);
             async move {
                 restarted.map_err(|error| format!("{error:#}"))?;
@@ -155,20 +156,12 @@ impl Subject {
         ids.filter_map(|member| member["id"].as_u64()).max().context("the node is no member")
     }
 
-    /// As a supervisor does: a node that found its database damaged ends, and its next start mends it.
-    fn restart_if_ended(&mut self, number: u64) -> TestResult {
-        match self.cluster.take_ended(number) {
-            Ok(_) => self.cluster.start_node(number),
-            Err(_) => Ok(()),
-        }
-    }
-
     /// Until the node has every group, as the id it should have, with everybody's vote, and is ready.
     async fn wait_whole(&mut self, number: u64, old: u64, fate: Fate) -> TestResult {
         let address = json!(self.cluster.node(number)?.http.address());
         let (node, other) = (self.cluster.client(number), self.cluster.client(number % 3 + 1));
         wait::until("the node to be whole", HEAL_LIMIT, || {
-            let restarted = self.restart_if_ended(number);
+            let restarted = restart_if_ended(&mut self.cluster, number);
             let look = look_whole(&node, &other, &address, old, fate);
             async move {
                 restarted.map_err(|error| format!("{error:#}"))?;
@@ -197,8 +190,7 @@ impl Subject {
 
 /// One look at the node at `address`, and at what another one says about it.
 async fn look_whole(node: &Client, other: &Client, address: &Value, old: u64, fate: Fate) -> TestResult {
-    let ready = node.get("/-/ready", &[]).await?;
-    ensure!(ready.status == 200, "not ready: {}", ready.status);
+    check_ready_and_undamaged(node).await?;
     let status = other.get("/api/v1/status/cluster", &[]).await?.data()?;
     let members = status["members"].as_array().cloned().unwrap_or_default();
     let here = members.iter().filter(|member| member["http"] == *address && member["state"] == "active");
@@ -323,23 +315,12 @@ async fn a_bit_that_flips_under_a_running_node_never_changes_an_answer() -> Test
     })
     .await?;
     // It may have healed one replica and yet end over the next file: it is started again as often as it does.
-    let until = Instant::now() + HEAL_LIMIT;
-    while let Err(error) = healed_answer(&mut cluster, at, expected).await {
-        ensure!(Instant::now() < until, "node 2 does not come to rest: {error:#}");
-        wait::pace(Duration::from_millis(200)).await;
-    }
+    let answers_rightly = async |cluster: &Cluster| {
+        assert_eq!(cluster.client(2).number("sum(m)", at as f64).await?, Some(expected), "a wrong answer");
+        Ok(())
+    };
+    wait_healed(&mut cluster, 2, HEAL_LIMIT, answers_rightly).await?;
     cluster.finish()
-}
-
-/// Node 2, started if it has ended, answers, and rightly; its replicas hold what the others hold.
-async fn healed_answer(cluster: &mut Cluster, at: i64, expected: f64) -> TestResult {
-    if cluster.take_ended(2).is_ok() {
-        cluster.start_node(2)?;
-    }
-    let client = cluster.client(2);
-    ensure!(client.get("/-/ready", &[]).await?.status == 200, "it is not ready");
-    assert_eq!(client.number("sum(m)", at as f64).await?, Some(expected), "a wrong answer");
-    cluster.compare_replicas().await
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! What a cluster survives: nodes that die or hang, damaged and full disks, new members, restarts, and directories of earlier releases.
 
+mod healing;
 mod replication;
 mod crashes;
 mod damage;
