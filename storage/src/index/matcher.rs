@@ -6,6 +6,7 @@
 //! its sorted values instead of trying every one.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -157,14 +158,30 @@ impl SeriesMatcher {
         self.deadline.as_ref().is_some_and(|deadline| deadline.is_missed())
     }
 
-    /// A matcher that runs no pattern: it passes those of `values` that this one passes, and no others but the empty one.
-    pub(crate) fn resolved(&self, values: &[Arc<str>]) -> Self {
-        let Some(pattern) = &self.pattern else { return self.clone() };
-        let passing = values.iter().map(|value| &**value).chain([""]).filter(|value| self.matches(value));
-        let mut literals: Vec<String> = passing.map(str::to_owned).collect();
-        literals.sort_unstable();
-        let pattern = Arc::new(Pattern { regex: pattern.regex.clone(), shape: Shape::Literals(literals) });
-        Self { op: MatchOp::Re, pattern: Some(pattern), ..self.clone() }
+    /// Matchers that select the same series as `matchers` and run no pattern. `values_of` returns all values of a label name.
+    ///
+    /// All patterns of one name become a single list of the values that pass them, so the result is at most as large as these values,
+    /// however many patterns there are.
+    pub(crate) fn without_patterns(matchers: &[Self], values_of: impl Fn(&str) -> Vec<Arc<str>>) -> Vec<Self> {
+        let mut plain = Vec::new();
+        let mut by_name: BTreeMap<&str, Vec<&Self>> = BTreeMap::new();
+        for matcher in matchers {
+            match matcher.runs_pattern() {
+                true => by_name.entry(&matcher.name).or_default().push(matcher),
+                false => plain.push(matcher.clone()),
+            }
+        }
+        for (name, group) in by_name {
+            let values = values_of(name);
+            let passing = values.iter().map(|value| &**value).chain([""]).filter(|value| group.iter().all(|it| it.matches(value)));
+            let mut literals: Vec<String> = passing.map(str::to_owned).collect();
+            literals.sort_unstable();
+            // Only the shape is looked at, never the regular expression.
+            let pattern =
+                group[0].pattern.as_ref().map(|it| Arc::new(Pattern { regex: it.regex.clone(), shape: Shape::Literals(literals) }));
+            plain.push(Self { op: MatchOp::Re, pattern, ..group[0].clone() });
+        }
+        plain
     }
 
     /// Whether the operator is a negation.

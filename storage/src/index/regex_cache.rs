@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use super::matcher::SeriesMatcher;
 use super::pairs::{LabelPairs, NameId, PairId};
 
-/// Patterns remembered in a shard; when full, all are forgotten.
+/// Patterns cached in a shard, and their bytes with those of their results. When either limit is reached, the cache is emptied.
 const ENTRIES_MAX: usize = 256;
+const BYTES_MAX: usize = 16 << 20;
 
 /// Accepted pairs by name and pattern.
 #[derive(Default)]
@@ -48,10 +49,15 @@ impl RegexCache {
         }
         let found = Accepted { tried, pairs: Arc::new(accepted) };
         let mut entries = self.entries.lock();
-        if entries.len() >= ENTRIES_MAX {
+        entries.remove(&key);
+        if entries.len() >= ENTRIES_MAX || bytes_of(&entries) >= BYTES_MAX {
             entries.clear();
         }
         entries.insert(key, found.clone());
         found.pairs
     }
+}
+
+fn bytes_of(entries: &HashMap<(NameId, String), Accepted>) -> usize {
+    entries.iter().map(|((_, pattern), accepted)| pattern.len() + size_of_val(&accepted.pairs[..])).sum()
 }

@@ -91,6 +91,9 @@ proptest! {
             prop_assert_eq!(ids, naive.collect::<Vec<_>>());
             prop_assert!(selected.is_sorted_by_key(|&id| (index.metric(id), id)));
         }
+        let resolved = SeriesMatcher::without_patterns(&matchers, |name| index.all_values(name));
+        prop_assert!(!resolved.iter().any(SeriesMatcher::runs_pattern));
+        prop_assert_eq!(index.select(&resolved, start, end), index.select(&matchers, start, end));
         let mut names: Vec<String> = expected.iter().flat_map(|labels| labels.keys().cloned()).collect();
         names.sort_unstable();
         names.dedup();
@@ -204,6 +207,16 @@ proptest! {
             prop_assert_eq!(loaded.matching(&present).to_vec(), index.matching(&present).to_vec());
         }
     }
+}
+
+/// A copy of the values for each of 300 patterns once took 100 MiB for a label with 20 000 values.
+#[test]
+fn many_patterns_of_one_label_copy_its_values_once() {
+    let matchers: Vec<_> = (0..300).map(|n| SeriesMatcher::new("a", MatchOp::Nre, format!(".*-{n}")).unwrap()).collect();
+    let values: Vec<Arc<str>> = (0..1000).map(|n| format!("host-{n}").into()).collect();
+    let resolved = SeriesMatcher::without_patterns(&matchers, |_| values.clone());
+    assert_eq!(resolved.len(), 1);
+    assert!(resolved[0].matches("host-300") && resolved[0].matches("") && !resolved[0].matches("host-299"));
 }
 
 #[test]

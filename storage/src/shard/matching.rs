@@ -26,19 +26,7 @@ impl ShardState {
                 return answer;
             }
         }
-        let resolved = self.resolved(matchers);
+        let resolved = SeriesMatcher::without_patterns(matchers, |name| self.series.index().all_values(name));
         read(&self.series.index(), &resolved)
-    }
-
-    /// Matchers that select the same without running a pattern.
-    fn resolved(&self, matchers: &[SeriesMatcher]) -> Vec<SeriesMatcher> {
-        let resolve = |matcher: &SeriesMatcher| {
-            if !matcher.runs_pattern() {
-                return matcher.clone();
-            }
-            let values = self.series.index().all_values(matcher.name());
-            matcher.resolved(&values)
-        };
-        matchers.iter().map(resolve).collect()
     }
 }
