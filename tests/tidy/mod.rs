@@ -8,6 +8,7 @@ mod doors;
 mod order;
 mod folders;
 mod documents;
+mod decisions;
 mod text;
 mod page;
 
@@ -78,6 +79,11 @@ fn no_folder_holds_too_many_files() {
 #[test]
 fn documents_name_only_what_is_there() {
     expect_none(documents::breaches(root(), &all_files(root())));
+}
+
+#[test]
+fn the_architecture_is_short_and_the_code_names_its_decisions() {
+    expect_none(decisions::breaches(root(), &all_files(root())));
 }
 
 #[test]
