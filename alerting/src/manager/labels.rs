@@ -1,5 +1,6 @@
 //! Label sets of alerts: their identity and their order.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::hash::fnv;
@@ -28,11 +29,17 @@ pub fn value<'a>(labels: &'a LabelSet, name: &str) -> &'a str {
     labels.get(name).map_or("", String::as_str)
 }
 
-/// Sorts alerts as in a notification: by `job`, then `instance`, then as Prometheus' `model.LabelSet.Before`: fewer labels first, then
-/// the first name or value that differs.
+/// Sorts label sets as Prometheus' `model.LabelSet.Before`: fewer labels first; then, at the first name that differs, the set that
+/// lacks it, or the smaller value. `pairs` are sorted by name.
+pub fn label_set_order<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> (usize, Vec<(Reverse<&'a String>, &'a String)>) {
+    let pairs: Vec<_> = pairs.into_iter().map(|(name, value)| (Reverse(name), value)).collect();
+    (pairs.len(), pairs)
+}
+
+/// Sorts alerts as in a notification: by `job`, then `instance`, then by [`label_set_order`].
 pub fn notification_order(labels: &LabelSet) -> impl Ord + '_ {
     let (job, instance) = (labels.get("job"), labels.get("instance"));
-    (job.is_none(), job, instance.is_none(), instance, labels.len(), labels)
+    (job.is_none(), job, instance.is_none(), instance, label_set_order(labels))
 }
 
 /// `alertname="B", job="x"` in braces, as Prometheus prints a label set. It is the second half of a group's key.
@@ -65,6 +72,7 @@ mod tests {
         assert!(is_before(&with_job, &without));
         assert!(is_before(&set(&[("b", "1")]), &set(&[("a", "1"), ("b", "1")])));
         assert!(is_before(&set(&[("i", "a")]), &set(&[("i", "b")])));
+        assert!(is_before(&set(&[("team", "db")]), &set(&[("severity", "info")])), "the set that lacks `severity` is first");
     }
 
     #[test]

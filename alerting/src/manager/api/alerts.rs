@@ -9,7 +9,7 @@ use crate::manager::alert::PostedAlert;
 use crate::manager::config::integration::Settings;
 use crate::manager::documents::AlertRecord;
 use crate::manager::intake::Batch;
-use crate::manager::labels::{LabelSet, notification_order};
+use crate::manager::labels::{LabelSet, label_set_order, notification_order};
 use crate::manager::matcher::all_match_within;
 use crate::manager::notification::{Notification, NotificationId, World, notified_alerts};
 use crate::manager::routing::{NOTIFY_LABEL, Node};
@@ -155,7 +155,7 @@ pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Resu
         for index in record.routes.iter().copied().filter(is_wanted) {
             let node = &nodes[index];
             let labels = Pairs(node.group_pairs(&record.alert.labels).collect());
-            let order = (labels.0.len(), labels, (&node.key, &node.receiver, node.ordinal), index);
+            let order = (label_set_order(labels.0.iter().copied()), labels, (&node.receiver, &node.key, node.ordinal), index);
             groups.entry(order).or_default().push(Shown { muted_by: &muted_by[index], ..alert });
         }
     }
