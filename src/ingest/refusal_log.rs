@@ -46,7 +46,7 @@ const CAUSES: [(RefusalCause, &str, &str); 13] = [
     (RefusalCause::TooLarge, "too_large", "Send or expose less at a time, or raise the limit that the example names."),
     (RefusalCause::Expired, "expired", "Keep these series longer (storage.retention_by_selector), or stop sending their past."),
     (RefusalCause::Downsampled, "already_downsampled", "To replace the aggregates, delete the time range first."),
-    (RefusalCause::InvalidExemplar, "invalid_exemplar", "Keep the labels of an exemplar within 128 characters; the samples are stored."),
+    (RefusalCause::InvalidExemplar, "invalid_exemplar", "Correct the exemplars at the sender; their samples are stored."),
     (RefusalCause::Warning, "warning", "No sample is refused; the example says what to change."),
 ];
 
@@ -90,6 +90,19 @@ impl RefusalLog {
             if let (Some(origin), Some(example)) = (origins.get(part), group.reasons.first()) {
                 self.record_samples(origin, cause, group.samples, example);
             }
+        }
+    }
+
+    /// Records the exemplars that a write carried and no shard has stored. Not those of scrapes: a target exposes an exemplar until it
+    /// has a newer one, so most are older than the newest of their series.
+    pub fn record_missing_exemplars(&self, origins: &[Arc<Origin>], sent: usize, stored: u64) {
+        if let ([origin], missing @ 1..) = (origins, (sent as u64).saturating_sub(stored))
+            && origin.protocol != Protocol::Scrape
+        {
+            let example = format!(
+                "{missing} exemplars are older than the newest of their series, outside the retention, or of a series without samples"
+            );
+            self.record_samples(origin, RefusalCause::InvalidExemplar, missing, &example);
         }
     }
 

@@ -116,7 +116,8 @@ impl Routed {
             self.refusals.add(refused.cause, 0, refused.samples as u64, || refused.reason.clone());
         }
         if let count @ 1.. = self.columns.exemplars_refused {
-            let reason = || format!("{count} exemplars are left out: their labels are too long or invalid, or they are too many");
+            let reason =
+                || format!("{count} exemplars are left out: their labels are invalid or over 128 characters, or they are too many");
             self.refusals.add(RefusalCause::InvalidExemplar, 0, count as u64, reason);
         }
     }

@@ -212,7 +212,8 @@ impl Writer {
         let batches = routed.encode(rules.conflicts, topology, |metadata| !self.sent_metadata.knows(metadata));
         self.metrics.ingest.route.observe_since(start);
         let report = self.commit(&routed, batches, rules, deadline).await;
-        if report.is_ok() {
+        if let Ok(report) = &report {
+            self.refusals.record_missing_exemplars(origins.all(), routed.columns().exemplars.len(), report.outcome.exemplars);
             self.sent_metadata.remember(&routed.columns().metadata);
             if routed.cache_misses() <= REMEMBERED_MAX {
                 routed.remember_new(&self.cache, |shard, hashes, ids| {

@@ -92,6 +92,13 @@ async fn exemplars_and_metadata_of_both_versions_are_on_all_nodes_also_after_a_r
     expect_exemplars_written(&cluster.client(2).remote_write(RemoteWriteVersion::V2, older).await?, 400, "0");
     let long = second_request(at * 1000, at * 1000 + 1, &"x".repeat(129));
     expect_exemplars_written(&cluster.client(3).remote_write(RemoteWriteVersion::V2, long).await?, 204, "0");
+    // Both are recorded for the operator.
+    let refused = writer.get("/api/v1/status/refused_samples", &[]).await?.data()?;
+    assert_eq!(
+        (&refused["refusals"][0]["cause"], &refused["refusals"][0]["samples"]),
+        (&json!("invalid_exemplar"), &json!(2)),
+        "{refused}"
+    );
     for (_, client) in cluster.clients() {
         expect_beside(&client, at).await?;
         expect_status(&client.get("/api/v1/query_exemplars", &[("query", "1 + 1")]).await?, 204);
