@@ -39,7 +39,7 @@ help:
 	@echo 'make flood          floods every route of one node on loopback for four minutes; others must still be served (FLOOD_ARGUMENTS=…)'
 	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names)'
 	@echo 'make programs-failover   real senders write for MINUTES=10 while nodes are killed; nothing acknowledged may be missing, nothing twice (PROGRAMS=names)'
-	@echo "make compare        the same samples and over 9 000 queries for Tern and today's Prometheus from Debian's newest suite; lists the differences"
+	@echo "make compare        the same samples, over 9 000 queries and the same alerts for Tern and for today's Prometheus and Alertmanager; lists the differences"
 	@echo "make grafana-test   Grafana's own Prometheus data source from npm against three nodes"
 	@echo 'make fuzz           every fuzz target for SECONDS=60'
 	@echo 'make cluster-netns  three nodes in network namespaces to be partitioned by hand (jepsen/partition.sh); cluster-netns-down stops them'
@@ -188,11 +188,12 @@ seeded-bugs:
 acceptance:
 	TERN_ACCEPTANCE_SECONDS=600 cargo test --release --locked --workspace --test tests -- --nocapture prometheus_writes_while_nodes_restart prometheus_and_tern_scrape_the_same
 
-# `make test` does the same with fewer queries and Debian 12's Prometheus. SEED varies the random queries.
+# `make test` does the same with fewer queries and Debian 12's Prometheus and Alertmanager. SEED varies what is random.
 compare:
-	tests/differential/todays-prometheus.sh $(CARGO_TARGET_DIR)/todays-prometheus
-	PATH=$(CARGO_TARGET_DIR)/todays-prometheus/usr/bin:$$PATH TERN_DIFFERENTIAL_QUERIES=6000 TERN_DIFFERENTIAL_SEED=$(SEED) \
-	  $(CARGO) $(QUICK) test --release --locked --workspace --test tests -- --nocapture prometheus_and_tern_answer_the_same
+	@deploy/install.sh prometheus-alertmanager
+	tests/differential/todays-peers.sh $(CARGO_TARGET_DIR)/todays-peers
+	PATH=$(CARGO_TARGET_DIR)/todays-peers/usr/bin:$$PATH TERN_DIFFERENTIAL_QUERIES=6000 TERN_DIFFERENTIAL_CONFIGURATIONS=20 TERN_DIFFERENTIAL_SEED=$(SEED) \
+	  $(CARGO) $(QUICK) test --release --locked --workspace --test tests -- --nocapture prometheus_and_tern_answer_the_same alertmanager_and_tern_notify_the_same
 
 # Needs Node 20.19 or newer. TERN=FILE tests a binary that is there already.
 grafana-test:

@@ -6,6 +6,8 @@ mod has;
 mod scenario_file;
 mod scenario;
 mod sink;
+mod generated;
+mod differential;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The other servers of a run: Debian's Prometheus, node_exporter, HAProxy and VictoriaMetrics, each in a directory of ours.
+//! The other servers of a run: Debian's Prometheus, Alertmanager, node_exporter, HAProxy and VictoriaMetrics, each in a directory of ours.
 
 pub mod bucket_server;
 
@@ -77,6 +77,18 @@ pub async fn prometheus_with(directory: &Path, configuration: &str, flags: &[&st
     command.args(["--web.enable-remote-write-receiver", "--web.enable-admin-api", "--storage.tsdb.retention.time=30d", "--log.level=warn"]);
     command.args(flags);
     let process = Process::start("prometheus", &mut command, &directory.join("prometheus.log"))?;
+    Peer::started(process, port, "/-/ready").await
+}
+
+/// Debian's Alertmanager, alone, with this configuration file.
+pub async fn alertmanager(directory: &Path, configuration: &Path) -> anyhow::Result<Peer> {
+    let program = installed("prometheus-alertmanager").context("not installed: apt-get install prometheus-alertmanager")?;
+    let port = Port::take()?;
+    let mut command = Command::new(program);
+    command.arg(format!("--config.file={}", configuration.display()));
+    command.arg(format!("--storage.path={}", directory.join("alertmanager").display()));
+    command.arg(format!("--web.listen-address={}", port.address())).args(["--cluster.listen-address=", "--log.level=warn"]);
+    let process = Process::start("alertmanager", &mut command, &directory.join("alertmanager.log"))?;
     Peer::started(process, port, "/-/ready").await
 }
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Unpacks the Prometheus of Debian's newest suite into DIR/usr/bin without installing it: todays-prometheus.sh DIR
-# It runs on Debian 12 as it is. SUITE names another suite than sid.
+# Unpacks Prometheus and Alertmanager of Debian's newest suite into DIR/usr/bin without installing them: todays-peers.sh DIR
+# They run on Debian 12; Alertmanager needs the templates of the installed package. SUITE names another suite than sid.
 set -euo pipefail
 dir=$(realpath -m "${1:?a folder}")
 mkdir -p "$dir"/apt/{lists/partial,cache/archives/partial}
@@ -11,6 +11,6 @@ echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror ${S
 options=(-qq -o "Dir::State::lists=$dir/apt/lists" -o "Dir::Cache=$dir/apt/cache" -o "Dir::Etc::sourcelist=$dir/apt/sources.list"
   -o Dir::Etc::sourceparts=/dev/null -o "APT::Sandbox::User=$(id -un)")
 apt-get "${options[@]}" update
-apt-get "${options[@]}" download prometheus
-dpkg -x prometheus_*.deb .
-rm prometheus_*.deb
+apt-get "${options[@]}" download prometheus prometheus-alertmanager
+for package in *.deb; do dpkg -x "$package" .; done
+rm ./*.deb
