@@ -154,7 +154,7 @@ impl Node {
             identity.admitted = true;
             identity::save(&context.common.writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
         }
-        let meta = context.groups.open(META_GROUP, 0).await?;
+        let meta = context.groups.open(META_GROUP).await?;
         if !founders.is_empty() {
             founding.start_meta_group(context, &meta).await?;
         }

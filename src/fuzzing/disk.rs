@@ -116,7 +116,7 @@ pub fn snapshot(engine: &Arc<Engine>, bytes: &[u8]) {
     let frames = if way % 2 == 0 { changed_frames(engine, rest) } else { Ok(own_frames(rest)) };
     assert!(frames.is_ok(), "{:?}", frames.err());
     let Ok(frames) = frames else { return };
-    let Ok(mut import) = engine.import(1, 1) else { return };
+    let Ok(mut import) = engine.import(1) else { return };
     if frames.into_iter().map(with_checksum).all(|frame| import.push(&frame).is_ok())
         && let Ok(shard) = import.finish()
         && let Ok(series) = shard.select(&[], i64::MIN, i64::MAX)
@@ -167,7 +167,7 @@ fn changed_frames(engine: &Arc<Engine>, changes: &[u8]) -> storage::Result<Vec<V
 /// Frames, without their checksums, of a small shard.
 fn real_frames(engine: &Arc<Engine>) -> storage::Result<Vec<Vec<u8>>> {
     engine.set_hash_key(storage::HashKey([7; 16]))?;
-    let shard = engine.open_shard(0, 1)?;
+    let shard = engine.open_shard(0)?;
     if shard.series_count() == 0 {
         shard.apply(1, &batch::join(&[example_batch().into()]))?;
         if let Some(frozen) = shard.freeze() {

@@ -59,13 +59,6 @@ impl SentMetadata {
             generations.rotate();
         }
     }
-
-    /// The shards are other ones now.
-    pub fn forget(&self) {
-        let mut generations = self.generations.lock();
-        generations.rotate();
-        generations.rotate();
-    }
 }
 
 impl Generations {
@@ -90,7 +83,5 @@ mod tests {
         assert!(sent.knows(&entry(0)), "in the older generation");
         sent.remember(&(0..GENERATION_MAX).map(|number| entry(number + GENERATION_MAX)).collect::<Vec<_>>());
         assert!(!sent.knows(&entry(0)) && sent.knows(&entry(GENERATION_MAX)));
-        sent.forget();
-        assert!(!sent.knows(&entry(GENERATION_MAX)));
     }
 }

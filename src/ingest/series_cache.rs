@@ -100,7 +100,7 @@ impl SeriesCache {
         }
     }
 
-    /// Forgets everything: ids belong to an incarnation of a shard.
+    /// Forgets all series ids.
     pub fn clear(&self) {
         let _growing = self.growing.lock();
         self.table.store(Arc::new(Table::new(self.slots_max.min(SLOTS_AT_FIRST))));

@@ -88,8 +88,6 @@ pub struct Writer {
     sent_metadata: SentMetadata,
     /// Of this process, so that collisions of the raw hash cannot be prepared.
     secret: u64,
-    /// The incarnations that the cached ids belong to.
-    incarnations: Mutex<Vec<u64>>,
     columns: Mutex<Vec<SampleColumns>>,
     budget: Arc<ByteBudget>,
     /// A client's small requests queue apart from its large ones.
@@ -123,7 +121,6 @@ impl Writer {
             parser_runtime,
             secret: rand::random(),
             refusals,
-            incarnations: Mutex::new(Vec::new()),
             columns: Mutex::new(Vec::new()),
             node,
             limits,
@@ -419,7 +416,7 @@ impl Writer {
                 last = Some(ShardEntry { shard, entry });
                 continue;
             }
-            // Ids that the shard does not know: it is not the incarnation they were learnt from.
+            // The shard does not know some of the cached ids: their series were removed.
             self.metrics.ingest.unknown_series_retries.add(1);
             self.cache.clear();
             let mut again = PartOutcome::default();
@@ -470,13 +467,6 @@ impl Writer {
         let map = self.node.shard_map();
         if map.shard_count() == 0 {
             return Err(WriteFailure::Unavailable("the cluster is still forming; try again".to_string()));
-        }
-        let incarnations = map.shards.iter().map(|route| route.incarnation);
-        let mut known = self.incarnations.lock();
-        if !known.iter().copied().eq(incarnations.clone()) {
-            self.cache.clear();
-            self.sent_metadata.forget();
-            *known = incarnations.collect();
         }
         Ok(Topology { hash_key: HashKey(self.node.meta().hash_key), shards: map.shard_count() })
     }

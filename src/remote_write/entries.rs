@@ -177,7 +177,7 @@ mod tests {
     fn entries_become_series_with_external_labels_and_without_what_rules_drop() {
         let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
         engine.set_hash_key(HashKey([7; 16])).expect("a key");
-        let shard = engine.open_shard(0, 1).expect("a shard");
+        let shard = engine.open_shard(0).expect("a shard");
         let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
         let (kept, dropped) = (builder.define(&canonical("kept")), builder.define(&canonical("dropped")));
         builder.push_defined(kept, 1_000, 1.0);

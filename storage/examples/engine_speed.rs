@@ -36,7 +36,7 @@ fn main() {
     let mut load = Load::new(series);
     let rss_start = rss_bytes();
     let engine = open(&directory);
-    let shard = engine.open_shard(0, 1).expect("open shard");
+    let shard = engine.open_shard(0).expect("open shard");
     load.numbers = (0..series as u32).collect();
     let started = Clock::now();
     define(&shard, &load);
@@ -57,7 +57,7 @@ fn main() {
     drop((shard, engine));
     let started = Clock::now();
     let engine = open(&directory);
-    let shard = engine.open_shard(0, 1).expect("open shard");
+    let shard = engine.open_shard(0).expect("open shard");
     println!("restart: {:.0} ms", started.elapsed().as_secs_f64() * 1e3);
     query(&shard, scrapes, "after restart, first");
     query(&shard, scrapes, "after restart, second");

@@ -17,7 +17,7 @@ use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotWriter;
 use crate::shard::state::{ShardState, remove_content, tables_on_disk};
 use crate::shard::{Shard, ShardStats};
-use crate::state_db::catalog::{self, CatalogWriter, ShardRecord};
+use crate::state_db::catalog::{self, CatalogWriter};
 use crate::state_db::keys::{
     FAMILY_META, FAMILY_RAW_PREFIX, FAMILY_ROLLUPS, FAMILY_SERIES, Owner, bucket_of, day_of_bucket, day_of_family,
 };
@@ -81,46 +81,42 @@ impl Engine {
         self.db.set_hash_key(key)
     }
 
-    /// Opens a shard: loads what is stored under this incarnation, or starts empty. What is stored under
-    /// another incarnation is removed. Opening an open shard answers it.
-    pub fn open_shard(&self, id: ShardId, incarnation: u64) -> Result<Arc<Shard>> {
+    /// Opens a shard: loads what is stored, or starts empty. Opening an open shard answers it.
+    pub fn open_shard(&self, id: ShardId) -> Result<Arc<Shard>> {
         let mut shards = self.shards.lock();
-        if let Some(shard) = shards.get(&id)
-            && shard.incarnation() == incarnation
-        {
+        if let Some(shard) = shards.get(&id) {
             return Ok(shard.clone());
         }
         let rocks = &self.db.rocks;
-        let record = match catalog::read_shard(rocks, id)? {
-            Some(record) if record.incarnation == incarnation => record,
-            _ => {
-                let record = ShardRecord { incarnation, generation: self.db.next_generation()? };
-                catalog::write_shard(rocks, id, Some(record))?;
-                record
+        let generation = match catalog::read_generation(rocks, id)? {
+            Some(generation) => generation,
+            None => {
+                let generation = self.db.next_generation()?;
+                catalog::write_generation(rocks, id, Some(generation))?;
+                generation
             }
         };
-        self.retire(shards.remove(&id))?;
-        self.sweep(id, Some(record.generation)).inspect_err(|error| self.db.damages.report(id, error))?;
-        let owner = Owner { shard: id, generation: record.generation };
-        let loaded = Shard::load(&self.db, owner, incarnation).inspect_err(|error| self.db.damages.report(id, error));
+        self.remove_replaced()?;
+        self.sweep(id, Some(generation)).inspect_err(|error| self.db.damages.report(id, error))?;
+        let owner = Owner { shard: id, generation };
+        let loaded = Shard::load(&self.db, owner).inspect_err(|error| self.db.damages.report(id, error));
         let shard = Arc::new(loaded?);
         shards.insert(id, shard.clone());
         Ok(shard)
     }
 
     /// Opens shards that are stored, on so many threads, before they are asked for one by one. What cannot be opened says so then.
-    pub fn open_together(&self, wanted: &[(ShardId, u64)], threads: usize) {
+    pub fn open_together(&self, wanted: &[ShardId], threads: usize) {
         let mut shards = self.shards.lock();
-        let is_stored = |(id, incarnation): &(ShardId, u64)| {
-            let record = catalog::read_shard(&self.db.rocks, *id).ok().flatten();
-            let record = record.filter(|record| record.incarnation == *incarnation && !shards.contains_key(id))?;
-            Some((Owner { shard: *id, generation: record.generation }, *incarnation))
+        let is_stored = |id: &ShardId| {
+            let generation = catalog::read_generation(&self.db.rocks, *id).ok().flatten().filter(|_| !shards.contains_key(id))?;
+            Some(Owner { shard: *id, generation })
         };
         let stored = Mutex::new(wanted.iter().filter_map(is_stored).collect::<Vec<_>>());
         let loaded = Mutex::new(Vec::new());
         let load = || {
-            while let Some((owner, incarnation)) = { stored.lock().pop() } {
-                let shard = Shard::load(&self.db, owner, incarnation);
+            while let Some(owner) = { stored.lock().pop() } {
+                let shard = Shard::load(&self.db, owner);
                 loaded.lock().extend(shard);
             }
         };
@@ -152,24 +148,24 @@ impl Engine {
     /// (at a later `expire`, or when the shard is opened after a restart).
     pub fn drop_shard(&self, id: ShardId) -> Result<()> {
         let mut shards = self.shards.lock();
-        catalog::write_shard(&self.db.rocks, id, None)?;
+        catalog::write_generation(&self.db.rocks, id, None)?;
         self.retire(shards.remove(&id))?;
         self.sweep(id, None)
     }
 
     /// Begins to receive a shard's content. The shard keeps its own until [`SnapshotImport::finish`], whether it is open or not.
-    pub fn import(self: &Arc<Self>, id: ShardId, incarnation: u64) -> Result<SnapshotImport> {
+    pub fn import(self: &Arc<Self>, id: ShardId) -> Result<SnapshotImport> {
         let generation = self.db.next_generation().inspect_err(|error| self.db.damages.report_database(error))?;
         let owner = Owner { shard: id, generation };
         let arrival = Arrival::register(self, owner);
-        Ok(SnapshotImport { writer: SnapshotWriter::new(self.db.clone(), owner), arrival, incarnation })
+        Ok(SnapshotImport { writer: SnapshotWriter::new(self.db.clone(), owner), arrival })
     }
 
     /// Puts an empty content in the place of a shard's, for a replica whose log holds everything from its first entry on.
-    pub fn begin_anew(&self, id: ShardId, incarnation: u64) -> Result<Arc<Shard>> {
+    pub fn begin_anew(&self, id: ShardId) -> Result<Arc<Shard>> {
         let install = || {
             let owner = Owner { shard: id, generation: self.db.next_generation()? };
-            self.install(ShardState::load(self.db.clone(), owner)?, incarnation, || {})
+            self.install(ShardState::load(self.db.clone(), owner)?, || {})
         };
         install().inspect_err(|error| self.db.damages.report_database(error))
     }
@@ -341,22 +337,21 @@ impl Engine {
 
     /// Points the shard at a content that is complete and durable, and answers it. This is the only way in which one content takes the
     /// place of another; the old one is removed behind it. `installed` is called when there is no way back.
-    fn install(&self, state: ShardState, incarnation: u64, installed: impl FnOnce()) -> Result<Arc<Shard>> {
+    fn install(&self, state: ShardState, installed: impl FnOnce()) -> Result<Arc<Shard>> {
         let owner = state.owner();
         let mut shards = self.shards.lock();
-        let record = ShardRecord { incarnation, generation: owner.generation };
-        catalog::write_shard(&self.db.rocks, owner.shard, Some(record))?;
+        catalog::write_generation(&self.db.rocks, owner.shard, Some(owner.generation))?;
         installed();
         let shard = match shards.get(&owner.shard) {
-            Some(shard) if shard.incarnation() == incarnation => {
+            Some(shard) => {
                 let old = shard.replace(state);
                 old.set_replaced();
                 self.replaced.lock().push(old);
                 shard.clone()
             }
-            _ => {
-                let shard = Arc::new(Shard::new(owner.shard, incarnation, state));
-                self.retire(shards.insert(owner.shard, shard.clone()))?;
+            None => {
+                let shard = Arc::new(Shard::new(owner.shard, state));
+                shards.insert(owner.shard, shard.clone());
                 // A content that could not even be loaded has no handle. Where it cannot be read at all, the next start removes it.
                 if let Err(error) = self.sweep(owner.shard, Some(owner.generation)) {
                     tracing::warn!(shard = owner.shard, %error, "remove the replaced content");
@@ -412,7 +407,7 @@ impl Engine {
         let mut owners: BTreeSet<Owner> = catalog::owners(rocks, None)?.into_iter().collect();
         owners.extend(tables_on_disk(rocks)?.keys().map(|table| table.owner));
         for owner in owners {
-            if catalog::read_shard(rocks, owner.shard)?.is_none_or(|record| record.generation != owner.generation) {
+            if catalog::read_generation(rocks, owner.shard)? != Some(owner.generation) {
                 tracing::info!(shard = owner.shard, generation = owner.generation, "remove what an earlier run of this node left");
                 remove_content(&self.db, owner)?;
             }
@@ -425,7 +420,6 @@ impl Engine {
 pub struct SnapshotImport {
     writer: SnapshotWriter,
     arrival: Arrival,
-    incarnation: u64,
 }
 
 /// Keeps a content that is coming in from being taken for garbage.
@@ -466,12 +460,12 @@ impl SnapshotImport {
     }
 
     /// Makes the content durable and puts it in the place of the shard's old one, in one step. An open
-    /// shard of this incarnation is the answer and keeps its handle; else a new one is.
+    /// shard is the answer and keeps its handle; else a new one is.
     ///
     /// Errors: `Corrupt` when frames are missing.
     pub fn finish(mut self) -> Result<Arc<Shard>> {
         let engine = &self.arrival.engine;
-        let installed = self.writer.complete().and_then(|state| engine.install(state, self.incarnation, || self.writer.set_installed()));
+        let installed = self.writer.complete().and_then(|state| engine.install(state, || self.writer.set_installed()));
         installed.inspect_err(|error| engine.db.damages.report_database(error))
     }
 }

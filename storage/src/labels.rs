@@ -19,7 +19,7 @@ pub(crate) use label_set_reader::{Label, LabelSetReader};
 /// A shard's number, dense from 0.
 pub type ShardId = u32;
 
-/// A series's number in its shard: dense, assigned in log order, never reused within a shard incarnation.
+/// A series's number in its shard: dense, assigned in log order, never reused within a shard.
 pub type SeriesId = u32;
 
 /// SipHash-1-3-128 of the canonical label bytes under the cluster's [`HashKey`].

@@ -104,7 +104,7 @@ fn reads_are_whole_whatever_happens_beside_them() {
         let path = directory.path().join(recent_bytes_max.to_string());
         let engine = Engine::open(&path, EngineOptions { recent_bytes_max, ..EngineOptions::default() }).unwrap();
         engine.set_hash_key(KEY).unwrap();
-        let shard: Arc<Shard> = engine.open_shard(0, 1).unwrap();
+        let shard: Arc<Shard> = engine.open_shard(0).unwrap();
         let (applied, is_done) = (AtomicI64::new(-1), AtomicBool::new(false));
         std::thread::scope(|scope| {
             let _done = Done(&is_done);
@@ -171,7 +171,7 @@ fn what_was_deleted_or_replaced_is_never_seen_again() {
     let directory = tempfile::tempdir().unwrap();
     let engine = Engine::open(directory.path(), EngineOptions { recent_bytes_max: 0, ..EngineOptions::default() }).unwrap();
     engine.set_hash_key(KEY).unwrap();
-    let shard: Arc<Shard> = engine.open_shard(0, 1).unwrap();
+    let shard: Arc<Shard> = engine.open_shard(0).unwrap();
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let done = Done(&is_done);

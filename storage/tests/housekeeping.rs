@@ -19,7 +19,7 @@ fn options() -> EngineOptions {
 fn open(disk: &MemoryDisk, options: EngineOptions) -> (Arc<Engine>, Arc<Shard>) {
     let engine = Engine::open_in_memory(disk, options).unwrap();
     engine.set_hash_key(HashKey([7; 16])).unwrap();
-    let shard = engine.open_shard(0, 1).unwrap();
+    let shard = engine.open_shard(0).unwrap();
     (engine, shard)
 }
 
@@ -103,7 +103,7 @@ fn decoded_timestamps_count_against_the_budget() {
 /// Receives a shard's content and does not put it in its place.
 fn receive(engine: &Arc<Engine>, sender: &Shard) -> SnapshotImport {
     let mut frames = sender.export().unwrap();
-    let mut import = engine.import(0, 1).unwrap();
+    let mut import = engine.import(0).unwrap();
     while let Some(frame) = frames.next_frame().unwrap() {
         import.push(&frame).unwrap();
     }

@@ -25,7 +25,7 @@ fn options() -> EngineOptions {
 fn open(disk: &MemoryDisk) -> (Arc<Engine>, Arc<Shard>) {
     let engine = Engine::open_in_memory(disk, options()).unwrap();
     engine.set_hash_key(HashKey([7; 16])).unwrap();
-    let shard = engine.open_shard(0, 1).unwrap();
+    let shard = engine.open_shard(0).unwrap();
     (engine, shard)
 }
 
@@ -257,7 +257,7 @@ fn a_new_replica_gets_the_rollups_too() {
     for frames in [frames, late] {
         let disk = MemoryDisk::new();
         let (engine, _) = open(&disk);
-        let mut import = engine.import(0, 1).unwrap();
+        let mut import = engine.import(0).unwrap();
         frames.iter().for_each(|frame| import.push(frame).unwrap());
         import.finish().unwrap();
         let (engine, shard) = open(&disk);
@@ -300,7 +300,7 @@ fn a_new_replica_gets_nothing_of_a_day_that_is_being_rolled_up() {
     frames.extend(std::iter::from_fn(|| export.next_frame().unwrap()));
 
     let mut copy = World::new();
-    let mut import = copy.engine.import(0, 1).unwrap();
+    let mut import = copy.engine.import(0).unwrap();
     frames.iter().for_each(|frame| import.push(frame).unwrap());
     import.finish().unwrap();
     copy.restart();
@@ -322,7 +322,7 @@ fn a_new_replica_gets_nothing_of_a_day_that_is_being_rolled_up() {
 fn open_with(disk: &MemoryDisk, options: EngineOptions) -> (Arc<Engine>, Arc<Shard>) {
     let engine = Engine::open_in_memory(disk, options).unwrap();
     engine.set_hash_key(HashKey([7; 16])).unwrap();
-    let shard = engine.open_shard(0, 1).unwrap();
+    let shard = engine.open_shard(0).unwrap();
     (engine, shard)
 }
 

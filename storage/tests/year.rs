@@ -52,7 +52,7 @@ impl World {
     fn open(directory: &Path, entry: u64, series: i64) -> World {
         let engine = Engine::open(directory, options()).unwrap();
         engine.set_hash_key(HashKey([7; 16])).unwrap();
-        let shard = engine.open_shard(0, 1).unwrap();
+        let shard = engine.open_shard(0).unwrap();
         World { engine, shard, entry, series }
     }
 

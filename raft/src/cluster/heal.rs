@@ -56,7 +56,7 @@ pub enum Fault {
 }
 
 /// Heals a group, however often it takes; ends early only when the node closes.
-pub async fn run(context: Arc<NodeContext>, group: GroupId, incarnation: u64, fault: Fault, reason: String) {
+pub async fn run(context: Arc<NodeContext>, group: GroupId, fault: Fault, reason: String) {
     let node = context.local();
     if let Fault::Diverged { .. } = fault {
         let index = context.groups.get(group).and_then(|group| group.applied()).unwrap_or(0);
@@ -68,8 +68,8 @@ pub async fn run(context: Arc<NodeContext>, group: GroupId, incarnation: u64, fa
     loop {
         let attempt = async {
             match fault {
-                Fault::Image => heal(&context, group, incarnation).await,
-                Fault::Diverged { leader } => replace_diverged(&context, group, incarnation, leader).await,
+                Fault::Image => heal(&context, group).await,
+                Fault::Diverged { leader } => replace_diverged(&context, group, leader).await,
             }
         };
         match context.closing.run_until_cancelled(attempt).await {
@@ -85,7 +85,7 @@ pub async fn run(context: Arc<NodeContext>, group: GroupId, incarnation: u64, fa
     }
 }
 
-async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, incarnation: u64, leader: NodeId) -> Result<(), NodeError> {
+async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, leader: NodeId) -> Result<(), NodeError> {
     context.groups.close(id).await;
     keep_copy(context).await?;
     let (leader, committed) = confirmed_leader(context, id, leader).await?;
@@ -95,15 +95,15 @@ async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, incarnation: 
         let log = LogStore::open(id, context.common.writer.clone(), &context.common.settings)?;
         match image {
             Image::Meta(image) => log.reset((KEY_META_IMAGE, encode_meta_image(id, &marker, &image)), last).await,
-            Image::ReceivedShard { import, .. } => {
+            Image::ReceivedShard(import) => {
                 log.reset((KEY_MARKER, encode_marker(&Marker { image: import.stamp(), ..marker })), last).await?;
                 blocking(move || import.finish()).await.map(drop)
             }
-            Image::LocalShard { .. } => Err(std::io::Error::other("no image was received")),
+            Image::LocalShard(_) => Err(std::io::Error::other("no image was received")),
         }
     };
     replace.await.map_err(|e| NodeError::storage("replace log and image", e))?;
-    context.groups.open(id, incarnation).await.map(drop)
+    context.groups.open(id).await.map(drop)
 }
 
 /// The leader that a majority confirms without this node, and its commit index. An image up to there holds all that this replica's log
@@ -140,7 +140,7 @@ pub async fn without_donor(context: &NodeContext, groups: impl Iterator<Item = G
     groups.filter(|&group| !answers.values().any(|status| status::has_whole(status, group, purged(group)))).collect()
 }
 
-async fn heal(context: &Arc<NodeContext>, id: GroupId, incarnation: u64) -> Result<(), NodeError> {
+async fn heal(context: &Arc<NodeContext>, id: GroupId) -> Result<(), NodeError> {
     let Some(shard) = shard_of(id) else { return Ok(()) };
     let engine = Arc::clone(&context.common.engine);
     if context.groups.get(id).is_some() && !engine.is_damaged(shard) {
@@ -149,7 +149,7 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId, incarnation: u64) -> Resu
     }
     if SeededBug::HealDeletesFirst.is_on() {
         context.groups.close(id).await;
-        engine.begin_anew(shard, incarnation).map_err(|e| NodeError::storage("begin the shard anew", e))?;
+        engine.begin_anew(shard).map_err(|e| NodeError::storage("begin the shard anew", e))?;
     }
     let log = match context.groups.get(id) {
         Some(group) => group.log.clone(),
@@ -171,11 +171,11 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId, incarnation: u64) -> Resu
         Some(received) => install(context, id, &log, received).await?,
         None => {
             write_marker(&context.common.writer, id, &Marker::default()).await.map_err(|e| NodeError::storage("write marker", e))?;
-            blocking(move || engine.begin_anew(shard, incarnation)).await.map_err(|e| NodeError::storage("begin the shard anew", e))?;
+            blocking(move || engine.begin_anew(shard)).await.map_err(|e| NodeError::storage("begin the shard anew", e))?;
         }
     }
     drop(log);
-    let group = context.groups.open(id, incarnation).await?;
+    let group = context.groups.open(id).await?;
     tracing::info!(node = context.local(), group = id, image = ?group.durable.index(), log = ?group.log.last_index(), "opened with another image");
     Ok(())
 }
@@ -191,7 +191,7 @@ struct Received {
 /// The marker comes first, with the stamp of the new image: the present content may go further than the received one, and a marker that says
 /// so must never stand behind that. After a crash between the two the present content is too old for its marker, so it is healed again.
 async fn install(context: &NodeContext, group: GroupId, log: &LogStore, received: Received) -> Result<(), NodeError> {
-    let Received { marker, image: Image::ReceivedShard { import, .. } } = received else {
+    let Received { marker, image: Image::ReceivedShard(import) } = received else {
         return Err(NodeError::Refused("the image is not a shard's".into()));
     };
     let purged = log.purged_index();

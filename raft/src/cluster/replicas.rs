@@ -1,6 +1,6 @@
 //! Keeping the open groups of this node what the meta group's state says they should be, and opening anew what died.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -57,14 +57,14 @@ impl Keeper {
     /// Opens, before anything else, what this node held when it stopped.
     pub async fn open_known(context: &NodeContext) -> Result<(), NodeError> {
         let wanted = context.state().groups_of(context.local());
-        let stored: Vec<_> = wanted.iter().filter_map(|(group, incarnation)| Some((shard_of(*group)?, *incarnation))).collect();
+        let stored: Vec<_> = wanted.iter().filter_map(|group| shard_of(*group)).collect();
         let engine = Arc::clone(&context.common.engine);
         let threads = runtime::threads();
         // Fails only when the node closes.
         let _ = runtime::blocking(move || engine.open_together(&stored, threads)).await;
-        let shards = wanted.into_iter().filter(|(group, _)| *group != META_GROUP);
-        let opening = shards.map(|(group, incarnation)| async move {
-            match context.groups.open(group, incarnation).await {
+        let shards = wanted.into_iter().filter(|group| *group != META_GROUP);
+        let opening = shards.map(|group| async move {
+            match context.groups.open(group).await {
                 // Healed later, when others can be asked.
                 Err(NodeError::ImageLost { .. }) if !heal::donors(context, group).is_empty() => Ok(()),
                 Err(NodeError::ImageLost { reason, .. }) => Err(NodeError::Refused(format!(
@@ -103,13 +103,13 @@ impl Keeper {
         self.learn_addresses(&state).await;
         let wanted = state.groups_of(self.context.local());
         self.look_for_damage(&wanted).await;
-        for (&group, &incarnation) in wanted.iter().filter(|(group, _)| **group != META_GROUP) {
+        for &group in wanted.iter().filter(|group| **group != META_GROUP) {
             if self.context.groups.is_healing(group) {
                 continue;
             }
-            let open = match self.context.groups.open(group, incarnation).await {
+            let open = match self.context.groups.open(group).await {
                 Err(NodeError::ImageLost { reason, .. }) => {
-                    self.heal(group, incarnation, Fault::Image, reason);
+                    self.heal(group, Fault::Image, reason);
                     continue;
                 }
                 opened => opened?,
@@ -131,10 +131,10 @@ impl Keeper {
 
     /// Begins to heal what was found damaged since. A database that is damaged as a whole is opened anew by the next start, once other nodes
     /// have everything that this one should have. Until then it serves what it can read.
-    async fn look_for_damage(&self, wanted: &BTreeMap<GroupId, u64>) {
+    async fn look_for_damage(&self, wanted: &BTreeSet<GroupId>) {
         let engine = &self.context.common.engine;
         if let Some(reason) = engine.damage() {
-            let shards = wanted.keys().copied().filter(|group| *group != META_GROUP);
+            let shards = wanted.iter().copied().filter(|group| *group != META_GROUP);
             let missing = heal::without_donor(&self.context, shards).await;
             if missing.is_empty() {
                 return end_with_damage(engine, &reason);
@@ -144,34 +144,34 @@ impl Keeper {
             }
         }
         for (shard, reason) in engine.damaged_shards() {
-            if let Some(&incarnation) = wanted.get(&group_of(shard)) {
-                self.heal(group_of(shard), incarnation, Fault::Image, reason);
+            if wanted.contains(&group_of(shard)) {
+                self.heal(group_of(shard), Fault::Image, reason);
             }
         }
     }
 
-    fn heal(&self, group: GroupId, incarnation: u64, fault: Fault, reason: String) {
+    fn heal(&self, group: GroupId, fault: Fault, reason: String) {
         // Alone, it goes on with what can be read, and says of the rest that it cannot.
         if heal::donors(&self.context, group).is_empty() || !self.context.groups.begin_healing(group) {
             return;
         }
         let context = Arc::clone(&self.context);
         runtime::spawn(async move {
-            heal::run(Arc::clone(&context), group, incarnation, fault, reason).await;
+            heal::run(Arc::clone(&context), group, fault, reason).await;
             context.groups.end_healing(group);
         });
     }
 
     /// Ready needs a leader for every group, the cluster's time (a wrong clock would refuse good samples), and that the others know what
     /// only this node knew when the cluster was founded. A ready node stays so through an election: another node would be no better.
-    fn judge_readiness(&self, wanted: &BTreeMap<GroupId, u64>) {
+    fn judge_readiness(&self, wanted: &BTreeSet<GroupId>) {
         let was_ready = self.context.is_ready();
         let patience = match was_ready {
             true => ELECTION_PATIENCE,
             false => self.context.leader_patience(),
         };
         let is_founded = !self.has_directories || founding::are_directories_filed(&self.context.state());
-        let ready = is_founded && self.context.time.is_settled() && wanted.keys().all(|&group| self.is_served(group, patience));
+        let ready = is_founded && self.context.time.is_settled() && wanted.iter().all(|&group| self.is_served(group, patience));
         if ready != was_ready && !self.context.closing.is_cancelled() {
             self.context.ready.store(ready, Ordering::Release);
             tracing::info!(node = self.context.local(), groups = wanted.len(), ready, "readiness changed");
@@ -247,10 +247,10 @@ impl Keeper {
         self.context.groups.get(group).is_some_and(served)
     }
 
-    async fn close_unwanted(&self, wanted: &BTreeMap<GroupId, u64>) -> Result<(), NodeError> {
+    async fn close_unwanted(&self, wanted: &BTreeSet<GroupId>) -> Result<(), NodeError> {
         for group in self.context.groups.all() {
             let Some(shard) = shard_of(group.id) else { continue };
-            if wanted.contains_key(&group.id) {
+            if wanted.contains(&group.id) {
                 continue;
             }
             self.context.groups.close(group.id).await;
@@ -260,13 +260,13 @@ impl Keeper {
     }
 
     /// Removes, once after a start, what a crash has left of shards that this node no longer holds.
-    async fn remove_leftovers(&mut self, wanted: &BTreeMap<GroupId, u64>) -> Result<(), NodeError> {
+    async fn remove_leftovers(&mut self, wanted: &BTreeSet<GroupId>) -> Result<(), NodeError> {
         if std::mem::replace(&mut self.is_tidied, true) {
             return Ok(());
         }
         let Common { engine, writer, settings, .. } = &self.context.common;
         let stored = engine.stored_shards().map_err(|e| NodeError::storage("list shards", e))?;
-        for shard in stored.into_iter().filter(|shard| !wanted.contains_key(&group_of(*shard))) {
+        for shard in stored.into_iter().filter(|shard| !wanted.contains(&group_of(*shard))) {
             let log = LogStore::open(group_of(shard), writer.clone(), settings).map_err(|e| NodeError::storage("open log", e))?;
             self.remove_data(shard, &log).await?;
         }
@@ -315,15 +315,18 @@ impl Keeper {
                 runtime::end_process(&reason);
             }
             StopReason::Diverged { leader, reason } => {
-                let Some(open) = self.context.groups.get(group) else { return };
-                self.heal(group, open.incarnation, Fault::Diverged { leader }, reason);
+                if self.context.groups.get(group).is_some() {
+                    self.heal(group, Fault::Diverged { leader }, reason);
+                }
             }
             StopReason::Panic => {
-                let Some(dead) = self.context.groups.get(group) else { return };
+                if self.context.groups.get(group).is_none() {
+                    return;
+                }
                 tracing::error!(group, "Raft of the group panicked; opening it again");
                 self.context.groups.close(group).await;
                 tokio::time::sleep(REOPEN_INTERVAL).await;
-                match self.context.groups.open(group, dead.incarnation).await {
+                match self.context.groups.open(group).await {
                     Ok(_) | Err(NodeError::ShuttingDown) => {}
                     Err(error) => {
                         tracing::error!(group, %error, "open group again; the process ends");

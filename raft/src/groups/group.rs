@@ -20,7 +20,7 @@ use crate::runtime;
 use crate::settings::Settings;
 use crate::space::SpaceGauge;
 use crate::state_machine::StateMachine;
-use crate::state_machine::machine::{DurableImage, ImageLock, ImageState, Machine, MetaMachine, ShardMachine};
+use crate::state_machine::machine::{DurableImage, ImageLock, ImageState, Machine, MetaMachine};
 use crate::state_machine::snapshot::{read_marker, read_meta_image};
 use crate::transport::network::NetworkFactory;
 use crate::transport::peers::Peers;
@@ -75,8 +75,6 @@ pub struct View {
 /// An open group.
 pub struct Group {
     pub id: GroupId,
-    /// Of the shard; 0 for the meta group.
-    pub incarnation: u64,
     pub raft: Raft,
     pub log: LogStore,
     pub durable: Arc<DurableImage>,
@@ -100,11 +98,11 @@ pub struct Group {
 impl Group {
     /// Opens the group from what is on disk and starts it. Everything committed that this node knows of is applied when it
     /// returns; what it does not know of comes with the first message of the leader.
-    pub async fn open(id: GroupId, incarnation: u64, common: &Common) -> Result<Arc<Self>, NodeError> {
+    pub async fn open(id: GroupId, common: &Common) -> Result<Arc<Self>, NodeError> {
         let log = LogStore::open(id, common.writer.clone(), &common.settings).map_err(|e| NodeError::storage("open log", e))?;
         let opened_at = log.last_index();
         let opened_in_term = log.vote_and_committed().0.map_or(0, |vote| vote.leader_id.term);
-        let (machine, durable) = open_machine(id, incarnation, common, &log)?;
+        let (machine, durable) = open_machine(id, common, &log)?;
         let durable = Arc::new(durable);
         let (applied_sender, applied) = watch::channel(None);
         let image_lock = ImageLock::default();
@@ -122,7 +120,6 @@ impl Group {
         let view = watch_view(id, raft.clone(), common.stopped.clone());
         Ok(Arc::new(Self {
             id,
-            incarnation,
             raft,
             log,
             durable,
@@ -282,16 +279,16 @@ fn fit_one_log(left: &LogId, right: &LogId) -> bool {
     by_leader.is_eq() || by_leader == left.index().cmp(&right.index())
 }
 
-fn open_machine(id: GroupId, incarnation: u64, common: &Common, log: &LogStore) -> Result<(Machine, DurableImage), NodeError> {
+fn open_machine(id: GroupId, common: &Common, log: &LogStore) -> Result<(Machine, DurableImage), NodeError> {
     let Some(shard) = shard_of(id) else {
         let (marker, image) = read_meta_image(&common.writer, META_GROUP).map_err(|e| NodeError::storage("read meta image", e))?;
         let machine = MetaMachine::open(image, common.meta.clone()).map_err(|e| NodeError::storage("decode meta image", e))?;
         return Ok((Machine::Meta(Box::new(machine)), DurableImage::new(marker)));
     };
     let marker = read_marker(&common.writer, id).map_err(|e| NodeError::storage("read marker", e))?;
-    let machine = ShardMachine::open(&common.engine, shard, incarnation).map_err(|e| NodeError::image(id, "open shard", e))?;
-    check_image(id, &marker, machine.shard.stamp(), log)?;
-    Ok((Machine::Shard(machine), DurableImage::new(marker)))
+    let shard = common.engine.open_shard(shard).map_err(|e| NodeError::image(id, "open shard", e))?;
+    check_image(id, &marker, shard.stamp(), log)?;
+    Ok((Machine::Shard(shard), DurableImage::new(marker)))
 }
 
 /// The image holds what the marker says, and the log goes on from there.

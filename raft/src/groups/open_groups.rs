@@ -41,12 +41,10 @@ impl OpenGroups {
         self.groups.read().values().cloned().collect()
     }
 
-    /// Opens a group; an open one with the same incarnation stays as it is. A node that is closing opens none: nobody would
+    /// Opens a group; an open one stays as it is. A node that is closing opens none: nobody would
     /// close it again.
-    pub async fn open(&self, id: GroupId, incarnation: u64) -> Result<Arc<Group>, NodeError> {
-        if let Some(group) = self.get(id)
-            && group.incarnation == incarnation
-        {
+    pub async fn open(&self, id: GroupId) -> Result<Arc<Group>, NodeError> {
+        if let Some(group) = self.get(id) {
             return Ok(group);
         }
         if id != META_GROUP {
@@ -56,7 +54,7 @@ impl OpenGroups {
         if self.closing.is_cancelled() {
             return Err(NodeError::ShuttingDown);
         }
-        let group = Group::open(id, incarnation, &self.common).await?;
+        let group = Group::open(id, &self.common).await?;
         if self.add(&group) {
             self.changes.send_modify(|count| *count += 1);
             return Ok(group);

@@ -162,7 +162,7 @@ impl MetaState {
         let holds = self.groups_of(node);
         let member = self.living_member(node)?;
         ensure(member.state == MemberState::Draining, || format!("node {node} must be drained first"))?;
-        ensure(holds.is_empty(), || format!("node {node} still holds groups {:?}", holds.keys()))?;
+        ensure(holds.is_empty(), || format!("node {node} still holds groups {holds:?}"))?;
         member.state = MemberState::Removed;
         member.replacement = None;
         Ok(MetaAnswer::Done)

@@ -9,14 +9,10 @@ use std::collections::BTreeSet;
 /// Invariants: `replicas` and `learners` are disjoint; while a move is under way they still say what was before it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Grows when a shard's content is founded anew; data of another incarnation is never mixed in.
-    pub incarnation: u64,
     /// The voters.
     pub replicas: BTreeSet<NodeId>,
     /// Members without a vote. A shard has some only during a move; the meta group also to keep its voters odd.
-    #[serde(default)]
     pub learners: BTreeSet<NodeId>,
-    #[serde(default)]
     pub moving: Option<Move>,
 }
 
@@ -26,7 +22,6 @@ pub struct Move {
     /// The voters when it is done.
     pub replicas: BTreeSet<NodeId>,
     /// The learners when it is done.
-    #[serde(default)]
     pub learners: BTreeSet<NodeId>,
     pub stage: MoveStage,
 }
@@ -54,7 +49,7 @@ pub enum MoveStage {
 
 impl Placement {
     pub fn founded(replicas: BTreeSet<NodeId>) -> Self {
-        Self { incarnation: 1, replicas, learners: BTreeSet::new(), moving: None }
+        Self { replicas, learners: BTreeSet::new(), moving: None }
     }
 
     /// Every node that must keep a replica of this group open now: before a move ends, also those who will leave.

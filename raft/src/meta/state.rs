@@ -79,12 +79,9 @@ impl MetaState {
         std::iter::once((META_GROUP, &self.meta)).chain(shards)
     }
 
-    /// What `node` must have open now: group → incarnation. It opens what is missing and closes and wipes the rest.
-    pub fn groups_of(&self, node: NodeId) -> BTreeMap<GroupId, u64> {
-        self.placements()
-            .filter(|(_, placement)| placement.holders().contains(&node))
-            .map(|(group, placement)| (group, placement.incarnation))
-            .collect()
+    /// The groups that `node` must have open now. It opens what is missing and closes and wipes the rest.
+    pub fn groups_of(&self, node: NodeId) -> BTreeSet<GroupId> {
+        self.placements().filter(|(_, placement)| placement.holders().contains(&node)).map(|(group, _)| group).collect()
     }
 
     /// Whether the node is a member of any shard, or about to be one.

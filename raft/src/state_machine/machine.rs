@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::{Engine, Shard, ShardId};
+use storage::Shard;
 use tokio::sync::watch;
 
 use crate::meta::{EncodingError, MetaAnswer, MetaCommand, MetaState};
@@ -16,29 +16,15 @@ use crate::types::{LogId, Marker};
 
 /// The replicated thing itself.
 pub enum Machine {
-    Shard(ShardMachine),
+    Shard(Arc<Shard>),
     /// Boxed: the state of a cluster is many times as large as a handle to a shard.
     Meta(Box<MetaMachine>),
-}
-
-/// A shard's replica.
-pub struct ShardMachine {
-    pub incarnation: u64,
-    pub shard: Arc<Shard>,
 }
 
 /// The meta group's state; readers follow `published`.
 pub struct MetaMachine {
     pub state: MetaState,
     pub published: watch::Sender<Arc<MetaState>>,
-}
-
-impl ShardMachine {
-    /// Opens the shard or creates an empty one.
-    pub fn open(engine: &Engine, id: ShardId, incarnation: u64) -> Result<Self, storage::StorageError> {
-        let shard = engine.open_shard(id, incarnation)?;
-        Ok(Self { incarnation, shard })
-    }
 }
 
 impl MetaMachine {

@@ -98,8 +98,8 @@ impl StateMachine {
                 }
                 meta.publish();
             }
-            Machine::Shard(machine) => {
-                let shard = Arc::clone(&machine.shard);
+            Machine::Shard(shard) => {
+                let shard = Arc::clone(shard);
                 let mut applied_batches = std::mem::take(&mut self.applied_batches);
                 let is_quick = run.bytes <= INLINE_BYTES_MAX && !shard.take_looked_up();
                 let apply = move || apply_to_shard(&shard, &mut applied_batches, run).map(|()| applied_batches);
@@ -128,9 +128,7 @@ impl StateMachine {
         let source = match &mut self.machine {
             _ if *lock == ImageState::Closed => None,
             Machine::Meta(meta) => Some(Source::Meta { image: meta.state.encode().into() }),
-            Machine::Shard(machine) => {
-                Some(Source::Shard { shard: Arc::clone(&machine.shard), frozen: machine.shard.freeze(), incarnation: machine.incarnation })
-            }
+            Machine::Shard(shard) => Some(Source::Shard { shard: Arc::clone(shard), frozen: shard.freeze() }),
         };
         SnapshotBuilder {
             group: self.group,
@@ -151,10 +149,9 @@ impl StateMachine {
         let applied_batches = AppliedBatches::decode(data.applied_batches.clone())?;
         let mut marker = Marker { meta: meta.clone(), applied_batches: data.applied_batches, image: 0 };
         match (&mut self.machine, data.image) {
-            (Machine::Shard(machine), Image::ReceivedShard { import, incarnation }) => {
-                machine.shard = blocking(move || import.finish()).await?;
-                machine.incarnation = incarnation;
-                marker.image = machine.shard.stamp();
+            (Machine::Shard(shard), Image::ReceivedShard(import)) => {
+                *shard = blocking(move || import.finish()).await?;
+                marker.image = shard.stamp();
                 write_marker(&self.writer, self.group, &marker).await?;
             }
             (Machine::Meta(machine), Image::Meta(image)) => {
@@ -164,7 +161,7 @@ impl StateMachine {
                 machine.publish();
             }
             // Raft installs the current snapshot at start when it is newer than what was applied: it never is.
-            (Machine::Shard(_), Image::LocalShard { .. }) => {}
+            (Machine::Shard(_), Image::LocalShard(_)) => {}
             _ => return Err(io::Error::other("the snapshot is of another kind than the group")),
         }
         self.durable.advance(marker);
@@ -250,10 +247,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         // The meta group's commands cannot be applied twice, so its marker is the one inside the image.
         let (marker, image) = match &self.machine {
-            Machine::Shard(machine) => {
-                let (shard, incarnation) = (Arc::clone(&machine.shard), machine.incarnation);
-                (self.durable.marker(), Image::LocalShard { shard, incarnation })
-            }
+            Machine::Shard(shard) => (self.durable.marker(), Image::LocalShard(Arc::clone(shard))),
             Machine::Meta(_) => match read_meta_image(&self.writer, self.group)? {
                 (marker, Some(image)) => (marker, Image::Meta(image)),
                 (_, None) => return Ok(None),
@@ -278,7 +272,6 @@ mod tests {
 
     use super::*;
     use crate::batch_id::{self, BatchId};
-    use crate::state_machine::machine::ShardMachine;
     use crate::state_machine::snapshot::read_marker;
     use crate::types::{LeaderId, Payload, group_of};
 
@@ -303,7 +296,7 @@ mod tests {
 
         /// The state machine as a start finds it: from the marker on.
         fn open(&self) -> StateMachine {
-            let machine = Machine::Shard(ShardMachine::open(&self.engine, 0, 1).unwrap());
+            let machine = Machine::Shard(self.engine.open_shard(0).unwrap());
             let durable = Arc::new(DurableImage::new(read_marker(&self.writer, group_of(0)).unwrap()));
             StateMachine::new(group_of(0), machine, durable, watch::Sender::default(), self.writer.clone(), ImageLock::default()).unwrap()
         }

@@ -43,16 +43,16 @@ pub struct SnapshotData {
 /// The content itself.
 pub enum Image {
     /// The durable image of a local shard, read when it is sent.
-    LocalShard { shard: Arc<Shard>, incarnation: u64 },
+    LocalShard(Arc<Shard>),
     /// The meta group's state, encoded.
     Meta(Bytes),
     /// All frames arrived; finishing the import makes them the shard's content.
-    ReceivedShard { import: Box<SnapshotImport>, incarnation: u64 },
+    ReceivedShard(Box<SnapshotImport>),
 }
 
 /// What is sealed.
 pub enum Source {
-    Shard { shard: Arc<Shard>, frozen: Option<Frozen>, incarnation: u64 },
+    Shard { shard: Arc<Shard>, frozen: Option<Frozen> },
     Meta { image: Bytes },
 }
 
@@ -82,9 +82,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let source = self.source.take().ok_or_else(|| io::Error::other("the group is closed, or the seal was built before"))?;
         let image = match source {
-            Source::Shard { shard, frozen, incarnation } => {
+            Source::Shard { shard, frozen } => {
                 self.seal_shard(&shard, frozen).await?;
-                Image::LocalShard { shard, incarnation }
+                Image::LocalShard(shard)
             }
             Source::Meta { image } => {
                 self.enter(Stage::Mark);

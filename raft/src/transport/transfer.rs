@@ -72,19 +72,14 @@ pub fn send(group: GroupId, vote: &Vote, snapshot: Snapshot) -> Outgoing {
     let (frames, receiver) = mpsc::channel(FRAMES_AHEAD);
     let progress = Arc::new(AtomicU64::new(0));
     let Snapshot { meta, snapshot: SnapshotData { image: content, applied_batches } } = snapshot;
-    let incarnation = match &content {
-        Image::LocalShard { incarnation, .. } | Image::ReceivedShard { incarnation, .. } => *incarnation,
-        Image::Meta(_) => 0,
-    };
     let image = match &content {
         Image::Meta(image) => Some(image),
-        Image::LocalShard { .. } | Image::ReceivedShard { .. } => None,
+        Image::LocalShard(_) | Image::ReceivedShard(_) => None,
     };
     let head = wire::SnapshotHead {
         group,
         vote: Some(convert::vote_to_proto(vote)),
         marker: Some(convert::marker_to_proto(&Marker { meta, applied_batches, image: 0 })),
-        incarnation,
         image_bytes: image.map_or(0, |image| image.len() as u64),
         image_crc32c: image.map_or(0, |image| crc32c::crc32c(image)),
     };
@@ -113,12 +108,12 @@ enum FrameSource {
 impl FrameSource {
     async fn of(image: Image) -> Self {
         match image {
-            Image::LocalShard { shard, .. } => match blocking(move || shard.export()).await {
+            Image::LocalShard(shard) => match blocking(move || shard.export()).await {
                 Ok(reader) => Self::Shard(Some(Box::new(reader))),
                 Err(error) => Self::unreadable(&error),
             },
             Image::Meta(image) => Self::Meta(image),
-            Image::ReceivedShard { .. } => Self::unreadable(&"it was never installed"),
+            Image::ReceivedShard(_) => Self::unreadable(&"it was never installed"),
         }
     }
 
@@ -165,7 +160,6 @@ pub struct Head {
     pub group: GroupId,
     pub vote: Vote,
     pub marker: Marker,
-    pub incarnation: u64,
     image_bytes: u64,
     image_crc32c: u32,
 }
@@ -177,7 +171,6 @@ impl Head {
             group: head.group,
             vote: convert::vote_from_proto(head.vote)?,
             marker: convert::marker_from_proto(marker)?,
-            incarnation: head.incarnation,
             image_bytes: head.image_bytes,
             image_crc32c: head.image_crc32c,
         })
@@ -208,8 +201,7 @@ pub async fn receive(
         }
         return Ok(head.data(Image::Meta(image.freeze())));
     };
-    let incarnation = head.incarnation;
-    let mut import = engine.import(shard, incarnation).map_err(io::Error::other)?;
+    let mut import = engine.import(shard).map_err(io::Error::other)?;
     while let Some(frame) = frames.next().await {
         let data = frame.map_err(io::Error::other)?.data;
         import = blocking(move || import.push(&data).map(|()| import)).await?;
@@ -218,7 +210,7 @@ pub async fn receive(
     if !import.is_complete() {
         return Err(io::Error::other("the image ended before its last frame"));
     }
-    Ok(head.data(Image::ReceivedShard { import: Box::new(import), incarnation }))
+    Ok(head.data(Image::ReceivedShard(Box::new(import))))
 }
 
 #[cfg(test)]
@@ -236,13 +228,13 @@ mod tests {
     /// What a sender that meets a damaged block sends.
     #[tokio::test]
     async fn an_image_that_ends_early_is_refused() {
-        let sender = engine().open_shard(0, 1).unwrap();
+        let sender = engine().open_shard(0).unwrap();
         let mut reader = sender.export().unwrap();
         let mut frames = Vec::new();
         while let Some(data) = reader.next_frame().unwrap() {
             frames.push(Ok(wire::SnapshotFrame { head: None, data }));
         }
-        let head = Head { group: 1, vote: Vote::new(0, 0), marker: Marker::default(), incarnation: 1, image_bytes: 0, image_crc32c: 0 };
+        let head = Head { group: 1, vote: Vote::new(0, 0), marker: Marker::default(), image_bytes: 0, image_crc32c: 0 };
         let receiver = engine();
         assert!(receive(&head, &receiver, futures::stream::iter(frames.clone())).await.is_ok());
         frames.pop();

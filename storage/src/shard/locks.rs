@@ -158,7 +158,7 @@ mod tests {
         let options = EngineOptions { retention_ms: 100 * HOUR_MS, ..EngineOptions::default() };
         let engine = Engine::open_in_memory(&MemoryDisk::new(), options).unwrap();
         engine.set_hash_key(HashKey([7; 16])).unwrap();
-        let shard = engine.open_shard(0, 1).unwrap();
+        let shard = engine.open_shard(0).unwrap();
         let matchers = vec![SeriesMatcher::equal("__name__", "m")];
         let deletion = Deletion { matchers: matchers.clone(), start_ms: 0, end_ms: HOUR_MS };
         for entry in 1..4 {
@@ -172,7 +172,7 @@ mod tests {
         assert!(!shard.exemplars(&[matchers], 0, i64::MAX).is_empty());
         assert!(shard.compact(0).unwrap() > 0);
         engine.clean_tombstones(&|| true).unwrap();
-        let (mut frames, mut import) = (shard.export().unwrap(), engine.import(0, 1).unwrap());
+        let (mut frames, mut import) = (shard.export().unwrap(), engine.import(0).unwrap());
         while let Some(frame) = frames.next_frame().unwrap() {
             import.push(&frame).unwrap();
         }

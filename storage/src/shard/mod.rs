@@ -51,7 +51,6 @@ use crate::state_db::sorted_table::TableInfo;
 /// See the module's story. Shared by all threads; `apply` and `freeze` take turns.
 pub struct Shard {
     id: ShardId,
-    incarnation: u64,
     state: RwLock<Arc<ShardState>>,
     scratch: Mutex<ApplyScratch>,
     /// Whether readers leave out what cannot be read.
@@ -80,23 +79,18 @@ pub struct ShardStats {
 }
 
 impl Shard {
-    pub(crate) fn new(id: ShardId, incarnation: u64, state: ShardState) -> Self {
-        Self { id, incarnation, state: RwLock::new(Arc::new(state)), scratch: Mutex::default(), skips_damage: false }
+    pub(crate) fn new(id: ShardId, state: ShardState) -> Self {
+        Self { id, state: RwLock::new(Arc::new(state)), scratch: Mutex::default(), skips_damage: false }
     }
 
     /// Loads or creates the shard's content.
-    pub(crate) fn load(db: &Arc<StateDb>, owner: Owner, incarnation: u64) -> Result<Self> {
-        Ok(Self::new(owner.shard, incarnation, ShardState::load(db.clone(), owner)?))
+    pub(crate) fn load(db: &Arc<StateDb>, owner: Owner) -> Result<Self> {
+        Ok(Self::new(owner.shard, ShardState::load(db.clone(), owner)?))
     }
 
     /// The shard's number.
     pub fn id(&self) -> ShardId {
         self.id
-    }
-
-    /// The incarnation it was opened with.
-    pub fn incarnation(&self) -> u64 {
-        self.incarnation
     }
 
     /// Applies the log entry `index`, a `batch::join` of batches. One caller, in log order; replaying
@@ -270,7 +264,7 @@ impl Shard {
     /// The same content for readers who want what is left of it: what cannot be read is left out and is no error. Not to be written to.
     pub fn remains(&self) -> Arc<Self> {
         let (state, scratch) = (RwLock::new(self.state()), Mutex::default());
-        Arc::new(Self { id: self.id, incarnation: self.incarnation, state, scratch, skips_damage: true })
+        Arc::new(Self { id: self.id, state, scratch, skips_damage: true })
     }
 
     /// Whether this is what [`Shard::remains`] gives.

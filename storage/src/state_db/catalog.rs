@@ -35,15 +35,6 @@ const BATCH_BYTES: usize = 4 << 20;
 /// Days are counted from this far before 1970, so that their keys sort.
 const DAY_BIAS: i64 = 1 << 62;
 
-/// What is stored about a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ShardRecord {
-    /// The incarnation it was created under; another one is another shard.
-    pub incarnation: u64,
-    /// The generation its content lies under.
-    pub generation: u32,
-}
-
 /// Records of which an owner has one each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum CatalogRecord {
@@ -333,25 +324,15 @@ pub(crate) fn shards(rocks: &Rocks) -> Result<Vec<ShardId>> {
     Ok(found)
 }
 
-/// The record of one shard.
-pub(crate) fn read_shard(rocks: &Rocks, shard: ShardId) -> Result<Option<ShardRecord>> {
-    let Some(value) = rocks.get(FAMILY_META, &shard_key(shard))? else {
-        return Ok(None);
-    };
-    let mut cursor = Cursor::new(&value, "shard record");
-    let incarnation = u64::from_le_bytes(cursor.array()?);
-    let generation = u32::from_le_bytes(cursor.array()?);
-    Ok(Some(ShardRecord { incarnation, generation }))
+/// The generation that a shard's content is stored under, if it has one.
+pub(crate) fn read_generation(rocks: &Rocks, shard: ShardId) -> Result<Option<u32>> {
+    let Some(value) = rocks.get(FAMILY_META, &shard_key(shard))? else { return Ok(None) };
+    Ok(Some(u32::from_le_bytes(Cursor::new(&value, "shard record").array()?)))
 }
 
-/// Sets (or without a record removes) what is stored about a shard, durably.
-pub(crate) fn write_shard(rocks: &Rocks, shard: ShardId, record: Option<ShardRecord>) -> Result<()> {
-    let value = record.map(|record| {
-        let mut value = record.incarnation.to_le_bytes().to_vec();
-        value.extend_from_slice(&record.generation.to_le_bytes());
-        value
-    });
-    write_fact(rocks, &shard_key(shard), value.as_deref())
+/// Sets or removes it, durably.
+pub(crate) fn write_generation(rocks: &Rocks, shard: ShardId, generation: Option<u32>) -> Result<()> {
+    write_fact(rocks, &shard_key(shard), generation.map(u32::to_le_bytes).as_ref().map(|bytes| &bytes[..]))
 }
 
 /// Sets (or removes) a fact of the engine, durably.

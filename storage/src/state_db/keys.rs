@@ -11,7 +11,7 @@
 //!   are rolled up; `8` → how far removals have come; `10` → the removed series. (`1 series` → one definition, before version 4.)
 //! - family `rollups`: `shard generation resolution kind month metric series day` → what a series' day was rolled up to, see
 //!   `super::rollups`.
-//! - family `meta`: `shard id` → the shard's incarnation and generation, and a few facts of the engine.
+//! - family `meta`: `shard id` → the shard's generation, and a few facts of the engine.
 //!
 //! The *generation* is replaced when a shard's content is replaced as a whole (a snapshot is installed, or
 //! the shard is created anew); what lies under another generation is garbage.

@@ -46,7 +46,7 @@ fn a_damaged_snapshot_is_refused_and_changes_nothing() {
     drop(sender);
     assert!(frames.len() >= 3);
     for broken in 0..frames.len() {
-        let mut receiver = world.engine().import(SHARD, INCARNATION).unwrap();
+        let mut receiver = world.engine().import(SHARD).unwrap();
         let mut result = Ok(());
         for (number, frame) in frames.iter().enumerate() {
             let mut frame = frame.to_vec();
@@ -60,7 +60,7 @@ fn a_damaged_snapshot_is_refused_and_changes_nothing() {
     }
     // A frame that is missing, or comes twice, is noticed at the end at the latest.
     for omitted in 0..frames.len() {
-        let mut receiver = world.engine().import(SHARD, INCARNATION).unwrap();
+        let mut receiver = world.engine().import(SHARD).unwrap();
         let kept = frames.iter().enumerate().filter(|(number, _)| *number != omitted);
         let result = kept.map(|(_, frame)| receiver.push(frame)).collect::<Result<Vec<_>, _>>();
         assert!(result.is_err() || receiver.finish().is_err(), "frame {omitted}");
@@ -139,7 +139,7 @@ fn what_is_sealed_after_a_clock_was_ahead_is_kept() {
 }
 
 #[test]
-fn another_incarnation_starts_empty() {
+fn a_dropped_shard_starts_empty_and_its_readers_go_on() {
     let mut world = World::new();
     world.apply(&[(1, BASE_MS, 4)], ConflictPolicy::LastWriteWins);
     for step in [Step::Freeze, Step::Persist, Step::Release] {
@@ -148,7 +148,8 @@ fn another_incarnation_starts_empty() {
     // Who reads the old content, from files, goes on reading it.
     world.reopen();
     let (mut reader, mut export) = (world.shard().reader(), world.shard().export().unwrap());
-    let shard = world.engine().open_shard(SHARD, INCARNATION + 1).unwrap();
+    world.engine().drop_shard(SHARD).unwrap();
+    let shard = world.engine().open_shard(SHARD).unwrap();
     assert_eq!((shard.series_count(), shard.content_hash(i64::MIN).unwrap()), (0, 0));
     world.engine().drop_shard(SHARD).unwrap();
     assert!(world.engine().shard(SHARD).is_none());
@@ -212,7 +213,7 @@ fn what_is_whole_can_be_read_beside_damage() {
     bytes[20] ^= 0x10;
     std::fs::write(&largest, bytes).unwrap();
     let engine = Engine::open(&world.directory, EngineOptions::default()).unwrap();
-    let shard = engine.open_shard(SHARD, INCARNATION).unwrap().remains();
+    let shard = engine.open_shard(SHARD).unwrap().remains();
     let mut reader = shard.reader();
     for (series, samples) in &world.model {
         let mut ids = Vec::new();
@@ -229,7 +230,7 @@ fn what_is_whole_can_be_read_beside_damage() {
 fn is_refused(world: &World) -> bool {
     let read = || -> Result<(), StorageError> {
         let engine = Engine::open(&world.directory, EngineOptions::default())?;
-        let shard = engine.open_shard(SHARD, INCARNATION)?;
+        let shard = engine.open_shard(SHARD)?;
         let mut reader = shard.reader();
         for (series, samples) in &world.model {
             let mut ids = Vec::new();
@@ -403,7 +404,7 @@ fn an_export_that_a_removal_overtakes_is_whole() {
     assert_eq!(world.remove(), 1);
     seal(&mut world);
     world.shard().shrink_index();
-    let mut receiver = world.engine().import(SHARD, INCARNATION).unwrap();
+    let mut receiver = world.engine().import(SHARD).unwrap();
     while let Some(frame) = sender.next_frame().unwrap() {
         receiver.push(&frame).unwrap();
     }

@@ -30,7 +30,7 @@ fn open(disk: &MemoryDisk) -> Arc<Engine> {
     let options = EngineOptions { retention_ms: 36_500 * DAY_MS, rollups, exemplars_max: 5, ..EngineOptions::default() };
     let engine = Engine::open_in_memory(disk, options).unwrap();
     engine.set_hash_key(KEY).unwrap();
-    engine.open_shard(0, 1).unwrap();
+    engine.open_shard(0).unwrap();
     engine
 }
 
@@ -86,7 +86,7 @@ impl Replica {
 
     /// Puts a snapshot in the place of the content, and applies the log behind its marker.
     pub fn install(&mut self, frames: &[Bytes], marker: usize) {
-        let mut import = self.engine.as_ref().unwrap().import(0, 1).unwrap();
+        let mut import = self.engine.as_ref().unwrap().import(0).unwrap();
         frames.iter().for_each(|frame| import.push(frame).unwrap());
         import.finish().unwrap();
         self.marker = marker;

@@ -7,7 +7,6 @@ use tern_storage::{HashKey, Reader, labels};
 
 pub const KEY: HashKey = HashKey([7; 16]);
 pub const SHARD: u32 = 3;
-pub const INCARNATION: u64 = 1;
 pub const HOUR_MS: i64 = 3_600_000;
 /// 2026-01-01T23:00:00Z: an hour before the end of a day, and of a bucket.
 pub const BASE_MS: i64 = 1_767_308_400_000;

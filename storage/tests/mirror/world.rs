@@ -53,7 +53,7 @@ fn open(directory: &Path) -> Arc<Engine> {
     let options = EngineOptions { recent_bytes_max: 3000, spill_bytes: 40, exemplars_max: EXEMPLARS_MAX, ..EngineOptions::default() };
     let engine = Engine::open(directory, options).unwrap();
     engine.set_hash_key(KEY).unwrap();
-    engine.open_shard(SHARD, INCARNATION).unwrap();
+    engine.open_shard(SHARD).unwrap();
     engine
 }
 
@@ -347,7 +347,7 @@ impl World {
 
     pub fn install_snapshot(&mut self) {
         let mut sender = self.shard().export().unwrap();
-        let mut receiver = self.engine().import(SHARD, INCARNATION).unwrap();
+        let mut receiver = self.engine().import(SHARD).unwrap();
         while let Some(frame) = sender.next_frame().unwrap() {
             receiver.push(&frame).unwrap();
         }

@@ -129,12 +129,12 @@ impl World {
     /// A node applies the map: it opens what it should hold and wipes what it should not.
     fn keep(&mut self, node: NodeId) {
         let holds = self.state.groups_of(node);
-        for group in self.groups.iter_mut().filter(|(id, _)| holds.contains_key(id)).map(|(_, group)| group) {
+        for group in self.groups.iter_mut().filter(|(id, _)| holds.contains(id)).map(|(_, group)| group) {
             if group.voters.contains(&node) || group.learners.contains(&node) {
                 group.lag.entry(node).or_insert(LAG_OF_AN_EMPTY_REPLICA);
             }
         }
-        for (id, group) in self.groups.iter_mut().filter(|(id, _)| !holds.contains_key(id)) {
+        for (id, group) in self.groups.iter_mut().filter(|(id, _)| !holds.contains(id)) {
             assert!(!group.voters.contains(&node), "node {node} wipes group {id} but votes in it: {group:?}");
             group.lag.remove(&node);
         }
