@@ -54,13 +54,7 @@ impl MetaState {
             MetaCommand::Admit { token, grpc, http, format } => self.admit(token, grpc, http, format),
             MetaCommand::Announce { node, grpc, http, format } => self.announce(node, grpc, http, format),
             MetaCommand::Drain { node, replacement } => self.drain(node, replacement),
-            MetaCommand::CancelDrain { node } => self.cancel_drain(node),
             MetaCommand::Remove { node } => self.remove(node),
-            MetaCommand::SetReplicationFactor { replication_factor } => {
-                check_replication_factor(replication_factor)?;
-                self.replication_factor = replication_factor;
-                Ok(MetaAnswer::Done)
-            }
             MetaCommand::StartMove { group, replicas, learners } => self.start_move(group, replicas, learners),
             MetaCommand::AdvanceMove { group, from } => self.advance_move(group, from),
             MetaCommand::WithdrawMove { group } => self.withdraw_move(group),
@@ -143,18 +137,6 @@ impl MetaState {
         }
         member.state = MemberState::Draining;
         member.replacement = replacement;
-        Ok(MetaAnswer::Done)
-    }
-
-    /// A node that had not got as far as being a member of the meta group is joining again.
-    fn cancel_drain(&mut self, node: NodeId) -> Outcome {
-        let in_meta = self.meta.members().contains(&node);
-        let leaving_meta = self.meta.moving.as_ref().is_some_and(|change| in_meta && !change.members().contains(&node));
-        let member = self.living_member(node)?;
-        ensure(member.state == MemberState::Draining, || format!("node {node} is not to leave"))?;
-        ensure(!leaving_meta, || format!("node {node} is already leaving the meta group"))?;
-        member.state = if in_meta { MemberState::Active } else { MemberState::Joining };
-        member.replacement = None;
         Ok(MetaAnswer::Done)
     }
 

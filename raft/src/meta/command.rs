@@ -36,12 +36,8 @@ pub enum MetaCommand {
     Announce { node: NodeId, grpc: String, http: String, format: u32 },
     /// Removes a node, step by step: what it holds is moved away first, to `replacement` if one is named.
     Drain { node: NodeId, replacement: Option<NodeId> },
-    /// Takes a drain back. What was moved away stays away; balance brings other replicas.
-    CancelDrain { node: NodeId },
     /// The last step of a drain: the node holds nothing any more.
     Remove { node: NodeId },
-    /// How many replicas every shard should have once there are enough nodes. Odd.
-    SetReplicationFactor { replication_factor: u32 },
     /// Opens a move of one group at [`MoveStage::AddLearners`].
     StartMove { group: GroupId, replicas: BTreeSet<NodeId>, learners: BTreeSet<NodeId> },
     /// The deeds of stage `from` are done. Anything but the current stage is refused, so a late leader does no harm.

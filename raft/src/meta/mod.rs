@@ -6,8 +6,8 @@
 //!
 //! How a change of the cluster is made (a join, a removal, a replacement, a replica moved for balance):
 //!
-//! 1. An administrator's wish becomes a command: [`MetaCommand::Admit`], [`MetaCommand::Drain`],
-//!    [`MetaCommand::SetReplicationFactor`]. `apply` records the wish; nothing has moved yet.
+//! 1. An administrator's wish becomes a command: [`MetaCommand::Admit`] or [`MetaCommand::Drain`].
+//!    `apply` records the wish; nothing has moved yet.
 //! 2. The leader of group 0 looks at what the groups really are ([`observed::Observed`]) and asks [`plan::next_actions`].
 //!    The answer is either a command to propose (open a move of one group, record that a stage is over) or a deed for a
 //!    group's leader (add a learner, change the voters, hand over leadership).

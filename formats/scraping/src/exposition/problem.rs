@@ -38,8 +38,6 @@ pub enum Problem {
     Unterminated,
     #[error("expected ',' or '}}' after a label")]
     NoComma,
-    #[error("expected a blank before the value")]
-    NoBlank,
     #[error("names and label values must be UTF-8")]
     NotUtf8,
     #[error("expected a number as value, found {0:?}")]

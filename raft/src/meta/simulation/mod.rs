@@ -20,10 +20,6 @@ enum Event {
         node: u64,
         replacement: Option<u64>,
     },
-    CancelDrain {
-        node: u64,
-    },
-    Factor(u32),
     Kill {
         node: u64,
     },
@@ -44,8 +40,6 @@ fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         2 => Just(Event::Admit),
         2 => (node(), prop::option::of(node())).prop_map(|(node, replacement)| Event::Drain { node, replacement }),
-        1 => node().prop_map(|node| Event::CancelDrain { node }),
-        1 => prop::sample::select(vec![1u32, 3, 5]).prop_map(Event::Factor),
         2 => node().prop_map(|node| Event::Kill { node }),
         2 => node().prop_map(|node| Event::Revive { node }),
         6 => (1usize..12, any::<u64>()).prop_map(|(count, mask)| Event::Rounds { count, mask }),
@@ -75,6 +69,10 @@ const ROUNDS_UNTIL_AWAY: u32 = 15;
 
 impl World {
     fn new(nodes: u64, shards: u32) -> Self {
+        Self::with_replication_factor(nodes, shards, 3)
+    }
+
+    fn with_replication_factor(nodes: u64, shards: u32, replication_factor: u32) -> Self {
         let mut state = MetaState::default();
         let member = |id| NewMember { id, grpc: format!("g{id}"), http: format!("h{id}") };
         let answer = state.apply(MetaCommand::Bootstrap {
@@ -82,7 +80,7 @@ impl World {
             hash_key: [1; 16],
             members: (1..=nodes).map(member).collect(),
             shards,
-            replication_factor: 3,
+            replication_factor,
         });
         assert_eq!(answer, MetaAnswer::Done);
         let group = |placement: &Placement| RealGroup {
@@ -250,10 +248,6 @@ impl World {
                 }
             }
             Event::Drain { node, replacement } => drop(self.apply(MetaCommand::Drain { node, replacement })),
-            Event::CancelDrain { node } => drop(self.apply(MetaCommand::CancelDrain { node })),
-            Event::Factor(replication_factor) => {
-                self.apply(MetaCommand::SetReplicationFactor { replication_factor });
-            }
             Event::Kill { node } => drop(self.silent_rounds.entry(node).or_insert(0)),
             Event::Revive { node } => drop(self.silent_rounds.remove(&node)),
             Event::Rounds { count, mask } => {
@@ -311,8 +305,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn any_history_ends_well(founders in 1u64..6, per_node in 1u32..4, events in prop::collection::vec(event(), 0..40)) {
-        let mut world = World::new(founders, founders as u32 * per_node);
+    fn any_history_ends_well(
+        founders in 1u64..6,
+        per_node in 1u32..4,
+        factor in prop::sample::select(vec![1u32, 3, 3, 5]),
+        events in prop::collection::vec(event(), 0..40),
+    ) {
+        let mut world = World::with_replication_factor(founders, founders as u32 * per_node, factor);
         for event in events {
             world.happen(event);
         }
