@@ -1,4 +1,4 @@
-//! A database in memory: for test scripts, rule unit tests and examples.
+//! A database in memory: for test scripts and rule unit tests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
