@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use raft::replacement;
-use storage::{Engine, EngineOptions, LogDb, LogOptions, RollupRetention, StorageError, data_version};
+use storage::{Engine, EngineOptions, LogDb, LogOptions, RollupRetention, StorageError, format_version};
 use tls::NodeTls;
 
 use crate::config::Settings;
@@ -20,8 +20,8 @@ use crate::system::open_files::OpenFiles;
 pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTls>>) -> anyhow::Result<(Arc<Engine>, Arc<LogDb>)> {
     let folder = &settings.data_dir;
     std::fs::create_dir_all(folder).with_context(|| format!("create {} (data_dir)", folder.display()))?;
-    // Before anything is opened: what a newer build wrote is no damage.
-    data_version::claim(folder)?;
+    // Before anything is opened: data of another format version would look like damage.
+    format_version::claim(folder)?;
     let connect_timeout = raft::Settings::default().connect_timeout;
     let log = match open_log(folder, files).await? {
         Ok(log) => log,

@@ -11,7 +11,7 @@ use crate::parser::ParserOptions;
 
 /// Raised whenever the numbering of nodes, the meaning of a field or the bytes of an answer change. A part that knows
 /// another version is asked for raw series instead.
-pub const SUBPLAN_VERSION: u32 = 2;
+pub const SUBPLAN_VERSION: u32 = 1;
 
 /// The text that a query was parsed from, and how.
 #[derive(Clone, Debug)]

@@ -17,13 +17,11 @@ pub struct BatchId {
     pub sequence: u64,
 }
 
-/// Names of an entry's batches as bytes: their number, then 24 bytes each, all little endian. A batch without a name is zeros,
-/// for no node has the id 0.
-pub fn encode(batch_ids: &[Option<BatchId>]) -> Bytes {
+/// Names of an entry's batches as bytes: their number, then 24 bytes each, all little endian.
+pub fn encode(batch_ids: &[BatchId]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(COUNT_BYTES + batch_ids.len() * BATCH_ID_BYTES);
     bytes.put_u32_le(batch_ids.len() as u32);
     for batch_id in batch_ids {
-        let batch_id = batch_id.unwrap_or(BatchId { node: 0, start: 0, sequence: 0 });
         bytes.put_u64_le(batch_id.node);
         bytes.put_u64_le(batch_id.start);
         bytes.put_u64_le(batch_id.sequence);
@@ -31,21 +29,20 @@ pub fn encode(batch_ids: &[Option<BatchId>]) -> Bytes {
     bytes.freeze()
 }
 
-/// How many bytes at the beginning are names; `None` when they are cut off.
+/// How many bytes at the beginning are names; `None` when they are cut off or there are none.
 pub fn encoded_length(bytes: &[u8]) -> Option<usize> {
     let count = u32::from_le_bytes(bytes.get(..COUNT_BYTES)?.try_into().ok()?) as usize;
     let length = count.checked_mul(BATCH_ID_BYTES)?.checked_add(COUNT_BYTES)?;
-    (length <= bytes.len()).then_some(length)
+    (count > 0 && length <= bytes.len()).then_some(length)
 }
 
 /// The names, of bytes that [`encoded_length`] accepts.
-pub fn decode(bytes: &[u8]) -> impl Iterator<Item = Option<BatchId>> {
+pub fn decode(bytes: &[u8]) -> impl Iterator<Item = BatchId> {
     let names = bytes.get(COUNT_BYTES..).unwrap_or_default();
     names.chunks_exact(BATCH_ID_BYTES).map(|name| {
         // Invariant: a chunk has 24 bytes.
         let word = |at: usize| u64::from_le_bytes(name[at..at + 8].try_into().expect("eight bytes"));
-        let batch_id = BatchId { node: word(0), start: word(8), sequence: word(16) };
-        (batch_id.node != 0).then_some(batch_id)
+        BatchId { node: word(0), start: word(8), sequence: word(16) }
     })
 }
 
@@ -55,9 +52,10 @@ mod tests {
 
     #[test]
     fn names_that_are_cut_off_are_noticed() {
-        let names = encode(&[Some(BatchId { node: 1, start: 3, sequence: 2 }), None]);
+        let ids = [BatchId { node: 1, start: 3, sequence: 2 }, BatchId { node: 2, start: 1, sequence: 9 }];
+        let names = encode(&ids);
         assert_eq!(encoded_length(&names), Some(names.len()));
-        assert_eq!(decode(&names).collect::<Vec<_>>(), [Some(BatchId { node: 1, start: 3, sequence: 2 }), None]);
+        assert_eq!(decode(&names).collect::<Vec<_>>(), ids);
         for cut in 0..names.len() {
             assert_eq!(encoded_length(&names[..cut]), None);
         }

@@ -99,8 +99,7 @@ pub fn entry_to_proto(entry: Entry) -> wire::Entry {
     let index = entry.log_id.index();
     let (kind, batch_ids, payload) = match entry.payload {
         EntryPayload::Blank => (wire::EntryKind::Blank, Bytes::new(), Bytes::new()),
-        EntryPayload::Normal(payload) if payload.batch_ids.is_empty() => (wire::EntryKind::Normal, Bytes::new(), payload.body),
-        EntryPayload::Normal(payload) => (wire::EntryKind::Identified, payload.batch_ids, payload.body),
+        EntryPayload::Normal(payload) => (wire::EntryKind::Normal, payload.batch_ids, payload.body),
         EntryPayload::Membership(membership) => {
             (wire::EntryKind::Membership, Bytes::new(), Bytes::from(membership_to_proto(&membership).encode_to_vec()))
         }
@@ -112,11 +111,10 @@ pub fn entry_from_proto(entry: wire::Entry) -> Result<Entry, Refusal> {
     let log_id = LogId::new(LeaderId { term: entry.term, node_id: entry.node_id }, entry.index);
     let payload = match wire::EntryKind::try_from(entry.kind) {
         Ok(wire::EntryKind::Blank) => EntryPayload::Blank,
-        Ok(wire::EntryKind::Normal) => EntryPayload::Normal(Payload { batch_ids: Bytes::new(), body: entry.payload }),
-        Ok(wire::EntryKind::Identified) if batch_id::encoded_length(&entry.batch_ids) == Some(entry.batch_ids.len()) => {
+        Ok(wire::EntryKind::Normal) if batch_id::encoded_length(&entry.batch_ids) == Some(entry.batch_ids.len()) => {
             EntryPayload::Normal(Payload { batch_ids: entry.batch_ids, body: entry.payload })
         }
-        Ok(wire::EntryKind::Identified) => return Err("names of batches are cut off".into()),
+        Ok(wire::EntryKind::Normal) => return Err("the ids of an entry's batches are cut off".into()),
         Ok(wire::EntryKind::Membership) => {
             let message = wire::Membership::decode(entry.payload).map_err(|error| error.to_string())?;
             EntryPayload::Membership(membership_from_proto(message)?)

@@ -37,7 +37,6 @@ use crate::maintenance::{consistency_check, expiry, pressure, roll_up, sealing};
 use crate::meta::agreed_time::AgreedTime;
 use crate::meta::{MetaAnswer, MetaCommand, MetaState, ShardMap};
 use crate::node_config::{Bootstrap, NodeConfig};
-use crate::requests::proposals::FORMAT;
 use crate::runtime;
 use crate::service::{AdminService, RaftService};
 use crate::space::{Room, Space};
@@ -108,7 +107,7 @@ impl Node {
         let peer = RaftPeerServer::new(RaftService { context: Arc::clone(&context), directory_id, founders: None })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let admin = AdminServer::new(AdminService { context: Arc::clone(&context), format: FORMAT });
+        let admin = AdminServer::new(AdminService { context: Arc::clone(&context) });
         let routes = routes.add_service(peer).add_service(admin);
         let gate = GateLayer::new(StampCheck::new(Arc::clone(&context.common.peers)));
         if let Some(host) = runtime::host() {
@@ -159,7 +158,7 @@ impl Node {
             founding.start_meta_group(context, &meta).await?;
         }
         Keeper::open_known(context).await?;
-        let announcement = Announcement { grpc: config.grpc_address.clone(), http: config.http_address.clone(), format: FORMAT };
+        let announcement = Announcement { grpc: config.grpc_address.clone(), http: config.http_address.clone() };
         let founders_written = identity::load_founders(context.common.writer.db()).map_err(|e| NodeError::storage("load founders", e))?;
         let keeper = Keeper {
             context: Arc::clone(context),
@@ -249,11 +248,6 @@ impl Node {
         if let Some(group) = self.context.groups.get(group_of(shard)) {
             group.log_readers.set(readers);
         }
-    }
-
-    /// Whether all members have said that they read the log format of this build.
-    pub fn is_upgraded(&self) -> bool {
-        self.meta().format() >= FORMAT
     }
 
     /// Whether the image of the local replica of a shard is known to be damaged, or is being replaced.
@@ -347,7 +341,7 @@ impl Node {
 
     /// What operators may ask of this node; it knows the way to the leader.
     pub fn admin(&self) -> impl Admin {
-        AdminService { context: Arc::clone(&self.context), format: FORMAT }
+        AdminService { context: Arc::clone(&self.context) }
     }
 
     /// What the disk holds of a group's log in this range of indexes, or of the first part of it. Nothing if it may still hold entries that

@@ -26,6 +26,7 @@ use crate::requests::forward;
 use crate::runtime;
 use crate::space::{Space, SpaceGauge};
 use crate::state_machine::snapshot::Snapshot;
+use crate::transport::peers::check_format_version;
 use crate::transport::transfer::{self, Head};
 use crate::types::{GroupId, META_GROUP, Proposed, TypeConfig, Vote};
 use crate::{convert, identity};
@@ -61,8 +62,6 @@ pub struct RaftService {
 /// What operators may ask.
 pub struct AdminService {
     pub context: Arc<NodeContext>,
-    /// Format of the meta log's commands that this build reads.
-    pub format: u32,
 }
 
 fn group(context: &NodeContext, id: GroupId) -> Result<Arc<Group>, Status> {
@@ -160,10 +159,6 @@ impl RaftPeer for RaftService {
         Ok(Response::new(Box::pin(answers.buffer_unordered(HEARTBEATS_AT_ONCE))))
     }
 
-    async fn heartbeat(&self, request: Request<wire::AppendRequest>) -> Reply<wire::AppendAnswer> {
-        hear_heartbeat(&self.context, request.into_inner()).await.map(Response::new)
-    }
-
     async fn request_vote(&self, request: Request<wire::VoteRequest>) -> Reply<wire::VoteAnswer> {
         let request = request.into_inner();
         let group = group(&self.context, request.group)?;
@@ -218,7 +213,11 @@ impl RaftPeer for RaftService {
                 let (context, answers) = (Arc::clone(&context), answers.clone());
                 runtime::spawn(async move {
                     let limit = Duration::from_millis(request.deadline_ms.into());
-                    let batch_id = request.batch_id.map(convert::batch_id_from_proto);
+                    let Some(batch_id) = request.batch_id.map(convert::batch_id_from_proto) else {
+                        let refused = Err(Rejected::Refused("a batch without an id".to_owned()));
+                        let _ = answers.send(Ok(forward::answer_to_proto(request.id, refused))).await;
+                        return;
+                    };
                     let proposing = context.proposals.propose_here(request.group, Proposal { batch_id, payload: request.payload });
                     let result = tokio::time::timeout(limit, proposing).await.unwrap_or(Err(Rejected::Unknown));
                     let _ = answers.send(Ok(forward::answer_to_proto(request.id, result))).await;
@@ -386,12 +385,13 @@ impl AdminService {
 impl Admin for AdminService {
     async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinAnswer> {
         let request = request.into_inner();
+        check_format_version(request.format_version)?;
         let token = identity::token(request.directory_id);
         let (grpc, http) = (request.grpc_address, request.http_address);
         if let Some(replaced) = &request.replaces {
             self.check_replaced(replaced)?;
         }
-        let answer = self.command(MetaCommand::Admit { token, grpc, http, format: self.format }).await?;
+        let answer = self.command(MetaCommand::Admit { token, grpc, http }).await?;
         let MetaAnswer::Admitted { node } = answer else {
             return Err(Status::internal(format!("the meta group answered {answer:?}")));
         };

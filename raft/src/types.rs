@@ -13,8 +13,7 @@ pub use crate::meta::{GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of_g
 /// What a normal entry carries.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Payload {
-    /// Who sent the batches of `body`, in their order, encoded by `crate::batch_id::encode`. Empty in entries of builds that gave
-    /// batches no names.
+    /// Who sent the batches of `body`, in their order, encoded by `crate::batch_id::encode`.
     pub batch_ids: Bytes,
     /// A `batch::join` for a shard, an encoded command for the meta group.
     pub body: Bytes,

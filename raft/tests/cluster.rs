@@ -215,9 +215,10 @@ async fn call(tls: &Arc<NodeTls>, address: String, (from, to, cluster): (u64, u6
     });
     let channel = tonic::transport::Endpoint::from_static("http://node").connect_with_connector_lazy(connector);
     let mut request = tonic::Request::new(proto::raft::ViewsRequest { groups: vec![0], id: 0 });
-    for (key, value) in [("tern-from", from.to_string()), ("tern-to", to.to_string()), ("tern-cluster", cluster.to_owned())] {
+    for (key, value) in [("tern-from", from.to_string()), ("tern-target", to.to_string()), ("tern-cluster", cluster.to_owned())] {
         request.metadata_mut().insert(key, value.parse().unwrap());
     }
+    request.metadata_mut().insert("tern-format", storage::format_version::FORMAT_VERSION.into());
     RaftPeerClient::new(channel).views(request).await.map(drop)
 }
 

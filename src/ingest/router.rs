@@ -144,10 +144,6 @@ impl Routed {
         self.ha_interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
     }
 
-    pub fn has_ha_replicas(&self) -> bool {
-        self.ha_replicas.iter().any(|replica| *replica != 0)
-    }
-
     #[inline]
     fn name_ha_replica(&self, series: usize, encoder: &mut ShardEncoder) {
         if let Some(replica) = self.ha_replicas.get(series) {

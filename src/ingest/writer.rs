@@ -44,7 +44,6 @@ const WAITING_FACTOR: usize = 14;
 /// A lookup of series ids at another node must not hold up the write for longer; without it labels are sent.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-const HA_SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// What routing takes for each series that the cache does not know: places, keys, hashes.
 const ROUTING_BYTES: usize = 64;
 
@@ -195,9 +194,6 @@ impl Writer {
     {
         let topology = self.topology()?;
         let (mut routed, foreign, _reservation) = self.parse_and_route(origins, body, claimed_bytes, topology, rules, parse).await?;
-        if routed.has_ha_replicas() {
-            self.wait_for_ha_support().await?;
-        }
         let silent = self.look_up_elsewhere(&mut routed, &foreign).await;
         if self.limits.has_selectors() && routed.cache_misses() > 0 {
             let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), topology.shards);
@@ -219,18 +215,6 @@ impl Writer {
         }
         self.keep(routed.into_columns());
         report
-    }
-
-    /// Nodes say what they read within moments after a cluster is founded. Until then the samples of a pair would be stored twice.
-    async fn wait_for_ha_support(&self) -> Result<(), WriteFailure> {
-        let mut meta = self.node.watch_meta();
-        let deadline = tokio::time::Instant::now() + HA_SUPPORT_TIMEOUT;
-        while !self.node.is_upgraded() {
-            if !matches!(tokio::time::timeout_at(deadline, meta.changed()).await, Ok(Ok(()))) {
-                return Err(WriteFailure::Unavailable("HA pairs are deduplicated once all nodes run this version; try again".to_owned()));
-            }
-        }
-        Ok(())
     }
 
     async fn parse_and_route<P>(

@@ -57,9 +57,7 @@ impl Checkpoint {
     /// The checkpoint, if there is one, and the condition under which it can be replaced.
     pub fn read(meta: &MetaState, key: &str) -> (Option<Self>, Expect) {
         let Some(entry) = meta.kv.get(key) else { return (None, Expect::Absent) };
-        // Before log format 5 it was an index alone.
-        let of_index = |_| serde_json::from_slice(&entry.value).map(|index| Self { sent: Position::after(index), ..Self::default() });
-        (serde_json::from_slice(&entry.value).or_else(of_index).ok(), Expect::Version(entry.version))
+        (serde_json::from_slice(&entry.value).ok(), Expect::Version(entry.version))
     }
 
     /// Deletes the checkpoints in `meta` of all stores but these, unless they have changed since. A store that is added again begins anew.

@@ -90,7 +90,6 @@ impl Sender {
             };
             if log_start.is_some()
                 && since.elapsed() >= wait
-                && self.node.is_upgraded()
                 && let Some(lease) = self.claim(&key, checkpoint, expect).await
             {
                 return lease;

@@ -41,24 +41,11 @@ pub enum StorageError {
     /// upgrade the node.
     #[error(transparent)]
     Format(#[from] crate::error::Error),
-    /// The directory was written by a newer build. Nothing is wrong with it: start that build again, or a newer one.
-    #[error(
-        "{} was written by a newer Tern (data version {found}, this one reads up to {known}): run that version on it; nothing was changed",
-        folder.display()
-    )]
-    Newer {
-        /// The data directory.
-        folder: PathBuf,
-        /// Its version.
-        found: u32,
-        /// The greatest version that this build reads.
-        known: u32,
-    },
     /// An earlier write or sync failed, so the state on disk is unknown. Only a restart helps.
     #[error("storage is poisoned by an earlier failure: {0}")]
     Poisoned(String),
     /// The caller asked for something that does not exist or does not fit, for example an unknown
-    /// shard or a hash key that contradicts the stored one.
+    /// shard, a hash key that contradicts the stored one, or a directory of another format version.
     #[error("{0}")]
     Refused(String),
 }

@@ -27,8 +27,8 @@ mod shard;
 mod engine;
 
 pub use batch::Deletion;
-pub use disk::data_version;
 pub use disk::durable_file::{sync_directory_of, write_durably};
+pub use disk::format_version;
 pub use encoding::{bits, decimal, varint};
 pub use engine::{Engine, EngineStats, SnapshotImport};
 pub use error::Error;

@@ -1,4 +1,4 @@
-//! What a cluster survives: nodes that die or hang, damaged and full disks, new members, restarts, and directories of earlier releases.
+//! What a cluster survives: nodes that die or hang, damaged and full disks, new members, restarts, and data directories of each format version.
 
 mod replication;
 mod crashes;
@@ -9,7 +9,7 @@ mod failed_syncs;
 mod five_nodes;
 pub mod membership;
 mod prometheus;
-mod old_directories;
+mod format_versions;
 mod history;
 mod divergence;
 mod chaos;

@@ -1,4 +1,4 @@
-//! What a change costs in the store, and that a new leader reads everything: updates of groups, and documents of earlier versions.
+//! What a change costs in the store, and that a new leader reads everything, including updates of groups.
 
 use serde_json::{Value, json};
 
@@ -75,17 +75,4 @@ fn updates_that_a_crash_left_behind_are_removed_and_change_nothing() {
     world.fail_over();
     world.run_until(world.now_ms + 3000);
     assert_eq!((world.store.len(), world.received.len()), (keys, told));
-}
-
-#[test]
-fn lists_of_alerts_of_earlier_versions_are_split() {
-    let mut world = World::new(CONFIG);
-    let record = |pod: &str| json!({"labels": {"pod": pod}, "starts_ms": START_MS, "ends_ms": START_MS + 60_000, "updated_ms": START_MS, "changed_ms": START_MS});
-    world.store.insert("alert/7f".to_owned(), json!([record("a"), record("b")]).to_string().into_bytes());
-    for _ in 0..2 {
-        world.fail_over();
-        assert_eq!(world.get("/alerts").1.as_array().unwrap().len(), 2);
-        let lengths: Vec<usize> = world.store.keys().filter_map(|key| key.strip_prefix("alert/")).map(str::len).collect();
-        assert_eq!(lengths, [16, 16]);
-    }
 }

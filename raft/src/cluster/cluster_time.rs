@@ -20,7 +20,7 @@ const HEARD_AGE_MAX: Duration = Duration::from_millis(10 * STEP_MS as u64);
 /// A message may be late, as when this process stood still, and never early. So of the last few the latest time counts.
 const TOLD_MAX: usize = 4;
 
-/// A node that has heard no time for so long since its start goes by its own clock: nodes of earlier builds do not tell theirs.
+/// A node that has heard no time for so long since its start goes by its own clock.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What this node has heard of the cluster's time since it started.

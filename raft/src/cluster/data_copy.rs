@@ -35,7 +35,7 @@ pub async fn write(context: &NodeContext, folder: &Path) -> io::Result<()> {
         writer.barrier().await?;
         let (log, engine, to) = (Arc::clone(writer.db()), Arc::clone(engine), folder.to_owned());
         blocking(move || {
-            storage::data_version::claim(&to)?;
+            storage::format_version::claim(&to)?;
             storage::write_durably(&to.join(RESTORED_FILE), &[])?;
             log.checkpoint(&to.join(LOG))?;
             engine.checkpoint(&to.join(STATE))

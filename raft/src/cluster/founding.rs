@@ -18,6 +18,7 @@ use proto::raft as wire;
 use proto::raft::admin_client::AdminClient;
 use proto::raft::hello_answer::Verdict;
 use storage::SeededBug;
+use storage::format_version::FORMAT_VERSION;
 use tls::NodeTls;
 
 use crate::cluster::context::NodeContext;
@@ -60,6 +61,7 @@ pub async fn join(
         http_address: applicant.http.to_owned(),
         directory_id: applicant.directory_id,
         replaces: applicant.replaces.clone(),
+        format_version: FORMAT_VERSION,
     };
     loop {
         for (&member, address) in members {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use storage::format_version::FORMAT_VERSION;
 use storage::{Engine, SeededBug};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -36,7 +37,6 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Announcement {
     pub grpc: String,
     pub http: String,
-    pub format: u32,
 }
 
 /// Follows the meta group's state until the node closes.
@@ -286,14 +286,14 @@ impl Keeper {
     /// Says where this node can be reached now, if the cluster thinks otherwise.
     async fn announce(&self, state: &MetaState) {
         let local = self.context.local();
-        let Announcement { grpc, http, format } = &self.announcement;
+        let Announcement { grpc, http } = &self.announcement;
         let known = state
             .member(local)
-            .is_some_and(|member| member.is_removed() || (&member.grpc, &member.http, &member.format) == (grpc, http, format));
+            .is_some_and(|member| member.is_removed() || (&member.grpc, &member.http, member.format) == (grpc, http, FORMAT_VERSION));
         if known || state.member(local).is_none() {
             return;
         }
-        let command = MetaCommand::Announce { node: local, grpc: grpc.clone(), http: http.clone(), format: *format };
+        let command = MetaCommand::Announce { node: local, grpc: grpc.clone(), http: http.clone(), format: FORMAT_VERSION };
         let deadline = Instant::now() + ANNOUNCE_TIMEOUT;
         if let Err(error) = self.context.proposals.propose(META_GROUP, command.encode().into(), deadline).await {
             tracing::debug!(%error, "announce this node");

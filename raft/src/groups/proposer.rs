@@ -29,7 +29,7 @@ const WAITING_MAX: usize = 16 * 1024;
 /// A batch or a command, and its name, which is the same however often it is proposed.
 #[derive(Debug, Clone)]
 pub struct Proposal {
-    pub batch_id: Option<BatchId>,
+    pub batch_id: BatchId,
     pub payload: Bytes,
 }
 
@@ -167,12 +167,8 @@ impl Proposer {
             (META_GROUP, [only]) => only.proposal.payload.clone(),
             _ => batch::join(&waiting.iter().map(|waiting| waiting.proposal.payload.clone()).collect::<Vec<_>>()),
         };
-        let names: Vec<Option<BatchId>> = waiting.iter().map(|waiting| waiting.proposal.batch_id).collect();
-        let batch_ids = match names.iter().any(Option::is_some) {
-            true => batch_id::encode(&names),
-            false => Bytes::new(),
-        };
-        Payload { batch_ids, body }
+        let names: Vec<BatchId> = waiting.iter().map(|waiting| waiting.proposal.batch_id).collect();
+        Payload { batch_ids: batch_id::encode(&names), body }
     }
 }
 

@@ -2,10 +2,10 @@
 //!
 //! | bytes | what |
 //! |---|---|
-//! | 0 | kind: 0 blank, 1 normal without names, 2 membership, 3 normal |
+//! | 0 | kind: 0 blank, 1 normal, 2 membership |
 //! | 1..9 | term of the leader that proposed it, little endian |
 //! | 9..17 | id of that leader |
-//! | 17.. | payload; for a membership entry an encoded `proto::raft::Membership`; in kind 3 the names come first (`batch_id`) |
+//! | 17.. | payload; for a membership entry an encoded `proto::raft::Membership`; in a normal entry the batch ids come first (`batch_id`) |
 //!
 //! The index is the key under which the record is stored, and the log adds a checksum.
 
@@ -23,7 +23,6 @@ const HEADER_BYTES: usize = 17;
 const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
-const IDENTIFIED: u8 = 3;
 
 /// A record in the parts that are stored one behind the other, so that the payload is not copied.
 pub struct LogRecord {
@@ -45,8 +44,7 @@ impl LogRecord {
 pub fn encode(entry: &Entry) -> LogRecord {
     let (kind, batch_ids, payload) = match &entry.payload {
         EntryPayload::Blank => (BLANK, Bytes::new(), Bytes::new()),
-        EntryPayload::Normal(payload) if payload.batch_ids.is_empty() => (NORMAL, Bytes::new(), payload.body.clone()),
-        EntryPayload::Normal(payload) => (IDENTIFIED, payload.batch_ids.clone(), payload.body.clone()),
+        EntryPayload::Normal(payload) => (NORMAL, payload.batch_ids.clone(), payload.body.clone()),
         EntryPayload::Membership(value) => (MEMBERSHIP, Bytes::new(), Bytes::from(convert::membership_to_proto(value).encode_to_vec())),
     };
     let leader = entry.log_id.committed_leader_id();
@@ -63,8 +61,7 @@ pub fn decode(index: u64, record: Bytes) -> io::Result<Entry> {
     let mut payload = record.slice(HEADER_BYTES..);
     let payload = match record[0] {
         BLANK => EntryPayload::Blank,
-        NORMAL => EntryPayload::Normal(Payload { batch_ids: Bytes::new(), body: payload }),
-        IDENTIFIED => {
+        NORMAL => {
             let length = batch_id::encoded_length(&payload).ok_or_else(|| damaged(index, "names of batches are cut off"))?;
             let batch_ids = payload.split_to(length);
             EntryPayload::Normal(Payload { batch_ids, body: payload })
@@ -104,10 +101,8 @@ mod tests {
         let voters = proptest::collection::btree_set(0u64..50, 1..5);
         prop_oneof![
             Just(EntryPayload::Blank),
-            (proptest::collection::vec(any::<u8>(), 0..2_000), 0_u64..4).prop_map(|(bytes, count)| {
-                let batch_ids = (0..count).map(|sequence| Some(BatchId { node: 7, start: 2, sequence }).filter(|_| sequence != 1));
-                let batch_ids = batch_ids.collect::<Vec<_>>();
-                let batch_ids = if batch_ids.is_empty() { Bytes::new() } else { batch_id::encode(&batch_ids) };
+            (proptest::collection::vec(any::<u8>(), 0..2_000), 1_u64..4).prop_map(|(bytes, count)| {
+                let batch_ids = batch_id::encode(&Vec::from_iter((0..count).map(|sequence| BatchId { node: 7, start: 2, sequence })));
                 EntryPayload::Normal(Payload { batch_ids, body: Bytes::from(bytes) })
             }),
             (proptest::collection::vec(voters, 1..3), proptest::collection::btree_set(0u64..50, 0..5)).prop_map(

@@ -12,7 +12,6 @@ use crate::cluster::context::NodeContext;
 use crate::error::NodeError;
 use crate::meta::kv::Expect;
 use crate::meta::{Member, MemberState, MetaCommand};
-use crate::requests::proposals::FORMAT_WITH_REMOVALS;
 use crate::runtime;
 use crate::types::{META_GROUP, group_of};
 
@@ -29,7 +28,7 @@ pub async fn run(context: &Arc<NodeContext>) {
     for shard in engine.shards() {
         let id = shard.id();
         let is_led = context.groups.get(group_of(id)).is_some_and(|group| group.leads());
-        if is_led && keeps_longest && !engine.is_damaged(id) && context.state().format() >= FORMAT_WITH_REMOVALS {
+        if is_led && keeps_longest && !engine.is_damaged(id) {
             match remove(context, id).await {
                 Ok(0) => {}
                 Ok(series) => tracing::info!(shard = id, series, "removed series without samples"),

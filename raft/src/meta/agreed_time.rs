@@ -33,7 +33,6 @@ pub struct AgreedTime {
     /// The first time after the jump that is not believed yet.
     jumped_to_ms: Option<i64>,
     /// The last jump ahead, if it came with a new term, until the clocks have gone on for a day or were set back.
-    #[serde(default)]
     pause: Option<Pause>,
 }
 

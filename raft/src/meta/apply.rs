@@ -4,7 +4,6 @@
 //! changes nothing. It checks everything itself, because between the proposal and its turn other commands came first.
 
 use super::command::{MetaAnswer, MetaCommand, NewMember};
-use super::encoding::FORMAT;
 use super::ids::{GroupId, META_GROUP, NodeId};
 use super::initial::{SHARDS_MAX, place};
 use super::kv::{KvChange, KvCondition, KvRefusal};
@@ -51,7 +50,7 @@ impl MetaState {
         ensure(self.is_bootstrapped(), || "the cluster is not founded yet".to_string())?;
         match command {
             MetaCommand::Bootstrap { .. } => Err(MetaAnswer::Done),
-            MetaCommand::Admit { token, grpc, http, format } => self.admit(token, grpc, http, format),
+            MetaCommand::Admit { token, grpc, http } => self.admit(token, grpc, http),
             MetaCommand::Announce { node, grpc, http, format } => self.announce(node, grpc, http, format),
             MetaCommand::Drain { node, replacement } => self.drain(node, replacement),
             MetaCommand::Remove { node } => self.remove(node),
@@ -90,7 +89,7 @@ impl MetaState {
         Ok(MetaAnswer::Done)
     }
 
-    fn admit(&mut self, token: String, grpc: String, http: String, format: u32) -> Outcome {
+    fn admit(&mut self, token: String, grpc: String, http: String) -> Outcome {
         ensure(!token.is_empty(), || "a joining node needs a token".to_string())?;
         if let Some(known) = self.members.values().find(|member| member.token == token) {
             let node = known.id;
@@ -100,7 +99,7 @@ impl MetaState {
         ensure(self.members.len() < MEMBERS_MAX, || format!("more than {MEMBERS_MAX} nodes were ever admitted"))?;
         let node = self.next_node_id;
         self.next_node_id += 1;
-        let state = MemberState::Joining;
+        let (state, format) = (MemberState::Joining, self.format_version());
         self.members.insert(node, Member { id: node, grpc, http, state, token, replacement: None, format });
         Ok(MetaAnswer::Admitted { node })
     }
@@ -248,7 +247,8 @@ fn founder(member: NewMember) -> Member {
         state: MemberState::Active,
         token: String::new(),
         replacement: None,
-        format: FORMAT as u32,
+        // Not the version of this build: every replica must compute the same. The founder announces a later one itself.
+        format: 1,
     }
 }
 

@@ -31,8 +31,8 @@ pub enum MetaCommand {
     },
     /// A new process asks for an id. Asking again with the same token gives the same id. Its address may be that of a
     /// dead member, whose place it comes to take: every message between nodes names the id it is meant for.
-    Admit { token: String, grpc: String, http: String, format: u32 },
-    /// A member says where it can be reached now and what it understands; it does so at every start.
+    Admit { token: String, grpc: String, http: String },
+    /// A member says where it can be reached now and the newest format version that it reads; it does so at every start.
     Announce { node: NodeId, grpc: String, http: String, format: u32 },
     /// Removes a node, step by step: what it holds is moved away first, to `replacement` if one is named.
     Drain { node: NodeId, replacement: Option<NodeId> },

@@ -1,12 +1,8 @@
 //! The bytes of commands, answers and snapshots of the meta state: one byte of format, then JSON.
 //!
 //! JSON because these are few, small, and worth reading with one's eyes in a log dump; the maps are ordered, so equal
-//! values have equal bytes. The rules that keep old and new nodes in step:
-//! - a reader ignores fields it does not know, and takes a default for one that is missing; so a field may be added
-//!   only if ignoring it is right;
-//! - whatever changes the meaning of a command is a new variant under a higher [`FORMAT`], which leaders propose only
-//!   when [`super::MetaState::format`] says that every member reads it;
-//! - a node that meets a newer format, or a variant it does not know, must stop applying rather than guess.
+//! values have equal bytes. A reader ignores fields that it does not know. A node that meets a newer format or an unknown command
+//! stops applying rather than guess. How a format changes is described in [`storage::format_version`].
 
 use super::command::{MetaAnswer, MetaCommand};
 use super::state::MetaState;

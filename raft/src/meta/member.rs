@@ -26,13 +26,10 @@ pub struct Member {
     pub http: String,
     pub state: MemberState,
     /// What the joining process calls itself until it has an id: a retried join gets the same id. Empty for founders.
-    #[serde(default)]
     pub token: String,
     /// While draining: the node that should take over its replicas (`replace_node`).
-    #[serde(default)]
     pub replacement: Option<NodeId>,
-    /// The newest command format this node reads; a leader proposes none that is newer than the oldest member's.
-    #[serde(default)]
+    /// The newest format version that this node reads; see [`super::MetaState::format_version`].
     pub format: u32,
 }
 

@@ -97,8 +97,8 @@ impl MetaState {
         self.nodes_in(MemberState::Active)
     }
 
-    /// The newest command format that every living member reads.
-    pub fn format(&self) -> u32 {
+    /// The newest format version that all members read. Nothing newer may be proposed or sent: see [`storage::format_version`].
+    pub fn format_version(&self) -> u32 {
         let living = self.members.values().filter(|member| !member.is_removed());
         living.map(|member| member.format).min().unwrap_or(0)
     }

@@ -20,7 +20,7 @@ use futures::stream::FuturesUnordered;
 use openraft::ServerState;
 use proto::raft as wire;
 use tokio::sync::oneshot;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::groups::group::{Common, Group};
 use crate::requests::barrier_queue::BarrierRound;
@@ -120,13 +120,9 @@ async fn ask_views(peers: &Arc<Peers>, peer: NodeId, groups: Vec<GroupId>) -> (N
         .views
         .to(peer, peers.address(peer), |requests| async move { peer_client(&channel, peer, Lane::Control)?.views_stream(requests).await });
     let answer = match stream.unanswered() < UNANSWERED_MAX {
-        true => stream.call(|id| wire::ViewsRequest { groups: groups.clone(), id }).await,
-        false => Err(Status::unimplemented("one of the groups asked for before hangs there")),
-    };
-    let answer = match answer {
-        // A peer of an older version, too.
-        Err(status) if status.code() == Code::Unimplemented => ask_once(peers, peer, groups).await,
-        answer => answer,
+        true => stream.call(|id| wire::ViewsRequest { groups, id }).await,
+        // A group that was asked for earlier hangs there.
+        false => ask_once(peers, peer, groups).await,
     };
     (peer, answer.map_or_else(|_| Vec::new(), |answer| answer.groups.into_iter().map(view_from_proto).collect()))
 }

@@ -38,7 +38,7 @@ impl Forwarder {
             peer_client(&peers, node, Lane::Forwarding)?.propose(requests).await
         });
         let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX);
-        let batch_id = proposal.batch_id.as_ref().map(convert::batch_id_to_proto);
+        let batch_id = Some(convert::batch_id_to_proto(&proposal.batch_id));
         let payload = proposal.payload;
         let answer = stream.call(|id| wire::ProposeRequest { id, group, deadline_ms, payload, batch_id }).await;
         answer.map_err(|_| Rejected::Unknown).and_then(answer_from_proto)

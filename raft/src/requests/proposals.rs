@@ -28,14 +28,6 @@ use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Sha
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
 
-/// The format of logs that this build reads and says it reads: 1 is that of the first builds; from 2 on entries say who sent
-/// their batches; from 3 on series may be removed, and samples spaced; from 4 on stale markers keep none of them away; from 5 on
-/// batches name HA replicas and carry commands.
-pub const FORMAT: u32 = FORMAT_WITH_COMMANDS;
-const FORMAT_WITH_BATCH_IDS: u32 = 2;
-pub const FORMAT_WITH_REMOVALS: u32 = 3;
-pub const FORMAT_WITH_COMMANDS: u32 = 5;
-
 /// See the module's first line.
 pub struct Proposals {
     common: Common,
@@ -57,7 +49,7 @@ impl Proposals {
     }
 
     /// Proposes on this node, without looking elsewhere.
-    pub async fn propose_here(&self, group: GroupId, mut proposal: Proposal) -> Result<Applied, Rejected> {
+    pub async fn propose_here(&self, group: GroupId, proposal: Proposal) -> Result<Applied, Rejected> {
         // What cannot be read must not enter the log, where every replica would have to cope with it for ever.
         let grows = match group {
             META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| false).map_err(|error| error.to_string()),
@@ -65,9 +57,6 @@ impl Proposals {
         };
         if grows.map_err(Rejected::Refused)? && self.common.space.get() != Space::Ample {
             return Err(Rejected::DiskFull);
-        }
-        if self.common.meta.borrow().format() < FORMAT_WITH_BATCH_IDS {
-            proposal.batch_id = None;
         }
         self.open_groups.propose(group, proposal).await
     }
@@ -85,7 +74,7 @@ impl Proposals {
         let units = u32::try_from(units).map_err(|_| WriteError::Overloaded)?;
         let budget = tokio::time::timeout_at(deadline, self.budget.acquire_many(units)).await;
         let _budget = budget.map_err(|_| WriteError::Overloaded)?.map_err(|_| WriteError::ShuttingDown)?;
-        let proposal = Proposal { batch_id: Some(self.batch_ids.next(self.common.node, group)), payload };
+        let proposal = Proposal { batch_id: self.batch_ids.next(self.common.node, group), payload };
         let mut hint = None;
         let mut attempts = 0;
         let mut disk_full = false;
@@ -158,9 +147,6 @@ impl Proposals {
 
     /// Proposes a command to a shard, and answers its entry.
     pub async fn command(&self, shard: ShardId, command: &Command, deadline: Instant) -> Result<EntryAt, WriteError> {
-        if self.common.meta.borrow().format() < FORMAT_WITH_COMMANDS {
-            return Err(WriteError::Refused { reason: "not all nodes are upgraded yet".into() });
-        }
         let mut batch = BatchBuilder::new(ConflictPolicy::Reject);
         batch.set_command(command);
         Ok(self.propose(group_of(shard), batch.encode().into(), deadline).await?.entry)

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use proto::raft as wire;
-use storage::{PartOutcome, SeededBug, batch};
+use storage::{PartOutcome, batch};
 
 use crate::batch_id::{self, BatchId};
 use crate::convert;
@@ -68,12 +68,11 @@ impl AppliedBatches {
         payload: &Payload,
         apply: impl FnOnce(&[u8]) -> Result<Vec<PartOutcome>, E>,
     ) -> Result<Vec<PartAnswer>, E> {
-        let names: Vec<Option<BatchId>> = batch_id::decode(&payload.batch_ids).collect();
+        let names: Vec<BatchId> = batch_id::decode(&payload.batch_ids).collect();
         let verdicts = self.judge_all(&names);
         if verdicts.iter().all(|verdict| matches!(verdict, Verdict::Apply)) {
             let outcomes = apply(&payload.body)?;
-            let mut names = names.into_iter();
-            let answers = outcomes.into_iter().map(|outcome| self.remember(names.next().flatten(), index, Proposed::Written(outcome)));
+            let answers = names.into_iter().zip(outcomes).map(|(name, outcome)| self.remember(name, index, Proposed::Written(outcome)));
             return Ok(answers.collect());
         }
         // The proposer makes joins, and with as many parts as there are names; of anything else nothing is applied.
@@ -100,7 +99,8 @@ impl AppliedBatches {
         payload: &Payload,
         apply: impl FnOnce(&[u8]) -> Result<Bytes, E>,
     ) -> Result<PartAnswer, E> {
-        let name = batch_id::decode(&payload.batch_ids).next().flatten();
+        // Invariant: entries without ids are refused where they are decoded, by `batch_id::encoded_length`.
+        let name = batch_id::decode(&payload.batch_ids).next().expect("a command has an id");
         match self.judge(name) {
             Some(answer) => Ok(answer),
             None => {
@@ -110,21 +110,15 @@ impl AppliedBatches {
         }
     }
 
-    fn judge_all(&self, names: &[Option<BatchId>]) -> Vec<Verdict> {
+    fn judge_all(&self, names: &[BatchId]) -> Vec<Verdict> {
         let mut seen: BTreeMap<BatchId, usize> = BTreeMap::new();
         let mut verdicts = Vec::with_capacity(names.len());
         for (place, name) in names.iter().enumerate() {
-            let earlier = name.and_then(|name| match seen.entry(name) {
-                std::collections::btree_map::Entry::Occupied(entry) => Some(*entry.get()),
-                std::collections::btree_map::Entry::Vacant(entry) => {
-                    entry.insert(place);
-                    None
-                }
-            });
-            verdicts.push(match (earlier, self.judge(*name)) {
-                (Some(earlier), _) => Verdict::SameAs(earlier),
-                (None, Some(answer)) => Verdict::Known(answer),
-                (None, None) => Verdict::Apply,
+            let first = *seen.entry(*name).or_insert(place);
+            verdicts.push(match (first < place, self.judge(*name)) {
+                (true, _) => Verdict::SameAs(first),
+                (false, Some(answer)) => Verdict::Known(answer),
+                (false, None) => Verdict::Apply,
             });
         }
         // An older start's batch beside a newer one's: the order in the entry decides, as it would in two entries.
@@ -132,10 +126,9 @@ impl AppliedBatches {
         verdicts
     }
 
-    fn forget_older_starts(&self, names: &[Option<BatchId>], verdicts: &mut [Verdict]) {
+    fn forget_older_starts(&self, names: &[BatchId], verdicts: &mut [Verdict]) {
         let mut newest: BTreeMap<NodeId, u64> = BTreeMap::new();
         for (name, verdict) in names.iter().zip(verdicts) {
-            let Some(name) = name else { continue };
             let start = newest.entry(name.node).or_insert(name.start);
             if name.start < *start && matches!(verdict, Verdict::Apply) {
                 *verdict = Verdict::Known(Err(Forgotten { start: *start }));
@@ -145,8 +138,7 @@ impl AppliedBatches {
     }
 
     /// The answer to a batch that must not be applied.
-    fn judge(&self, name: Option<BatchId>) -> Option<PartAnswer> {
-        let name = name.filter(|_| !SeededBug::DedupeOff.is_on())?;
+    fn judge(&self, name: BatchId) -> Option<PartAnswer> {
         let row = self.rows.get(&name.node)?;
         let forgotten = Err(Forgotten { start: row.start });
         match name.start.cmp(&row.start) {
@@ -160,8 +152,7 @@ impl AppliedBatches {
         }
     }
 
-    fn remember(&mut self, name: Option<BatchId>, index: u64, answer: Proposed) -> PartAnswer {
-        let Some(name) = name else { return Ok(answer) };
+    fn remember(&mut self, name: BatchId, index: u64, answer: Proposed) -> PartAnswer {
         let row = self.rows.entry(name.node).or_default();
         if name.start > row.start {
             *row = Row { start: name.start, ..Row::default() };
@@ -266,8 +257,7 @@ mod tests {
 
     fn entry(names: &[BatchId]) -> Payload {
         let bodies: Vec<Bytes> = names.iter().map(|name| Bytes::from(format!("{name:?}"))).collect();
-        let names: Vec<Option<BatchId>> = names.iter().copied().map(Some).collect();
-        Payload { batch_ids: batch_id::encode(&names), body: batch::join(&bodies) }
+        Payload { batch_ids: batch_id::encode(names), body: batch::join(&bodies) }
     }
 
     impl Replica {
@@ -401,17 +391,5 @@ mod tests {
         assert_eq!(replica.apply(1000, &entry(&[batch_id(1, 1)])), [Err(Forgotten { start: 1 })]);
         assert!(replica.apply(1001, &entry(&[batch_id(1, 2)]))[0].is_ok(), "the node itself may go on");
         assert_eq!(replica.applied.len() as u64, nodes + 1);
-    }
-
-    #[test]
-    fn a_batch_without_a_name_is_applied_as_often_as_it_comes() {
-        let mut memory = AppliedBatches::default();
-        let payload = Payload { batch_ids: Bytes::new(), body: batch::join(&[Bytes::from_static(b"x")]) };
-        for index in 0..3 {
-            let apply = |_: &[u8]| Ok::<_, Infallible>(vec![PartOutcome { accepted: index, ..PartOutcome::default() }]);
-            let answers = memory.apply_batches(index, &payload, apply).expect("infallible");
-            assert_eq!(answers, [Ok(Proposed::Written(PartOutcome { accepted: index, ..PartOutcome::default() }))]);
-        }
-        assert_eq!(memory, AppliedBatches::default());
     }
 }

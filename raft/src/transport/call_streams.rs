@@ -7,14 +7,12 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use crate::runtime;
 use crate::types::NodeId;
@@ -23,9 +21,6 @@ use crate::types::NodeId;
 pub trait Numbered {
     fn id(&self) -> u64;
 }
-
-/// So long it is believed that a peer's version does not know the call.
-const UNKNOWN_FOR: Duration = Duration::from_secs(10);
 
 /// The streams to all peers, opened when first used, and again when they broke or their peer has moved.
 pub struct CallStreams<Q, A> {
@@ -36,7 +31,6 @@ pub struct CallStreams<Q, A> {
 struct OpenStream<Q, A> {
     stream: Arc<CallStream<Q, A>>,
     address: Option<String>,
-    since: Instant,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -66,7 +60,7 @@ impl<Q: Send + 'static, A: Numbered + Send + 'static> CallStreams<Q, A> {
     {
         let mut streams = self.open.lock();
         if let Some(open) = streams.get(&node) {
-            if open.address == address && open.is_of_use() {
+            if open.address == address && open.stream.end.get().is_none() {
                 return Arc::clone(&open.stream);
             }
             open.stream.end(Status::unavailable("the node has moved"));
@@ -75,17 +69,8 @@ impl<Q: Send + 'static, A: Numbered + Send + 'static> CallStreams<Q, A> {
         let (next_id, unanswered, end) = (AtomicU64::new(1), AtomicUsize::new(0), OnceLock::new());
         let stream = Arc::new(CallStream { requests, waiting: Mutex::default(), next_id, unanswered, end });
         let task = runtime::spawn(Arc::clone(&stream).serve(node, open(UnboundedReceiverStream::new(outgoing))));
-        let (opened, since) = (Arc::clone(&stream), Instant::now());
-        streams.insert(node, OpenStream { stream: opened, address, since, _task: AbortOnDropHandle::new(task) });
+        streams.insert(node, OpenStream { stream: Arc::clone(&stream), address, _task: AbortOnDropHandle::new(task) });
         stream
-    }
-}
-
-impl<Q, A> OpenStream<Q, A> {
-    /// One that ended because the peer does not know the call says so at once.
-    fn is_of_use(&self) -> bool {
-        let end = self.stream.end.get();
-        end.is_none_or(|status| status.code() == Code::Unimplemented && self.since.elapsed() < UNKNOWN_FOR)
     }
 }
 
@@ -155,7 +140,10 @@ impl<Q, A: Numbered> CallStream<Q, A> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use proto::raft as wire;
+    use tonic::Code;
 
     use super::*;
 
@@ -179,13 +167,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_that_a_peer_does_not_know_is_not_tried_each_time() {
-        let streams = Views::default();
-        let first = streams.ending("a", Some(Status::unimplemented("what?")));
-        assert_eq!(first.call(question).await.expect_err("unknown").code(), Code::Unimplemented);
-        assert!(Arc::ptr_eq(&first, &streams.ending("a", None)));
-        tokio::time::sleep(UNKNOWN_FOR).await;
-        assert!(!Arc::ptr_eq(&first, &streams.ending("a", None)), "it may be of a newer version by now");
+    async fn a_broken_stream_is_opened_again() {
         let broken = Views::default();
         let first = broken.ending("a", Some(Status::unavailable("gone")));
         assert_eq!(first.call(question).await.expect_err("broken").code(), Code::Unavailable);

@@ -132,14 +132,9 @@ impl Network {
         let stream = self.peers.heartbeats.to(target, peers.address(target), |requests| async move {
             peer_client(&peers, target, Lane::Control)?.heartbeats(requests).await
         });
-        let append = Some(request.clone());
-        match stream.call(|id| wire::HeartbeatRequest { id, append }).await {
-            Ok(wire::HeartbeatAnswer { append: Some(answer), .. }) => Ok(tonic::Response::new(answer)),
-            Ok(refused) => Err(Status::new(refused.code.into(), refused.problem)),
-            Err(status) if status.code() == Code::Unimplemented => {
-                peer_client(&self.peers, self.target, Lane::Control)?.heartbeat(request).await
-            }
-            Err(status) => Err(status),
+        match stream.call(|id| wire::HeartbeatRequest { id, append: Some(request) }).await? {
+            wire::HeartbeatAnswer { append: Some(answer), .. } => Ok(tonic::Response::new(answer)),
+            refused => Err(Status::new(refused.code.into(), refused.problem)),
         }
     }
 

@@ -3,8 +3,8 @@
 //! Each peer has a few connections that are made when first used, one for each kind of traffic ([`Lane`]), so that a
 //! heartbeat never queues behind a megabyte of samples or a snapshot.
 //!
-//! Every call is stamped with the ids of both nodes and of the cluster; the receiver refuses what was not meant for it
-//! ([`StampCheck`]). That replaces a handshake: connections come and go beneath tonic, and the address of a dead node may
+//! Every call is stamped with the ids of both nodes and of the cluster, and with its format version; the receiver refuses what was not
+//! meant for it ([`StampCheck`]). That replaces a handshake: connections come and go beneath tonic, and the address of a dead node may
 //! belong to another one tomorrow. With TLS the certificates of both ends must name the ids that the stamp claims.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +14,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use proto::raft as wire;
+use storage::format_version::FORMAT_VERSION;
 use tls::NodeTls;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
@@ -27,9 +28,10 @@ use crate::transport::dial;
 use crate::transport::link::Link;
 use crate::types::NodeId;
 
-const KEY_TO: &str = "tern-to";
+const KEY_TO: &str = "tern-target";
 const KEY_FROM: &str = "tern-from";
 const KEY_CLUSTER: &str = "tern-cluster";
+const KEY_FORMAT: &str = "tern-format";
 
 /// One message: an append request with several entries is the largest.
 pub const MESSAGE_BYTES_MAX: usize = 128 << 20;
@@ -181,6 +183,7 @@ impl Interceptor for Stamp {
         let stamp = request.metadata_mut();
         stamp.insert(AsciiMetadataKey::from_static(KEY_FROM), self.from.clone());
         stamp.insert(AsciiMetadataKey::from_static(KEY_TO), self.to.clone());
+        stamp.insert(AsciiMetadataKey::from_static(KEY_FORMAT), AsciiMetadataValue::from(FORMAT_VERSION));
         if let Some(cluster) = &self.cluster {
             stamp.insert(AsciiMetadataKey::from_static(KEY_CLUSTER), cluster.clone());
         }
@@ -220,16 +223,31 @@ struct Stamped<'a> {
     from: Option<NodeId>,
     to: Option<NodeId>,
     cluster: Option<&'a str>,
+    /// 0 when it is missing.
+    format_version: u32,
 }
 
 fn stamp_of(headers: &HeaderMap) -> Stamped<'_> {
     let text = |key| headers.get(key).and_then(|value| value.to_str().ok());
     let id = |key| text(key).and_then(|id| id.parse().ok());
-    Stamped { from: id(KEY_FROM), to: id(KEY_TO), cluster: text(KEY_CLUSTER) }
+    let format_version = text(KEY_FORMAT).and_then(|version| version.parse().ok()).unwrap_or(0);
+    Stamped { from: id(KEY_FROM), to: id(KEY_TO), cluster: text(KEY_CLUSTER), format_version }
+}
+
+/// Refuses a call in another format version, see [`storage::format_version`]. A call that names none has version 0.
+pub fn check_format_version(version: u32) -> Result<(), Status> {
+    let caller = match version {
+        FORMAT_VERSION => return Ok(()),
+        0 => "names no format version (builds from before the first release do not)".to_owned(),
+        _ => format!("uses format version {version}"),
+    };
+    let cure = "run the same release of Tern on both nodes";
+    Err(Status::failed_precondition(format!("the caller {caller}, and the called node uses version {FORMAT_VERSION}: {cure}")))
 }
 
 fn check_stamp(stamp: Stamped<'_>, local: NodeId, cluster: &str) -> Result<(), Status> {
-    let Stamped { from, to, cluster: theirs } = stamp;
+    let Stamped { from, to, cluster: theirs, format_version } = stamp;
+    check_format_version(format_version)?;
     if to != Some(local) {
         let meant = to.map_or_else(|| "names no node".to_owned(), |to| format!("is for node {to}"));
         return Err(Status::failed_precondition(format!("this is node {local}, the call {meant}")));
@@ -259,7 +277,16 @@ mod tests {
         assert!(check(&stamped(1, "a"), "").is_ok(), "this node does not know it yet");
         assert!(check(&stamped(2, "a"), "a").unwrap_err().message().contains("this is node 1, the call is for node 2"));
         assert!(check(&stamped(1, "b"), "a").unwrap_err().message().contains("from node 7 of cluster b"));
-        assert!(check(&HeaderMap::new(), "a").unwrap_err().message().contains("names no node"));
+        let without = |key| {
+            let mut headers = stamped(1, "a");
+            headers.remove(key);
+            headers
+        };
+        assert!(check(&without(KEY_TO), "a").unwrap_err().message().contains("names no node"));
+        assert!(check(&without(KEY_FORMAT), "a").unwrap_err().message().contains("names no format version"));
+        let mut newer = stamped(1, "a");
+        newer.insert(KEY_FORMAT, 99.into());
+        assert!(check(&newer, "a").unwrap_err().message().contains("uses format version 99"));
     }
 
     #[test]

@@ -48,10 +48,9 @@ async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus) ->
         view["diskFull"] = status.disk_full.into();
         view["damagedGroups"] = status.damaged_groups.clone().into();
         view["mismatches"] = status.mismatches.iter().map(|it| json!({"group": it.group, "description": it.description})).collect();
-        // What an older node does not tell is null.
         view["diskFreeBytes"] = status.disk_free_bytes.into();
         view["diskBytes"] = status.disk_bytes.into();
-        view["version"] = (!status.version.is_empty()).then_some(status.version).into();
+        view["version"] = status.version.into();
         view["startedMs"] = status.started_ms.into();
         view["groups"] = status.groups.iter().map(group_json).collect();
     }

@@ -79,24 +79,15 @@ fn disk_matcher(name: &str, op: MatchOp, value: &str) -> Result<SeriesMatcher, S
     SeriesMatcher::new(name, op, value).map_err(|error| SourceError::Failed(error.to_string()))
 }
 
-/// Added to the version of a question with conditions, so that a node that would overlook them refuses it.
-const WITH_CONDITIONS: u32 = 1 << 16;
-
-fn subplan_version(sets: &[wire::MatcherSet]) -> u32 {
-    if sets.is_empty() { SUBPLAN_VERSION } else { SUBPLAN_VERSION + WITH_CONDITIONS }
-}
-
 /// The question to a peer that holds the shard of `selection`.
 pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions: &[language::Matcher]) -> wire::EvaluateRequest {
     let parser = subplan.query.parser;
     let conditions = Vec::from_iter((!conditions.is_empty()).then(|| wire::MatcherSet { matchers: matchers_to_wire(conditions) }));
     wire::EvaluateRequest {
         selection: Some(selection),
-        version: subplan_version(&conditions),
+        version: SUBPLAN_VERSION,
         text: subplan.query.text.to_string(),
         experimental_functions: parser.experimental_functions,
-        // Older nodes still have the switch.
-        duration_expressions: true,
         extended_range_selectors: parser.extended_range_selectors,
         fill_modifiers: parser.fill_modifiers,
         run_start_ms: subplan.run_start_ms,
@@ -118,7 +109,7 @@ pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions
 
 /// None: of another version. Bounds on the text are this node's.
 pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
-    if request.version != subplan_version(&request.conditions) {
+    if request.version != SUBPLAN_VERSION {
         return None;
     }
     let parser = ParserOptions {
@@ -198,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_travel_with_a_version_of_their_own() {
+    fn a_subplan_travels_with_its_conditions_and_its_version() {
         let conditions = vec![language::Matcher::equal("tenant", "a"), language::Matcher::equal("zone", "b")];
         let subplan = Subplan {
             query: QueryText { text: "up".into(), parser: ParserOptions::default() },
@@ -220,10 +211,7 @@ mod tests {
         assert_eq!((plain.version, subplan_from_wire(&plain).is_some()), (SUBPLAN_VERSION, true));
         let conditional = subplan_to_wire(&subplan, wire::Selection::default(), &conditions);
         assert_eq!(conditions_from_wire(&conditional.conditions).expect("valid"), conditions);
-        assert!(conditional.version != SUBPLAN_VERSION && subplan_from_wire(&conditional).is_some());
-        // What a node makes of it that does not know the field.
-        let overlooked = wire::EvaluateRequest { conditions: Vec::new(), ..conditional };
-        assert!(subplan_from_wire(&overlooked).is_none());
+        assert!(subplan_from_wire(&wire::EvaluateRequest { version: SUBPLAN_VERSION + 1, ..conditional }).is_none());
     }
 
     #[test]

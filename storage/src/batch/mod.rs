@@ -14,8 +14,7 @@
 //!   4 histograms of 2   { varint(length) encoded histogram }, one for each marker among the values, in their order
 //!   5 histograms of 3   likewise
 //!   6 exemplars, 7 metadata, 8 deletions, 9 removal of series: see `records`
-//!   10 HA spacing       varint(ms) …  only read: in logs of format 3 and 4 all samples of such a batch are of an HA pair
-//!   11 HA replicas, 12 command: see `records`
+//!   10 HA replicas, 11 command: see `records`
 //! columns   varint(count)  varint(length) targets as runs  varint(length) timestamps as runs  values
 //! ```
 //!
@@ -61,9 +60,8 @@ const SECTION_EXEMPLARS: u64 = 6;
 const SECTION_METADATA: u64 = 7;
 const SECTION_DELETIONS: u64 = 8;
 const SECTION_REMOVAL: u64 = 9;
-const SECTION_SPACING: u64 = 10;
-const SECTION_HA_REPLICAS: u64 = 11;
-const SECTION_COMMAND: u64 = 12;
+const SECTION_HA_REPLICAS: u64 = 10;
+const SECTION_COMMAND: u64 = 11;
 
 /// Targets usually count up within a scrape; timestamps usually repeat.
 const TARGET_STEP: i64 = 1;
@@ -95,8 +93,6 @@ impl ConflictPolicy {
             0 => Some(Self::LastWriteWins),
             1 => Some(Self::Reject),
             2 => Some(Self::OnlyNewest),
-            // With the section of HA spacing.
-            3 => Some(Self::Reject),
             _ => None,
         }
     }

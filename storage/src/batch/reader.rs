@@ -4,7 +4,7 @@ use super::records::{self, Deletion, ExemplarTarget, SeriesRemoval};
 use super::{
     CHECKSUM_BYTES, Columns, Command, ConflictPolicy, HaReplicas, NEW_SERIES_MAX, SAMPLES_MAX, SECTION_COMMAND, SECTION_DEFINITIONS,
     SECTION_DELETIONS, SECTION_EXEMPLARS, SECTION_HA_REPLICAS, SECTION_KNOWN_HISTOGRAMS, SECTION_KNOWN_SAMPLES, SECTION_METADATA,
-    SECTION_NEW_HISTOGRAMS, SECTION_NEW_SAMPLES, SECTION_REMOVAL, SECTION_SPACING, TARGET_STEP, TIMESTAMP_STEP, VERSION, numbers, runs,
+    SECTION_NEW_HISTOGRAMS, SECTION_NEW_SAMPLES, SECTION_REMOVAL, TARGET_STEP, TIMESTAMP_STEP, VERSION, numbers, runs,
 };
 use std::sync::Arc;
 
@@ -28,7 +28,6 @@ pub struct BatchReader<'a> {
     deletions: Vec<Deletion>,
     removal: Option<SeriesRemoval>,
     ha_replicas: Option<HaReplicas>,
-    spacing: Option<(i64, bool)>,
     command: Option<Command>,
 }
 
@@ -65,7 +64,6 @@ impl<'a> BatchReader<'a> {
             deletions: Vec::new(),
             removal: None,
             ha_replicas: None,
-            spacing: None,
             command: None,
         };
         let mut last_tag = 0;
@@ -99,9 +97,6 @@ impl<'a> BatchReader<'a> {
             SECTION_EXEMPLARS => self.exemplars = records::read_exemplars(body, self.definitions.len())?,
             SECTION_METADATA => self.metadata = records::read_metadata(body)?,
             SECTION_DELETIONS => self.deletions = records::read_deletions(body)?,
-            SECTION_SPACING => {
-                self.spacing = Some((records::read_u32(&mut cursor)?.max(1).into(), !cursor.is_empty() && cursor.byte()? == 1));
-            }
             SECTION_HA_REPLICAS => self.ha_replicas = Some(records::read_ha_replicas(&mut cursor)?),
             SECTION_COMMAND => self.command = Some(records::read_command(&mut cursor)?),
             SECTION_REMOVAL => self.removal = Some(records::read_removal(body)?),
@@ -138,11 +133,6 @@ impl<'a> BatchReader<'a> {
     /// `None` when no sample is of an HA pair.
     pub fn ha_replicas(&self) -> Option<&HaReplicas> {
         self.ha_replicas.as_ref()
-    }
-
-    /// Of HA pairs in log formats 3 and 4: the least distance of samples in milliseconds, and whether stale markers are exempt.
-    pub(crate) fn spacing(&self) -> Option<(i64, bool)> {
-        self.spacing
     }
 
     /// What the leader asks of all replicas.

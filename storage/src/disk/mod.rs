@@ -2,5 +2,5 @@
 
 pub mod durable_file;
 pub mod temporary_file;
-pub mod data_version;
+pub mod format_version;
 pub mod damage;

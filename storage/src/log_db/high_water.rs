@@ -12,7 +12,7 @@
 //! *every* sync of the log and not synced itself: it survives the end of the process, and of the machine unless that loses power.
 //!
 //! Format of each: magic u32, sequence u64, last write u64, count u32, count x (group u64, index u64, term u64), crc32c u32; all
-//! little-endian. (In files of the first builds, under another magic, the last write is missing.)
+//! little-endian.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -23,7 +23,6 @@ use std::sync::Arc;
 use crate::fault::{Result, StorageError};
 use crate::rocks::memory_disk::{MemoryDisk, MemoryStore};
 
-const MAGIC_WITHOUT_WRITES: u32 = 0x5445_5257;
 const MAGIC: u32 = 0x5445_5258;
 const HEADER_BYTES: usize = 24;
 const RECORD_BYTES: usize = 24;
@@ -174,19 +173,16 @@ fn encode(sequence: u64, reach: &Reach) -> Vec<u8> {
 fn decode(bytes: &[u8]) -> Option<(u64, Reach)> {
     let half = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let word = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
-    let sequence = word(4)?;
-    let (last_write, records_at) = match half(0)? {
-        MAGIC => (word(12)?, HEADER_BYTES),
-        MAGIC_WITHOUT_WRITES => (0, HEADER_BYTES - 8),
-        _ => return None,
-    };
-    let count = half(records_at - 4)? as usize;
-    let end = count.checked_mul(RECORD_BYTES)?.checked_add(records_at)?;
+    if half(0)? != MAGIC {
+        return None;
+    }
+    let (sequence, last_write, count) = (word(4)?, word(12)?, half(20)? as usize);
+    let end = count.checked_mul(RECORD_BYTES)?.checked_add(HEADER_BYTES)?;
     if half(end)? != crc32c::crc32c(bytes.get(..end)?) {
         return None;
     }
     let mut marks = BTreeMap::new();
-    for at in (records_at..end).step_by(RECORD_BYTES) {
+    for at in (HEADER_BYTES..end).step_by(RECORD_BYTES) {
         marks.insert(word(at)?, Mark { index: word(at + 8)?, term: word(at + 16)? });
     }
     Some((sequence, Reach { marks, last_write }))
@@ -234,21 +230,5 @@ mod tests {
         water.replace(reach(&[(1, 10)])).unwrap();
         drop(water);
         assert_eq!(durable(directory.path()), reach(&[(1, 10)]));
-    }
-
-    #[test]
-    fn marks_of_the_first_builds_are_read() {
-        let mut bytes = Vec::new();
-        bytes.extend_from_slice(&MAGIC_WITHOUT_WRITES.to_le_bytes());
-        bytes.extend_from_slice(&5_u64.to_le_bytes());
-        bytes.extend_from_slice(&1_u32.to_le_bytes());
-        for word in [1_u64, 10, 7] {
-            bytes.extend_from_slice(&word.to_le_bytes());
-        }
-        let checksum = crc32c::crc32c(&bytes);
-        bytes.extend_from_slice(&checksum.to_le_bytes());
-        assert_eq!(decode(&bytes), Some((5, Reach { last_write: 0, ..reach(&[(1, 10)]) })));
-        bytes[20] ^= 1;
-        assert_eq!(decode(&bytes), None);
     }
 }

@@ -185,7 +185,7 @@ impl ShardState {
         let kept = match (reader.ha_replicas(), reader.policy()) {
             (Some(replicas), _) => Some(Filter::new(self, &scratch.columns).deduplicate(replicas, Arc::make_mut(&mut applied.ha_tracker))?),
             (None, ConflictPolicy::OnlyNewest) => Some(Filter::new(self, &scratch.columns).only_newest()?),
-            (None, _) => reader.spacing().map(|spacing| Filter::new(self, &scratch.columns).space_out(spacing)).transpose()?,
+            (None, _) => None,
         };
         let filtered = kept.as_ref().map_or(0, |kept| scratch.columns.retain(kept));
         scratch.looked_up |= filtered > 0;

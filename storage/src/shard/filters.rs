@@ -3,7 +3,7 @@
 //! Both are judged by the samples that a query would see, which are the same on all replicas, and series by series, wherever a sample
 //! stands in its batch.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -98,25 +98,6 @@ impl<'a> Filter<'a> {
                     }
                 }
             }
-        }
-        Ok(kept)
-    }
-
-    /// The rule for HA pairs in log formats 3 and 4, whose entries must be applied as they were then: a fixed distance.
-    pub fn space_out(mut self, (least_ms, ignores_markers): (i64, bool)) -> Result<Vec<bool>> {
-        let Columns { targets, timestamps, values, .. } = self.columns;
-        let (mut kept, mut kept_of_run) = (Vec::new(), BTreeSet::new());
-        for (at, (&series, &time_ms)) in targets.iter().zip(timestamps).enumerate() {
-            if at > 0 && targets[at - 1] != series {
-                kept_of_run.clear();
-            }
-            let is_ignored = ignores_markers && values[at].to_bits() == STALE_MARKER_BITS;
-            let near_ms = time_ms.saturating_sub(least_ms - 1)..=time_ms.saturating_add(least_ms - 1);
-            self.neighbours.clear();
-            self.add_stored(series, near_ms.clone())?;
-            let is_free = self.neighbours.iter().all(|(at_ms, is_stale)| ignores_markers && *is_stale && !is_ignored && *at_ms != time_ms);
-            kept.push(is_free && kept_of_run.range(near_ms).next().is_none());
-            kept_of_run.extend((kept[at] && !is_ignored).then_some(time_ms));
         }
         Ok(kept)
     }

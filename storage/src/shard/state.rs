@@ -258,7 +258,6 @@ fn restore_times_max(head: &mut Head, index: &Index, times_max: &[i64]) {
 /// `expected` is about how many there are: tables that do not have to grow are filled in half the time.
 fn load_series(db: &StateDb, owner: Owner, expected: usize) -> Result<(Index, SeriesMap)> {
     let (mut loader, mut ids) = (IndexLoader::with_capacity(expected), SeriesMapLoader::with_capacity(expected));
-    catalog::convert_definitions(&db.rocks, owner, &db.hash_key()?)?;
     let removed = catalog::read_removed(&db.rocks, owner)?;
     catalog::read_segments(&db.rocks, owner, 0, |first, segment| {
         if first != loader.len() {

@@ -14,8 +14,7 @@ use crate::seeded_bug::SeededBug;
 use crate::series_set::SeriesSet;
 use crate::state_db::keys::{FAMILY_META, FAMILY_SERIES, Owner};
 
-/// One definition a record, as versions before 4 of the data directory have them.
-const KIND_DEFINITION: u8 = 1;
+const KIND_SEGMENT: u8 = 1;
 const KIND_TIMES_MAX: u8 = 2;
 const KIND_ACTIVE: u8 = 3;
 const KIND_TOMBSTONES: u8 = 4;
@@ -23,8 +22,7 @@ const KIND_EXEMPLARS: u8 = 5;
 const KIND_SEAL: u8 = 6;
 const KIND_ROLLED_DAYS: u8 = 7;
 const KIND_APPLIED: u8 = 8;
-const KIND_SEGMENT: u8 = 9;
-const KIND_REMOVED: u8 = 10;
+const KIND_REMOVED: u8 = 9;
 
 /// Series whose newest times stand in one record.
 const TIMES_MAX_SERIES: usize = 4096;
@@ -222,34 +220,6 @@ pub(crate) fn read_removed(rocks: &Rocks, owner: Owner) -> Result<SeriesSet> {
     SeriesSet::from_bytes(&bytes).ok_or_else(|| StorageError::corrupt("removed series", format!("of {owner:?}")))
 }
 
-/// Turns definitions of one record each into segments. To be called before anything else is done with an owner's definitions; a crash in between
-/// leaves the old ones, and the next call begins anew.
-pub(crate) fn convert_definitions(rocks: &Rocks, owner: Owner, key: &HashKey) -> Result<()> {
-    let (from, to) = (owner.record(KIND_DEFINITION, &[]), owner.record(KIND_DEFINITION + 1, &[]));
-    let mut scan = rocks.scan(FAMILY_SERIES, &from, Some(&to), Caching::Bypass)?;
-    if scan.item()?.is_none() {
-        return Ok(());
-    }
-    let mut writer = CatalogWriter::new(rocks, owner);
-    let mut count = 0;
-    while let Some((record, value)) = scan.item()? {
-        let series = u32::from_be_bytes(tail(record)?);
-        let Some((metric, canonical)) = value.split_first_chunk::<4>().filter(|_| series == count) else {
-            return Err(StorageError::corrupt("series definition", format!("{series} of {owner:?}, {count} are before it")));
-        };
-        writer.put_definition(key, series, u32::from_le_bytes(*metric), canonical)?;
-        count += 1;
-        scan.advance();
-    }
-    writer.end_definitions();
-    writer.finish()?;
-    tracing::info!(shard = owner.shard, series = count, "series definitions have the form of version 4 now");
-    let mut batch = Batch::default();
-    batch.delete_range(FAMILY_SERIES, &from, &to);
-    rocks.write(batch, Durability::Unlogged)?;
-    rocks.flush(FAMILY_SERIES)
-}
-
 /// The newest times of all series, by number, as of the last seal.
 pub(crate) fn read_times_max(rocks: &Rocks, owner: Owner) -> Result<Vec<i64>> {
     let from = owner.record(KIND_TIMES_MAX, &[]);
@@ -399,20 +369,15 @@ mod tests {
     }
 
     #[test]
-    fn definitions_of_an_older_version_are_converted_once() {
+    fn definitions_are_read_from_the_segment_that_holds_a_series() {
         let rocks = rocks();
-        let mut batch = Batch::default();
         let expected: Vec<_> =
             (0..10_000).map(|number| (number, number % 7, if number == 5 { Vec::new() } else { canonical(number) })).collect();
-        for (series, metric, canonical) in &expected {
-            let value = [&metric.to_le_bytes(), &canonical[..]].concat();
-            batch.put(FAMILY_SERIES, &OWNER.record(KIND_DEFINITION, &series.to_be_bytes()), &value);
-        }
-        rocks.write(batch, Durability::Unlogged).unwrap();
-        for _ in 0..2 {
-            convert_definitions(&rocks, OWNER, &KEY).unwrap();
-            assert_eq!(definitions(&rocks, 0), expected);
-        }
+        let mut writer = CatalogWriter::new(&rocks, OWNER);
+        expected.iter().for_each(|(series, metric, canonical)| writer.put_definition(&KEY, *series, *metric, canonical).unwrap());
+        writer.end_definitions();
+        writer.finish().unwrap();
+        assert_eq!(definitions(&rocks, 0), expected);
         assert_eq!(definitions(&rocks, 9_000), expected[8192..]);
     }
 

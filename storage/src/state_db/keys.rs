@@ -6,9 +6,9 @@
 //!   one compaction) left in one bucket of two hours, in one file. Within a table come the shared blocks of
 //!   timestamps (`0 id`), then the chunks (`1 metric series part`), so that a scan over a metric is contiguous, then the
 //!   chunks of native histograms (`2 metric series part`).
-//! - family `series`: `shard generation 9 series` → the definitions of up to 4096 series from this one on; `2 block` → newest times of 4096
+//! - family `series`: `shard generation 1 series` → the definitions of up to 4096 series from this one on; `2 block` → newest times of 4096
 //!   series; `3 day` → the series active in a day; `4` → tombstones; `5` → exemplars and metadata; `6` → the last seal; `7` → the days that
-//!   are rolled up; `8` → how far removals have come; `10` → the removed series. (`1 series` → one definition, before version 4.)
+//!   are rolled up; `8` → how far removals have come; `9` → the removed series.
 //! - family `rollups`: `shard generation resolution kind month metric series day` → what a series' day was rolled up to, see
 //!   `super::rollups`.
 //! - family `meta`: `shard id` → the shard's generation, and a few facts of the engine.

@@ -100,16 +100,3 @@ fn a_series_of_a_single_scrape_ends() {
     }
     assert_eq!(node.samples("x"), [(BASE_MS, 1), (BASE_MS + 15_000, stale)]);
 }
-
-#[test]
-fn entries_of_log_format_4_keep_their_fixed_distance() {
-    let mut node = Replica::new();
-    for time in [0, 70, 150, 220, 300] {
-        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-        builder.push_new(&canonical("x"), time, 1.0);
-        // Section 10: 90 ms, stale markers exempt.
-        let body = [&builder.encode()[4..], &[10, 2, 90, 1]].concat();
-        node.apply(&tern_storage::batch::join(&[[&crc32c::crc32c(&body).to_le_bytes(), &body[..]].concat().into()]));
-    }
-    assert_eq!(node.samples("x").iter().map(|sample| sample.0).collect::<Vec<_>>(), [0, 150, 300]);
-}

@@ -1,7 +1,6 @@
 //! The state as keyed documents for a replicated store: values below 1 MiB, and only what has changed.
 //!
-//! `alert/FINGERPRINT`, `silence/ID`, `group/ID`, `group-update/ID/NUMBER` and `clock`. Earlier versions kept alerts in 256 lists,
-//! `alert/XX`; these are split when they are read. An alert is still stored as a list of one, so that those versions can read it.
+//! `alert/FINGERPRINT`, `silence/ID`, `group/ID`, `group-update/ID/NUMBER` and `clock`.
 
 mod group_log;
 
@@ -110,7 +109,7 @@ impl AlertRecord {
 /// The document of an alert, or its removal.
 pub(super) fn alert_change(fingerprint: u64, record: Option<&AlertRecord>) -> Change {
     // Invariant: maps with text as keys can always be written as JSON.
-    Change { key: format!("alert/{fingerprint:016x}"), value: record.and_then(|record| serde_json::to_vec(&[record]).ok()) }
+    Change { key: format!("alert/{fingerprint:016x}"), value: record.and_then(|record| serde_json::to_vec(record).ok()) }
 }
 
 /// Documents that were read.
@@ -121,7 +120,7 @@ pub(super) struct Loaded {
     pub groups: BTreeMap<AlertGroupId, Group>,
     pub group_logs: BTreeMap<AlertGroupId, GroupLog>,
     pub clock_ms: Option<i64>,
-    /// Splits lists of alerts and removes updates that follow no group. To be written before anything else.
+    /// Removes updates that follow no group. To be written before anything else.
     pub repairs: Vec<Change>,
 }
 
@@ -136,17 +135,13 @@ pub struct DocumentError {
 /// Reads documents by their keys, in any order.
 pub(super) fn load<'a>(documents: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Result<Loaded, DocumentError> {
     let mut documents: Vec<_> = documents.into_iter().collect();
-    // Updates follow their groups, and a list of alerts follows the single ones, which may be newer.
-    documents.sort_by_key(|(key, _)| (key.starts_with(GROUP_UPDATES) || is_list_of_alerts(key), *key));
+    // Updates follow their groups.
+    documents.sort_by_key(|(key, _)| (key.starts_with(GROUP_UPDATES), *key));
     let mut loaded = Loaded::default();
     for (key, value) in documents {
         loaded.add(key, value).map_err(|cause| DocumentError { key: key.to_owned(), cause })?;
     }
     Ok(loaded)
-}
-
-fn is_list_of_alerts(key: &str) -> bool {
-    key.strip_prefix("alert/").is_some_and(|name| name.len() == 2)
 }
 
 impl Loaded {
@@ -155,7 +150,11 @@ impl Loaded {
             serde_json::from_slice(value).map_err(|error| error.to_string())
         }
         match key.split_once('/') {
-            Some(("alert", _)) => self.add_alerts(key, read(value)?),
+            Some(("alert", _)) => {
+                let mut record: AlertRecord = read(value)?;
+                (record.stored_ends_ms, record.bytes) = (record.alert.ends_ms, record.alert.bytes());
+                self.alerts.insert(fingerprint(&record.alert.labels), record);
+            }
             Some(("silence", _)) => self.silences.push(read(value)?),
             Some(("group", id)) => {
                 let mut group = read(value)?;
@@ -173,23 +172,6 @@ impl Loaded {
             _ => return Err("its key is unknown; a newer version may have written it".to_owned()),
         }
         Ok(())
-    }
-
-    fn add_alerts(&mut self, key: &str, records: Vec<AlertRecord>) {
-        for mut record in records {
-            let fingerprint = fingerprint(&record.alert.labels);
-            if self.alerts.get(&fingerprint).is_some_and(|known| known.alert.updated_ms > record.alert.updated_ms) {
-                continue;
-            }
-            (record.stored_ends_ms, record.bytes) = (record.alert.ends_ms, record.alert.bytes());
-            if is_list_of_alerts(key) {
-                self.repairs.push(alert_change(fingerprint, Some(&record)));
-            }
-            self.alerts.insert(fingerprint, record);
-        }
-        if is_list_of_alerts(key) {
-            self.repairs.push(Change { key: key.to_owned(), value: None });
-        }
     }
 }
 

@@ -236,12 +236,8 @@ impl World {
         match event {
             Event::Admit => {
                 let next = self.state.next_node_id;
-                let command = |token: u64| MetaCommand::Admit {
-                    token: format!("t{token}"),
-                    grpc: format!("g{token}"),
-                    http: format!("h{token}"),
-                    format: 1,
-                };
+                let command =
+                    |token: u64| MetaCommand::Admit { token: format!("t{token}"), grpc: format!("g{token}"), http: format!("h{token}") };
                 if next < 8 {
                     assert_eq!(self.apply(command(next)), MetaAnswer::Admitted { node: next });
                     assert_eq!(self.apply(command(next)), MetaAnswer::Admitted { node: next }, "a retried join");

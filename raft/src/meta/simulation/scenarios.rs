@@ -189,3 +189,18 @@ fn a_learner_takes_the_vote_of_a_node_that_stays_away() {
     assert!(world.state.meta.replicas.contains(&learner) && !world.state.meta.replicas.contains(&voter), "{:?}", world.state.meta);
     settled(world);
 }
+
+#[test]
+fn the_format_version_rises_when_the_last_member_is_upgraded() {
+    let mut world = World::new(2, 2);
+    let upgrade = |world: &mut World, node: u64| {
+        world.apply(MetaCommand::Announce { node, grpc: format!("g{node}"), http: format!("h{node}"), format: 2 });
+        world.state.format_version()
+    };
+    assert_eq!(upgrade(&mut world, 1), 1);
+    world.happen(Event::Admit);
+    assert_eq!(upgrade(&mut world, 2), 1, "the new member has not announced its version");
+    assert_eq!(upgrade(&mut world, 3), 2);
+    world.happen(Event::Admit);
+    assert_eq!(world.state.format_version(), 2);
+}

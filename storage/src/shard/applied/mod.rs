@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! varint(index)  varint(token)  candidates as a Roaring bitmap
-//! from data version 5 on:  varint(term)  varint(count) { varint(day) varint(index) varint(now) }  HA tracker  journal
+//! varint(term)  varint(count) { varint(day) varint(index) varint(now) }  HA tracker  journal
 //! ```
 
 pub mod ha_tracker;
@@ -89,9 +89,6 @@ impl AppliedState {
         let candidates = SeriesSet::from_bytes(cursor.rest()).ok_or_else(|| cursor.corrupt("not a set of series"))?;
         cursor.take(candidates.read_bytes())?;
         let mut state = Self { index, removals: Removals { token, candidates }, ..Self::default() };
-        if cursor.is_empty() {
-            return Ok(state);
-        }
         state.term = cursor.varint()?;
         for _ in 0..cursor.count(bytes.len())? {
             state.pending_days.insert(cursor.signed()?, RollUpOrder { index: cursor.varint()?, now_ms: cursor.signed()? });

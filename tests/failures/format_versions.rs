@@ -1,8 +1,8 @@
-//! Data directories of earlier releases: every later build opens them and has everything that was in them. One of a newer release is refused and
-//! left as it is.
+//! Data directories by format version: a build opens those of the versions that it supports, with everything in them. It refuses any other
+//! and leaves it unchanged. `storage/src/disk/format_version.rs` says how a format changes.
 //!
-//! `tests/fixtures/data-N.tar.gz` is the directory of one node, of data version N, stopped by `kill -9` with a part of its samples sealed and a part in
-//! the log only. When the version grows, its fixture is written with the build that begins it:
+//! `tests/fixtures/format-N.tar.gz` is the directory of one node of version N, stopped by `kill -9` with some samples sealed and some only in the
+//! log. The first build of a version writes its fixture, which never changes after the release:
 //! `cargo test --release --workspace --test tests -- --ignored write_the_fixture_of_this_version`.
 
 use std::path::{Path, PathBuf};
@@ -26,10 +26,8 @@ fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures")
 }
 
-/// The fixture of the data version that a node has written into its directory.
-fn fixture_of(folder: &Path) -> anyhow::Result<PathBuf> {
-    let version = std::fs::read_to_string(folder.join("version")).context("read the version of a data directory")?;
-    Ok(fixtures().join(format!("data-{}.tar.gz", version.trim())))
+fn current_fixture() -> PathBuf {
+    fixtures().join(format!("format-{}.tar.gz", storage::format_version::FORMAT_VERSION))
 }
 
 fn tar(arguments: &[&str], archive: &Path, folder: &Path) -> TestResult {
@@ -82,11 +80,11 @@ async fn check(client: &Client) -> TestResult {
 async fn directories_of_all_releases_are_opened() -> TestResult {
     let mut archives: Vec<PathBuf> = std::fs::read_dir(fixtures())?.filter_map(|entry| Some(entry.ok()?.path())).collect();
     archives.sort();
+    assert!(archives.contains(&current_fixture()), "no fixture of this version: see the head of this file");
     for archive in &archives {
         let mut cluster = Cluster::start_with(TERN, 1, &ARGUMENTS).await?;
         cluster.terminate(1).await?;
         let folder = cluster.data_directory(1)?.to_path_buf();
-        assert!(archives.contains(&fixture_of(&folder)?), "no fixture of this version: see the head of this file");
         cluster.wipe(1)?;
         std::fs::create_dir(&folder)?;
         tar(&["-xzf"], archive, &folder)?;
@@ -111,7 +109,7 @@ async fn a_directory_of_a_newer_release_is_refused_and_left_as_it_is() -> TestRe
     cluster.terminate(1).await?;
     let folder = cluster.data_directory(1)?.to_path_buf();
     let version = std::fs::read(folder.join("version"))?;
-    std::fs::write(folder.join("version"), "99\n")?;
+    std::fs::write(folder.join("version"), "tern format 99\n")?;
     // What a newer build may write is no log that this one can open.
     let current = folder.join("log/CURRENT");
     let known = std::fs::read(&current)?;
@@ -122,7 +120,7 @@ async fn a_directory_of_a_newer_release_is_refused_and_left_as_it_is() -> TestRe
         async move { ended }
     });
     let log = log.await?;
-    assert!(log.contains("newer Tern") && log.contains("99"), "{log}");
+    assert!(log.contains("has format version 99"), "{log}");
     let entries = std::fs::read_dir(&folder)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     assert!(entries.into_iter().all(|name| !name.starts_with("damaged-")), "something was put aside");
     std::fs::write(&current, known)?;
@@ -134,14 +132,14 @@ async fn a_directory_of_a_newer_release_is_refused_and_left_as_it_is() -> TestRe
 }
 
 #[tokio::test]
-#[ignore = "writes into the source tree, once for each data version"]
+#[ignore = "writes into the source tree, once for each format version"]
 async fn write_the_fixture_of_this_version() -> TestResult {
     let mut cluster = Cluster::start_with(TERN, 1, &ARGUMENTS).await?;
     fill(&cluster.client(1)).await?;
     check(&cluster.client(1)).await?;
     cluster.kill(1)?;
     std::fs::create_dir_all(fixtures())?;
-    let archive = fixture_of(cluster.data_directory(1)?)?;
+    let archive = current_fixture();
     tar(&["--owner=0", "--group=0", "--exclude=LOG*", "--exclude=reserve*", "-czf"], &archive, cluster.data_directory(1)?)?;
     let bytes = archive.metadata()?.len();
     ensure!(bytes < 200_000, "{bytes} bytes are too many for the source tree");
