@@ -45,7 +45,7 @@ help:
 	@echo 'make cluster-netns  three nodes in network namespaces to be partitioned by hand (jepsen/partition.sh); cluster-netns-down stops them'
 	@echo 'make jepsen         a cluster hurt at random for MINUTES=10 and judged (SEED=, NODES=3|5, JEPSEN_ARGUMENTS=…); needs root'
 	@echo 'make sim            SEEDS=1000 simulated clusters, from FIRST=0 on; SEED=7 repeats one and prints what happened'
-	@echo 'make seeded-bugs    builds bugs in on purpose, one after the other, and shows which seed finds each'
+	@echo 'make seeded-bugs    patches bugs into the source, one after the other, and shows which seed finds each (BUGS=names)'
 	@echo 'make acceptance     ten minutes beside a real Prometheus: it writes while nodes restart, and both scrape the same'
 
 install:
@@ -181,8 +181,7 @@ sim:
 
 # The table is in jepsen/README.md.
 seeded-bugs:
-	cargo test $(QUICK) --release --workspace --locked --features tern/seeded-bugs --test simulation --test tests --test mirror --no-run
-	jepsen/seeded-bugs.sh
+	jepsen/seeded-bugs.sh $(BUGS)
 
 # Beside a real Prometheus in full length; `make test` runs both shortened.
 acceptance:

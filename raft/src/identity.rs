@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::raft as wire;
 use serde::{Deserialize, Serialize};
-use storage::{LogDb, SeededBug};
+use storage::LogDb;
 
 use crate::log::log_writer::LogWriter;
 use crate::types::{GroupId, NodeId};
@@ -102,7 +102,7 @@ impl Card {
     pub fn read(folder: &Path) -> io::Result<Option<Self>> {
         let bytes = match std::fs::read(folder.join(CARD_FILE)) {
             Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound || SeededBug::UnreadableIsMissing.is_on() => return Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
         Ok(Self::decode(&String::from_utf8_lossy(&bytes)))

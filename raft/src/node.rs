@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use proto::raft as wire;
 use proto::raft::admin_server::{Admin, AdminServer};
 use proto::raft::raft_peer_server::RaftPeerServer;
-use storage::{Engine, LogDb, SeededBug, Shard};
+use storage::{Engine, LogDb, Shard};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -418,9 +418,6 @@ impl Drop for Node {
 
 /// A log that is shorter than what was synced has forgotten what this node promised: it must not vote.
 fn refuse_shortened(log_db: &LogDb) -> Result<(), NodeError> {
-    if SeededBug::ShortenedLogAccepted.is_on() {
-        return Ok(());
-    }
     let shortened = log_db.check_high_water().map_err(|e| NodeError::storage("check log", e))?;
     match shortened.first() {
         None => Ok(()),

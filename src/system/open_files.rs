@@ -3,8 +3,6 @@
 //! A process that runs out of them cannot sync its log or reach its peers, so what comes from outside may never take the last ones.
 //! A service manager usually allows far more than the 1 024 that a process starts with; the rest only has to be asked for.
 
-use storage::SeededBug;
-
 /// The shares of a limit, each one part of so many: RocksDB's tables, its log, connections of users, of other nodes. What is left (a
 /// quarter) is for everything else: connections to other nodes, files that are written and synced, certificates.
 const STATE_SHARE: u64 = 4;
@@ -57,7 +55,7 @@ impl OpenFiles {
                 "the limit of open files does not allow web.connections; raise it (LimitNOFILE= in a systemd unit, ulimit -n)"
             );
         }
-        if SeededBug::UnreadableIsMissing.is_on() { wanted } else { share.min(wanted) }
+        share.min(wanted)
     }
 
     /// Connections that other nodes may have to this one.

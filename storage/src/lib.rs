@@ -3,7 +3,6 @@
 //! Plain synchronous Rust: no network, no Raft, no async runtime. The modules are listed from the
 //! bottom up; a module uses only modules listed above it.
 
-pub mod seeded_bug;
 pub mod error;
 pub mod fault;
 mod encoding;
@@ -41,7 +40,6 @@ pub use labels::{HashKey, SeriesHash, SeriesId, ShardId};
 pub use log_db::high_water::Mark;
 pub use log_db::{LogBatch, LogDb, LogEntry, LogOptions, ShortenedLog};
 pub use rocks::memory_disk::{MemoryDisk, Syncs};
-pub use seeded_bug::SeededBug;
 pub use series_map::UNKNOWN_SERIES;
 pub use shard::applied::journal::Skipped;
 pub use shard::apply::{EntryOutcome, PartOutcome};

@@ -10,6 +10,7 @@ mod folders;
 mod documents;
 mod text;
 mod page;
+mod seeded_bugs;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -62,6 +63,12 @@ fn modules_import_only_what_is_listed_above_them() {
         findings.extend(files.iter().filter(inside).flat_map(|file| order::breaches(&modules, &prefix, file)));
     }
     expect_none(findings);
+}
+
+#[test]
+fn seeded_bugs_still_apply() {
+    let read = |path: &str| std::fs::read_to_string(root().join(path)).ok();
+    expect_none(seeded_bugs::breaches(&read("tests/seeded_bugs.txt").expect("the list of seeded bugs"), read));
 }
 
 #[test]

@@ -17,7 +17,6 @@ use openraft::errors::{InitializeError, RaftError};
 use proto::raft as wire;
 use proto::raft::admin_client::AdminClient;
 use proto::raft::hello_answer::Verdict;
-use storage::SeededBug;
 use storage::format_version::FORMAT_VERSION;
 use tls::NodeTls;
 
@@ -95,7 +94,7 @@ impl Founding {
 
     /// Step 2. Passes at once when it passed before; the caller writes down that it did.
     pub async fn check_directory(&self, context: &NodeContext, directory: Directory) -> Result<(), NodeError> {
-        if directory == Directory::Admitted || SeededBug::NodeIdReused.is_on() {
+        if directory == Directory::Admitted {
             return Ok(());
         }
         let mut asked = 0u32;

@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use proto::raft as wire;
-use storage::SeededBug;
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::{data_copy, status};
@@ -146,10 +145,6 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId) -> Result<(), NodeError> 
     if context.groups.get(id).is_some() && !engine.is_damaged(shard) {
         // A snapshot of the leader came first.
         return Ok(());
-    }
-    if SeededBug::HealDeletesFirst.is_on() {
-        context.groups.close(id).await;
-        engine.begin_anew(shard).map_err(|e| NodeError::storage("begin the shard anew", e))?;
     }
     let log = match context.groups.get(id) {
         Some(group) => group.log.clone(),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use storage::Engine;
 use storage::format_version::FORMAT_VERSION;
-use storage::{Engine, SeededBug};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -212,9 +212,6 @@ impl Keeper {
             card.write(folder)
         });
         let Err(error) = written else { return };
-        if SeededBug::UnreadableIsMissing.is_on() {
-            runtime::end_process("write the file identity");
-        }
         // The one that is there stays, and it is tried again at the next look.
         if self.complaints.is_due() {
             tracing::error!(%error, "the file identity, by which this node is known when its log is damaged, could not be brought up to date");

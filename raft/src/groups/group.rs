@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
-use storage::{Engine, SeededBug};
+use storage::Engine;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -155,7 +155,7 @@ impl Group {
     pub fn check_leader(&self, leader: &Vote, named: impl IntoIterator<Item = LogId>) -> Result<(), String> {
         let durable = self.durable.last();
         let (vote, committed) = self.log.vote_and_committed();
-        if let Some(committed) = committed.max(durable).filter(|_| !SeededBug::LeaderNotChecked.is_on())
+        if let Some(committed) = committed.max(durable)
             && vote.is_none_or(|vote| vote.leader_id <= leader.leader_id)
             && *committed.committed_leader_id() <= leader.leader_id
             && let Some(entry) = named.into_iter().find(|entry| !fit_one_log(entry, &committed))

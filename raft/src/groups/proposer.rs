@@ -12,8 +12,7 @@ use openraft::errors::{ClientWriteError, Fatal};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
-use storage::batch::{self, BatchReader};
-use storage::{PartOutcome, SeededBug};
+use storage::batch;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -21,7 +20,7 @@ use crate::batch_id::{self, BatchId};
 use crate::groups::group::Group;
 use crate::runtime;
 use crate::settings::Settings;
-use crate::types::{Answer, Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, PartAnswer, Payload, Proposed, TypeConfig};
+use crate::types::{Answer, Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, PartAnswer, Payload, TypeConfig};
 
 /// Proposals that may wait for a group's proposer; the budget of bytes binds long before.
 const WAITING_MAX: usize = 16 * 1024;
@@ -116,12 +115,6 @@ impl Proposer {
             let entry = self.entry(&proposals);
             let (responder, completed) = ProgressResponder::<TypeConfig, _>::complete_only();
             let handed_in = self.group.raft.client_write_ff(entry, Some(responder)).await;
-            if SeededBug::AckBeforeQuorum.is_on() && self.group.id != META_GROUP && self.group.leads() {
-                let taken = proposals.iter().map(|waiting| Ok(taken_for_written(&waiting.proposal.payload))).collect();
-                in_flight.send_modify(|entries| *entries -= 1);
-                answer_each(proposals, taken, EntryAt::default());
-                continue;
-            }
             runtime::spawn(async move {
                 let result = match handed_in {
                     Ok(()) => completed.await.map_err(|_| Fatal::Stopped),
@@ -170,12 +163,6 @@ impl Proposer {
         let names: Vec<BatchId> = waiting.iter().map(|waiting| waiting.proposal.batch_id).collect();
         Payload { batch_ids: batch_id::encode(&names), body }
     }
-}
-
-/// What a batch would probably come to; only for seeded bugs.
-pub fn taken_for_written(batch: &[u8]) -> Proposed {
-    let samples = BatchReader::parse(batch).map_or(0, |batch| batch.len());
-    Proposed::Written(PartOutcome { accepted: samples as u64, ..PartOutcome::default() })
 }
 
 fn answer_all(waiting: Vec<WaitingProposal>, result: Result<ClientWriteResult<TypeConfig>, Fatal<TypeConfig>>) {

@@ -20,7 +20,6 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use prost::Message;
-use storage::SeededBug;
 use tokio::sync::oneshot;
 
 use crate::convert;
@@ -351,9 +350,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (group, before) = (self.shared.group, self.shared.state.lock().vote.replace(*vote));
         assert!(before.is_none_or(|before| before.leader_id <= vote.leader_id), "invariant: group {group} votes {vote} after {before:?}");
         self.submit_meta(KEY_VOTE, convert::vote_to_proto(vote).encode_to_vec(), Completion::Waiter(completion));
-        if !SeededBug::VoteNotSynced.is_on() {
-            done.await.map_err(|_| io::Error::other("the log writer has stopped"))?;
-        }
+        done.await.map_err(|_| io::Error::other("the log writer has stopped"))?;
         let saved = self.shared.writer.db().get_meta(group, KEY_VOTE).map_err(io::Error::other)?.map(decode_vote).transpose()?;
         assert!(saved == Some(*vote), "invariant: group {group} answers with the vote {vote}, and has saved {saved:?}");
         Ok(())

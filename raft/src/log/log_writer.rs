@@ -16,7 +16,7 @@ use std::thread;
 
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
-use storage::{LogBatch, LogDb, SeededBug};
+use storage::{LogBatch, LogDb};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::log::record::LogRecord;
@@ -194,9 +194,6 @@ impl Worker {
         self.db.write(std::mem::take(&mut round.batch))?;
         for (written, sequence) in round.readable.drain(..) {
             written.store(sequence, Ordering::Release);
-        }
-        if SeededBug::AckBeforeSync.is_on() {
-            round.completions.drain(..).for_each(Completion::complete);
         }
         Ok(())
     }

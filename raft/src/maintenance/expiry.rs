@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use storage::SeededBug;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -55,7 +54,7 @@ pub(super) async fn present_time(context: &Arc<NodeContext>) -> Option<AgreedTim
 }
 
 async fn expire(context: &NodeContext, time: AgreedTime) {
-    let now_ms = if SeededBug::ExpiryByOwnClock.is_on() { runtime::clock_ms() } else { time.expiry_ms() };
+    let now_ms = time.expiry_ms();
     let engine = Arc::clone(&context.common.engine);
     let expired = runtime::blocking(move || engine.expire(now_ms)).await;
     match expired.map_err(std::io::Error::other).and_then(|expired| expired.map_err(std::io::Error::other)) {

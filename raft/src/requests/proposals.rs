@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::SeededBug;
 use storage::batch::BatchReader;
 use storage::batch::{BatchBuilder, Command, ConflictPolicy};
 use tokio::sync::Semaphore;
@@ -17,7 +16,7 @@ use crate::batch_id::BatchId;
 use crate::error::WriteError;
 use crate::groups::group::Common;
 use crate::groups::open_groups::OpenGroups;
-use crate::groups::proposer::{Proposal, Rejected, taken_for_written};
+use crate::groups::proposer::{Proposal, Rejected};
 use crate::identity;
 use crate::meta::MetaCommand;
 use crate::requests::forward::Forwarder;
@@ -130,13 +129,9 @@ impl Proposals {
             return self.propose_here(group, proposal).await;
         }
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let payload = proposal.payload.clone();
         let answer = tokio::select! {
             answer = self.forwarder.propose(target, group, proposal, remaining) => answer,
-            () = self.leaders.another_leads(group, target) => match SeededBug::BatchLostAtLeaderChange.is_on() && group != META_GROUP {
-                true => Ok(Applied { proposed: taken_for_written(&payload), entry: EntryAt::default() }),
-                false => Err(Rejected::Unknown),
-            },
+            () = self.leaders.another_leads(group, target) => Err(Rejected::Unknown),
         };
         match answer {
             Ok(_) => self.leaders.remember(group, target),

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use openraft::raft::ReadPolicy;
 use proto::raft as wire;
-use storage::SeededBug;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -51,9 +50,6 @@ impl ReadBarriers {
     async fn pass_until(self: &Arc<Self>, group: GroupId, deadline: Instant) -> Result<(), ReadError> {
         let shard = shard_of(group).unwrap_or(u32::MAX);
         let local = self.open_groups.get(group).ok_or(ReadError::NoReplica { shard })?;
-        if SeededBug::LocalReadAsStrong.is_on() {
-            return Ok(());
-        }
         if local.leads_alone() {
             return Ok(());
         }
@@ -69,8 +65,7 @@ impl ReadBarriers {
             Ok(Ok(index)) => index,
             _ => return Err(ReadError::NoQuorum { shard }),
         };
-        let awaited = if SeededBug::FollowerReadsEarly.is_on() && !local.leads() { EntryAt::default() } else { index };
-        if !tokio::time::timeout_at(deadline, local.wait_applied(awaited)).await.map_err(|_| ReadError::Lagging { shard })? {
+        if !tokio::time::timeout_at(deadline, local.wait_applied(index)).await.map_err(|_| ReadError::Lagging { shard })? {
             return Err(ReadError::ShuttingDown);
         }
         let applied = local.applied();

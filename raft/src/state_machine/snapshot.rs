@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::RaftSnapshotBuilder;
 use prost::Message;
-use storage::{Frozen, SeededBug, Shard, SnapshotImport};
+use storage::{Frozen, Shard, SnapshotImport};
 
 use crate::convert;
 use crate::log::log_writer::LogWriter;
@@ -110,15 +110,7 @@ impl SnapshotBuilder {
         };
         self.enter(Stage::Mark);
         self.marker.image = shard.stamp();
-        if SeededBug::PurgeBeforeMarker.is_on() {
-            let (writer, group, marker) = (self.writer.clone(), self.group, self.marker.clone());
-            runtime::spawn(async move {
-                tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-                let _ = write_marker(&writer, group, &marker).await;
-            });
-        } else {
-            write_marker(&self.writer, self.group, &self.marker).await?;
-        }
+        write_marker(&self.writer, self.group, &self.marker).await?;
         let (snapshot, marked) = (self.marker.meta.last_log_id, read_marker(&self.writer, self.group)?.meta.last_log_id);
         assert!(snapshot <= marked, "invariant: group {} has a snapshot up to {snapshot:?} and a marker at {marked:?}", self.group);
         if let Some(frozen) = frozen {

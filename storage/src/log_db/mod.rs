@@ -34,7 +34,6 @@ use crate::fault::{Result, StorageError};
 use crate::log_db::high_water::{HighWater, Mark, Reach};
 use crate::rocks::memory_disk::MemoryDisk;
 use crate::rocks::{Caching, Durability, FAMILY_DEFAULT, LogTuning, Rocks};
-use crate::seeded_bug::SeededBug;
 
 pub use batch::LogBatch;
 use batch::MarkChange;
@@ -171,11 +170,7 @@ impl LogDb {
             let water = self.water.lock();
             (Reach { marks: water.written.clone(), last_write: self.rocks.last_write() }, water.shortenings, water.saved_at)
         };
-        let synced = self.rocks.sync_wal();
-        if SeededBug::SyncErrorIgnored.is_on() && synced.is_err() {
-            return Ok(());
-        }
-        self.poisoning(synced)?;
+        self.poisoning(self.rocks.sync_wal())?;
         let mut water = self.water.lock();
         if water.shortenings != shortenings || water.saved_at != saved_at {
             return Ok(());

@@ -20,7 +20,6 @@ use crate::index::{DAY_MS, MetricId, day_of};
 use crate::labels::SeriesId;
 use crate::rocks::Caching;
 use crate::rollup::{self, Resolution};
-use crate::seeded_bug::SeededBug;
 use crate::shard::applied::RollUpOrder;
 use crate::shard::filters::HA_REACH_MS;
 use crate::shard::state::ShardState;
@@ -42,7 +41,7 @@ impl ShardState {
     /// Pending days that must be rolled up before this entry is applied.
     pub fn pending_days_changed_by(&self, index: u64, payload: &[u8]) -> Vec<(i64, RollUpOrder)> {
         let applied = self.series.applied();
-        if applied.pending_days.is_empty() || index <= applied.index || SeededBug::RollUpNotAwaited.is_on() {
+        if applied.pending_days.is_empty() || index <= applied.index {
             return Vec::new();
         }
         let batches = batch::parts(payload).into_iter().flatten().filter_map(|part| BatchReader::parse(part).ok());

@@ -7,7 +7,6 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::fault::{Result, StorageError};
-use crate::seeded_bug::SeededBug;
 
 /// Counts the seals of one shard.
 pub(crate) struct SealNumbers {
@@ -29,7 +28,7 @@ impl SealNumbers {
             }
         };
         let met = u32::try_from(met).map_err(|_| StorageError::corrupt("number of a seal", met))?;
-        let given = if SeededBug::SealsCountedByFiles.is_on() { met } else { met.max(durable) };
+        let given = met.max(durable);
         assert!(given >= durable, "seal {given} was the last one, but {durable} is durable");
         Ok(Self { given: AtomicU32::new(given), durable: AtomicU32::new(durable) })
     }

@@ -10,7 +10,6 @@ use crate::index::MetricId;
 use crate::index::definitions::{Segment, SegmentBuilder};
 use crate::labels::{HashKey, SeriesId, ShardId};
 use crate::rocks::{Batch, Caching, Durability, Rocks};
-use crate::seeded_bug::SeededBug;
 use crate::series_set::SeriesSet;
 use crate::state_db::keys::{FAMILY_META, FAMILY_SERIES, Owner};
 
@@ -166,9 +165,6 @@ impl<'a> CatalogWriter<'a> {
     /// Makes everything durable.
     pub fn finish(mut self) -> Result<()> {
         self.write_if(0)?;
-        if SeededBug::SnapshotNotSynced.is_on() {
-            return Ok(());
-        }
         self.rocks.flush(FAMILY_SERIES)
     }
 
