@@ -1,6 +1,8 @@
 //! Times and durations as people and clients write them: Unix seconds, RFC 3339, Prometheus durations, relative times.
 
 use jiff::Timestamp;
+use promql::literal::parse_duration_ms;
+pub use promql::time_text::rfc3339;
 
 /// Above this a bare number on the native API is milliseconds: as seconds it would lie past the year 5138.
 const MILLISECONDS_FROM: f64 = 1e11;
@@ -33,11 +35,12 @@ pub fn parse_native_time(text: &str, now_ms: i64) -> Option<i64> {
     if text == "now" {
         return Some(now_ms);
     }
-    let relative = text.strip_prefix("now").unwrap_or(text);
-    if let Some(back) = relative.strip_prefix('-').and_then(parse_duration_words) {
+    // Alone, `-0` is a number.
+    let relative = text.strip_prefix("now").unwrap_or(if text.parse::<f64>().is_ok() { "" } else { text });
+    if let Some(back) = relative.strip_prefix('-').and_then(|words| parse_duration_ms(words).ok()) {
         return Some(now_ms.saturating_sub(back));
     }
-    if let Some(ahead) = relative.strip_prefix('+').and_then(parse_duration_words) {
+    if let Some(ahead) = relative.strip_prefix('+').and_then(|words| parse_duration_ms(words).ok()) {
         return Some(now_ms.saturating_add(ahead));
     }
     match text.parse::<f64>() {
@@ -52,36 +55,8 @@ pub fn parse_duration(text: &str) -> Option<i64> {
         // The whole range of Go's int64 nanoseconds, as upstream.
         Ok(seconds) if (seconds * 1e9).abs() < i64::MAX as f64 => Some((seconds * 1000.0).round() as i64),
         Ok(_) => None,
-        Err(_) => parse_duration_words(text),
+        Err(_) => parse_duration_ms(text).ok(),
     }
-}
-
-/// `1d12h`, `500ms`: units from the largest to the smallest, each at most once.
-pub fn parse_duration_words(text: &str) -> Option<i64> {
-    const UNITS: [(&str, i64); 7] =
-        [("y", 31_536_000_000), ("w", 604_800_000), ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-    let mut rest = text;
-    let mut total_ms: i64 = 0;
-    let mut next_unit = 0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-        let (number, tail) = rest.split_at(digits);
-        let letters = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(letters);
-        let at = UNITS.iter().position(|(name, _)| *name == unit)?;
-        if at < next_unit {
-            return None;
-        }
-        next_unit = at + 1;
-        total_ms = total_ms.checked_add(number.parse::<i64>().ok()?.checked_mul(UNITS[at].1)?)?;
-        rest = tail;
-    }
-    (!text.is_empty() && total_ms <= i64::MAX / 1_000_000).then_some(total_ms)
-}
-
-/// RFC 3339 in UTC with milliseconds, for status pages and logs.
-pub fn rfc3339(timestamp_ms: i64) -> String {
-    Timestamp::from_millisecond(timestamp_ms).map_or_else(|_| timestamp_ms.to_string(), |time| time.to_string())
 }
 
 fn seconds_to_ms(seconds: f64) -> Option<i64> {
@@ -120,6 +95,8 @@ mod tests {
         assert_eq!(parse_native_time("1700000000", now), Some(now));
         assert_eq!(parse_native_time("1700000000000", now), Some(now));
         assert_eq!(parse_native_time("-5", now), Some(-5_000));
+        assert_eq!(parse_native_time("-0", now), Some(0));
+        assert_eq!(parse_native_time("now-0", now), Some(now));
         assert_eq!(parse_native_time("soon", now), None);
     }
 
@@ -137,7 +114,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_printed_duration_reads_back(ms in 0i64..9_000_000_000_000) {
-            prop_assert_eq!(parse_duration_words(&promql::time_text::format_duration_ms(ms)), Some(ms));
+            prop_assert_eq!(parse_duration(&promql::time_text::format_duration_ms(ms)), Some(ms));
         }
     }
 }

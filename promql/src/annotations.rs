@@ -6,7 +6,7 @@ use std::fmt;
 use crate::number::{general, general_with_precision};
 use crate::position::PositionRange;
 use crate::quote::quote;
-use crate::time_text::format_rfc3339_ms;
+use crate::time_text::rfc3339;
 
 /// How much an annotation matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -321,7 +321,8 @@ impl Annotation {
             AnnotationKind::ForcedMonotonicity { extent, .. } => {
                 let (from, to) = (general(extent.bucket_min), general(extent.bucket_max));
                 let difference = general_with_precision(extent.difference_max, 2);
-                let (first, last) = (format_rfc3339_ms(extent.first_ms), format_rfc3339_ms(extent.last_ms));
+                // Whole seconds, as in Prometheus.
+                let [first, last] = [extent.first_ms, extent.last_ms].map(|ms| rfc3339(ms / 1000 * 1000));
                 format!(
                     "{kind}, from buckets {from} to {to}, with a max diff of {difference}, over {} samples \
                      from {first} to {last} ({position})",

@@ -37,14 +37,9 @@ pub fn format_duration_ms(millis: i64) -> String {
     text
 }
 
-/// A Unix time in milliseconds as `2006-01-02T15:04:05Z`, the milliseconds cut off.
-pub fn format_rfc3339_ms(unix_ms: i64) -> String {
-    // Go divides towards zero here.
-    let seconds = unix_ms / 1000;
-    let (days, second_of_day) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    let (year, month, day) = civil_from_days(days);
-    let (hour, minute, second) = (second_of_day / 3600, second_of_day / 60 % 60, second_of_day % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+/// A Unix time in milliseconds as Go writes it into JSON: `2026-12-17T12:00:00.5Z`. Beyond the year ±9999, the bare number.
+pub fn rfc3339(unix_ms: i64) -> String {
+    jiff::Timestamp::from_millisecond(unix_ms).map_or_else(|_| unix_ms.to_string(), |time| time.to_string())
 }
 
 /// Year, month and day in the proleptic Gregorian calendar of a day counted from 1970-01-01.
@@ -90,8 +85,8 @@ mod tests {
 
     #[test]
     fn times_print_in_utc() {
-        assert_eq!(format_rfc3339_ms(0), "1970-01-01T00:00:00Z");
-        assert_eq!(format_rfc3339_ms(951_782_400_999), "2000-02-29T00:00:00Z");
-        assert_eq!(format_rfc3339_ms(-86_400_000), "1969-12-31T00:00:00Z");
+        assert_eq!(rfc3339(0), "1970-01-01T00:00:00Z");
+        assert_eq!(rfc3339(951_782_400_999), "2000-02-29T00:00:00.999Z");
+        assert_eq!(rfc3339(-86_400_000), "1969-12-31T00:00:00Z");
     }
 }

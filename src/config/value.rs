@@ -4,10 +4,10 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use formats::time_text::parse_duration_words;
+use promql::literal::parse_duration_ms;
 
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let ms = parse_duration_words(text).ok_or("not a duration; write e.g. 500ms, 30s, 2m or 15d")?;
+    let ms = parse_duration_ms(text).map_err(|_| "not a duration; write e.g. 500ms, 30s, 2m or 15d")?;
     Ok(Duration::from_millis(ms.unsigned_abs()))
 }
 
@@ -110,6 +110,12 @@ pub fn network(text: &str) -> Result<ipnet::IpNet, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zero_is_the_only_duration_without_a_unit() {
+        assert_eq!(duration("0"), Ok(Duration::ZERO));
+        assert!(duration("5").is_err() && duration_above_zero("0").is_err());
+    }
 
     #[test]
     fn sizes_have_binary_units() {

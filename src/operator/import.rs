@@ -220,7 +220,7 @@ impl Importing<'_> {
             println!(
                 "Samples since {} are not in blocks yet. Let Prometheus write here as well (remote_write), or import a snapshot: \
                  curl -X POST http://PROMETHEUS/api/v1/admin/tsdb/snapshot",
-                promql::time_text::format_rfc3339_ms(end_ms)
+                promql::time_text::rfc3339(end_ms)
             );
         }
         Ok(())
@@ -290,7 +290,7 @@ impl BlockFolder {
                 }
                 // One that is damaged costs no other.
                 if let Err(error) = chunks.decode(*place, &mut read) {
-                    storing.refuse(format!("{} from {} on: {error:#}", read.labels, promql::time_text::format_rfc3339_ms(place.min_ms)));
+                    storing.refuse(format!("{} from {} on: {error:#}", read.labels, promql::time_text::rfc3339(place.min_ms)));
                 }
                 if read.bytes() > SERIES_BYTES_MAX {
                     let labels = read.labels.clone();

@@ -7,14 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use formats::json_lines::encode::{ROWS_DEFAULT, write_series};
 use formats::stored_series::StoredSeries;
-use formats::time_text::parse_duration_words;
 use http_body_util::BodyExt;
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use promql::labels::Labels;
 use promql::matcher::Matcher;
 use promql::parser::{ParserOptions, parse_metric_selector};
-use promql::time_text::format_rfc3339_ms;
+use promql::time_text::rfc3339;
 use serde_json::Value;
 
 use crate::admin_client::{Ask, Reached, Refused};
@@ -53,7 +52,7 @@ impl Part {
         if wanted.start_ms() > self.start_ms {
             println!(
                 "Samples before {} are left out: the cluster keeps none that are older. To have them too, set storage.retention longer first.",
-                format_rfc3339_ms(wanted.start_ms())
+                rfc3339(wanted.start_ms())
             );
         }
         Ok(wanted)
@@ -64,7 +63,10 @@ impl Part {
 pub async fn retention_ms(cluster: &Reached) -> anyhow::Result<i64> {
     let answer = cluster.ask(&Ask::get("/api/v1/status/runtimeinfo")).await?;
     let answer: Value = serde_json::from_slice(&answer.into_body().collect().await?.to_bytes())?;
-    answer["data"]["storageRetention"].as_str().and_then(parse_duration_words).context("the node does not say how long it keeps samples")
+    answer["data"]["storageRetention"]
+        .as_str()
+        .and_then(|text| promql::literal::parse_duration_ms(text).ok())
+        .context("the node does not say how long it keeps samples")
 }
 
 /// A [`Part`] whose selector is read, and whose samples the cluster takes.

@@ -1,5 +1,6 @@
 //! Rules and alerts as `/api/v1/rules` and `/api/v1/alerts` show them.
 
+use promql::time_text::rfc3339;
 use serde_json::{Value, json};
 
 use super::definition::{RuleDefinition, RuleKind};
@@ -14,11 +15,11 @@ pub fn alert_json(alert: &Alert) -> Value {
         "labels": texts(&alert.labels),
         "annotations": alert.annotations,
         "state": alert.state.name(),
-        "activeAt": time_text(alert.active_ms),
+        "activeAt": rfc3339(alert.active_ms),
         "value": scientific(alert.value),
     });
     if let Some(since_ms) = alert.keep_firing_since_ms {
-        shown["keepFiringSince"] = time_text(since_ms).into();
+        shown["keepFiringSince"] = rfc3339(since_ms).into();
     }
     shown
 }
@@ -40,7 +41,7 @@ pub fn rule_json_without_alerts(rule: &Rule, state: &RuleState, evaluation_secon
         (None, Some(_)) => "ok",
         (None, None) => "unknown",
     };
-    let last_evaluation = state.evaluated_ms.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), time_text);
+    let last_evaluation = state.evaluated_ms.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), rfc3339);
     let mut shown = json!({
         "name": name,
         "query": rule.expr.to_string(),
@@ -67,10 +68,6 @@ pub fn rule_json_without_alerts(rule: &Rule, state: &RuleState, evaluation_secon
 #[allow(clippy::cast_precision_loss)]
 fn seconds(millis: i64) -> Value {
     if millis % 1000 == 0 { (millis / 1000).into() } else { (millis as f64 / 1000.0).into() }
-}
-
-fn time_text(unix_ms: i64) -> String {
-    Time::from_millis(unix_ms).format("2006-01-02T15:04:05.999999999Z07:00")
 }
 
 /// `2e+01`: always with an exponent.

@@ -24,7 +24,6 @@ mod default_text;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use jiff::Timestamp;
 
 use super::config::integration::Settings;
 use super::flush::Outcome;
@@ -101,9 +100,4 @@ fn step_of_kind(settings: &Settings, texts: &Texts, answers: &[Answer]) -> Resul
 
 fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
-}
-
-/// A time as Go writes it into JSON: `2026-12-17T12:00:00.5Z`.
-pub(super) fn time_text(unix_ms: i64) -> String {
-    Timestamp::from_millisecond(unix_ms).unwrap_or_default().to_string()
 }

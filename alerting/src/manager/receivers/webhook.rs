@@ -1,5 +1,6 @@
 //! Webhooks, and incident.io, which takes the same body.
 
+use promql::time_text::rfc3339;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -10,7 +11,6 @@ use crate::manager::notification::NotifiedAlert;
 
 use super::exchange::{Answer, Request, Step, done, refused};
 use super::texts::Texts;
-use super::time_text;
 
 /// What incident.io takes at most.
 const INCIDENTIO_BYTES_MAX: usize = 512 << 10;
@@ -96,9 +96,9 @@ fn alert(notified: &NotifiedAlert) -> Value {
         "status": notified.status(),
         "labels": alert.labels,
         "annotations": alert.annotations,
-        "startsAt": time_text(alert.starts_ms),
+        "startsAt": rfc3339(alert.starts_ms),
         // While it fires: Go's zero time.
-        "endsAt": if notified.firing { "0001-01-01T00:00:00Z".to_owned() } else { time_text(alert.ends_ms) },
+        "endsAt": if notified.firing { "0001-01-01T00:00:00Z".to_owned() } else { rfc3339(alert.ends_ms) },
         "generatorURL": alert.generator_url,
         "fingerprint": notified.fingerprint_text(),
     })
