@@ -3,6 +3,7 @@
 //! All of them are the sender's fault and must not be retried: 400, except [`DecodeError::TooLarge`] and
 //! [`DecodeError::TooManySeries`], which are 413, and [`DecodeError::UnknownEncoding`], which is 415.
 
+use scraping::protobuf::Malformed;
 use thiserror::Error;
 
 use crate::staged::RefusalCause;
@@ -59,6 +60,13 @@ impl DecodeError {
     }
 
     pub(crate) fn protobuf(offset: usize, reason: &'static str) -> Self {
+        Self::Protobuf { offset, reason }
+    }
+}
+
+impl From<Malformed> for DecodeError {
+    #[inline]
+    fn from(Malformed { offset, reason }: Malformed) -> Self {
         Self::Protobuf { offset, reason }
     }
 }

@@ -2,9 +2,8 @@
 //! labels must satisfy whatever protocol brought them (those of Prometheus 3 with UTF-8 names).
 
 pub use promql::labels::METRIC_NAME;
+use scraping::protobuf::{Cursor, LENGTH, Malformed, tag};
 use thiserror::Error;
-
-use crate::protobuf::{Cursor, LENGTH, tag};
 
 /// Bounds of one series' labels. Far above anything sane; they keep one series from filling a batch.
 pub const LABELS_MAX: usize = 256;
@@ -66,7 +65,7 @@ pub fn protobuf_labels<'a>(key: &'a [u8], out: &mut Pairs<'a>) -> Result<(), Lab
 }
 
 /// Name and value of one `Label` message; absent fields are empty, the last of a repeated field counts.
-pub fn protobuf_label<'a>(mut label: Cursor<'a>) -> Result<(&'a [u8], &'a [u8]), crate::decode_error::DecodeError> {
+pub fn protobuf_label<'a>(mut label: Cursor<'a>) -> Result<(&'a [u8], &'a [u8]), Malformed> {
     let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
     while !label.is_empty() {
         let field = label.tag()?;

@@ -13,7 +13,6 @@ pub mod time_text;
 pub mod sample_text;
 mod staged;
 pub mod decode_error;
-pub mod protobuf;
 pub mod label_forms;
 mod request_limits;
 pub mod columns;

@@ -7,7 +7,6 @@ use super::definition::{RuleDefinition, RuleKind};
 use super::group::Rule;
 use super::state::{Alert, RuleState};
 use super::step::texts;
-use crate::template::Time;
 
 /// An alert as both calls show it.
 pub fn alert_json(alert: &Alert) -> Value {

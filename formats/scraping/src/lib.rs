@@ -10,6 +10,7 @@
 
 pub mod labels;
 pub mod duration;
+pub mod protobuf;
 pub mod exposition;
 pub mod relabel;
 pub mod target_group;

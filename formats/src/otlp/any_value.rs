@@ -15,9 +15,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use scraping::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
+
 use crate::decode_error::DecodeError;
 use crate::number;
-use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 
 const TEXT: u32 = tag(1, LENGTH);
 const BOOL: u32 = tag(2, VARINT);

@@ -8,12 +8,12 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
+use scraping::protobuf::{Cursor, LENGTH, tag};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::decode_error::DecodeError;
 use crate::otlp::metric::Metric;
 use crate::otlp::names::MetricNamer;
-use crate::protobuf::{Cursor, LENGTH, tag};
 
 const SCOPE: u32 = tag(1, LENGTH);
 /// The scopes of a resource, and the metrics of a scope.

@@ -7,13 +7,13 @@
 
 use std::fmt::Write;
 
+use scraping::protobuf::{Cursor, FIXED64, LENGTH, tag};
 use storage::Exemplar;
 
 use crate::decode_error::DecodeError;
 use crate::otlp::fault::Fault;
 use crate::otlp::labels::attributes;
 use crate::otlp::points::milliseconds;
-use crate::protobuf::{Cursor, FIXED64, LENGTH, tag};
 
 /// OpenMetrics' bound of an exemplar's labels; attributes are left out rather than go beyond it.
 const CHARACTERS_MAX: usize = 128;

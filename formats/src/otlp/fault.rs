@@ -1,5 +1,7 @@
 //! What can go wrong with a part of a request.
 
+use scraping::protobuf::Malformed;
+
 use crate::columns::RefusalCause;
 use crate::decode_error::DecodeError;
 
@@ -19,6 +21,12 @@ impl Fault {
 
     pub fn value(reason: String) -> Fault {
         Fault::Refused(RefusalCause::InvalidValue, reason)
+    }
+}
+
+impl From<Malformed> for Fault {
+    fn from(error: Malformed) -> Fault {
+        Fault::Broken(error.into())
     }
 }
 

@@ -7,13 +7,13 @@
 
 use std::fmt;
 
+use scraping::protobuf::{FIXED64, LENGTH, VARINT, tag};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::decode_error::DecodeError;
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
-use crate::protobuf::{FIXED64, LENGTH, VARINT, tag};
 
 /// A message's length is written after its content, so it always takes this many bytes; a long varint is a valid one.
 const LENGTH_BYTES: usize = 5;

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::rc::Rc;
 
+use scraping::protobuf::{Cursor, LENGTH, tag};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::decode_error::DecodeError;
@@ -17,7 +18,6 @@ use crate::otlp::any_value::{key_and_text, utf8};
 use crate::otlp::fault::Fault;
 use crate::otlp::names::LabelNamer;
 use crate::otlp::settings::{OtlpSettings, PromotedAttributes};
-use crate::protobuf::{Cursor, LENGTH, tag};
 
 /// Attributes that say which target a resource is.
 pub const SERVICE_NAME: &str = "service.name";

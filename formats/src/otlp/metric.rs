@@ -1,12 +1,12 @@
 //! One metric of a request, its points not looked at yet. Its message stands in [`crate::otlp::translate`].
 
+use scraping::protobuf::{Cursor, LENGTH, VARINT, tag};
 use storage::MetricType;
 
 use crate::decode_error::DecodeError;
 use crate::otlp::any_value::utf8;
 use crate::otlp::names::NameKind;
 use crate::otlp::points;
-use crate::protobuf::{Cursor, LENGTH, VARINT, tag};
 
 /// Where the points of every kind of data stand.
 pub const POINT: u32 = tag(1, LENGTH);

@@ -15,12 +15,12 @@
 //! ValueAtQuantile { double quantile = 1; double value = 2; }
 //! ```
 
+use scraping::protobuf::{Cursor, FIXED64, LENGTH, Malformed, VARINT, tag};
 use storage::histogram::BUCKETS_MAX;
 
 use crate::decode_error::DecodeError;
 use crate::otlp::fault::Fault;
 use crate::otlp::replicas::Period;
-use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 
 /// All kinds of points have their time here.
 pub const TIME: u32 = tag(3, FIXED64);
@@ -227,7 +227,7 @@ fn quantile(mut pair: Cursor) -> Result<(f64, f64), DecodeError> {
 fn packed<'a, T>(
     mut run: Cursor<'a>,
     out: &mut Vec<T>,
-    mut next: impl FnMut(&mut Cursor<'a>) -> Result<T, DecodeError>,
+    mut next: impl FnMut(&mut Cursor<'a>) -> Result<T, Malformed>,
 ) -> Result<(), Fault> {
     while !run.is_empty() {
         check_count(out.len() + 1)?;

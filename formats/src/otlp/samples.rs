@@ -1,5 +1,6 @@
 //! The samples of one point: one series for a number or a native histogram, several for a classic histogram or a summary.
 
+use scraping::protobuf::Cursor;
 use storage::Histogram;
 use storage::chunk::STALE_MARKER_BITS;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -14,7 +15,6 @@ use crate::otlp::metric::{DELTA, DataKind, Metric};
 use crate::otlp::native;
 use crate::otlp::points::{self, ExplicitPoint, Moment, SummaryPoint};
 use crate::otlp::settings::OtlpSettings;
-use crate::protobuf::Cursor;
 
 /// What a point holds, checked: staging it cannot be refused half way.
 pub enum Values {

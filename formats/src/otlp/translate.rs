@@ -19,6 +19,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use scraping::protobuf::{Cursor, LENGTH, tag};
 use storage::{Metadata, MetricType};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -35,7 +36,6 @@ use crate::otlp::points;
 use crate::otlp::replicas::StartTimes;
 use crate::otlp::samples::{SampleWriter, Values};
 use crate::otlp::settings::OtlpSettings;
-use crate::protobuf::{Cursor, LENGTH, tag};
 
 const PART: u32 = tag(1, LENGTH);
 const PARTS: u32 = tag(2, LENGTH);

@@ -123,7 +123,7 @@ pub fn with_external(labels: &Labels, external: &Labels) -> Labels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protobuf::{Cursor, LENGTH as LENGTH_TYPE, tag};
+    use scraping::protobuf::{Cursor, LENGTH as LENGTH_TYPE, tag};
 
     #[test]
     fn messages_of_every_length_read_back() {

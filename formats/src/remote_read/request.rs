@@ -9,9 +9,9 @@
 
 use promql::labels::Labels;
 use promql::matcher::{MatchOp, Matcher};
+use scraping::protobuf::{Cursor, LENGTH, Malformed, VARINT, tag};
 
 use crate::decode_error::DecodeError;
-use crate::protobuf::{Cursor, LENGTH, VARINT, tag};
 use crate::time_text::{EARLIEST_MS, LATEST_MS};
 
 /// Prometheus sends one query a request.
@@ -43,6 +43,12 @@ pub enum RequestError {
     /// In Prometheus' words.
     #[error("server does not support any of the requested response types: {0:?}; supported: [0 (SAMPLES), 1 (STREAMED_XOR_CHUNKS)]")]
     NoAnswerKind(Vec<u64>),
+}
+
+impl From<Malformed> for RequestError {
+    fn from(error: Malformed) -> Self {
+        Self::Decode(error.into())
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

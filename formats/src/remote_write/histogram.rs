@@ -11,11 +11,11 @@
 //! Integer buckets come as differences: of the first to zero, of each other to the one before. A histogram has float counts if its
 //! count is one.
 
+use scraping::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 use storage::Histogram;
 use storage::histogram::{BUCKETS_MAX, Counts, ResetHint, Span, absolute_counts};
 
 use crate::decode_error::DecodeError;
-use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 
 /// No valid histogram is longer, with a span, a count and a bound for each bucket. One byte of a message can become 16 when it is read.
 const MESSAGE_BYTES_MAX: usize = 32 * BUCKETS_MAX;

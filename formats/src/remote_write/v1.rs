@@ -14,12 +14,12 @@
 //! All encoders write a series' labels in one run at its beginning: that run is the series' key and is only stepped
 //! over. Labels anywhere else are legal protobuf, so they are gathered into the arena, slowly.
 
+use scraping::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 use storage::{Exemplar, Metadata, MetricType};
 
 use crate::columns::{KeyForm, RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::label_forms::protobuf_label;
-use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 use crate::remote_write::histogram;
 use crate::request_limits::check_decoded_bytes;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use formats::protobuf::{Cursor, LENGTH};
+use scraping::protobuf::{Cursor, LENGTH};
 
 const TEXT_BYTES: usize = 12_000;
 /// What is repeated takes so many bytes in the end.

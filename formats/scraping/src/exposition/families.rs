@@ -20,7 +20,8 @@ use super::number;
 use super::problem::{FAMILIES_MAX, Problem, ReadError, check_entry};
 use super::sample::{Sink, Value};
 use super::series_memory::Context;
-use super::wire::{Field, Message};
+use super::wire::Field;
+use crate::protobuf::Cursor;
 use metric::{Metric, Numbers};
 
 mod values;
@@ -31,11 +32,11 @@ mod metric;
 pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) -> Result<(), ReadError> {
     let mut reader = Families { options, feed, key: Vec::new() };
     let (mut headers, mut headers_hash) = (Vec::new(), 0u64);
-    let mut rest = Message(body);
+    let mut rest = Cursor::new(body);
     let mut number = 0;
-    while !rest.0.is_empty() {
+    while !rest.is_empty() {
         number += 1;
-        let (mut header, bytes) = (Header::default(), rest.0);
+        let (mut header, bytes) = (Header::default(), rest.rest());
         reader.family(&mut rest, &mut header).map_err(|problem| ReadError::in_family(number, header.name, bytes, problem))?;
         headers_hash = headers_hash.rotate_left(7) ^ header.hash();
         if headers.len() < FAMILIES_MAX {
@@ -82,10 +83,10 @@ struct Part<'p> {
 const WHOLE: Part<'static> = Part { suffix: "", bound: None };
 
 impl<S: Sink> Families<'_, S> {
-    fn family<'a>(&mut self, rest: &mut Message<'a>, header: &mut Header<'a>) -> Result<(), Problem> {
-        let family = Message(rest.delimited()?);
+    fn family<'a>(&mut self, rest: &mut Cursor<'a>, header: &mut Header<'a>) -> Result<(), Problem> {
+        let family = Cursor::new(rest.bytes()?);
         let mut fields = family;
-        while let Some((number, field)) = fields.next()? {
+        while let Some((number, field)) = fields.field()? {
             match number {
                 1 => header.name = field.text()?,
                 2 => header.help = field.bytes(),
@@ -96,7 +97,7 @@ impl<S: Sink> Families<'_, S> {
         }
         check_entry(header.name.as_bytes())?;
         let mut fields = family;
-        while let Some((number, field)) = fields.next()? {
+        while let Some((number, field)) = fields.field()? {
             if number == 4 {
                 self.metric(header, &Metric::read(check_entry(field.bytes())?, header.metric_type)?)?;
             }

@@ -1,10 +1,9 @@
-//! Just enough of protobuf's wire format to read messages from outside.
+//! The fields of a protobuf message as values. A field of another type than the expected one reads as zero or empty.
+
+use storage::varint::unzigzag;
 
 use super::problem::Problem;
-
-/// What is left of a message.
-#[derive(Clone, Copy, Debug)]
-pub struct Message<'a>(pub &'a [u8]);
+use crate::protobuf::{Cursor, FIXED64, LENGTH, Malformed, VARINT};
 
 /// The value of a field.
 #[derive(Clone, Copy, Debug)]
@@ -15,49 +14,26 @@ pub enum Field<'a> {
     Fixed32,
 }
 
-const CUT_OFF: Problem = Problem::Protobuf("a field runs over its end");
+impl From<Malformed> for Problem {
+    fn from(malformed: Malformed) -> Self {
+        Problem::Protobuf(malformed.reason)
+    }
+}
 
-impl<'a> Message<'a> {
+impl<'a> Cursor<'a> {
     /// The next field's number and value; `None` at the end.
-    pub fn next(&mut self) -> Result<Option<(u32, Field<'a>)>, Problem> {
-        if self.0.is_empty() {
+    pub(super) fn field(&mut self) -> Result<Option<(u32, Field<'a>)>, Problem> {
+        if self.is_empty() {
             return Ok(None);
         }
-        let tag = self.varint()?;
-        let number = u32::try_from(tag >> 3).ok().filter(|number| *number > 0);
-        let number = number.ok_or(Problem::Protobuf("a field has no valid number"))?;
+        let tag = self.tag()?;
         let field = match tag & 7 {
-            0 => Field::Varint(self.varint()?),
-            1 => Field::Fixed64(u64::from_le_bytes(self.take(8)?.try_into().map_err(|_| CUT_OFF)?)),
-            2 => Field::Bytes(self.delimited()?),
-            5 => self.take(4).map(|_| Field::Fixed32)?,
-            _ => return Err(Problem::Protobuf("a field has no valid type")),
+            VARINT => Field::Varint(self.varint()?),
+            FIXED64 => Field::Fixed64(self.fixed64()?),
+            LENGTH => Field::Bytes(self.bytes()?),
+            _ => self.skip(tag).map(|()| Field::Fixed32)?,
         };
-        Ok(Some((number, field)))
-    }
-
-    /// Bytes behind their length.
-    pub fn delimited(&mut self) -> Result<&'a [u8], Problem> {
-        let length = usize::try_from(self.varint()?).map_err(|_| CUT_OFF)?;
-        self.take(length)
-    }
-
-    pub fn varint(&mut self) -> Result<u64, Problem> {
-        let mut value = 0;
-        for (place, byte) in self.0.iter().take(10).enumerate() {
-            value |= u64::from(byte & 0x7f) << (7 * place);
-            if byte & 0x80 == 0 {
-                self.0 = &self.0[place + 1..];
-                return Ok(value);
-            }
-        }
-        Err(CUT_OFF)
-    }
-
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Problem> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(CUT_OFF)?;
-        self.0 = rest;
-        Ok(taken)
+        Ok(Some((tag >> 3, field)))
     }
 }
 
@@ -77,7 +53,7 @@ impl<'a> Field<'a> {
 
     /// `sint32` and `sint64`.
     pub fn signed(self) -> i64 {
-        zigzag(self.unsigned())
+        unzigzag(self.unsigned())
     }
 
     pub fn double(self) -> f64 {
@@ -90,9 +66,9 @@ impl<'a> Field<'a> {
             numbers.push(self.signed());
             return Ok(());
         };
-        let mut packed = Message(bytes);
-        while !packed.0.is_empty() {
-            numbers.push(zigzag(packed.varint()?));
+        let mut packed = Cursor::new(bytes);
+        while !packed.is_empty() {
+            numbers.push(unzigzag(packed.varint()?));
         }
         Ok(())
     }
@@ -107,8 +83,4 @@ impl<'a> Field<'a> {
             _ => numbers.push(self.double()),
         }
     }
-}
-
-fn zigzag(value: u64) -> i64 {
-    (value >> 1) as i64 ^ -((value & 1) as i64)
 }

@@ -12,7 +12,8 @@ use storage::histogram::ResetHint;
 use crate::exposition::classic_histograms::Classic;
 use crate::exposition::feed::Attached;
 use crate::exposition::problem::Problem;
-use crate::exposition::wire::{Field, Message};
+use crate::exposition::wire::Field;
+use crate::protobuf::Cursor;
 
 use super::native::{self, HistogramForms};
 use super::values::{exemplar, ordinary, timestamp_ms};
@@ -37,8 +38,8 @@ pub enum Numbers {
 impl<'a> Metric<'a> {
     pub fn read(bytes: &'a [u8], metric_type: MetricType) -> Result<Self, Problem> {
         let mut metric = Metric { labels: Vec::new(), attached: Attached::default(), numbers: Numbers::None, bad_exemplars: 0 };
-        let mut fields = Message(bytes);
-        while let Some((number, field)) = fields.next()? {
+        let mut fields = Cursor::new(bytes);
+        while let Some((number, field)) = fields.field()? {
             match number {
                 1 => metric.labels.push(field.bytes()),
                 2 | 5 => metric.numbers = Numbers::Float(value(field)?),
@@ -59,9 +60,9 @@ impl<'a> Metric<'a> {
     }
 
     fn counter(&mut self, field: Field<'_>) -> Result<(), Problem> {
-        let mut fields = Message(field.bytes());
+        let mut fields = Cursor::new(field.bytes());
         let mut counted = 0.0;
-        while let Some((number, field)) = fields.next()? {
+        while let Some((number, field)) = fields.field()? {
             match number {
                 1 => counted = ordinary(field.double()),
                 2 => self.attached.exemplars.extend(exemplar(field, &mut self.bad_exemplars)),
@@ -75,15 +76,15 @@ impl<'a> Metric<'a> {
 
     fn summary(&mut self, field: Field<'_>) -> Result<(), Problem> {
         let mut summary = Classic::default();
-        let mut fields = Message(field.bytes());
-        while let Some((number, field)) = fields.next()? {
+        let mut fields = Cursor::new(field.bytes());
+        while let Some((number, field)) = fields.field()? {
             match number {
                 1 => summary.count = Some(field.unsigned() as f64),
                 2 => summary.sum = ordinary(field.double()),
                 3 => {
                     let (mut quantile, mut value) = (0.0, 0.0);
-                    let mut fields = Message(field.bytes());
-                    while let Some((number, field)) = fields.next()? {
+                    let mut fields = Cursor::new(field.bytes());
+                    while let Some((number, field)) = fields.field()? {
                         match number {
                             1 => quantile = field.double(),
                             2 => value = ordinary(field.double()),
@@ -102,9 +103,9 @@ impl<'a> Metric<'a> {
 }
 
 fn value(field: Field<'_>) -> Result<f64, Problem> {
-    let mut fields = Message(field.bytes());
+    let mut fields = Cursor::new(field.bytes());
     let mut value = 0.0;
-    while let Some((number, field)) = fields.next()? {
+    while let Some((number, field)) = fields.field()? {
         if number == 1 {
             value = ordinary(field.double());
         }

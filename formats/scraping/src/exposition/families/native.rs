@@ -15,7 +15,8 @@ use crate::exposition::classic_histograms::Classic;
 use crate::exposition::feed::Attached;
 use crate::exposition::problem::Problem;
 use crate::exposition::sample::Exemplar;
-use crate::exposition::wire::{Field, Message};
+use crate::exposition::wire::Field;
+use crate::protobuf::Cursor;
 
 use super::values::{exemplar, ordinary, timestamp_ms};
 
@@ -53,8 +54,8 @@ struct Fields {
 /// classic buckets.
 pub fn read(bytes: &[u8], attached: &mut Attached, bad_exemplars: &mut usize) -> Result<HistogramForms, Problem> {
     let (mut fields, mut forms) = (Fields::default(), HistogramForms::default());
-    let mut message = Message(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Cursor::new(bytes);
+    while let Some((number, field)) = message.field()? {
         match number {
             1 => fields.count = field.unsigned(),
             2 => fields.sum = ordinary(field.double()),
@@ -91,8 +92,8 @@ pub fn read(bytes: &[u8], attached: &mut Attached, bad_exemplars: &mut usize) ->
 
 fn bucket(field: Field<'_>, forms: &mut HistogramForms, bad_exemplars: &mut usize) -> Result<(), Problem> {
     let (mut count, mut count_float, mut bound, mut found) = (0, 0.0, 0.0, None);
-    let mut message = Message(field.bytes());
-    while let Some((number, field)) = message.next()? {
+    let mut message = Cursor::new(field.bytes());
+    while let Some((number, field)) = message.field()? {
         match number {
             1 => count = field.unsigned(),
             2 => bound = field.double(),
@@ -108,8 +109,8 @@ fn bucket(field: Field<'_>, forms: &mut HistogramForms, bad_exemplars: &mut usiz
 
 fn span(field: Field<'_>) -> Result<Span, Problem> {
     let mut span = Span::default();
-    let mut message = Message(field.bytes());
-    while let Some((number, field)) = message.next()? {
+    let mut message = Cursor::new(field.bytes());
+    while let Some((number, field)) = message.field()? {
         match number {
             1 => span.offset = field.signed() as i32,
             2 => span.length = field.unsigned() as u32,

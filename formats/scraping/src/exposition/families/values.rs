@@ -4,15 +4,16 @@ use storage::histogram::NORMAL_NAN_BITS;
 
 use crate::exposition::problem::{LABELS_MAX, Problem};
 use crate::exposition::sample::Exemplar;
-use crate::exposition::wire::{Field, Message};
+use crate::exposition::wire::Field;
 use crate::labels::{Labels, METRIC_NAME};
+use crate::protobuf::Cursor;
 
 /// The labels of `LabelPair { name 1; value 2 }` messages.
 pub fn read_labels(pairs: &[&[u8]], labels: &mut Labels) -> Result<(), Problem> {
     for pair in pairs {
         let (mut name, mut value) = ("", "");
-        let mut fields = Message(pair);
-        while let Some((number, field)) = fields.next()? {
+        let mut fields = Cursor::new(pair);
+        while let Some((number, field)) = fields.field()? {
             match number {
                 1 => name = field.text()?,
                 2 => value = field.text()?,
@@ -44,8 +45,8 @@ pub fn exemplar(field: Field<'_>, bad: &mut usize) -> Option<Exemplar> {
 
 fn read_exemplar(field: Field<'_>) -> Result<Exemplar, Problem> {
     let (mut exemplar, mut pairs) = (Exemplar::default(), Vec::new());
-    let mut fields = Message(field.bytes());
-    while let Some((number, field)) = fields.next()? {
+    let mut fields = Cursor::new(field.bytes());
+    while let Some((number, field)) = fields.field()? {
         match number {
             1 => pairs.push(field.bytes()),
             2 => exemplar.value = ordinary(field.double()),
@@ -59,8 +60,8 @@ fn read_exemplar(field: Field<'_>) -> Result<Exemplar, Problem> {
 
 pub fn timestamp_ms(field: Field<'_>) -> Result<i64, Problem> {
     let (mut seconds, mut nanos) = (0i64, 0i64);
-    let mut fields = Message(field.bytes());
-    while let Some((number, field)) = fields.next()? {
+    let mut fields = Cursor::new(field.bytes());
+    while let Some((number, field)) = fields.field()? {
         match number {
             1 => seconds = field.unsigned() as i64,
             2 => nanos = field.unsigned() as i64,

@@ -3,7 +3,13 @@
 //! It knows varints, tags, lengths and how to skip; messages are walked by hand where they are needed. All failures
 //! carry the byte offset in the whole body. Groups (wire types 3 and 4, long deprecated) are refused.
 
-use crate::decode_error::DecodeError;
+/// Why a message cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Malformed {
+    /// In bytes, from the beginning of the body.
+    pub offset: usize,
+    pub reason: &'static str,
+}
 
 pub const VARINT: u32 = 0;
 pub const FIXED64: u32 = 1;
@@ -23,6 +29,7 @@ pub struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
+    #[inline(always)]
     pub fn new(body: &'a [u8]) -> Self {
         Self { body, at: 0 }
     }
@@ -56,7 +63,7 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline(always)]
-    pub fn varint(&mut self) -> Result<u64, DecodeError> {
+    pub fn varint(&mut self) -> Result<u64, Malformed> {
         match self.body.get(self.at) {
             Some(&byte) if byte < 0x80 => {
                 self.at += 1;
@@ -68,7 +75,7 @@ impl<'a> Cursor<'a> {
 
     /// Up to ten bytes; bits past the 64th are dropped, as every protobuf decoder does.
     #[inline]
-    fn varint_long(&mut self) -> Result<u64, DecodeError> {
+    fn varint_long(&mut self) -> Result<u64, Malformed> {
         let mut value = 0u64;
         let rest = &self.body[self.at.min(self.body.len())..];
         for (position, &byte) in rest.iter().take(10).enumerate() {
@@ -79,25 +86,25 @@ impl<'a> Cursor<'a> {
             }
         }
         let reason = if rest.len() < 10 { "truncated varint" } else { "varint longer than ten bytes" };
-        Err(DecodeError::protobuf(self.at, reason))
+        Err(Malformed { offset: self.at, reason })
     }
 
     /// Field number and wire type of the next record.
     #[inline(always)]
-    pub fn tag(&mut self) -> Result<u32, DecodeError> {
+    pub fn tag(&mut self) -> Result<u32, Malformed> {
         let start = self.at;
         let tag = self.varint()?;
         if tag > u32::MAX as u64 || tag < 8 {
-            return Err(DecodeError::protobuf(start, "invalid field number"));
+            return Err(Malformed { offset: start, reason: "invalid field number" });
         }
         Ok(tag as u32)
     }
 
     #[inline(always)]
-    pub fn fixed64(&mut self) -> Result<u64, DecodeError> {
+    pub fn fixed64(&mut self) -> Result<u64, Malformed> {
         let rest = self.body.get(self.at..).unwrap_or_default();
         let Some(bytes) = rest.first_chunk::<8>() else {
-            return Err(DecodeError::protobuf(self.at, "truncated 64-bit value"));
+            return Err(Malformed { offset: self.at, reason: "truncated 64-bit value" });
         };
         self.at += 8;
         Ok(u64::from_le_bytes(*bytes))
@@ -105,17 +112,17 @@ impl<'a> Cursor<'a> {
 
     /// Length of the next length-delimited record, checked against what is left; the cursor stands at its content.
     #[inline(always)]
-    pub fn length(&mut self) -> Result<usize, DecodeError> {
+    pub fn length(&mut self) -> Result<usize, Malformed> {
         let start = self.at;
         let length = self.varint()?;
         if length > (self.body.len() - self.at) as u64 {
-            return Err(DecodeError::protobuf(start, "length reaches past the end"));
+            return Err(Malformed { offset: start, reason: "length reaches past the end" });
         }
         Ok(length as usize)
     }
 
     #[inline(always)]
-    pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
+    pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = self.length()?;
         let content = &self.body[self.at..self.at + length];
         self.at += length;
@@ -124,7 +131,7 @@ impl<'a> Cursor<'a> {
 
     /// The next length-delimited record as a cursor of its own; this one moves past it.
     #[inline(always)]
-    pub fn message(&mut self) -> Result<Cursor<'a>, DecodeError> {
+    pub fn message(&mut self) -> Result<Cursor<'a>, Malformed> {
         let length = self.length()?;
         let end = self.at + length;
         let nested = Cursor { body: &self.body[..end], at: self.at };
@@ -134,7 +141,7 @@ impl<'a> Cursor<'a> {
 
     /// Skips the content of a record of an unknown field.
     #[inline]
-    pub fn skip(&mut self, tag: u32) -> Result<(), DecodeError> {
+    pub fn skip(&mut self, tag: u32) -> Result<(), Malformed> {
         match tag & 7 {
             VARINT => self.varint().map(drop),
             FIXED64 => self.fixed64().map(drop),
@@ -143,8 +150,8 @@ impl<'a> Cursor<'a> {
                 self.at += 4;
                 Ok(())
             }
-            FIXED32 => Err(DecodeError::protobuf(self.at, "truncated 32-bit value")),
-            _ => Err(DecodeError::protobuf(self.at, "unsupported wire type")),
+            FIXED32 => Err(Malformed { offset: self.at, reason: "truncated 32-bit value" }),
+            _ => Err(Malformed { offset: self.at, reason: "unsupported wire type" }),
         }
     }
 }
