@@ -19,7 +19,7 @@ mod trust;
 mod logging;
 mod self_metrics;
 mod notifications;
-mod meta_store;
+mod coordination;
 mod workers;
 mod peers;
 mod ingest;

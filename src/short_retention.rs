@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::BySelector;
+use crate::coordination::store;
 use crate::ingest::writer::Writer;
-use crate::meta_store;
 use crate::system::blocking::spawn_blocking;
 
 const KEY: &str = "tern/short-retention";
@@ -106,7 +106,7 @@ async fn delete_due(node: &Node, writer: &Writer, rules: &[BySelector<Duration>]
     *due_since = None;
     let expect = known.map_or(Expect::Absent, |entry| Expect::Version(entry.version));
     let change = KvChange::Put { key: KEY.to_owned(), value: serde_json::to_vec(&reached)? };
-    meta_store::write(node, vec![KvCondition { key: KEY.to_owned(), expect }], vec![change], Instant::now() + WRITE_TIMEOUT).await?;
+    store::write(node, vec![KvCondition { key: KEY.to_owned(), expect }], vec![change], Instant::now() + WRITE_TIMEOUT).await?;
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::meta_store::{self, StoreError};
+use crate::coordination::store::{self, StoreError};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -50,7 +50,7 @@ impl Workers {
     pub async fn replace(&self, node: &Node, key: &str, nodes: BTreeSet<NodeId>) -> Result<(), StoreError> {
         let value = serde_json::to_vec(&Workers { nodes, epoch: 0 }).map_err(|error| StoreError::Refused(error.to_string()))?;
         let change = KvChange::Put { key: key.to_owned(), value };
-        meta_store::write(node, vec![self.condition(key)], vec![change], Instant::now() + WRITE_TIMEOUT).await?;
+        store::write(node, vec![self.condition(key)], vec![change], Instant::now() + WRITE_TIMEOUT).await?;
         Ok(())
     }
 }

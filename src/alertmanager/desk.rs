@@ -18,6 +18,7 @@ use super::history::{History, Told, ToldResult};
 use super::metrics::{Detours, ManagerMetrics};
 use super::secret_files::SecretFiles;
 use super::store::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
+use crate::coordination::store;
 
 /// Addresses that are receivers. Each takes a place in the routing tree.
 const DIRECT_MAX: usize = 1000;
@@ -185,10 +186,7 @@ impl Desk {
         }
         changes.extend(self.manager.changes().into_iter().map(|change| {
             let key = format!("{}{}", if change.key.starts_with(GROUP_UPDATES) { ROOT } else { STATE }, change.key);
-            match change.value {
-                Some(value) => KvChange::Put { key, value },
-                None => KvChange::Delete { key },
-            }
+            store::set(key, change.value)
         }));
         changes.extend(self.history.changes());
         changes.retain(fits);

@@ -27,6 +27,7 @@ use super::sender::Sender;
 use super::store::{CONFIG, HISTORY, PUBLISHED, barrier, write};
 use crate::clock;
 use crate::config::AlertmanagerSettings;
+use crate::coordination::store;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
 use crate::version;
@@ -294,9 +295,9 @@ impl AlertManager {
         if document.zip(before).is_some_and(|(document, before)| document.lacks_templates(&before)) {
             return Err("no file matches templates any more; put them back, or remove templates from the configuration".to_string());
         }
-        let mut changes = vec![change(mark, own.map(String::into_bytes))];
+        let mut changes = vec![store::set(mark, own.map(String::into_bytes))];
         if kv.get(CONFIG).map(|entry| &entry.value) != bytes.as_ref() {
-            changes.push(change(CONFIG.to_string(), bytes));
+            changes.push(store::set(CONFIG.to_string(), bytes));
         }
         self.change_store(changes).await
     }
@@ -314,7 +315,7 @@ impl AlertManager {
     /// Sets the configuration for all nodes; `None` removes it.
     pub async fn set_configuration(&self, document: Option<&Document>) -> Result<(), String> {
         let bytes = document.map(Document::encode).transpose()?;
-        self.change_store(vec![change(CONFIG.to_string(), bytes)]).await
+        self.change_store(vec![store::set(CONFIG.to_string(), bytes)]).await
     }
 
     /// Episodes of alerts with their notifications, the newest first. The outer error says that the cluster cannot answer, the inner one
@@ -335,13 +336,6 @@ impl AlertManager {
         let living = if has_majority { living.clamp(1, members.max(1)) } else { 1 };
         let config_hash = meta.kv.get(CONFIG).map_or(0, |entry| hash(&entry.value));
         self.0.world.metrics.write(page, &Present { counts, members, living, config_hash, has_majority });
-    }
-}
-
-fn change(key: String, value: Option<Vec<u8>>) -> KvChange {
-    match value {
-        Some(value) => KvChange::Put { key, value },
-        None => KvChange::Delete { key },
     }
 }
 

@@ -10,7 +10,7 @@ use raft::Node;
 use raft::meta::kv::{Expect, KvChange, KvCondition};
 use tokio::time::Instant;
 
-use crate::meta_store::{self, StoreError};
+use crate::coordination::store::{self, StoreError};
 
 /// Alerts, silences, groups: the documents of `alerting::manager`.
 pub const STATE: &str = "tern/alertmanager/state/";
@@ -28,9 +28,6 @@ const EPOCH: &str = "tern/alertmanager/epoch";
 
 /// A write has this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// More than this is written in several transactions. Nodes have a bound on what is under way.
-const TRANSACTION_BYTES: usize = 4 << 20;
-const TRANSACTION_CHANGES: usize = 4000;
 
 /// Why nothing, or not everything, was written.
 #[derive(Debug, thiserror::Error)]
@@ -75,26 +72,11 @@ impl Epoch {
 
     /// Writes all changes, in their order.
     pub async fn write(&self, changes: Vec<KvChange>) -> Result<(), EpochError> {
-        let mut changes = changes.into_iter().peekable();
-        while changes.peek().is_some() {
-            let (mut piece, mut bytes) = (Vec::new(), 0);
-            while let Some(change) = changes.next_if(|change| {
-                bytes += bytes_of(change);
-                piece.is_empty() || (bytes <= TRANSACTION_BYTES && piece.len() < TRANSACTION_CHANGES)
-            }) {
-                piece.push(change);
-            }
+        for piece in store::split(changes) {
             let conditions = vec![KvCondition { key: EPOCH.to_string(), expect: Expect::Version(self.version) }];
             write(&self.node, conditions, piece).await?;
         }
         Ok(())
-    }
-}
-
-fn bytes_of(change: &KvChange) -> usize {
-    match change {
-        KvChange::Put { key, value } => key.len() + value.len(),
-        KvChange::Delete { key } => key.len(),
     }
 }
 
@@ -105,5 +87,5 @@ pub async fn barrier(node: &Node) -> Result<(), EpochError> {
 
 /// One transaction. Answers the version of what was put.
 pub async fn write(node: &Node, conditions: Vec<KvCondition>, changes: Vec<KvChange>) -> Result<u64, EpochError> {
-    Ok(meta_store::write(node, conditions, changes, Instant::now() + WRITE_TIMEOUT).await?)
+    Ok(store::write(node, conditions, changes, Instant::now() + WRITE_TIMEOUT).await?)
 }

@@ -2,9 +2,9 @@
 
 use formats::decode_error::DecodeError;
 
+use crate::coordination::store::StoreError;
 use crate::ingest::budget::OverBudget;
 use crate::ingest::write_report::WriteFailure;
-use crate::meta_store::StoreError;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum PushFailure {

@@ -16,15 +16,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::body::{Body, MEMORY_FACTOR, Pushed};
 use super::failure::PushFailure;
 use super::group::{Group, Grouping, Head, Series};
-use super::store;
+use super::keys;
 use crate::clock;
 use crate::config::{PushSettings, Settings};
+use crate::coordination::store::{self, StoreError};
 use crate::fairness::{Client, FairSemaphore};
 use crate::ingest::origin::{Origin, Origins};
 use crate::ingest::stage::Stage;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::{WriteRules, Writer};
-use crate::meta_store::{self, StoreError};
 use crate::system::blocking::spawn_blocking;
 
 /// Pushes that are worked on at once. Each is an entry in the log of the meta group, which alerts need too.
@@ -132,7 +132,7 @@ impl Gateway {
         // Stale markers are no loss, and what a push has lost is recorded once.
         let is_recorded = request.method != Method::Delete && pushed.earlier_push_time.is_none();
         let origins = if is_recorded { Origins::from(&request.origin) } else { Origins::default() };
-        let key = store::key_of(&request.grouping, &self.node.meta().hash_key);
+        let key = keys::key_of(&request.grouping, &self.node.meta().hash_key);
         let pushed = Arc::new(pushed);
         let lock = &self.locks[xxh3_64(key.as_bytes()) as usize % LOCKS];
         let locked = timeout_at(deadline, lock.lock()).await.map_err(|_| too_busy())?;
@@ -146,9 +146,9 @@ impl Gateway {
             let mut memory = self.writer.budget().reservation(request.origin.client.clone());
             memory.grow(MEMORY_FACTOR * stored.bytes as usize)?;
             let now_ms = clock::now_ms();
-            let at_ms = now_ms.max(store::round_ms(&kv, now_ms).max(store::believed(stored.changed_ms, now_ms)) + 1);
-            let mut conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, store::ROUND)];
-            let no_growth = store::unchanged(&kv, store::GROWTH);
+            let at_ms = now_ms.max(keys::round_ms(&kv, now_ms).max(keys::believed(stored.changed_ms, now_ms)) + 1);
+            let mut conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, keys::ROUND)];
+            let no_growth = store::unchanged(&kv, keys::GROWTH);
             let bytes = stored.bytes as usize + pushed.bytes + kv.len() * HEAD_BYTES;
             let change = Change { settings: self.settings.clone(), request: Arc::clone(request), kv, key: key.clone(), at_ms };
             let shared = Arc::clone(&pushed);
@@ -162,12 +162,12 @@ impl Gateway {
                 result => result?,
             };
             let mut changes = Vec::new();
-            if Head::of(&prepared.value).bytes > stored.bytes + store::SMALL_GROWTH_BYTES {
+            if Head::of(&prepared.value).bytes > stored.bytes + keys::SMALL_GROWTH_BYTES {
                 conditions.push(no_growth);
-                changes.push(KvChange::Put { key: store::GROWTH.to_owned(), value: Vec::new() });
+                changes.push(KvChange::Put { key: keys::GROWTH.to_owned(), value: Vec::new() });
             }
             changes.push(KvChange::Put { key: key.clone(), value: std::mem::take(&mut prepared.value) });
-            match meta_store::write(&self.node, conditions, changes, deadline).await {
+            match store::write(&self.node, conditions, changes, deadline).await {
                 Ok(version) => break (prepared, version, at_ms, memory),
                 Err(StoreError::Conflict(_)) if Instant::now() < deadline => {}
                 Err(error) => return Err(error.into()),
@@ -188,8 +188,7 @@ impl Gateway {
     /// The store with everything that was committed before the call.
     pub(super) async fn current(&self, deadline: Instant) -> Result<Arc<Kv>, PushFailure> {
         let unavailable = |_| PushFailure::Unavailable("no majority of the meta group can be reached".to_owned());
-        self.node.meta_barrier(deadline).await.map_err(unavailable)?;
-        Ok(Arc::clone(&self.node.meta().kv))
+        store::read(&self.node, deadline).await.map_err(unavailable)
     }
 
     pub(super) async fn write(&self, origins: Origins, staged: SampleColumns) -> Result<WriteReport, PushFailure> {
@@ -206,7 +205,7 @@ impl Gateway {
     pub(super) async fn settle(&self, version: u64, change: KvChange, deadline: Instant) {
         let (KvChange::Put { key, .. } | KvChange::Delete { key }) = &change;
         let condition = KvCondition { key: key.clone(), expect: Expect::Version(version) };
-        if let Err(error) = meta_store::write(&self.node, vec![condition], vec![change], deadline).await {
+        if let Err(error) = store::write(&self.node, vec![condition], vec![change], deadline).await {
             tracing::debug!(%error, "forget pushed series that have ended");
         }
     }
@@ -235,7 +234,7 @@ impl Change {
     fn prepare_as_it_is(&self, pushed: &Pushed) -> Result<Prepared, PushFailure> {
         let (mut group, earlier_push_time) = self.changed(pushed)?;
         let value = group.encode()?;
-        store::check_room(&self.kv, &self.key, &Head::of(&value), self.settings.bytes_max)?;
+        keys::check_room(&self.kv, &self.key, &Head::of(&value), self.settings.bytes_max)?;
         let mut columns = SampleColumns::new();
         for (key, series) in &group.series {
             series.stage(key, self.at_ms, &mut columns)?;
@@ -265,7 +264,7 @@ impl Change {
         if pushed.failure.is_none() || !pushed.series.is_empty() || group.is_gone() {
             let expire = Some(request.expire.unwrap_or(self.settings.expire)).filter(|expire| !expire.is_zero());
             group.head.expires_ms = expire.map(|expire| self.at_ms.saturating_add(i64::try_from(expire.as_millis()).unwrap_or(i64::MAX)));
-            group.head.owner = store::owner_of(&request.origin.client);
+            group.head.owner = keys::owner_of(&request.origin.client);
         }
         match (&pushed.failure, request.method) {
             (Some(_), _) => {}

@@ -17,7 +17,7 @@
 mod failure;
 mod group;
 mod body;
-mod store;
+mod keys;
 mod gateway;
 mod rounds;
 

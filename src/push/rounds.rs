@@ -15,11 +15,11 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::failure::PushFailure;
 use super::gateway::{Gateway, HEAD_BYTES, work};
 use super::group::{Group, Head};
-use super::store;
+use super::keys;
 use crate::clock;
+use crate::coordination::store;
 use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Protocol};
-use crate::meta_store;
 
 /// How often a node looks whether it leads, and whether a round is due or a group has expired.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ enum Scope {
 impl Scope {
     /// Groups that have changed since the round began are left out: they have later samples.
     fn covers(self, head: &Head, at_ms: i64) -> bool {
-        store::believed(head.changed_ms, at_ms) < at_ms && (self == Scope::All || head.is_expired(at_ms))
+        keys::believed(head.changed_ms, at_ms) < at_ms && (self == Scope::All || head.is_expired(at_ms))
     }
 }
 
@@ -71,15 +71,15 @@ pub async fn run(gateway: Arc<Gateway>, stop: CancellationToken) {
 
 async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure> {
     let (kv, now_ms) = (Arc::clone(&gateway.node.meta().kv), clock::now_ms());
-    let at_ms = now_ms.max(store::round_ms(&kv, now_ms) + 1);
-    let condition = store::unchanged(&kv, store::ROUND);
+    let at_ms = now_ms.max(keys::round_ms(&kv, now_ms) + 1);
+    let condition = store::unchanged(&kv, keys::ROUND);
     let bytes = Some(kv.len() * HEAD_BYTES);
-    if !work(bytes, move || Ok(kv.list(store::GROUPS).any(|(_, entry)| scope.covers(&Head::of(&entry.value), at_ms)))).await? {
+    if !work(bytes, move || Ok(kv.list(keys::GROUPS).any(|(_, entry)| scope.covers(&Head::of(&entry.value), at_ms)))).await? {
         return Ok(());
     }
     let deadline = Instant::now() + gateway.timeout;
-    let begin = KvChange::Put { key: store::ROUND.to_owned(), value: at_ms.to_string().into_bytes() };
-    meta_store::write(&gateway.node, vec![condition], vec![begin], deadline).await?;
+    let begin = KvChange::Put { key: keys::ROUND.to_owned(), value: at_ms.to_string().into_bytes() };
+    store::write(&gateway.node, vec![condition], vec![begin], deadline).await?;
     let kv = gateway.current(deadline).await?;
     let mut round = work(bytes, move || Ok(Round::new(&kv, scope, at_ms))).await?;
     let origin = Arc::new(Origin::new(Protocol::Push, Client::Node, "the groups of the push gateway".to_owned()));
@@ -122,7 +122,7 @@ struct Part {
 
 impl Round {
     fn new(kv: &Kv, scope: Scope, at_ms: i64) -> Round {
-        let heads = kv.list(store::GROUPS).map(|(key, entry)| (Head::of(&entry.value), key, entry));
+        let heads = kv.list(keys::GROUPS).map(|(key, entry)| (Head::of(&entry.value), key, entry));
         let mut due: Vec<_> = heads.filter(|(head, ..)| scope.covers(head, at_ms)).collect();
         due.sort_by_key(|(head, ..)| head.changed_ms);
         let bytes = due.iter().map(|(head, ..)| head.bytes as usize).sum();

@@ -9,7 +9,7 @@ use raft::{MetaState, Node, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::meta_store::{self, StoreError};
+use crate::coordination::store::{self, StoreError};
 
 const PREFIX: &str = "tern/remote_write/";
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,7 +70,7 @@ impl Checkpoint {
             unused.map(|(key, entry)| KvCondition { key: key.to_string(), expect: Expect::Version(entry.version) }).collect();
         for condition in conditions {
             let change = KvChange::Delete { key: condition.key.clone() };
-            meta_store::write(node, vec![condition], vec![change], Instant::now() + TIMEOUT).await?;
+            store::write(node, vec![condition], vec![change], Instant::now() + TIMEOUT).await?;
         }
         Ok(())
     }
@@ -79,6 +79,6 @@ impl Checkpoint {
     pub async fn write(&self, node: &Node, key: &str, expect: Expect) -> Result<Expect, StoreError> {
         let value = serde_json::to_vec(self).map_err(|error| StoreError::Refused(error.to_string()))?;
         let (condition, change) = (KvCondition { key: key.to_owned(), expect }, KvChange::Put { key: key.to_owned(), value });
-        meta_store::write(node, vec![condition], vec![change], Instant::now() + TIMEOUT).await.map(Expect::Version)
+        store::write(node, vec![condition], vec![change], Instant::now() + TIMEOUT).await.map(Expect::Version)
     }
 }

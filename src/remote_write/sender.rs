@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::checkpoint::{Checkpoint, Position};
 use super::entries::{EntryReader, Relabeling};
 use super::store::{Request, Store};
-use crate::meta_store::StoreError;
+use crate::coordination::store::StoreError;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use raft::MetaState;
 use raft::meta::kv::KvEntry;
 
+use super::keys::{RULES, RuleGroupId, Source};
 use super::native_rule::{NAMESPACE, NativeRule};
-use super::store::{RULES, RuleGroupId, Source};
 
 /// A group as it is in force.
 #[derive(Debug)]

@@ -15,16 +15,16 @@ use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, GROUPS_A_QUERY};
 use super::evaluators;
 use super::files::{self, RuleSources};
+use super::keys::{EVALUATORS, RULES, RuleGroupId, STATES};
 use super::metrics::{Reload, RuleMetrics};
 use super::owner;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
-use super::state_writer::StateWriter;
-use super::store::{EVALUATORS, RULES, RuleGroupId, STATES, StoreError};
 use super::views::{GroupView, Views};
 use super::{ConfiguredLabels, Tell};
 use crate::alertmanager::AlertManager;
 use crate::config::Settings;
+use crate::coordination::store::{BatchWriter, StoreError};
 use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
@@ -99,7 +99,7 @@ impl RuleDriver {
             queries,
             samples: SampleWriter::new(writer),
             barrier: SharedBarrier::default(),
-            states: StateWriter::new(Arc::clone(&node)),
+            states: BatchWriter::new(Arc::clone(&node)),
             node,
             places: Semaphore::new(rules.concurrency * GROUPS_A_QUERY),
             admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),

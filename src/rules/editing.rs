@@ -10,8 +10,9 @@ use yaml::Node;
 
 use super::catalog::in_words;
 use super::driver::RuleDriver;
+use super::keys::{self, RULES, RuleGroupId, Source, folder};
 use super::native_rule::{Mistake, NAMESPACE, NativeRule, shown_address};
-use super::store::{self, RULES, RuleGroupId, Source, StoreError, folder};
+use crate::coordination::store::{self, StoreError};
 use crate::query::patterns::PatternBudget;
 use crate::system::blocking::spawn_blocking;
 
@@ -59,7 +60,7 @@ impl RuleDriver {
         let read = spawn_blocking(read).await.unwrap_or_else(|error| Err(error.to_string()));
         let (definition, text) = read.map_err(EditError::invalid)?;
         let id = RuleGroupId { source: Source::Ruler, namespace: namespace.to_owned(), name: definition.name };
-        id.check().and_then(|()| store::check_size(&text)).map_err(EditError::invalid)?;
+        id.check().and_then(|()| keys::check_size(&text)).map_err(EditError::invalid)?;
         self.refuse_foreign(&id).await?;
         self.change(vec![KvChange::Put { key: id.rules_key(), value: text.into_bytes() }], Vec::new()).await
     }
@@ -114,7 +115,7 @@ impl RuleDriver {
         let expression = self.expression(rule)?;
         let definition = rule.group(id, &expression).map_err(EditError::Invalid)?;
         let text = serde_yaml_ng::to_string(&definition).map_err(|error| EditError::invalid(error.to_string()))?;
-        store::check_size(&text).map_err(EditError::invalid)?;
+        keys::check_size(&text).map_err(EditError::invalid)?;
         let hint = "labels and annotations are templates, as in Prometheus' rule files: {{ $labels.instance }}, {{ $value }}";
         let problems = read_group(&text, &self.catalog().options()).err().into_iter().flatten();
         let causes: Vec<String> = problems.map(|problem| problem.cause).collect();
@@ -163,8 +164,8 @@ impl RuleDriver {
     }
 
     async fn barrier(&self) -> Result<(), EditError> {
-        let fresh = self.node().meta_barrier(Instant::now() + TIMEOUT).await;
-        fresh.map_err(|error| EditError::Unavailable(error.to_string()))
+        store::read(self.node(), Instant::now() + TIMEOUT).await?;
+        Ok(())
     }
 
     async fn change(&self, changes: Vec<KvChange>, conditions: Vec<KvCondition>) -> Result<(), EditError> {

@@ -17,9 +17,9 @@ use super::memory::{Allowance, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
-use super::state_writer::StateWriter;
 use super::{ConfiguredLabels, Tell};
 use crate::config::Consistency;
+use crate::coordination::store::BatchWriter;
 use crate::fairness::{Client, FairBudget};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::write_report::WriteFailure;
@@ -44,13 +44,13 @@ const UNWRITTEN_MAX: usize = 50_000;
 pub struct Evaluator {
     pub node: Arc<Node>,
     pub queries: Arc<Runner>,
-    pub samples: Arc<SampleWriter>,
+    pub samples: SampleWriter,
     /// For groups under way.
     pub places: Semaphore,
     /// For the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
-    pub states: Arc<StateWriter>,
+    pub states: BatchWriter,
     /// For the queries among them; those of users have places of their own.
     pub admission: Admission,
     pub configured_labels: ConfiguredLabels,

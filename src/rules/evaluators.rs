@@ -10,7 +10,7 @@ use proto::raft::{NodeStatus, StatusRequest};
 use raft::{MetaState, Node, NodeId};
 use tokio_util::sync::CancellationToken;
 
-use super::store::EVALUATORS;
+use super::keys::EVALUATORS;
 use crate::workers::Workers;
 
 /// How often the leader asks all nodes.

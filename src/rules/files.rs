@@ -12,11 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::store::{self, FILES, RULES, RuleGroupId, Source, StoreError};
+use super::keys::{self, FILES, RULES, RuleGroupId, Source};
+use crate::coordination::store::{self, StoreError};
 
-/// One transaction holds at most so many bytes and groups. More are published in several; only the last of them ends it.
-const TRANSACTION_BYTES: usize = 1 << 20;
-const TRANSACTION_GROUPS: usize = 1000;
 /// Nodes that start together publish at the same time, and all but one have to begin again.
 const ATTEMPTS: usize = 20;
 /// More files than these are a pattern that says too much.
@@ -71,7 +69,7 @@ impl FileGroups {
                 None => parts.iter().any(|part| part.may_be_group(&id.name)).then(|| before.to_owned()),
                 Some((Ok(mut group), Ok(before))) => {
                     group.keep_rules(&before, parts);
-                    serde_yaml_ng::to_string(&group).ok().filter(|text| store::check_size(text).is_ok())
+                    serde_yaml_ng::to_string(&group).ok().filter(|text| keys::check_size(text).is_ok())
                 }
                 Some(_) => None,
             };
@@ -151,7 +149,7 @@ fn read_one(path: &str, defaults: Defaults, options: &ReadOptions, into: &mut Fi
         group.query_offset_ms = group.query_offset_ms.or(defaults.query_offset_ms);
         let id = RuleGroupId { source: Source::File, namespace: path.to_owned(), name: group.name.clone() };
         let text = serde_yaml_ng::to_string(group).map_err(|error| error.to_string());
-        match text.and_then(|text| id.check().and_then(|()| store::check_size(&text)).map(|()| text)) {
+        match text.and_then(|text| id.check().and_then(|()| keys::check_size(&text)).map(|()| text)) {
             Ok(text) => {
                 into.rules += group.rules.len();
                 into.groups.insert(id.rules_key(), text);
@@ -210,7 +208,7 @@ async fn publish_once(node: &Node, read: &FileGroups, deadline: Instant) -> Resu
     let changed = groups.iter().filter(|(key, text)| stored.get(key.as_str()) != Some(&text.as_bytes()));
     let puts = changed.map(|(key, text)| KvChange::Put { key: key.clone(), value: text.clone().into_bytes() });
     let gone = stored.keys().filter(|key| !groups.contains_key(**key)).map(|key| KvChange::Delete { key: (*key).to_owned() });
-    let mut transactions = split(puts.chain(gone));
+    let mut transactions = store::split(puts.chain(gone).collect());
     let last = transactions.pop().unwrap_or_default();
     let record = |published: &Published| {
         let value = serde_json::to_vec(published).map_err(|error| StoreError::Refused(error.to_string()))?;
@@ -239,25 +237,6 @@ fn digest(read: &FileGroups) -> String {
     }
     let texts = read.groups.iter().flat_map(|(key, text)| [key, "\0", text, "\0"]).chain(read.left_out.iter().map(String::as_str));
     format!("{:032x}", xxh3_128(texts.collect::<String>().as_bytes()))
-}
-
-fn split(changes: impl Iterator<Item = KvChange>) -> Vec<Vec<KvChange>> {
-    let (mut parts, mut bytes): (Vec<Vec<KvChange>>, usize) = (Vec::new(), 0);
-    for change in changes {
-        let size = match &change {
-            KvChange::Put { key, value } => key.len() + value.len(),
-            KvChange::Delete { key } => key.len(),
-        };
-        bytes += size;
-        match parts.last_mut().filter(|part| bytes <= TRANSACTION_BYTES && part.len() < TRANSACTION_GROUPS) {
-            Some(part) => part.push(change),
-            None => {
-                parts.push(vec![change]);
-                bytes = size;
-            }
-        }
-    }
-    parts
 }
 
 #[cfg(test)]
@@ -319,14 +298,5 @@ mod tests {
         let read = read(&sources, &ReadOptions::default()).expect("valid");
         let texts: Vec<_> = read.groups.values().map(String::as_str).collect();
         assert!(texts.len() == 2 && texts[0].contains("interval: 20s") && texts[1].contains("interval: 10s"), "{texts:?}");
-    }
-
-    #[test]
-    fn large_sets_are_published_in_parts() {
-        let put = |bytes| KvChange::Put { key: "k".to_owned(), value: vec![0; bytes] };
-        let sizes = |changes: Vec<KvChange>| split(changes.into_iter()).iter().map(Vec::len).collect::<Vec<_>>();
-        assert_eq!(sizes(vec![put(600_000), put(400_000), put(600_000), put(1_048_576), put(5)]), [2, 1, 1, 1]);
-        assert_eq!(sizes((0..2500).map(|_| put(1)).collect()), [1000, 1000, 500]);
-        assert_eq!(sizes(Vec::new()), [0; 0]);
     }
 }

@@ -1,13 +1,13 @@
 //! Rules: recorded series and alerts, evaluated by all nodes together.
 //!
-//! The way of a rule: a file ([`files`]), the ruler API or the native API writes its group into the replicated store ([`store`]). Every
+//! The way of a rule: a file ([`files`]), the ruler API or the native API writes its group into the replicated store ([`keys`]). Every
 //! node reads all groups from there ([`catalog`]) and finds out which are its own ([`evaluators`]). For each of these [`driver`] runs a
 //! task ([`owner`]) that evaluates it slot by slot ([`evaluation`]), keeps the alerts' state in the store ([`state`]), and then hands
 //! them to whoever [`Tell`] leads to. What a rule does is decided in the crate `alerting`; here are clock, log and network.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
-pub mod store;
+pub mod keys;
 pub mod native_rule;
 mod state;
 pub mod catalog;
@@ -16,10 +16,8 @@ mod files;
 mod evaluators;
 mod metrics;
 mod memory;
-mod joint_queue;
 mod samples;
 mod shared_barrier;
-mod state_writer;
 mod evaluation;
 mod owner;
 mod driver;

@@ -16,17 +16,17 @@ use raft::meta::kv::{Expect, KvChange, KvCondition};
 
 use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, Outcome, Rules};
+use super::keys::{self, RuleGroupId, STATES};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::state::StoredState;
-use super::store::{self, RuleGroupId, STATES, StoreError};
 use crate::clock;
+use crate::coordination::store::{self, StoreError};
 use crate::system::blocking::spawn_blocking;
 use crate::workers::Workers;
 
 /// A state without news is written when the one in the log is this old.
 const WRITE_INTERVAL_MS: i64 = 60_000;
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The alert manager has so long to take alerts; then they are sent again at the next slot.
 const TELL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Missed slots are made up for in order for this long. Then the newest slot comes first, for somebody may wait for its alerts.
@@ -229,9 +229,9 @@ impl Owner {
 
     async fn commit(&mut self) -> Result<(), StoreError> {
         let node = Arc::clone(&self.evaluator.node);
-        let evaluators = Workers::of(&node.meta(), store::EVALUATORS);
+        let evaluators = Workers::of(&node.meta(), keys::EVALUATORS);
         if evaluators.owner(self.group.id.path().as_bytes()) != Some(node.id()) {
-            return Err(StoreError::Conflict(store::EVALUATORS.to_owned()));
+            return Err(StoreError::Conflict(keys::EVALUATORS.to_owned()));
         }
         let stored = std::mem::take(&mut self.stored);
         let work = spawn_blocking(move || (stored.encode(), stored)).await;
@@ -241,8 +241,8 @@ impl Owner {
         let value = value.map_err(|error| StoreError::Refused(error.to_string()))?;
         let key = state_key(&self.group.id);
         let expect = self.version.map_or(Expect::Absent, Expect::Version);
-        let conditions = vec![evaluators.condition(store::EVALUATORS), KvCondition { key: key.clone(), expect }];
-        self.version = Some(self.evaluator.states.write(conditions, key, value).await?);
+        let conditions = vec![evaluators.condition(keys::EVALUATORS), KvCondition { key: key.clone(), expect }];
+        self.version = Some(self.evaluator.states.write(conditions, KvChange::Put { key, value }).await?);
         Ok(())
     }
 
@@ -309,8 +309,7 @@ pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: 
     let Some(version) = version else { return };
     let key = state_key(&id);
     let conditions = vec![KvCondition { key: key.clone(), expect: Expect::Version(version) }];
-    let deadline = tokio::time::Instant::now() + FAREWELL_TIMEOUT;
-    if let Err(error) = store::write(&evaluator.node, conditions, vec![KvChange::Delete { key }], deadline).await {
+    if let Err(error) = store::write(&evaluator.node, conditions, vec![KvChange::Delete { key }], store::deadline()).await {
         tracing::debug!(group = id.name, %error, "forget a deleted rule group");
     }
 }

@@ -14,10 +14,9 @@ use promql::value::Sample;
 use storage::Histogram;
 use storage::batch::ConflictPolicy;
 use storage::histogram::{Counts, ResetHint, Span as DiskSpan};
-use tokio::sync::oneshot;
 
-use super::joint_queue::JointQueue;
 use super::native_rule::NOTIFY_LABEL;
+use crate::coordination::batcher::Batcher;
 use crate::ingest::origin::Origins;
 use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteFailure;
@@ -39,12 +38,7 @@ type Written = Result<Option<String>, WriteFailure>;
 /// One a node.
 pub struct SampleWriter {
     writer: Arc<Writer>,
-    queue: JointQueue<Waiting>,
-}
-
-struct Waiting {
-    part: Part,
-    answer: oneshot::Sender<Written>,
+    batcher: Batcher<Part, Written>,
 }
 
 /// Some samples of a list.
@@ -78,32 +72,20 @@ fn staged_bytes(sample: &Sample) -> usize {
 }
 
 impl SampleWriter {
-    pub fn new(writer: Arc<Writer>) -> Arc<SampleWriter> {
-        Arc::new(SampleWriter { writer, queue: JointQueue::default() })
+    pub fn new(writer: Arc<Writer>) -> SampleWriter {
+        let shared = Arc::clone(&writer);
+        SampleWriter { writer, batcher: Batcher::new(TOGETHER_BYTES, move |parts| write_together(Arc::clone(&shared), parts)) }
     }
 
     /// Returns when the samples are replicated, so that the next query sees them. What is refused is not recorded: see [`Self::write_alone`].
-    pub async fn write(self: &Arc<Self>, samples: Arc<Vec<Sample>>) -> Written {
+    pub async fn write(&self, samples: Arc<Vec<Sample>>) -> Written {
         let part = Part::of(&samples, 0);
         if part.bytes > TOGETHER_BYTES {
             // Others would have to wait for them.
             return self.write_alone(samples, Origins::default()).await;
         }
-        let (answer, written) = oneshot::channel();
-        if self.queue.enter(Waiting { part, answer }) {
-            tokio::spawn(Arc::clone(self).serve());
-        }
-        written.await.unwrap_or_else(|_| Err(WriteFailure::Unavailable("this node is stopping".to_owned())))
-    }
-
-    async fn serve(self: Arc<Self>) {
-        loop {
-            let together = self.queue.next(TOGETHER_BYTES, |waiting| waiting.part.bytes);
-            if together.is_empty() {
-                return;
-            }
-            self.write_together(together).await;
-        }
+        let bytes = part.bytes;
+        self.batcher.submit(part, bytes).await.unwrap_or_else(|| Err(WriteFailure::Unavailable("this node is stopping".to_owned())))
     }
 
     /// Writes a list part by part, and records what is refused under `origins`.
@@ -115,20 +97,14 @@ impl SampleWriter {
         }
         Ok(refused)
     }
+}
 
-    async fn write_together(&self, together: Vec<Waiting>) {
-        let written = &write(&self.writer, Origins::default(), together.iter().map(|waiting| waiting.part.clone()).collect()).await;
-        let answers = together.into_iter().map(|Waiting { part, answer }| async move {
-            let written = match written {
-                Ok(None) => Ok(None),
-                Err(WriteFailure::Unavailable(error)) => Err(WriteFailure::Unavailable(error.clone())),
-                // Alone it is known whose fault it is. Writing the others again is harmless.
-                _ => write(&self.writer, Origins::default(), vec![part]).await,
-            };
-            // Who does not wait any more has lost its group.
-            let _ = answer.send(written);
-        });
-        join_all(answers).await;
+async fn write_together(writer: Arc<Writer>, parts: Vec<Part>) -> Vec<Written> {
+    match write(&writer, Origins::default(), parts.clone()).await {
+        Ok(None) => parts.iter().map(|_| Ok(None)).collect(),
+        Err(WriteFailure::Unavailable(error)) => parts.iter().map(|_| Err(WriteFailure::Unavailable(error.clone()))).collect(),
+        // Separate writes show which part is at fault. Writing the others again is harmless.
+        _ => join_all(parts.into_iter().map(|part| write(&writer, Origins::default(), vec![part]))).await,
     }
 }
 

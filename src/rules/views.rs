@@ -8,8 +8,8 @@ use raft::MetaState;
 use raft::meta::kv::KvEntry;
 
 use super::catalog::{Catalog, RuleGroup};
+use super::keys::{RuleGroupId, STATES};
 use super::state::StoredState;
-use super::store::{RuleGroupId, STATES};
 
 /// A decoded state that nobody has asked for is kept so long.
 const UNUSED_MAX: Duration = Duration::from_secs(60);

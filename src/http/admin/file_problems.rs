@@ -7,16 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::MetaState;
-use raft::meta::kv::KvChange;
-use tokio::time::Instant;
 
+use crate::coordination::store;
 use crate::http::App;
-use crate::meta_store;
 
 /// Followed by a node's id. The value is a JSON list of texts; without problems there is no key.
 const PREFIX: &str = "tern/file-problems/";
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The log has all of them, in full.
 const PROBLEMS_MAX: usize = 20;
 const PROBLEM_BYTES_MAX: usize = 1000;
@@ -38,7 +35,7 @@ pub async fn tell_file_problems(app: Arc<App>) {
 
 /// What a node has told last.
 pub fn of_node(meta: &MetaState, node: u64) -> Vec<String> {
-    meta.kv.get(&format!("{PREFIX}{node}")).and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default()
+    store::json(&meta.kv, &format!("{PREFIX}{node}")).unwrap_or_default()
 }
 
 fn notification(problem: &str) -> String {
@@ -62,8 +59,8 @@ fn own(app: &App) -> Vec<String> {
 async fn store(app: &App, problems: &[String]) {
     let key = format!("{PREFIX}{}", app.node.id());
     let value = serde_json::Value::from(problems).to_string().into_bytes();
-    let change = if problems.is_empty() { KvChange::Delete { key } } else { KvChange::Put { key, value } };
-    if let Err(error) = meta_store::write(&app.node, Vec::new(), vec![change], Instant::now() + WRITE_TIMEOUT).await {
+    let change = store::set(key, (!problems.is_empty()).then_some(value));
+    if let Err(error) = store::write(&app.node, Vec::new(), vec![change], store::deadline()).await {
         tracing::debug!(%error, "store the problems of this node's files");
     }
 }

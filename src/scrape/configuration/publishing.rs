@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::document::Document;
-use crate::meta_store::{self, StoreError};
+use crate::coordination::store::{self, StoreError};
 use crate::scrape::store::{CONFIG, PUBLISHED};
 use crate::system::blocking::spawn_blocking;
 
@@ -58,6 +58,6 @@ pub async fn publish(node: &Node, document: &Document) -> Result<(), StoreError>
     if stored(CONFIG) != value {
         changes.push(KvChange::Put { key: CONFIG.to_owned(), value });
     }
-    meta_store::write(node, Vec::new(), changes, deadline).await?;
+    store::write(node, Vec::new(), changes, deadline).await?;
     Ok(())
 }

@@ -6,7 +6,7 @@
 //! | `tern/push/round` | the timestamp of the last round that has begun, in milliseconds as decimal digits |
 //! | `tern/push/growth` | empty; every push that grows a group by much changes it, on the condition that no other one has |
 
-use raft::meta::kv::{Expect, Kv, KvCondition};
+use raft::meta::kv::Kv;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::failure::PushFailure;
@@ -27,11 +27,6 @@ const FREE_MULTIPLE: u64 = 3;
 /// The hash is seeded with the cluster's secret, so that nobody can prepare a group that has the key of another.
 pub fn key_of(grouping: &Grouping, secret: &[u8]) -> String {
     format!("{GROUPS}{:032x}", xxh3_128(&[secret, grouping.identity()].concat()))
-}
-
-/// Holds while the key is as it is here.
-pub fn unchanged(kv: &Kv, key: &str) -> KvCondition {
-    KvCondition { key: key.to_owned(), expect: kv.get(key).map_or(Expect::Absent, |entry| Expect::Version(entry.version)) }
 }
 
 /// The timestamp of the last round; 0 before the first.

@@ -9,8 +9,6 @@
 
 use raft::meta::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-pub use crate::meta_store::{StoreError, write};
-
 pub const RULES: &str = "tern/rules/";
 pub const STATES: &str = "tern/eval/";
 pub const FILES: &str = "tern/rule-files";

@@ -1,0 +1,9 @@
+//! What the nodes of a cluster agree on, built on the meta group's key-value store. Rules, scraping, the alert manager, remote write and the
+//! push gateway use it.
+//!
+//! - [`store`]: versioned keys and transactions.
+//!
+//! Modules stand bottom-up: each imports only those above it.
+
+pub mod batcher;
+pub mod store;
