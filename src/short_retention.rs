@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::meta::kv::{Expect, KvChange, KvCondition};
 use raft::{Node, Space};
 use serde::{Deserialize, Serialize};
 use storage::{Deletion, Engine};
@@ -16,6 +15,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::BySelector;
+use crate::coordination::ownership::Epoch;
 use crate::coordination::store;
 use crate::ingest::writer::Writer;
 use crate::system::blocking::spawn_blocking;
@@ -81,14 +81,12 @@ pub async fn run(node: Arc<Node>, writer: Arc<Writer>, engine: Arc<Engine>, rule
 }
 
 fn progress(node: &Node) -> Progress {
-    let meta = node.meta();
-    meta.kv.get(KEY).and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default()
+    store::json(&node.meta().kv, KEY).unwrap_or_default()
 }
 
 async fn delete_due(node: &Node, writer: &Writer, rules: &[BySelector<Duration>], due_since: &mut Option<Instant>) -> anyhow::Result<()> {
     let meta = node.meta();
-    let known = meta.kv.get(KEY);
-    let progress: Progress = known.and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default();
+    let progress: Progress = store::json(&meta.kv, KEY).unwrap_or_default();
     let (deletions, reached) = due(rules, &progress, node.earliest_now_ms());
     if reached == progress {
         *due_since = None;
@@ -104,9 +102,7 @@ async fn delete_due(node: &Node, writer: &Writer, rules: &[BySelector<Duration>]
         tracing::info!(selectors = deletions.len(), "deleted old samples of series that are kept for a shorter time");
     }
     *due_since = None;
-    let expect = known.map_or(Expect::Absent, |entry| Expect::Version(entry.version));
-    let change = KvChange::Put { key: KEY.to_owned(), value: serde_json::to_vec(&reached)? };
-    store::write(node, vec![KvCondition { key: KEY.to_owned(), expect }], vec![change], Instant::now() + WRITE_TIMEOUT).await?;
+    Epoch::of(&meta.kv, KEY).advance(node, &reached, Vec::new(), Instant::now() + WRITE_TIMEOUT).await?;
     Ok(())
 }
 

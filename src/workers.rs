@@ -9,7 +9,6 @@ use raft::meta::kv::{Expect, KvChange, KvCondition};
 use raft::{MetaState, Node, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::coordination::store::{self, StoreError};
 
@@ -37,7 +36,7 @@ impl Workers {
 
     /// The owner of a piece of work, by rendezvous hashing: when a node comes or goes, only its own work moves.
     pub fn owner(&self, work: &[u8]) -> Option<NodeId> {
-        self.nodes.iter().copied().max_by_key(|node| xxh3_64_with_seed(work, *node))
+        crate::coordination::ownership::owner(&self.nodes, work)
     }
 
     /// Holds while the list under the key is this one.
@@ -52,29 +51,5 @@ impl Workers {
         let change = KvChange::Put { key: key.to_owned(), value };
         store::write(node, vec![self.condition(key)], vec![change], Instant::now() + WRITE_TIMEOUT).await?;
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-
-    #[test]
-    fn work_is_spread_and_only_that_of_a_dead_node_moves() {
-        let of = |nodes: &[NodeId]| Workers { nodes: nodes.iter().copied().collect(), epoch: 1 };
-        let (all, fewer) = (of(&[1, 2, 3]), of(&[1, 3]));
-        let mut counts = BTreeMap::new();
-        for work in 0..9000u64 {
-            let work = work.to_le_bytes();
-            let owner = all.owner(&work).expect("three nodes");
-            *counts.entry(owner).or_insert(0) += 1;
-            if owner != 2 {
-                assert_eq!(fewer.owner(&work), Some(owner));
-            }
-        }
-        assert!(counts.values().all(|count| (2850..3150).contains(count)), "{counts:?}");
-        assert_eq!(of(&[]).owner(b"x"), None);
     }
 }

@@ -15,9 +15,9 @@ use raft::meta::kv::{Kv, KvChange, VALUE_BYTES_MAX};
 
 use super::configuration::{Configuration, Document};
 use super::history::{History, Told, ToldResult};
+use super::keys::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
 use super::metrics::{Detours, ManagerMetrics};
 use super::secret_files::SecretFiles;
-use super::store::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
 use crate::coordination::store;
 
 /// Addresses that are receivers. Each takes a place in the routing tree.

@@ -10,7 +10,7 @@ use alerting::manager::config::is_address;
 use arc_swap::ArcSwapOption;
 use proto::alerting as wire;
 use proto::alerting::alerting_client::AlertingClient;
-use raft::meta::kv::KvChange;
+use raft::meta::kv::{Kv, KvChange};
 use raft::{META_GROUP, Node, PeerChannel, RateLimitedLog};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -19,12 +19,12 @@ use tonic::{Code, Status};
 use super::configuration::{Document, hash};
 use super::desk::{World, stored};
 use super::history::{Episode, Question, episodes};
+use super::keys::{CONFIG, HISTORY, PUBLISHED};
 use super::leadership::{Leadership, Line};
 use super::listings::{LISTINGS_MAX, Listings, is_listing};
 use super::metrics::{ManagerMetrics, Present};
 use super::reading::read_on_blocking_thread;
 use super::sender::Sender;
-use super::store::{CONFIG, HISTORY, PUBLISHED, barrier, write};
 use crate::clock;
 use crate::config::AlertmanagerSettings;
 use crate::coordination::store;
@@ -285,8 +285,7 @@ impl AlertManager {
     /// Writes this node's file to the store if it is not what this node wrote last: other nodes may have newer ones.
     async fn publish(&self, document: Option<&Document>) -> Result<(), String> {
         let bytes = document.map(Document::encode).transpose()?;
-        barrier(&self.0.node).await.map_err(|error| error.to_string())?;
-        let (kv, mark) = (Arc::clone(&self.0.node.meta().kv), format!("{PUBLISHED}{}", self.0.node.id()));
+        let (kv, mark) = (self.read_store().await?, format!("{PUBLISHED}{}", self.0.node.id()));
         let own = bytes.as_ref().map(|bytes| hash(bytes).to_string());
         if kv.get(&mark).map(|entry| entry.value.as_slice()) == own.as_ref().map(String::as_bytes) {
             return Ok(());
@@ -303,13 +302,16 @@ impl AlertManager {
     }
 
     async fn change_store(&self, changes: Vec<KvChange>) -> Result<(), String> {
-        write(&self.0.node, Vec::new(), changes).await.map(drop).map_err(|error| error.to_string())
+        store::write(&self.0.node, Vec::new(), changes, store::deadline()).await.map(drop).map_err(|error| error.to_string())
+    }
+
+    async fn read_store(&self) -> Result<Arc<Kv>, String> {
+        store::read(&self.0.node, store::deadline()).await.map_err(|error| error.to_string())
     }
 
     /// The configuration that holds, if one was given.
     pub async fn configuration(&self) -> Result<Option<Document>, String> {
-        barrier(&self.0.node).await.map_err(|error| error.to_string())?;
-        self.0.node.meta().kv.get(CONFIG).map(|entry| Document::decode(&entry.value)).transpose()
+        self.read_store().await?.get(CONFIG).map(|entry| Document::decode(&entry.value)).transpose()
     }
 
     /// Sets the configuration for all nodes; `None` removes it.
@@ -321,8 +323,7 @@ impl AlertManager {
     /// Episodes of alerts with their notifications, the newest first. The outer error says that the cluster cannot answer, the inner one
     /// that the question's filters take too long.
     pub async fn history(&self, question: Question) -> Result<Result<Vec<Episode>, String>, String> {
-        barrier(&self.0.node).await.map_err(|error| error.to_string())?;
-        let kv = Arc::clone(&self.0.node.meta().kv);
+        let kv = self.read_store().await?;
         let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &question);
         read_on_blocking_thread(true, read).await
     }

@@ -20,10 +20,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::desk::{Desk, World};
+use super::keys::EPOCH;
 use super::secret_files::SecretFiles;
 use super::sender::Sender;
-use super::store::{Epoch, EpochError, barrier};
 use crate::clock;
+use crate::coordination::ownership::{Epoch, leadership_lost};
+use crate::coordination::store;
 use crate::system::blocking::spawn_blocking;
 
 /// How often a leader looks whether it still is one, and the clock whether it jumped.
@@ -82,10 +84,15 @@ struct Counted {
 
 impl Leadership {
     /// Takes over from whoever led before.
-    pub async fn begin(node: Arc<Node>, world: World) -> Result<Arc<Leadership>, EpochError> {
-        let epoch = Epoch::begin(Arc::clone(&node)).await?;
-        let (meta, own) = (node.meta(), world.clone());
-        let desk = start_desk(move || Desk::load(own, &meta.kv, clock::now_ms())).await.map_err(EpochError::Unknown)?;
+    pub async fn begin(node: Arc<Node>, world: World) -> anyhow::Result<Arc<Leadership>> {
+        let kv = store::read(&node, store::deadline()).await?;
+        let mut epoch = Epoch::of(&kv, EPOCH);
+        // Checked after the read, so that a deposed leader cannot take the epoch from its successor.
+        anyhow::ensure!(node.leads_meta(), "another node runs the alert manager now");
+        epoch.advance(&node, &node.id(), Vec::new(), store::deadline()).await?;
+        // This read has everything that earlier leaders wrote.
+        let (kv, own) = (store::read(&node, store::deadline()).await?, world.clone());
+        let desk = start_desk(move || Desk::load(own, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
         let (lines, counts) = Default::default();
         let (changed, committed, over) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
         Ok(Arc::new(Leadership { node, epoch, desk, lines, counts, world, changed, committed, over, sending: TaskTracker::new() }))
@@ -99,7 +106,7 @@ impl Leadership {
             () = &mut committing => {}
             () = self.flush_groups(&sender) => {}
             () = self.count_alerts() => {}
-            () = self.until_replaced() => {}
+            () = leadership_lost(&self.node) => {}
             () = stop.cancelled() => {
                 // The next leader repeats whatever has no outcome.
                 self.sending.close();
@@ -144,7 +151,7 @@ impl Leadership {
     /// The state and its time. Afterwards it is certain that it is committed, and that no other node has led in the meantime.
     pub async fn snapshot(&self) -> Result<(Snapshot, i64), Over> {
         let answer = self.work(Line::Readers, |desk, now_ms| (desk.manager.snapshot(), now_ms)).await?;
-        barrier(&self.node).await.map_err(|_| Over)?;
+        store::read(&self.node, store::deadline()).await.map_err(|_| Over)?;
         if self.node.leads_meta() && !self.is_over() { Ok(answer) } else { Err(Over) }
     }
 
@@ -211,7 +218,7 @@ impl Leadership {
             let Ok((changes, count)) = self.at_desk(Line::Commits, |counted| (counted.desk.changes(), counted.changes)).await else {
                 return;
             };
-            if let Err(error) = self.epoch.write(changes).await {
+            if let Err(error) = self.epoch.write(&self.node, changes).await {
                 self.world.metrics.commits_failed.add(1);
                 tracing::warn!(%error, "commit the state of alerts; nobody is notified until that succeeds");
                 return;
@@ -266,12 +273,6 @@ impl Leadership {
             tracing::warn!(receiver, integration, cause, "a notification did not arrive");
         }
         self.world.metrics.attempted(notification.settings.kind(), duration, outcome);
-    }
-
-    async fn until_replaced(&self) {
-        while self.node.leads_meta() {
-            tokio::time::sleep(LOOK_INTERVAL / 5).await;
-        }
     }
 }
 

@@ -9,7 +9,7 @@
 //! Modules stand bottom-up: each imports only those above it.
 
 mod reading;
-mod store;
+mod keys;
 mod metrics;
 mod secret_files;
 mod client_config;

@@ -2,8 +2,10 @@
 //! push gateway use it.
 //!
 //! - [`store`]: versioned keys and transactions.
+//! - [`ownership`]: which node does a piece of work, and under which epoch.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
 pub mod batcher;
 pub mod store;
+pub mod ownership;

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::failure::PushFailure;
 use super::group::{Grouping, Head};
+use crate::coordination::store;
 use crate::fairness::Client;
 
 pub const GROUPS: &str = "tern/push/groups/";
@@ -31,8 +32,7 @@ pub fn key_of(grouping: &Grouping, secret: &[u8]) -> String {
 
 /// The timestamp of the last round; 0 before the first.
 pub fn round_ms(kv: &Kv, now_ms: i64) -> i64 {
-    let stored = kv.get(ROUND).and_then(|entry| std::str::from_utf8(&entry.value).ok()?.parse().ok());
-    believed(stored.unwrap_or(0), now_ms)
+    believed(store::json(kv, ROUND).unwrap_or(0), now_ms)
 }
 
 /// A stored time, or 0 if it is far ahead.

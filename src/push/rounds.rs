@@ -17,7 +17,7 @@ use super::gateway::{Gateway, HEAD_BYTES, work};
 use super::group::{Group, Head};
 use super::keys;
 use crate::clock;
-use crate::coordination::store;
+use crate::coordination::ownership::{Epoch, while_leader};
 use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Protocol};
 
@@ -45,41 +45,37 @@ impl Scope {
 
 /// Works until `stop` is cancelled.
 pub async fn run(gateway: Arc<Gateway>, stop: CancellationToken) {
+    stop.run_until_cancelled(while_leader(&gateway.node, || write_rounds(&gateway))).await;
+}
+
+/// A new leader starts with a round of all groups.
+async fn write_rounds(gateway: &Gateway) {
     let warnings = RateLimitedLog::default();
-    let mut looks = tokio::time::interval(LOOK_INTERVAL.min(gateway.settings.interval));
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let rounds = async {
-        // None on a node that has just become the leader: it begins at once.
-        let mut last: Option<Instant> = None;
-        loop {
-            let now = looks.tick().await;
-            if !gateway.node.leads_meta() {
-                last = None;
-                continue;
-            }
-            let is_due = last.is_none_or(|last| now - last >= gateway.settings.interval);
-            last = if is_due { Some(now) } else { last };
-            if let Err(error) = write_round(&gateway, if is_due { Scope::All } else { Scope::Expired }).await
-                && warnings.is_due()
-            {
-                tracing::warn!(%error, "write pushed groups again");
-            }
+    let mut ticks = tokio::time::interval(LOOK_INTERVAL.min(gateway.settings.interval));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut last: Option<Instant> = None;
+    loop {
+        let now = ticks.tick().await;
+        let is_due = last.is_none_or(|last| now - last >= gateway.settings.interval);
+        last = if is_due { Some(now) } else { last };
+        if let Err(error) = write_round(gateway, if is_due { Scope::All } else { Scope::Expired }).await
+            && warnings.is_due()
+        {
+            tracing::warn!(%error, "write pushed groups again");
         }
-    };
-    stop.run_until_cancelled(rounds).await;
+    }
 }
 
 async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure> {
     let (kv, now_ms) = (Arc::clone(&gateway.node.meta().kv), clock::now_ms());
     let at_ms = now_ms.max(keys::round_ms(&kv, now_ms) + 1);
-    let condition = store::unchanged(&kv, keys::ROUND);
+    let mut epoch = Epoch::of(&kv, keys::ROUND);
     let bytes = Some(kv.len() * HEAD_BYTES);
     if !work(bytes, move || Ok(kv.list(keys::GROUPS).any(|(_, entry)| scope.covers(&Head::of(&entry.value), at_ms)))).await? {
         return Ok(());
     }
     let deadline = Instant::now() + gateway.timeout;
-    let begin = KvChange::Put { key: keys::ROUND.to_owned(), value: at_ms.to_string().into_bytes() };
-    store::write(&gateway.node, vec![condition], vec![begin], deadline).await?;
+    epoch.advance(&gateway.node, &at_ms, Vec::new(), deadline).await?;
     let kv = gateway.current(deadline).await?;
     let mut round = work(bytes, move || Ok(Round::new(&kv, scope, at_ms))).await?;
     let origin = Arc::new(Origin::new(Protocol::Push, Client::Node, "the groups of the push gateway".to_owned()));

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
-use raft::meta::kv::{Expect, KvChange, KvCondition};
+use raft::meta::kv::KvChange;
 use raft::{MetaState, Node, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::coordination::ownership::Epoch;
 use crate::coordination::store::{self, StoreError};
 
 const PREFIX: &str = "tern/remote_write/";
@@ -54,31 +55,23 @@ impl Checkpoint {
         format!("{PREFIX}{store}/{shard}")
     }
 
-    /// The checkpoint, if there is one, and the condition under which it can be replaced.
-    pub fn read(meta: &MetaState, key: &str) -> (Option<Self>, Expect) {
-        let Some(entry) = meta.kv.get(key) else { return (None, Expect::Absent) };
-        // Before log format 5 it was an index alone.
-        let of_index = |_| serde_json::from_slice(&entry.value).map(|index| Self { sent: Position::after(index), ..Self::default() });
-        (serde_json::from_slice(&entry.value).or_else(of_index).ok(), Expect::Version(entry.version))
+    /// The checkpoint, if there is one, and the epoch under which it can be replaced.
+    pub fn read(meta: &MetaState, key: &str) -> (Option<Self>, Epoch) {
+        (store::json(&meta.kv, key), Epoch::of(&meta.kv, key))
     }
 
     /// Deletes the checkpoints in `meta` of all stores but these, unless they have changed since. A store that is added again begins anew.
     pub async fn delete_others(node: &Node, meta: &MetaState, stores: &[String]) -> Result<(), StoreError> {
         let is_used = |key: &str| key[PREFIX.len()..].rsplit_once('/').is_some_and(|(store, _)| stores.iter().any(|name| name == store));
-        let unused = meta.kv.list(PREFIX).filter(|(key, _)| !is_used(key));
-        let conditions: Vec<_> =
-            unused.map(|(key, entry)| KvCondition { key: key.to_string(), expect: Expect::Version(entry.version) }).collect();
-        for condition in conditions {
-            let change = KvChange::Delete { key: condition.key.clone() };
-            store::write(node, vec![condition], vec![change], Instant::now() + TIMEOUT).await?;
+        let unused: Vec<&str> = meta.kv.list(PREFIX).map(|(key, _)| key).filter(|key| !is_used(key)).collect();
+        for key in unused {
+            Epoch::of(&meta.kv, key).write(node, vec![KvChange::Delete { key: key.to_owned() }]).await?;
         }
         Ok(())
     }
 
-    /// Commits it, and answers the condition for the next write.
-    pub async fn write(&self, node: &Node, key: &str, expect: Expect) -> Result<Expect, StoreError> {
-        let value = serde_json::to_vec(self).map_err(|error| StoreError::Refused(error.to_string()))?;
-        let (condition, change) = (KvCondition { key: key.to_owned(), expect }, KvChange::Put { key: key.to_owned(), value });
-        store::write(node, vec![condition], vec![change], Instant::now() + TIMEOUT).await.map(Expect::Version)
+    /// Commits the checkpoint and advances the epoch.
+    pub async fn write(&self, node: &Node, epoch: &mut Epoch) -> Result<(), StoreError> {
+        epoch.advance(node, self, Vec::new(), Instant::now() + TIMEOUT).await
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
-use raft::meta::kv::Expect;
 use raft::{Node, ShardId, group_of};
 use storage::Shard;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -17,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::checkpoint::{Checkpoint, Position};
 use super::entries::{EntryReader, Relabeling};
 use super::store::{Request, Store};
+use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
@@ -48,9 +48,8 @@ pub struct Sender {
 
 /// The checkpoint in the hands of its owner.
 struct Lease {
-    key: String,
     checkpoint: Checkpoint,
-    expect: Expect,
+    epoch: Epoch,
     /// When the last successful write began.
     renewed: Instant,
 }
@@ -64,7 +63,7 @@ impl Sender {
             }
             lease.checkpoint.owner = None;
             // If that fails, the lease runs out.
-            let _ = lease.checkpoint.write(&self.node, &lease.key, lease.expect).await;
+            let _ = lease.checkpoint.write(&self.node, &mut lease.epoch).await;
             self.pause(RENEW_INTERVAL).await;
         }
     }
@@ -72,14 +71,14 @@ impl Sender {
     /// Returns when this node owns the checkpoint.
     async fn acquire(&self) -> Lease {
         let key = Checkpoint::key(&self.store.name, self.shard);
-        let (mut seen, mut since) = (Expect::Absent, Instant::now());
+        let (mut seen, mut since) = (None, Instant::now());
         loop {
-            let (found, expect) = Checkpoint::read(&self.node.meta(), &key);
+            let (found, epoch) = Checkpoint::read(&self.node.meta(), &key);
             let log_start = self.node.replica(self.shard).map(|replica| self.log_start(&replica));
             let sent = Position::after(self.start.max(log_start.unwrap_or(0)));
             let checkpoint = found.unwrap_or(Checkpoint { sent, ..Checkpoint::default() });
-            if expect != seen || checkpoint.sent.index == self.applied() || !self.node.hears_majority() {
-                (seen, since) = (expect, Instant::now());
+            if seen.as_ref() != Some(&epoch) || checkpoint.sent.index == self.applied() || !self.node.hears_majority() {
+                (seen, since) = (Some(epoch.clone()), Instant::now());
             }
             let wait = match checkpoint.owner {
                 _ if log_start > Some(checkpoint.sent.index) => LEASE_WITHOUT_LOG,
@@ -91,7 +90,7 @@ impl Sender {
             if log_start.is_some()
                 && since.elapsed() >= wait
                 && self.node.is_upgraded()
-                && let Some(lease) = self.claim(&key, checkpoint, expect).await
+                && let Some(lease) = self.claim(checkpoint, epoch).await
             {
                 return lease;
             }
@@ -99,7 +98,7 @@ impl Sender {
         }
     }
 
-    async fn claim(&self, key: &str, mut checkpoint: Checkpoint, expect: Expect) -> Option<Lease> {
+    async fn claim(&self, mut checkpoint: Checkpoint, mut epoch: Epoch) -> Option<Lease> {
         let renewed = Instant::now();
         self.node.barrier(self.shard, renewed + BARRIER_TIMEOUT).await.ok()?;
         // Only in a cluster that was restored from copies can a checkpoint lie beyond the log.
@@ -108,8 +107,8 @@ impl Sender {
         checkpoint.backlog_ms.take_if(|_| checkpoint.sent == end);
         checkpoint.round.take_if(|round| round.end > end);
         checkpoint.owner = Some(self.node.id());
-        let expect = checkpoint.write(&self.node, key, expect).await.ok()?;
-        Some(Lease { key: key.to_owned(), checkpoint, expect, renewed })
+        checkpoint.write(&self.node, &mut epoch).await.ok()?;
+        Some(Lease { checkpoint, epoch, renewed })
     }
 
     /// Errors when this node cannot go on: it has lost the checkpoint, its replica, or that part of the log.
@@ -162,7 +161,7 @@ impl Sender {
     }
 
     /// Returns when no other shard's backlog is much older than this time. `abandoned` collects versions of checkpoints that nobody renews.
-    async fn wait_for_other_shards(&self, time_ms: i64, abandoned: &mut Vec<Expect>) {
+    async fn wait_for_other_shards(&self, time_ms: i64, abandoned: &mut Vec<Epoch>) {
         for shard in (0..self.node.shard_map().shard_count()).filter(|shard| *shard != self.shard) {
             let key = Checkpoint::key(&self.store.name, shard);
             while let (Some(Checkpoint { backlog_ms: Some(backlog_ms), .. }), version) = Checkpoint::read(&self.node.meta(), &key)
@@ -255,16 +254,16 @@ impl Sender {
     async fn commit(&self, lease: &mut Lease) -> anyhow::Result<()> {
         loop {
             let begun = Instant::now();
-            match lease.checkpoint.write(&self.node, &lease.key, lease.expect).await {
-                Ok(expect) => {
-                    (lease.expect, lease.renewed) = (expect, begun);
+            match lease.checkpoint.write(&self.node, &mut lease.epoch).await {
+                Ok(()) => {
+                    lease.renewed = begun;
                     return Ok(());
                 }
                 // An attempt without an answer may have been committed.
                 Err(StoreError::Conflict(_)) if self.node.meta_barrier(Instant::now() + BARRIER_TIMEOUT).await.is_ok() => {
-                    let (found, expect) = Checkpoint::read(&self.node.meta(), &lease.key);
+                    let (found, epoch) = Checkpoint::read(&self.node.meta(), lease.epoch.key());
                     ensure!(found.is_some_and(|found| found.owner == Some(self.node.id())), "another node has taken over");
-                    lease.expect = expect;
+                    lease.epoch = epoch;
                 }
                 Err(error) => {
                     ensure!(!self.stop.is_cancelled() || self.node.hears_majority(), "{error}");

@@ -12,7 +12,7 @@ use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, GroupState, OutgoingAl
 use promql::labels::{Labels, METRIC_NAME};
 use promql::sample::{STALE_MARKER, SampleValue};
 use promql::value::Sample;
-use raft::meta::kv::{Expect, KvChange, KvCondition};
+use raft::meta::kv::KvChange;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, Outcome, Rules};
@@ -21,7 +21,8 @@ use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::state::StoredState;
 use crate::clock;
-use crate::coordination::store::{self, StoreError};
+use crate::coordination::ownership::Epoch;
+use crate::coordination::store::StoreError;
 use crate::system::blocking::spawn_blocking;
 use crate::workers::Workers;
 
@@ -46,7 +47,7 @@ struct Owner {
     stored: StoredState,
     memory: GroupMemory,
     /// The state's key as it was written or read last.
-    version: Option<u64>,
+    epoch: Epoch,
     written_ms: Option<i64>,
     /// The log lacks something that somebody must be told.
     has_unwritten_news: bool,
@@ -61,14 +62,14 @@ struct Owner {
 /// Evaluates a group until it is somebody else's, or the task is dropped.
 pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>) {
     let mut memory = GroupMemory::new(&evaluator.memory);
-    let (stored, version) = take_over(&evaluator, &catalog, &group, &mut memory).await;
+    let (stored, epoch) = take_over(&evaluator, &catalog, &group, &mut memory).await;
     let mut owner = Owner {
         evaluator,
         group,
         metrics,
         stored,
         memory,
-        version,
+        epoch,
         written_ms: None,
         has_unwritten_news: false,
         was_away: true,
@@ -80,8 +81,8 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
 
 /// The state that the log has. This node knows that it owns the group from an entry of the same log, so it has all that was written
 /// before.
-async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Option<u64>) {
-    let (mut stored, version) = read(evaluator, &group.id);
+async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Epoch) {
+    let (mut stored, epoch) = read(evaluator, &group.id);
     if stored.definition.is_empty() || stored.definition == group.text {
         evaluator.recall_series(&group.group, &mut stored.state, memory).await;
     } else {
@@ -98,21 +99,18 @@ async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, 
     }
     stored.definition.clone_from(&group.text);
     stored.node = evaluator.node.id();
-    (stored, version)
+    (stored, epoch)
 }
 
-fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Option<u64>) {
+fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
     let meta = evaluator.node.meta();
-    let Some(entry) = meta.kv.get(&state_key(id)) else { return (StoredState::default(), None) };
+    let epoch = Epoch::of(&meta.kv, &format!("{STATES}{}", id.path()));
+    let Some(entry) = meta.kv.get(epoch.key()) else { return (StoredState::default(), epoch) };
     let stored = StoredState::decode(&entry.value).unwrap_or_else(|error| {
         tracing::error!(group = id.name, %error, "the state of a rule group cannot be read; its alerts begin anew");
         StoredState::default()
     });
-    (stored, Some(entry.version))
-}
-
-fn state_key(id: &RuleGroupId) -> String {
-    format!("{STATES}{}", id.path())
+    (stored, epoch)
 }
 
 impl Owner {
@@ -239,10 +237,9 @@ impl Owner {
         let (value, stored) = work.map_err(|error| StoreError::Conflict(error.to_string()))?;
         self.stored = stored;
         let value = value.map_err(|error| StoreError::Refused(error.to_string()))?;
-        let key = state_key(&self.group.id);
-        let expect = self.version.map_or(Expect::Absent, Expect::Version);
-        let conditions = vec![evaluators.condition(keys::EVALUATORS), KvCondition { key: key.clone(), expect }];
-        self.version = Some(self.evaluator.states.write(conditions, KvChange::Put { key, value }).await?);
+        let conditions = vec![evaluators.condition(keys::EVALUATORS), self.epoch.condition()];
+        let version = self.evaluator.states.write(conditions, KvChange::Put { key: self.epoch.key().to_owned(), value }).await?;
+        self.epoch.set_version(version);
         Ok(())
     }
 
@@ -285,7 +282,7 @@ fn posted(alert: OutgoingAlert, slot_ms: i64) -> PostedAlert {
 /// What is left to do for a group that was deleted: after two intervals its series end and its alerts are over, unless a rule of the same
 /// name has them now (a group was renamed, or a rule moved). Then its state goes.
 pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId) {
-    let (mut stored, version) = read(&evaluator, &id);
+    let (mut stored, epoch) = read(&evaluator, &id);
     match catalog.group_of_state(&id, &stored.definition) {
         Ok(group) => {
             let mut memory = GroupMemory::new(&evaluator.memory);
@@ -306,10 +303,7 @@ pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: 
         }
         Err(error) => tracing::warn!(group = id.name, error, "a deleted rule group cannot be read; its series end by themselves"),
     }
-    let Some(version) = version else { return };
-    let key = state_key(&id);
-    let conditions = vec![KvCondition { key: key.clone(), expect: Expect::Version(version) }];
-    if let Err(error) = store::write(&evaluator.node, conditions, vec![KvChange::Delete { key }], store::deadline()).await {
+    if let Err(error) = epoch.write(&evaluator.node, vec![KvChange::Delete { key: epoch.key().to_owned() }]).await {
         tracing::debug!(group = id.name, %error, "forget a deleted rule group");
     }
 }

@@ -9,7 +9,7 @@ use alerting::manager::labels::LabelSet;
 use alerting::manager::told::Fingerprints;
 use serde::{Deserialize, Serialize};
 
-use crate::alertmanager::store::HISTORY;
+use crate::alertmanager::keys::HISTORY;
 
 /// Something that happened. Times are Unix milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

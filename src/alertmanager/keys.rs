@@ -1,0 +1,16 @@
+//! The alert manager's keys in the meta group's store.
+
+/// Prefix of alerts, silences and groups: the documents of `alerting::manager`.
+pub const STATE: &str = "tern/alertmanager/state/";
+/// Prefix of the incremental updates of large groups.
+pub const ROOT: &str = "tern/alertmanager/";
+/// Prefix of the history's segments.
+pub const HISTORY: &str = "tern/alertmanager/history/";
+/// The active configuration: a [`super::configuration::Document`].
+pub const CONFIG: &str = "tern/alertmanager/config";
+/// What each node has published last, so that an old file of one node does not replace a new one of another.
+pub const PUBLISHED: &str = "tern/alertmanager/published/";
+/// Addresses that rules notify directly, by receiver name.
+pub const DIRECT: &str = "tern/alertmanager/direct";
+/// The id of the node that runs the alert manager. All state is written under the epoch of this key.
+pub const EPOCH: &str = "tern/alertmanager/epoch";
