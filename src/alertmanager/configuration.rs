@@ -5,9 +5,13 @@ use std::path::{Path, PathBuf};
 use alerting::manager::config::{Config, WITHOUT_FILE};
 use alerting::manager::default_templates;
 use alerting::template::Templates;
+use raft::meta::kv::{Kv, KvChange};
 use serde::{Deserialize, Serialize};
 
+use super::keys::CONFIG;
 use super::secret_files::SecretFiles;
+use crate::coordination::publish::ConfigFiles;
+use crate::coordination::store;
 
 /// The store's values end at 1 MiB, and JSON escapes quotes and line ends.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
@@ -84,6 +88,20 @@ impl Document {
 
     pub fn decode(bytes: &[u8]) -> Result<Document, String> {
         serde_json::from_slice(bytes).map_err(|error| format!("the stored configuration: {error}"))
+    }
+}
+
+/// `None` on a node without a configuration file.
+impl ConfigFiles for Option<Document> {
+    fn content(&self) -> Result<Vec<u8>, String> {
+        self.as_ref().map_or(Ok(Vec::new()), Document::encode)
+    }
+
+    fn changes(&self, kv: &Kv) -> Result<Vec<KvChange>, String> {
+        if self.as_ref().zip(store::json::<Document>(kv, CONFIG)).is_some_and(|(document, before)| document.lacks_templates(&before)) {
+            return Err("no file matches templates any more; put them back, or remove templates from the configuration".to_string());
+        }
+        Ok(vec![store::set(CONFIG.to_owned(), self.as_ref().map(Document::encode).transpose()?)])
     }
 }
 

@@ -10,7 +10,7 @@ use alerting::manager::config::is_address;
 use arc_swap::ArcSwapOption;
 use proto::alerting as wire;
 use proto::alerting::alerting_client::AlertingClient;
-use raft::meta::kv::{Kv, KvChange};
+use raft::meta::kv::Kv;
 use raft::{META_GROUP, Node, PeerChannel, RateLimitedLog};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 use super::configuration::{Document, hash};
 use super::desk::{World, stored};
 use super::history::{Episode, Question, episodes};
-use super::keys::{CONFIG, HISTORY, PUBLISHED};
+use super::keys::{CONFIG, HISTORY};
 use super::leadership::{Leadership, Line};
 use super::listings::{LISTINGS_MAX, Listings, is_listing};
 use super::metrics::{ManagerMetrics, Present};
@@ -27,9 +27,9 @@ use super::reading::read_on_blocking_thread;
 use super::sender::Sender;
 use crate::clock;
 use crate::config::AlertmanagerSettings;
+use crate::coordination::publish::{Publisher, Reload};
 use crate::coordination::store;
 use crate::self_metrics::Page;
-use crate::system::blocking::spawn_blocking;
 use crate::version;
 
 /// Calls and their answers between nodes.
@@ -40,7 +40,6 @@ const SMALL_BYTES: usize = 64 << 10;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// On the smaller side of a partition there will be none.
 const PATIENCE_ALONE: Duration = Duration::from_secs(3);
-const READY_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -51,6 +50,7 @@ pub struct AlertManager(Arc<Shared>);
 struct Shared {
     node: Arc<Node>,
     settings: AlertmanagerSettings,
+    publisher: Publisher,
     world: World,
     sender: Arc<Sender>,
     /// While this node runs the manager.
@@ -78,27 +78,25 @@ impl AlertManager {
         let sender = Arc::new(Sender::new(&settings));
         let (leading, started_ms, troubled) = (ArcSwapOption::empty(), clock::now_ms(), RateLimitedLog::default());
         let (listings, listers) = (Listings::new(), Arc::new(Semaphore::new(LISTINGS_MAX)));
-        AlertManager(Arc::new(Shared { node, settings, world, sender, leading, listings, listers, started_ms, troubled }))
+        let publisher = Publisher::new(Arc::clone(&node), "alertmanager");
+        AlertManager(Arc::new(Shared { node, settings, publisher, world, sender, leading, listings, listers, started_ms, troubled }))
     }
 
     /// Runs the manager whenever this node leads the meta group.
     pub async fn run(self, stop: CancellationToken) {
-        // Before that there is no store.
-        while !self.0.node.is_ready() && !stop.is_cancelled() {
-            tokio::time::sleep(READY_INTERVAL).await;
-        }
-        let publishing = self.clone();
-        let publishing = tokio::spawn(stop.clone().run_until_cancelled_owned(async move { publishing.publish_at_start().await }));
-        while !stop.is_cancelled() {
-            if self.0.node.leads_meta() && self.0.node.knows_time() {
-                self.lead(&stop).await;
+        let publishing = stop.run_until_cancelled(self.0.publisher.load_at_start(self.file_reader()));
+        let leading = async {
+            while !self.0.node.is_ready() && !stop.is_cancelled() {
+                tokio::time::sleep(RETRY_INTERVAL / 5).await;
             }
-            tokio::select! {
-                () = tokio::time::sleep(RETRY_INTERVAL) => {}
-                () = stop.cancelled() => {}
+            while !stop.is_cancelled() {
+                if self.0.node.leads_meta() && self.0.node.knows_time() {
+                    self.lead(&stop).await;
+                }
+                stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;
             }
-        }
-        let _ = publishing.await;
+        };
+        tokio::join!(publishing, leading);
     }
 
     async fn lead(&self, stop: &CancellationToken) {
@@ -259,50 +257,16 @@ impl AlertManager {
 
     /// Reads the configuration file again, and gives it to all nodes if it has changed. Errs, and changes nothing, when it can't be used.
     pub async fn reload(&self) -> Result<(), String> {
+        self.0.publisher.reload(self.file_reader()).await
+    }
+
+    pub fn last_reload(&self) -> Reload {
+        self.0.publisher.last_reload()
+    }
+
+    fn file_reader(&self) -> impl FnOnce() -> Result<Option<Document>, String> + Clone + Send + use<> {
         let path = self.0.settings.config_file.clone();
-        let reading = spawn_blocking(move || path.map(|path| Document::read(&path)).transpose());
-        let document = reading.await.map_err(|error| error.to_string())?;
-        self.0.world.metrics.reloaded(clock::now_ms(), document.is_ok());
-        self.publish(document?.as_ref()).await.map_err(|error| format!("publish the alert manager's configuration: {error}"))
-    }
-
-    /// Whether the configuration file could not be used when it was last read.
-    pub fn has_failed_to_reload(&self) -> bool {
-        self.0.world.metrics.has_failed_to_reload()
-    }
-
-    /// A file that is wrong waits for somebody to mend it; a cluster without a majority comes back by itself.
-    async fn publish_at_start(&self) {
-        while let Err(error) = self.reload().await {
-            tracing::error!(error, "the alert manager's configuration does not hold; the one before stays in force");
-            if self.0.world.metrics.has_failed_to_reload() {
-                return;
-            }
-            tokio::time::sleep(RETRY_INTERVAL * 10).await;
-        }
-    }
-
-    /// Writes this node's file to the store if it is not what this node wrote last: other nodes may have newer ones.
-    async fn publish(&self, document: Option<&Document>) -> Result<(), String> {
-        let bytes = document.map(Document::encode).transpose()?;
-        let (kv, mark) = (self.read_store().await?, format!("{PUBLISHED}{}", self.0.node.id()));
-        let own = bytes.as_ref().map(|bytes| hash(bytes).to_string());
-        if kv.get(&mark).map(|entry| entry.value.as_slice()) == own.as_ref().map(String::as_bytes) {
-            return Ok(());
-        }
-        let before = kv.get(CONFIG).and_then(|entry| Document::decode(&entry.value).ok());
-        if document.zip(before).is_some_and(|(document, before)| document.lacks_templates(&before)) {
-            return Err("no file matches templates any more; put them back, or remove templates from the configuration".to_string());
-        }
-        let mut changes = vec![store::set(mark, own.map(String::into_bytes))];
-        if kv.get(CONFIG).map(|entry| &entry.value) != bytes.as_ref() {
-            changes.push(store::set(CONFIG.to_string(), bytes));
-        }
-        self.change_store(changes).await
-    }
-
-    async fn change_store(&self, changes: Vec<KvChange>) -> Result<(), String> {
-        store::write(&self.0.node, Vec::new(), changes, store::deadline()).await.map(drop).map_err(|error| error.to_string())
+        move || path.map(|path| Document::read(&path)).transpose()
     }
 
     async fn read_store(&self) -> Result<Arc<Kv>, String> {
@@ -317,7 +281,8 @@ impl AlertManager {
     /// Sets the configuration for all nodes; `None` removes it.
     pub async fn set_configuration(&self, document: Option<&Document>) -> Result<(), String> {
         let bytes = document.map(Document::encode).transpose()?;
-        self.change_store(vec![store::set(CONFIG.to_string(), bytes)]).await
+        let written = store::write(&self.0.node, Vec::new(), vec![store::set(CONFIG.to_string(), bytes)], store::deadline()).await;
+        written.map(drop).map_err(|error| error.to_string())
     }
 
     /// Episodes of alerts with their notifications, the newest first. The outer error says that the cluster cannot answer, the inner one
@@ -336,7 +301,7 @@ impl AlertManager {
         // Cut off, a node knows of itself alone.
         let living = if has_majority { living.clamp(1, members.max(1)) } else { 1 };
         let config_hash = meta.kv.get(CONFIG).map_or(0, |entry| hash(&entry.value));
-        self.0.world.metrics.write(page, &Present { counts, members, living, config_hash, has_majority });
+        self.0.world.metrics.write(page, &Present { counts, members, living, config_hash, reload: self.last_reload(), has_majority });
     }
 }
 

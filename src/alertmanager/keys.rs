@@ -8,8 +8,6 @@ pub const ROOT: &str = "tern/alertmanager/";
 pub const HISTORY: &str = "tern/alertmanager/history/";
 /// The active configuration: a [`super::configuration::Document`].
 pub const CONFIG: &str = "tern/alertmanager/config";
-/// What each node has published last, so that an old file of one node does not replace a new one of another.
-pub const PUBLISHED: &str = "tern/alertmanager/published/";
 /// Addresses that rules notify directly, by receiver name.
 pub const DIRECT: &str = "tern/alertmanager/direct";
 /// The id of the node that runs the alert manager. All state is written under the epoch of this key.

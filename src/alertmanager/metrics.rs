@@ -1,7 +1,6 @@
 //! What the alert manager counts, under the names that Alertmanager's dashboards and alerts know.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use alerting::manager::api::VERSION;
@@ -10,6 +9,7 @@ use alerting::manager::notification::Notification;
 use alerting::manager::{AlertCounts, Figures, Outcome};
 use parking_lot::Mutex;
 
+use crate::coordination::publish::Reload;
 use crate::self_metrics::{Counter, DurationHistogram, Page};
 use crate::version;
 
@@ -26,8 +26,6 @@ pub struct ManagerMetrics {
     figures: Mutex<Figures>,
     /// Receivers, integrations and inhibition rules of the configuration that this node ran last.
     configured: Mutex<[usize; 3]>,
-    reload_failed: AtomicBool,
-    reloaded_ms: AtomicI64,
 }
 
 #[derive(Default)]
@@ -75,6 +73,7 @@ pub struct Present {
     /// Those of them that answer, this node included.
     pub living: usize,
     pub config_hash: u64,
+    pub reload: Reload,
     /// Whether a majority of the nodes can be reached. Without one nobody is told anything.
     pub has_majority: bool,
 }
@@ -119,20 +118,8 @@ impl ManagerMetrics {
         self.figures.lock().add(more);
     }
 
-    pub fn reloaded(&self, now_ms: i64, succeeded: bool) {
-        self.reload_failed.store(!succeeded, Ordering::Relaxed);
-        if succeeded {
-            self.reloaded_ms.store(now_ms, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether this node could not use its configuration file when it last read it.
-    pub fn has_failed_to_reload(&self) -> bool {
-        self.reload_failed.load(Ordering::Relaxed)
-    }
-
     pub fn write(&self, page: &mut Page, present: &Present) {
-        self.write_configuration(page);
+        Self::write_reload(page, &present.reload);
         let number = |truth: bool| f64::from(u8::from(truth));
         page.gauge("tern_alertmanager_active", "1 on the node that runs the alert manager.", number(present.counts.is_some()));
         let help = "1 while this node reaches a majority. Without one nobody is notified.";
@@ -153,11 +140,11 @@ impl ManagerMetrics {
         self.write_notifications(page);
     }
 
-    fn write_configuration(&self, page: &mut Page) {
-        let succeeded = !self.has_failed_to_reload();
+    fn write_reload(page: &mut Page, reload: &Reload) {
+        let succeeded = reload.error.is_none();
         let help = "Whether this node could use its configuration file when it last read it.";
         page.gauge("alertmanager_config_last_reload_successful", help, f64::from(u8::from(succeeded)));
-        let seconds = self.reloaded_ms.load(Ordering::Relaxed) as f64 / 1000.0;
+        let seconds = reload.succeeded_ms.unwrap_or(0) as f64 / 1000.0;
         page.gauge("alertmanager_config_last_reload_success_timestamp_seconds", "When that last succeeded.", seconds);
     }
 
@@ -250,8 +237,8 @@ mod tests {
             metrics.ended("webhook", outcome, Detours::default());
         }
         let mut page = Page::default();
-        metrics
-            .write(&mut page, &Present { counts: Some(AlertCounts::default()), members: 3, living: 2, config_hash: 7, has_majority: true });
+        let (counts, reload) = (Some(AlertCounts::default()), Reload::default());
+        metrics.write(&mut page, &Present { counts, members: 3, living: 2, config_hash: 7, reload, has_majority: true });
         let text = page.into_text();
         for line in [
             "alertmanager_notifications_total{integration=\"webhook\"} 2\n",

@@ -3,9 +3,11 @@
 //!
 //! - [`store`]: versioned keys and transactions.
 //! - [`ownership`]: which node does a piece of work, and under which epoch.
+//! - [`publish`]: a node's files become the cluster's configuration.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
 pub mod batcher;
 pub mod store;
 pub mod ownership;
+pub mod publish;

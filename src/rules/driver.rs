@@ -16,7 +16,7 @@ use super::evaluation::{Evaluator, GROUPS_A_QUERY};
 use super::evaluators;
 use super::files::{self, RuleSources};
 use super::keys::{EVALUATORS, RULES, RuleGroupId, STATES};
-use super::metrics::{Reload, RuleMetrics};
+use super::metrics::RuleMetrics;
 use super::owner;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
@@ -24,7 +24,8 @@ use super::views::{GroupView, Views};
 use super::{ConfiguredLabels, Tell};
 use crate::alertmanager::AlertManager;
 use crate::config::Settings;
-use crate::coordination::store::{BatchWriter, StoreError};
+use crate::coordination::publish::{Publisher, Reload};
+use crate::coordination::store::BatchWriter;
 use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
@@ -37,13 +38,11 @@ use crate::workers::Workers;
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// And this often in any case, to begin again with groups whose task has ended.
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(1);
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
-/// At the start the cluster may not be there yet.
-const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
 /// One a node.
 pub struct RuleDriver {
     evaluator: Arc<Evaluator>,
+    publisher: Publisher,
     alertmanager: AlertManager,
     catalog: Arc<Catalog>,
     /// Requests wait for it in turn, and hold no thread meanwhile.
@@ -111,6 +110,7 @@ impl RuleDriver {
             tell,
         };
         Arc::new(RuleDriver {
+            publisher: Publisher::new(Arc::clone(&evaluator.node), "rules"),
             evaluator: Arc::new(evaluator),
             alertmanager,
             catalog: Arc::new(Catalog::new(defaults)),
@@ -139,44 +139,16 @@ impl RuleDriver {
     /// Works until told to stop.
     pub async fn run(self: Arc<Self>, sources: RuleSources, stop: CancellationToken) {
         let keeping = evaluators::keep(Arc::clone(&self.evaluator.node), stop.clone());
-        let publishing = stop.run_until_cancelled(self.publish_at_start(&sources));
+        let options = self.catalog.options();
+        let publishing = stop.run_until_cancelled(self.publisher.load_at_start(move || files::read(&sources, &options)));
         let looking = stop.run_until_cancelled(self.look_after_groups());
         tokio::join!(keeping, publishing, looking);
     }
 
-    /// The cluster may be forming yet, or lack a majority.
-    async fn publish_at_start(&self, sources: &RuleSources) {
-        loop {
-            match self.read_and_publish(sources).await {
-                Err(StoreError::Unavailable(_)) => tokio::time::sleep(PUBLISH_RETRY).await,
-                result => return drop(self.record_reload(result)),
-            }
-        }
-    }
-
-    /// Reads the rule files again. What can be used of them is in force afterwards; the error has a line for all that cannot.
+    /// Reads the rule files again and publishes their valid parts. The error has one line for each invalid part.
     pub async fn reload(&self, sources: &RuleSources) -> Result<(), String> {
-        let result = self.read_and_publish(sources).await;
-        self.record_reload(result)
-    }
-
-    fn record_reload(&self, result: Result<(), StoreError>) -> Result<(), String> {
-        let result = result.map_err(|error| error.to_string());
-        if let Err(error) = &result {
-            tracing::error!(%error, "the rule files are not in force as written; what ran before goes on");
-        }
-        self.metrics.reload.ended(&result);
-        result
-    }
-
-    async fn read_and_publish(&self, sources: &RuleSources) -> Result<(), StoreError> {
         let (sources, options) = (sources.clone(), self.catalog.options());
-        let read = spawn_blocking(move || files::read(&sources, &options)).await;
-        let read = read.unwrap_or_else(|error| Err(error.to_string())).map_err(StoreError::Refused)?;
-        if files::publish(&self.evaluator.node, &read, PUBLISH_TIMEOUT).await? {
-            tracing::info!(files = read.files, rules = read.rules, "the rule files of this node are in force in the whole cluster");
-        }
-        if read.left_out.is_empty() { Ok(()) } else { Err(StoreError::Refused(read.left_out.join("\n"))) }
+        self.publisher.reload(move || files::read(&sources, &options)).await
     }
 
     /// How many nodes answer, as the leader of the meta group has last listed them.
@@ -186,7 +158,7 @@ impl RuleDriver {
 
     /// How the last reading of the rule files went.
     pub fn last_reload(&self) -> Reload {
-        self.metrics.reload.last()
+        self.publisher.last_reload()
     }
 
     pub fn write_metrics(&self, page: &mut Page) {

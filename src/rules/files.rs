@@ -2,21 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use alerting::rules::{Part, ReadOptions, read_group, read_usable};
-use raft::Node;
-use raft::meta::kv::{Expect, KvChange, KvCondition};
+use raft::meta::kv::{Kv, KvChange};
 use scraping::prometheus_config::{Config, Disk, Files};
-use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
-use xxhash_rust::xxh3::xxh3_128;
 
-use super::keys::{self, FILES, RULES, RuleGroupId, Source};
-use crate::coordination::store::{self, StoreError};
+use super::keys::{self, RULES, RuleGroupId, Source};
+use crate::coordination::publish::ConfigFiles;
 
-/// Nodes that start together publish at the same time, and all but one have to begin again.
-const ATTEMPTS: usize = 20;
 /// More files than these are a pattern that says too much.
 const FILES_MAX: usize = 10_000;
 
@@ -159,84 +152,32 @@ fn read_one(path: &str, defaults: Defaults, options: &ReadOptions, into: &mut Fi
     }
 }
 
-/// What each node published last.
-#[derive(Default, Serialize, Deserialize)]
-struct Published {
-    digests: BTreeMap<u64, String>,
-}
+impl ConfigFiles for FileGroups {
+    fn content(&self) -> Result<Vec<u8>, String> {
+        let texts = self.groups.iter().flat_map(|(key, text)| [key, "\0", text, "\0"]).chain(self.left_out.iter().map(String::as_str));
+        Ok(texts.collect::<String>().into_bytes())
+    }
 
-/// Makes these the groups of files in the whole cluster, unless this node has published the very same before: then somebody else
-/// may have newer ones, which an old node that restarts must not take back. Answers whether it did.
-///
-/// Files that are not there are no order to forget the rules of all nodes, and their alerts.
-pub async fn publish(node: &Node, read: &FileGroups, timeout: Duration) -> Result<bool, StoreError> {
-    let deadline = Instant::now() + timeout;
-    let mut attempt = 0;
-    loop {
-        node.meta_barrier(deadline).await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        attempt += 1;
-        match publish_once(node, read, deadline).await {
-            Err(StoreError::Conflict(_)) if attempt < ATTEMPTS => {}
-            done => return done,
+    fn changes(&self, kv: &Kv) -> Result<Vec<KvChange>, String> {
+        let prefix = format!("{RULES}file/");
+        let stored: BTreeMap<&str, &[u8]> = kv.list(&prefix).map(|(key, entry)| (key, entry.value.as_slice())).collect();
+        if self.is_missing && !stored.is_empty() {
+            let cure = "to have none, leave rules.files empty or name a file with `groups: []`";
+            return Err(format!("no file matches rules.files, so the rules before stay in force; {cure}"));
         }
+        let groups = self.with_kept(&stored);
+        let alters_stored = || stored.iter().any(|(key, text)| groups.get(*key).map(String::as_bytes) != Some(*text));
+        if let Some(mistake) = self.shared_mistake.as_ref().filter(|_| alters_stored()) {
+            return Err(format!("{mistake}; rules may depend on this setting, so those before stay in force"));
+        }
+        let puts = groups.iter().map(|(key, text)| KvChange::Put { key: key.clone(), value: text.clone().into_bytes() });
+        let deletes = stored.keys().filter(|key| !groups.contains_key(**key)).map(|key| KvChange::Delete { key: (*key).to_owned() });
+        Ok(puts.chain(deletes).collect())
     }
-}
 
-async fn publish_once(node: &Node, read: &FileGroups, deadline: Instant) -> Result<bool, StoreError> {
-    let meta = node.meta();
-    if !meta.is_bootstrapped() {
-        return Err(StoreError::Unavailable("the cluster is still forming".to_owned()));
+    fn problems(&self) -> &[String] {
+        &self.left_out
     }
-    let entry = meta.kv.get(FILES);
-    let mut version = entry.map(|entry| entry.version);
-    let mut published: Published = entry.and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default();
-    let digest = digest(read);
-    if published.digests.get(&node.id()).map_or("", String::as_str) == digest {
-        return Ok(false);
-    }
-    let prefix = format!("{RULES}file/");
-    let stored: BTreeMap<&str, &[u8]> = meta.kv.list(&prefix).map(|(key, entry)| (key, entry.value.as_slice())).collect();
-    if read.is_missing && !stored.is_empty() {
-        let cure = "to have none, leave rules.files empty or name a file with `groups: []`";
-        return Err(StoreError::Refused(format!("no file matches rules.files, so the rules before stay in force; {cure}")));
-    }
-    let groups = read.with_kept(&stored);
-    let alters_stored = || stored.iter().any(|(key, text)| groups.get(*key).map(String::as_bytes) != Some(*text));
-    if let Some(mistake) = read.shared_mistake.as_ref().filter(|_| alters_stored()) {
-        return Err(StoreError::Refused(format!("{mistake}; rules may depend on this setting, so those before stay in force")));
-    }
-    let changed = groups.iter().filter(|(key, text)| stored.get(key.as_str()) != Some(&text.as_bytes()));
-    let puts = changed.map(|(key, text)| KvChange::Put { key: key.clone(), value: text.clone().into_bytes() });
-    let gone = stored.keys().filter(|key| !groups.contains_key(**key)).map(|key| KvChange::Delete { key: (*key).to_owned() });
-    let mut transactions = store::split(puts.chain(gone).collect());
-    let last = transactions.pop().unwrap_or_default();
-    let record = |published: &Published| {
-        let value = serde_json::to_vec(published).map_err(|error| StoreError::Refused(error.to_string()))?;
-        Ok(KvChange::Put { key: FILES.to_owned(), value })
-    };
-    // Every transaction writes the record too, so two nodes that publish at once notice each other.
-    for mut changes in transactions {
-        changes.push(record(&published)?);
-        version = Some(store::write(node, vec![unchanged(version)], changes, deadline).await?);
-    }
-    published.digests.insert(node.id(), digest);
-    let mut changes = last;
-    changes.push(record(&published)?);
-    store::write(node, vec![unchanged(version)], changes, deadline).await?;
-    Ok(true)
-}
-
-fn unchanged(version: Option<u64>) -> KvCondition {
-    KvCondition { key: FILES.to_owned(), expect: version.map_or(Expect::Absent, Expect::Version) }
-}
-
-/// Of no groups and no mistakes: empty.
-fn digest(read: &FileGroups) -> String {
-    if read.groups.is_empty() && read.left_out.is_empty() {
-        return String::new();
-    }
-    let texts = read.groups.iter().flat_map(|(key, text)| [key, "\0", text, "\0"]).chain(read.left_out.iter().map(String::as_str));
-    format!("{:032x}", xxh3_128(texts.collect::<String>().as_bytes()))
 }
 
 #[cfg(test)]

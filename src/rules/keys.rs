@@ -3,7 +3,6 @@
 //! | key | value |
 //! |---|---|
 //! | `tern/rules/SOURCE/NAMESPACE/GROUP` | a group as YAML; of the source `native` a rule as JSON |
-//! | `tern/rule-files` | what each node published last of its rule files |
 //! | `tern/eval/SOURCE/NAMESPACE/GROUP` | the state of a group: [`super::state::StoredState`] |
 //! | `tern/evaluators` | the nodes that evaluate rules: [`crate::workers::Workers`] |
 
@@ -11,7 +10,6 @@ use raft::meta::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub const RULES: &str = "tern/rules/";
 pub const STATES: &str = "tern/eval/";
-pub const FILES: &str = "tern/rule-files";
 pub const EVALUATORS: &str = "tern/evaluators";
 
 /// Where a group comes from, which decides who may change it.

@@ -8,7 +8,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::catalog::RuleGroup;
-use crate::clock;
 use crate::self_metrics::{Counter, DurationHistogram, Page};
 
 /// One a node.
@@ -17,7 +16,6 @@ pub struct RuleMetrics {
     /// The groups that this node owns, by `FILE;GROUP`.
     groups: Mutex<BTreeMap<String, Arc<GroupMetrics>>>,
     pub evaluation: DurationHistogram,
-    pub reload: ReloadMetrics,
 }
 
 #[derive(Default)]
@@ -44,33 +42,6 @@ impl GroupMetrics {
         self.iterations.add(1);
         self.duration.observe(duration);
         *self.last.lock() = LastIteration { slot_ms, duration, samples };
-    }
-}
-
-/// How the last reading of the rule files went.
-#[derive(Default)]
-pub struct ReloadMetrics {
-    last: Mutex<Reload>,
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct Reload {
-    /// What could not be used of the files, a line for each part.
-    pub error: Option<String>,
-    pub succeeded_ms: Option<i64>,
-}
-
-impl ReloadMetrics {
-    pub fn ended(&self, result: &Result<(), String>) {
-        let mut last = self.last.lock();
-        last.error = result.clone().err();
-        if result.is_ok() {
-            last.succeeded_ms = Some(clock::now_ms());
-        }
-    }
-
-    pub fn last(&self) -> Reload {
-        self.last.lock().clone()
     }
 }
 

@@ -1,7 +1,6 @@
 //! What scraping counts, under the names that Prometheus' dashboards and alerts know, as far as they use them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,8 +30,6 @@ pub struct ScrapeMetrics {
     /// Time between the beginnings of two scrapes, by the planned interval.
     intervals: Mutex<BTreeMap<Duration, DurationHistogram>>,
     discoveries: Mutex<BTreeMap<&'static str, DiscoveryFigures>>,
-    reload_failed: AtomicBool,
-    reloaded_ms: AtomicI64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -79,18 +76,6 @@ impl ScrapeMetrics {
 
     pub fn discovery_failed(&self, kind: &'static str) {
         self.discoveries.lock().entry(kind).or_default().failures += 1;
-    }
-
-    pub fn reloaded(&self, now_ms: i64, succeeded: bool) {
-        self.reload_failed.store(!succeeded, Ordering::Relaxed);
-        if succeeded {
-            self.reloaded_ms.store(now_ms, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether this node could use its configuration when it last read it, and when that last succeeded (Unix milliseconds).
-    pub fn last_reload(&self) -> (bool, i64) {
-        (!self.reload_failed.load(Ordering::Relaxed), self.reloaded_ms.load(Ordering::Relaxed))
     }
 
     pub fn write(&self, page: &mut Page, pools: &[PoolFigures], bytes_held: usize) {
@@ -171,8 +156,6 @@ mod tests {
         metrics.scraped(&Report { failure, duplicates: 4, ..Report::default() });
         metrics.began_after(Duration::from_secs(15), Duration::from_millis(15_003));
         metrics.discovery_failed("http");
-        metrics.reloaded(5000, true);
-        assert_eq!(metrics.last_reload(), (true, 5000));
         let mut page = Page::default();
         let pool = PoolFigures { job: "a\"b".to_owned(), targets: 3, discovered: 4, own: 1 };
         metrics.write(&mut page, &[pool], 0);

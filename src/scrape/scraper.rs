@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::configuration::document::{Document, unused_sections};
-use super::configuration::publishing::{Sources, publish};
+use super::configuration::files::{CONFIG, ScrapeFiles};
 use super::discovery::{Provider, Search};
 use super::metrics::{PoolFigures, ScrapeMetrics};
 use super::sharing::knowledge::Knowledge;
@@ -22,13 +22,12 @@ use super::sharing::leader;
 use super::sharing::own_targets::{OwnTargets, TargetId};
 use super::sharing::pools::{self, Pools};
 use super::sharing::target_list::ListVersion;
-use super::store::{CONFIG, SCRAPERS};
+use super::store::SCRAPERS;
 use super::target::outbox::Outbox;
 use super::target::second_opinion::SecondOpinion;
 use super::target::target_loop::{Outcome, Surroundings};
-use crate::clock;
 use crate::config::ScrapeSettings;
-use crate::coordination::store::StoreError;
+use crate::coordination::publish::{Publisher, Reload};
 use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::self_metrics::Page;
@@ -37,19 +36,15 @@ use crate::workers::Workers;
 
 /// How often a node that has just started looks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Between two attempts to publish the configuration while the cluster forms.
-const PUBLISH_PAUSE: Duration = Duration::from_secs(1);
-const READY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One a node.
 pub struct Scraper {
     node: Arc<Node>,
-    sources: Sources,
-    reload_error: Mutex<Option<String>>,
+    settings: ScrapeSettings,
+    publisher: Publisher,
     knowledge: Arc<Knowledge>,
     metrics: Arc<ScrapeMetrics>,
     outbox: Arc<Outbox>,
-    discovery_bytes_max: usize,
     pools: ArcSwap<Pools>,
     own: Mutex<OwnTargets>,
     opinion: Arc<SecondOpinion>,
@@ -85,13 +80,12 @@ impl Scraper {
             metrics: Arc::clone(&metrics),
         };
         Arc::new(Scraper {
+            publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,
-            sources: Sources { file: settings.prometheus_config.clone(), targets: settings.targets.clone() },
-            reload_error: Mutex::default(),
+            settings: settings.clone(),
             knowledge,
             metrics,
             outbox,
-            discovery_bytes_max: settings.discovery_bytes_max,
             pools: ArcSwap::default(),
             own: Mutex::new(OwnTargets::new(Arc::new(around))),
             opinion,
@@ -109,11 +103,12 @@ impl Scraper {
             Arc::clone(&self.node),
             Arc::clone(&self.knowledge),
             Arc::clone(&self.metrics),
-            self.discovery_bytes_max,
+            self.settings.discovery_bytes_max,
             end.clone(),
         );
         let leading = tokio::spawn(leading);
-        let publishing = tokio::spawn(Arc::clone(&self).publish_at_start(stop.clone()));
+        let (this, settings) = (Arc::clone(&self), self.settings.clone());
+        let publishing = tokio::spawn(async move { this.publisher.load_at_start(move || ScrapeFiles::read(&settings)).await });
         let mut meta = self.node.watch_meta();
         let mut known = None;
         let mut leaving_until = Instant::now();
@@ -153,47 +148,12 @@ impl Scraper {
 
     /// Reads this node's files again and publishes what can be used of them. The error has a line for all that cannot.
     pub async fn reload(&self) -> Result<(), String> {
-        let result = self.read_and_publish().await;
-        self.record_reload(result)
+        let settings = self.settings.clone();
+        self.publisher.reload(move || ScrapeFiles::read(&settings)).await
     }
 
-    async fn read_and_publish(&self) -> Result<(), StoreError> {
-        let (document, left_out) = self.sources.read().await.map_err(StoreError::Refused)?;
-        publish(&self.node, &document).await?;
-        if left_out.is_empty() { Ok(()) } else { Err(StoreError::Refused(left_out.join("\n"))) }
-    }
-
-    fn record_reload(&self, result: Result<(), StoreError>) -> Result<(), String> {
-        let result = result.map_err(|error| error.to_string());
-        if let Err(error) = &result {
-            tracing::error!(error, "the Prometheus configuration is not in force as written; what ran before goes on");
-        }
-        self.metrics.reloaded(clock::now_ms(), result.is_ok());
-        *self.reload_error.lock() = result.clone().err();
-        result
-    }
-
-    /// What was wrong with this node's files when it last read them.
-    pub fn reload_error(&self) -> Option<String> {
-        self.reload_error.lock().clone()
-    }
-
-    async fn publish_at_start(self: Arc<Self>, stop: CancellationToken) {
-        // Before that there is no store.
-        while !self.node.is_ready() {
-            if stop.run_until_cancelled(tokio::time::sleep(READY_INTERVAL)).await.is_none() {
-                return;
-            }
-        }
-        loop {
-            match self.read_and_publish().await {
-                result @ (Ok(()) | Err(StoreError::Refused(_))) => return drop(self.record_reload(result)),
-                Err(error) => tracing::debug!(%error, "publish the configuration of scraping"),
-            }
-            if stop.run_until_cancelled(tokio::time::sleep(PUBLISH_PAUSE)).await.is_none() {
-                return;
-            }
-        }
+    pub fn last_reload(&self) -> Reload {
+        self.publisher.last_reload()
     }
 
     /// Takes over the configuration that the cluster has agreed on, if it is a new one.
@@ -247,7 +207,7 @@ impl Scraper {
 
     /// Looks for something else than targets by the same means.
     pub fn search(&self, provider: Provider) -> Search {
-        Search::begin(provider, Arc::clone(&self.metrics), self.discovery_bytes_max)
+        Search::begin(provider, Arc::clone(&self.metrics), self.settings.discovery_bytes_max)
     }
 
     fn inputs(&self) -> Inputs {
@@ -334,11 +294,6 @@ impl Scraper {
             }
         }
         found
-    }
-
-    /// See [`ScrapeMetrics::last_reload`].
-    pub fn last_reload(&self) -> (bool, i64) {
-        self.metrics.last_reload()
     }
 
     pub fn write_metrics(&self, page: &mut Page) {

@@ -44,8 +44,8 @@ fn notification(problem: &str) -> String {
 
 fn own(app: &App) -> Vec<String> {
     let alertmanager = "the alert manager's file cannot be used; the log and `tern check alertmanager FILE` say why";
-    let alertmanager = app.alertmanager.has_failed_to_reload().then(|| alertmanager.to_owned());
-    let errors = [app.scraper.reload_error(), app.rules.last_reload().error, alertmanager];
+    let alertmanager = app.alertmanager.last_reload().error.map(|_| alertmanager.to_owned());
+    let errors = [app.scraper.last_reload().error, app.rules.last_reload().error, alertmanager];
     let mut lines = errors.iter().flatten().flat_map(|error| error.lines());
     let shortened = |line: &str| line[..line.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned();
     let mut problems: Vec<String> = lines.by_ref().take(PROBLEMS_MAX).map(shortened).collect();

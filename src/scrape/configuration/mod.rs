@@ -3,5 +3,5 @@
 //! Modules stand bottom-up: each imports only those above it.
 
 pub mod document;
-pub mod publishing;
+pub mod files;
 pub mod check;

@@ -1,0 +1,142 @@
+//! Makes one node's configuration files the configuration of the whole cluster.
+//!
+//! `tern/published/NAME` records a digest of what each node published last, and a node publishes only files that differ from its own record.
+//! So the files that were edited last are in force, and a node that restarts with old files does not roll them back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft::meta::kv::{Kv, KvChange};
+use raft::{Node, NodeId};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::ownership::Epoch;
+use super::store::{self, StoreError};
+use crate::clock;
+use crate::system::blocking::spawn_blocking;
+
+/// Nodes that start together publish at the same time, and all but one must retry.
+const ATTEMPTS: usize = 20;
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Configuration files of one kind, as this node has read them.
+pub trait ConfigFiles: Send + Sync + 'static {
+    /// Bytes that change whenever the files do. Empty if the node has no such files.
+    fn content(&self) -> Result<Vec<u8>, String>;
+
+    /// The changes that put the files in force. An error keeps the previous configuration.
+    fn changes(&self, kv: &Kv) -> Result<Vec<KvChange>, String>;
+
+    /// One line for each invalid part. The rest is published, and the reload counts as failed.
+    fn problems(&self) -> &[String] {
+        &[]
+    }
+}
+
+/// The result of a node's last reload.
+#[derive(Clone, Debug, Default)]
+pub struct Reload {
+    /// One line for each problem; `None` after a success.
+    pub error: Option<String>,
+    /// The time of the last success, in Unix milliseconds.
+    pub succeeded_ms: Option<i64>,
+}
+
+/// Publishes one kind of files.
+pub struct Publisher {
+    node: Arc<Node>,
+    name: &'static str,
+    last: Mutex<Reload>,
+}
+
+impl Publisher {
+    /// `name` appears in the key of the record and in the log.
+    pub fn new(node: Arc<Node>, name: &'static str) -> Publisher {
+        Publisher { node, name, last: Mutex::default() }
+    }
+
+    pub fn last_reload(&self) -> Reload {
+        self.last.lock().clone()
+    }
+
+    /// Calls `read` on a blocking thread and publishes the result. The error has one line for each problem.
+    pub async fn reload<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Send + 'static) -> Result<(), String> {
+        self.record(self.read_and_publish(read).await)
+    }
+
+    /// Like [`Self::reload`], but waits for the cluster to form, and retries while there is no quorum.
+    pub async fn load_at_start<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Clone + Send + 'static) {
+        loop {
+            while !(self.node.hears_majority() && self.node.meta().is_bootstrapped()) {
+                tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
+            }
+            match self.read_and_publish(read.clone()).await {
+                result @ (Ok(()) | Err(StoreError::Refused(_))) => return drop(self.record(result)),
+                Err(error) => tracing::debug!(files = self.name, %error, "publish the configuration"),
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn record(&self, result: Result<(), StoreError>) -> Result<(), String> {
+        let result = result.map_err(|error| error.to_string());
+        let mut last = self.last.lock();
+        last.error = result.clone().err();
+        match &result {
+            Ok(()) => last.succeeded_ms = Some(clock::now_ms()),
+            Err(error) => {
+                tracing::error!(files = self.name, error, "the configuration is not in force as written; what ran before goes on")
+            }
+        }
+        result
+    }
+
+    async fn read_and_publish<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Send + 'static) -> Result<(), StoreError> {
+        let reading = spawn_blocking(move || read().and_then(|files| Ok((digest(&files.content()?), files))));
+        let (digest, files) = reading.await.unwrap_or_else(|error| Err(error.to_string())).map_err(StoreError::Refused)?;
+        for attempt in 1.. {
+            match self.publish(&files, &digest).await {
+                Err(StoreError::Conflict(_)) if attempt < ATTEMPTS => {}
+                Err(error) => return Err(error),
+                Ok(()) => break,
+            }
+        }
+        if files.problems().is_empty() { Ok(()) } else { Err(StoreError::Refused(files.problems().join("\n"))) }
+    }
+
+    async fn publish(&self, files: &impl ConfigFiles, digest: &str) -> Result<(), StoreError> {
+        let (node, key) = (&*self.node, format!("tern/published/{}", self.name));
+        let kv = store::read(node, store::deadline()).await?;
+        if !node.meta().is_bootstrapped() {
+            return Err(StoreError::Unavailable("the cluster is still forming".to_owned()));
+        }
+        let mut digests: BTreeMap<NodeId, String> = store::json(&kv, &key).unwrap_or_default();
+        if digests.get(&node.id()).map_or("", String::as_str) == digest {
+            return Ok(());
+        }
+        let mut changes = files.changes(&kv).map_err(StoreError::Refused)?;
+        // A new version of a key restarts whatever follows it.
+        changes.retain(|change| match change {
+            KvChange::Put { key, value } => kv.get(key).is_none_or(|entry| entry.value != *value),
+            KvChange::Delete { key } => kv.get(key).is_some(),
+        });
+        let (mut epoch, mut transactions) = (Epoch::of(&kv, &key), store::split(changes));
+        let last = transactions.pop().unwrap_or_default();
+        // Every transaction advances the epoch, so concurrent publishers conflict. Only the last one records the digest.
+        for transaction in transactions {
+            epoch.advance(node, &digests, transaction, store::deadline()).await?;
+        }
+        digests.insert(node.id(), digest.to_owned());
+        epoch.advance(node, &digests, last, store::deadline()).await?;
+        tracing::info!(files = self.name, "this node's configuration is in force in the whole cluster");
+        Ok(())
+    }
+}
+
+/// Empty for no content, as for a node that has never published.
+fn digest(content: &[u8]) -> String {
+    if content.is_empty() { String::new() } else { format!("{:032x}", xxh3_128(content)) }
+}
