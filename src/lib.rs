@@ -20,7 +20,6 @@ mod logging;
 mod self_metrics;
 mod notifications;
 mod coordination;
-mod workers;
 mod peers;
 mod ingest;
 mod push;

@@ -21,6 +21,7 @@ use crate::admin_client;
 use crate::alertmanager::{AlertManager, AlertingService};
 use crate::clock;
 use crate::config::{Join, Layers, Peer, Settings};
+use crate::coordination::members;
 use crate::disk;
 use crate::exit;
 use crate::http::{self, App, Web};
@@ -123,6 +124,8 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let housekeeping = tokio::spawn(async { tokio::join!(maintenance, shortening, repeating) });
     let scrubbing =
         tokio::spawn(maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), scrub, stop.clone()));
+    // Outlives the others: a stopping leader must still hand its own work over.
+    let listing = tokio::spawn(members::run(Arc::clone(&app.node)));
     let notifying = tokio::spawn(app.alertmanager.clone().run(stop.clone()));
     let evaluating = tokio::spawn(Arc::clone(&app.rules).run(rule_sources(&app.settings), stop.clone()));
     let telling = tokio::spawn(Arc::clone(&app.notifier).run(stop.clone()));
@@ -150,6 +153,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     app.closing.cancel();
     stop.cancel();
     let _ = tokio::join!(serving, watching, housekeeping, scrubbing, reloading, notifying, evaluating, telling, forwarding, scraping);
+    listing.abort();
     let node = Arc::clone(&app.node);
     let ending = raft_runtime.spawn(async move { node.shutdown().await });
     match tokio::time::timeout(SHUTDOWN_TIMEOUT, ending).await {

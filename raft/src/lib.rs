@@ -36,6 +36,7 @@ mod node;
 #[cfg(test)]
 mod suite;
 
+pub use cluster::probes::{ProbeRound, Probes};
 pub use cluster::replacement;
 pub use error::{NodeError, ReadError, WriteError};
 pub use groups::applied_entries::AppliedEntry;

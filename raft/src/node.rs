@@ -26,6 +26,7 @@ use crate::cluster::context::NodeContext;
 use crate::cluster::controller::Controller;
 use crate::cluster::data_copy;
 use crate::cluster::founding::{Applicant, Founding, join};
+use crate::cluster::probes::Probes;
 use crate::cluster::replicas::{Announcement, Keeper};
 use crate::cluster::status;
 use crate::error::{NodeError, ReadError, WriteError};
@@ -313,6 +314,16 @@ impl Node {
     /// Whether this node hears from a majority of the cluster: directly as the leader of the meta group, or from that leader.
     pub fn hears_majority(&self) -> bool {
         self.context.groups.get(META_GROUP).is_some_and(|meta| meta.leader_within(self.context.leader_patience()).is_some())
+    }
+
+    /// The rounds of probes by which the leader of the meta group learns which members are alive.
+    pub fn probes(&self) -> &Probes {
+        &self.context.probes
+    }
+
+    /// As the leader of the meta group, runs one more round of probes now.
+    pub async fn probe_members(&self) {
+        status::of_members(&self.context).await;
     }
 
     /// Whether this node leads a shard.

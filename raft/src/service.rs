@@ -290,6 +290,9 @@ impl RaftPeer for RaftService {
     }
 
     async fn peer_status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::NodeStatus> {
+        if request.get_ref().is_probe {
+            self.context.probes.record_contact();
+        }
         if let Some(clock_ms) = request.into_inner().cluster_time_ms {
             self.context.time.be_told(clock_ms);
         }

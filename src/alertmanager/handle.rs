@@ -27,6 +27,7 @@ use super::reading::read_on_blocking_thread;
 use super::sender::Sender;
 use crate::clock;
 use crate::config::AlertmanagerSettings;
+use crate::coordination::members::Members;
 use crate::coordination::publish::{Publisher, Reload};
 use crate::coordination::store;
 use crate::self_metrics::Page;
@@ -293,13 +294,12 @@ impl AlertManager {
         read_on_blocking_thread(true, read).await
     }
 
-    /// `living`: how many nodes answer, as the cluster has last agreed.
-    pub fn write_metrics(&self, page: &mut Page, living: usize) {
+    pub fn write_metrics(&self, page: &mut Page) {
         let counts = self.here().map(|leadership| leadership.counts());
         let (meta, has_majority) = (self.0.node.meta(), self.0.node.hears_majority());
         let members = meta.members.values().filter(|member| !member.is_removed()).count();
         // Cut off, a node knows of itself alone.
-        let living = if has_majority { living.clamp(1, members.max(1)) } else { 1 };
+        let living = if has_majority { Members::of(&meta).evaluators.len().clamp(1, members.max(1)) } else { 1 };
         let config_hash = meta.kv.get(CONFIG).map_or(0, |entry| hash(&entry.value));
         self.0.world.metrics.write(page, &Present { counts, members, living, config_hash, reload: self.last_reload(), has_majority });
     }

@@ -4,6 +4,7 @@
 //! - [`store`]: versioned keys and transactions.
 //! - [`ownership`]: which node does a piece of work, and under which epoch.
 //! - [`publish`]: a node's files become the cluster's configuration.
+//! - [`members`]: which nodes are alive. [`contact`] is the same from the view of a single node.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
@@ -11,3 +12,5 @@ pub mod batcher;
 pub mod store;
 pub mod ownership;
 pub mod publish;
+pub mod members;
+pub mod contact;

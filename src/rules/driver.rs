@@ -13,9 +13,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, GROUPS_A_QUERY};
-use super::evaluators;
 use super::files::{self, RuleSources};
-use super::keys::{EVALUATORS, RULES, RuleGroupId, STATES};
+use super::keys::{RULES, RuleGroupId, STATES};
 use super::metrics::RuleMetrics;
 use super::owner;
 use super::samples::SampleWriter;
@@ -24,6 +23,8 @@ use super::views::{GroupView, Views};
 use super::{ConfiguredLabels, Tell};
 use crate::alertmanager::AlertManager;
 use crate::config::Settings;
+use crate::coordination::members::Members;
+use crate::coordination::ownership::Epoch;
 use crate::coordination::publish::{Publisher, Reload};
 use crate::coordination::store::BatchWriter;
 use crate::fairness::FairBudget;
@@ -32,7 +33,6 @@ use crate::query::admission::Admission;
 use crate::query::runner::Runner;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
-use crate::workers::Workers;
 
 /// The store changes with every state that is written; so often, at most, this node looks whether groups are affected.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -69,7 +69,7 @@ struct Task {
 /// Tells cheaply whether groups, or who evaluates them, have changed.
 #[derive(PartialEq, Eq)]
 struct Revision {
-    epoch: u64,
+    epoch: Epoch,
     groups: usize,
     newest_group: u64,
     states: usize,
@@ -79,7 +79,7 @@ impl Revision {
     fn of(meta: &MetaState) -> Revision {
         let versions = meta.kv.list(RULES).map(|(_, entry)| entry.version);
         let (groups, newest_group) = versions.fold((0, 0), |(count, newest), version| (count + 1, version.max(newest)));
-        Revision { epoch: Workers::of(meta, EVALUATORS).epoch, groups, newest_group, states: meta.kv.list(STATES).count() }
+        Revision { epoch: Members::epoch(meta), groups, newest_group, states: meta.kv.list(STATES).count() }
     }
 }
 
@@ -138,22 +138,16 @@ impl RuleDriver {
 
     /// Works until told to stop.
     pub async fn run(self: Arc<Self>, sources: RuleSources, stop: CancellationToken) {
-        let keeping = evaluators::keep(Arc::clone(&self.evaluator.node), stop.clone());
         let options = self.catalog.options();
         let publishing = stop.run_until_cancelled(self.publisher.load_at_start(move || files::read(&sources, &options)));
         let looking = stop.run_until_cancelled(self.look_after_groups());
-        tokio::join!(keeping, publishing, looking);
+        tokio::join!(publishing, looking);
     }
 
     /// Reads the rule files again and publishes their valid parts. The error has one line for each invalid part.
     pub async fn reload(&self, sources: &RuleSources) -> Result<(), String> {
         let (sources, options) = (sources.clone(), self.catalog.options());
         self.publisher.reload(move || files::read(&sources, &options)).await
-    }
-
-    /// How many nodes answer, as the leader of the meta group has last listed them.
-    pub fn living_nodes(&self) -> usize {
-        Workers::of(&self.evaluator.node.meta(), EVALUATORS).nodes.len()
     }
 
     /// How the last reading of the rule files went.
@@ -202,8 +196,8 @@ impl RuleDriver {
 
     /// Ends the tasks of groups that are not this node's any more, or that were changed, and starts those that are missing.
     fn assign(&self, meta: &MetaState, groups: &[Arc<RuleGroup>], tasks: &mut HashMap<String, Task>) {
-        let (evaluators, own) = (Workers::of(meta, EVALUATORS), Some(self.evaluator.node.id()));
-        let is_own = |path: &str| evaluators.owner(path.as_bytes()) == own;
+        let (members, own) = (Members::of(meta), Some(self.evaluator.node.id()));
+        let is_own = |path: &str| members.evaluator(path) == own;
         let all: HashMap<String, &Arc<RuleGroup>> = groups.iter().map(|group| (group.id.path(), group)).collect();
         let states = meta.kv.list(STATES).filter_map(|(key, _)| key.strip_prefix(STATES));
         // By the store, for a group that this node cannot read is not deleted.

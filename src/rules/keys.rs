@@ -4,13 +4,11 @@
 //! |---|---|
 //! | `tern/rules/SOURCE/NAMESPACE/GROUP` | a group as YAML; of the source `native` a rule as JSON |
 //! | `tern/eval/SOURCE/NAMESPACE/GROUP` | the state of a group: [`super::state::StoredState`] |
-//! | `tern/evaluators` | the nodes that evaluate rules: [`crate::workers::Workers`] |
 
 use raft::meta::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub const RULES: &str = "tern/rules/";
 pub const STATES: &str = "tern/eval/";
-pub const EVALUATORS: &str = "tern/evaluators";
 
 /// Where a group comes from, which decides who may change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,7 +1,7 @@
 //! Rules: recorded series and alerts, evaluated by all nodes together.
 //!
 //! The way of a rule: a file ([`files`]), the ruler API or the native API writes its group into the replicated store ([`keys`]). Every
-//! node reads all groups from there ([`catalog`]) and finds out which are its own ([`evaluators`]). For each of these [`driver`] runs a
+//! node reads all groups from there ([`catalog`]) and finds out which are its own ([`crate::coordination::members`]). For each of these [`driver`] runs a
 //! task ([`owner`]) that evaluates it slot by slot ([`evaluation`]), keeps the alerts' state in the store ([`state`]), and then hands
 //! them to whoever [`Tell`] leads to. What a rule does is decided in the crate `alerting`; here are clock, log and network.
 //!
@@ -13,7 +13,6 @@ mod state;
 pub mod catalog;
 mod views;
 mod files;
-mod evaluators;
 mod metrics;
 mod memory;
 mod samples;

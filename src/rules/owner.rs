@@ -16,15 +16,15 @@ use raft::meta::kv::KvChange;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, Outcome, Rules};
-use super::keys::{self, RuleGroupId, STATES};
+use super::keys::{RuleGroupId, STATES};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::state::StoredState;
 use crate::clock;
+use crate::coordination::members::{MEMBERS, Members};
 use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
 use crate::system::blocking::spawn_blocking;
-use crate::workers::Workers;
 
 /// A state without news is written when the one in the log is this old.
 const WRITE_INTERVAL_MS: i64 = 60_000;
@@ -226,10 +226,9 @@ impl Owner {
     }
 
     async fn commit(&mut self) -> Result<(), StoreError> {
-        let node = Arc::clone(&self.evaluator.node);
-        let evaluators = Workers::of(&node.meta(), keys::EVALUATORS);
-        if evaluators.owner(self.group.id.path().as_bytes()) != Some(node.id()) {
-            return Err(StoreError::Conflict(keys::EVALUATORS.to_owned()));
+        let meta = self.evaluator.node.meta();
+        if Members::of(&meta).evaluator(&self.group.id.path()) != Some(self.evaluator.node.id()) {
+            return Err(StoreError::Conflict(MEMBERS.to_owned()));
         }
         let stored = std::mem::take(&mut self.stored);
         let work = spawn_blocking(move || (stored.encode(), stored)).await;
@@ -237,7 +236,7 @@ impl Owner {
         let (value, stored) = work.map_err(|error| StoreError::Conflict(error.to_string()))?;
         self.stored = stored;
         let value = value.map_err(|error| StoreError::Refused(error.to_string()))?;
-        let conditions = vec![evaluators.condition(keys::EVALUATORS), self.epoch.condition()];
+        let conditions = vec![Members::epoch(&meta).condition(), self.epoch.condition()];
         let version = self.evaluator.states.write(conditions, KvChange::Put { key: self.epoch.key().to_owned(), value }).await?;
         self.epoch.set_version(version);
         Ok(())

@@ -12,7 +12,7 @@ use super::scraper::Scraper;
 use super::sharing::leader::{ScrapePeer, peer};
 use super::sharing::own_targets::TargetId;
 use super::target::target_loop::Outcome;
-use crate::workers::Workers;
+use crate::coordination::members::Members;
 
 /// Who has not answered by then is shown as silent.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ pub enum Fate {
 
 /// How all targets fare.
 pub struct Fates {
-    scrapers: Workers,
+    members: Members,
     outcomes: HashMap<TargetId, Outcome>,
     silent: BTreeSet<NodeId>,
 }
@@ -37,7 +37,7 @@ pub struct Fates {
 impl Fates {
     /// Of one target: the node that scrapes it, and how that went.
     pub fn of(&self, job: &str, hash: u64) -> (Option<NodeId>, Fate) {
-        let owner = self.scrapers.owner(&hash.to_le_bytes());
+        let owner = self.members.scraper(hash);
         let outcome = self.outcomes.get(&(job.to_owned(), hash));
         let is_silent = owner.is_some_and(|owner| self.silent.contains(&owner));
         let fate = match outcome {
@@ -52,7 +52,7 @@ impl Fates {
 impl Scraper {
     /// Asks all other nodes at once.
     pub async fn fates(&self) -> Fates {
-        let mut fates = Fates { scrapers: self.scrapers(), outcomes: self.own_health(), silent: BTreeSet::new() };
+        let mut fates = Fates { members: self.members(), outcomes: self.own_health(), silent: BTreeSet::new() };
         let answers = self.ask_others(|mut client| async move { client.health(wire::HealthRequest {}).await }).await;
         for (node, answer) in answers {
             let Some(answer) = answer else {
@@ -95,8 +95,8 @@ impl Scraper {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (own, scrapers) = (self.node().id(), self.scrapers());
-        let others = scrapers.nodes.iter().copied().filter(|node| *node != own);
+        let (own, members) = (self.node().id(), self.members());
+        let others = members.scrapers.iter().copied().filter(|node| *node != own);
         let asked = others.map(|node| {
             let answer = peer(self.node(), node).map(&question);
             async move {

@@ -9,7 +9,6 @@
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
-mod store;
 mod metrics;
 mod configuration;
 mod discovery;

@@ -8,7 +8,7 @@ use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status};
 
 use super::scraper::Scraper;
-use super::sharing::target_list::{ListVersion, MESSAGE_BYTES_MAX};
+use super::sharing::target_list::{ListVersion, MESSAGE_BYTES_MAX, TargetList, unpack};
 use crate::system::blocking::spawn_blocking;
 
 /// Serves before the scraper exists: the node starts with its routes. Until then peers are told to come back.
@@ -34,22 +34,17 @@ impl ScrapeService {
 
 #[tonic::async_trait]
 impl Scrape for ScrapeService {
-    async fn follow(&self, request: Request<wire::FollowRequest>) -> Result<Response<wire::FollowReply>, Status> {
-        let scraper = Arc::clone(self.scraper()?);
-        let wire::FollowRequest { version, list } = request.into_inner();
+    async fn set_targets(&self, request: Request<wire::SetTargetsRequest>) -> Result<Response<wire::SetTargetsReply>, Status> {
+        let scraper = self.scraper()?;
+        let wire::SetTargetsRequest { version, list } = request.into_inner();
         let version = version.map(ListVersion::from).ok_or_else(|| Status::invalid_argument("the version of the list is missing"))?;
-        let is_leaving = scraper.knowledge().gives_targets_up();
-        let known = match list.is_empty() {
-            true => scraper.knowledge().follow(version, list),
-            // A long list takes a while, and heartbeats travel on these threads.
-            false => {
-                let taking = spawn_blocking(move || scraper.knowledge().follow(version, list));
-                taking.await.map_err(|error| Status::internal(error.to_string()))?
-            }
-        };
-        let known = known.map_err(Status::invalid_argument)?;
-        let known = known.ok_or_else(|| Status::failed_precondition("there is a later leader"))?;
-        Ok(Response::new(wire::FollowReply { version: Some(known.into()), is_leaving }))
+        if version > scraper.knowledge().list().version {
+            // A long list takes time, and these threads carry Raft's heartbeats.
+            let found = spawn_blocking(move || unpack(list)).await.map_err(|error| Status::internal(error.to_string()))?;
+            scraper.knowledge().set_list(TargetList { version, found: found.map_err(Status::invalid_argument)? });
+        }
+        scraper.node().probes().work_status(|work| (work.targets_term, work.targets_number) = (version.term, version.number));
+        Ok(Response::new(wire::SetTargetsReply {}))
     }
 
     async fn reach(&self, request: Request<wire::ReachRequest>) -> Result<Response<wire::ReachReply>, Status> {

@@ -10,7 +10,6 @@ use proto::scrape as wire;
 use raft::Node;
 use scraping::prometheus_config::Config;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::configuration::document::{Document, unused_sections};
@@ -22,17 +21,18 @@ use super::sharing::leader;
 use super::sharing::own_targets::{OwnTargets, TargetId};
 use super::sharing::pools::{self, Pools};
 use super::sharing::target_list::ListVersion;
-use super::store::SCRAPERS;
 use super::target::outbox::Outbox;
 use super::target::second_opinion::SecondOpinion;
 use super::target::target_loop::{Outcome, Surroundings};
 use crate::config::ScrapeSettings;
+use crate::coordination::contact::Contact;
+use crate::coordination::members::{self, Members};
+use crate::coordination::ownership::{Epoch, while_leader};
 use crate::coordination::publish::{Publisher, Reload};
 use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
-use crate::workers::Workers;
 
 /// How often a node that has just started looks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -42,108 +42,85 @@ pub struct Scraper {
     node: Arc<Node>,
     settings: ScrapeSettings,
     publisher: Publisher,
-    knowledge: Arc<Knowledge>,
-    metrics: Arc<ScrapeMetrics>,
-    outbox: Arc<Outbox>,
+    knowledge: Knowledge,
+    context: Arc<Surroundings>,
     pools: ArcSwap<Pools>,
     own: Mutex<OwnTargets>,
-    opinion: Arc<SecondOpinion>,
-    /// Version of the configuration that is in force here,
+    /// Version of the configuration that is in force here.
     in_force: Mutex<u64>,
-    /// and of the one that was read last.
-    configured: Mutex<u64>,
     /// The configuration itself, for those who use other parts of it, with the version that was read last.
     configuration: watch::Sender<(u64, Arc<Config>)>,
 }
 
-/// A node that stops waits so long for others to take its targets over.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(1200);
+/// How long a stopping node tries to write its last scrapes.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 
-/// What the targets of this node follow from.
-#[derive(Clone, Copy, PartialEq)]
+/// The versions of everything that determines this node's targets.
+#[derive(PartialEq)]
 struct Inputs {
-    configured: u64,
+    configuration: u64,
     list: ListVersion,
-    scrapers: u64,
+    members: Epoch,
 }
 
 impl Scraper {
     pub fn new(node: Arc<Node>, writer: Arc<Writer>, settings: &ScrapeSettings) -> Arc<Scraper> {
-        let (metrics, knowledge) = (Arc::<ScrapeMetrics>::default(), Arc::<Knowledge>::default());
+        let metrics = Arc::<ScrapeMetrics>::default();
         let budget = FairBudget::new(settings.bytes_in_flight_max, "scraping.bytes_in_flight_max");
         let outbox = Arc::new(Outbox::new(writer, Arc::clone(&budget), Arc::clone(&metrics)));
-        let opinion = Arc::new(SecondOpinion::new(Arc::clone(&node), Arc::clone(&knowledge.contact), budget));
-        let around = Surroundings {
-            outbox: Arc::clone(&outbox),
-            opinion: Arc::clone(&opinion),
-            contact: Arc::clone(&knowledge.contact),
-            metrics: Arc::clone(&metrics),
-        };
+        let opinion = Arc::new(SecondOpinion::new(Arc::clone(&node), budget));
+        let context = Arc::new(Surroundings { outbox, opinion, contact: Contact::default(), metrics });
         Arc::new(Scraper {
             publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,
             settings: settings.clone(),
-            knowledge,
-            metrics,
-            outbox,
+            knowledge: Knowledge::default(),
             pools: ArcSwap::default(),
-            own: Mutex::new(OwnTargets::new(Arc::new(around))),
-            opinion,
-            configured: Mutex::new(0),
+            own: Mutex::new(OwnTargets::new(Arc::clone(&context))),
+            context,
             configuration: watch::Sender::default(),
             in_force: Mutex::default(),
         })
     }
 
-    /// Scrapes until told to stop. Nothing is written about targets that others go on with.
+    /// Scrapes until `stop` is cancelled and other nodes have taken over. Writes no stale markers for the targets that it hands over.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        // The leader's last deed is to give this node's targets to others.
-        let end = CancellationToken::new();
-        let leading = leader::run(
-            Arc::clone(&self.node),
-            Arc::clone(&self.knowledge),
-            Arc::clone(&self.metrics),
-            self.settings.discovery_bytes_max,
-            end.clone(),
-        );
-        let leading = tokio::spawn(leading);
-        let (this, settings) = (Arc::clone(&self), self.settings.clone());
-        let publishing = tokio::spawn(async move { this.publisher.load_at_start(move || ScrapeFiles::read(&settings)).await });
-        let mut meta = self.node.watch_meta();
-        let mut known = None;
-        let mut leaving_until = Instant::now();
-        loop {
-            self.follow_configuration().await;
-            // The meta state changes all the time.
-            let inputs = self.inputs();
-            // A node that starts with a wrong clock would date its first scrapes by it.
-            if known != Some(inputs) && self.node.knows_time() {
-                self.assign().await;
-                known = Some(inputs);
-            }
-            let is_leaving = self.knowledge.is_leaving();
-            if is_leaving && !self.scrapers().nodes.contains(&self.node.id()) {
-                break;
-            }
-            tokio::select! {
-                () = stop.cancelled(), if !is_leaving => {
-                    self.knowledge.leave();
-                    leaving_until = Instant::now() + HAND_OVER_TIMEOUT;
-                    if !self.node.has_others() {
-                        break;
-                    }
-                }
-                () = tokio::time::sleep_until(leaving_until), if is_leaving => break,
-                () = tokio::time::sleep(TIME_POLL_INTERVAL), if known.is_none() => {}
-                () = self.knowledge.changed.notified() => {}
-                changed = meta.changed() => if changed.is_err() { break },
-            }
+        let (node, settings) = (&*self.node, self.settings.clone());
+        let discover = || leader::run(node, &self.knowledge, &self.context.metrics, self.settings.discovery_bytes_max);
+        let publishing = self.publisher.load_at_start(move || ScrapeFiles::read(&settings));
+        let working =
+            async { tokio::join!(publishing, while_leader(node, discover), self.context.contact.follow(node), self.sync_targets()) };
+        let leaving = async {
+            stop.cancelled().await;
+            members::leave(node).await;
+        };
+        tokio::select! {
+            _ = working => {}
+            () = leaving => {}
         }
         self.own.lock().end_all();
-        let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, self.outbox.flush()).await;
-        end.cancel();
-        publishing.abort();
-        let _ = tokio::join!(leading, publishing);
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.context.outbox.flush()).await;
+    }
+
+    /// Reassigns the targets whenever one of the [`Inputs`] changes.
+    async fn sync_targets(&self) {
+        let mut meta = self.node.watch_meta();
+        let mut known = None;
+        loop {
+            self.follow_configuration().await;
+            let configuration = self.configuration.borrow().0;
+            let inputs = Some(Inputs { configuration, list: self.knowledge.list().version, members: Members::epoch(&self.node.meta()) });
+            // Until the cluster's time is known, a wrong clock would give the first scrapes wrong timestamps.
+            if known != inputs && self.node.knows_time() {
+                self.assign().await;
+                known = inputs;
+            }
+            tokio::select! {
+                () = tokio::time::sleep(TIME_POLL_INTERVAL), if known.is_none() => {}
+                () = self.knowledge.changed.notified() => {}
+                changed = meta.changed() => if changed.is_err() { return },
+            }
+        }
     }
 
     /// Reads this node's files again and publishes what can be used of them. The error has a line for all that cannot.
@@ -160,7 +137,7 @@ impl Scraper {
     async fn follow_configuration(&self) {
         let meta = self.node.meta();
         let Some(entry) = meta.kv.get(CONFIG).cloned() else { return };
-        if std::mem::replace(&mut *self.configured.lock(), entry.version) == entry.version {
+        if self.configuration.borrow().0 == entry.version {
             return;
         }
         let version = entry.version;
@@ -207,12 +184,7 @@ impl Scraper {
 
     /// Looks for something else than targets by the same means.
     pub fn search(&self, provider: Provider) -> Search {
-        Search::begin(provider, Arc::clone(&self.metrics), self.settings.discovery_bytes_max)
-    }
-
-    fn inputs(&self) -> Inputs {
-        let scrapers = self.scrapers().epoch;
-        Inputs { configured: *self.configured.lock(), list: self.knowledge.list().version, scrapers }
+        Search::begin(provider, Arc::clone(&self.context.metrics), self.settings.discovery_bytes_max)
     }
 
     /// Computes all targets, and scrapes those that are this node's.
@@ -222,12 +194,12 @@ impl Scraper {
         let computing = spawn_blocking(move || pools::compute(&jobs, &list.found, &before));
         let Ok((pools, computed)) = computing.await else { return };
         if computed > 0 {
-            self.metrics.pools_computed.add(computed as u64);
-            self.metrics.pools_computing.observe_since(begin);
+            self.context.metrics.pools_computed.add(computed as u64);
+            self.context.metrics.pools_computing.observe_since(begin);
         }
         let pools = Arc::new(pools);
         self.pools.store(Arc::clone(&pools));
-        self.own.lock().adjust(&pools, &self.scrapers(), self.node.id());
+        self.own.lock().adjust(&pools, &self.members(), self.node.id());
     }
 
     pub fn knowledge(&self) -> &Knowledge {
@@ -239,9 +211,8 @@ impl Scraper {
         self.pools.load_full()
     }
 
-    /// The nodes that scrape.
-    pub fn scrapers(&self) -> Workers {
-        Workers::of(&self.node.meta(), SCRAPERS)
+    pub fn members(&self) -> Members {
+        Members::of(&self.node.meta())
     }
 
     pub fn node(&self) -> &Node {
@@ -253,7 +224,7 @@ impl Scraper {
         let pools = self.pools();
         let Some(pool) = pools.get(&target.job) else { return false };
         match pool.active.iter().find(|active| active.hash == target.hash) {
-            Some(active) => self.opinion.reaches(&pool.job, active).await,
+            Some(active) => self.context.opinion.reaches(&pool.job, active).await,
             None => false,
         }
     }
@@ -307,6 +278,6 @@ impl Scraper {
         });
         let figures: Vec<_> = figures.collect();
         drop(own);
-        self.metrics.write(page, &figures, self.outbox.budget().used());
+        self.context.metrics.write(page, &figures, self.context.outbox.budget().used());
     }
 }

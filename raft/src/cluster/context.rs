@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::check_results::CheckResults;
 use crate::cluster::cluster_time::ClusterTime;
+use crate::cluster::probes::Probes;
 use crate::groups::group::Common;
 use crate::groups::open_groups::OpenGroups;
 use crate::meta::{MetaState, ShardMap};
@@ -29,6 +30,7 @@ pub struct NodeContext {
     /// By this node's clock, in milliseconds since 1970.
     pub started_ms: i64,
     pub time: ClusterTime,
+    pub probes: Probes,
     pub groups: Arc<OpenGroups>,
     pub proposals: Proposals,
     pub barriers: Arc<ReadBarriers>,
@@ -55,6 +57,7 @@ impl NodeContext {
             ready,
             started_ms,
             time,
+            probes: Probes::default(),
             groups,
             proposals,
             barriers,

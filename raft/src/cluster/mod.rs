@@ -4,6 +4,7 @@
 
 pub mod cluster_time;
 pub mod check_results;
+pub mod probes;
 pub mod context;
 pub mod status;
 pub mod members;

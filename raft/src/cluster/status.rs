@@ -39,6 +39,7 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         node_id: context.local(),
         cluster_id: state.cluster_id.clone(),
         ready: context.is_ready(),
+        work: Some(context.probes.work_status(|work| *work)),
         groups: context.groups.all().iter().map(|group| group_status(group, context.leader_patience())).collect(),
         members: members.collect(),
         disk_full: context.common.space.get() != Space::Ample,
@@ -125,13 +126,17 @@ pub async fn of_members(context: &NodeContext) -> BTreeMap<NodeId, wire::NodeSta
     let state = context.state();
     let leads_meta = context.groups.get(META_GROUP).is_some_and(|meta| meta.leads());
     let members = state.members.values().filter(|member| !member.is_removed()).map(|member| member.id);
+    let member_count = members.clone().count();
+    if leads_meta {
+        context.probes.record_start();
+    }
     let asks = members.map(|node| async move {
         if node == context.local() {
             return Some((Instant::now(), node_status(context)));
         }
         let mut client = peer_client(&context.common.peers, node, Lane::Control).ok()?;
         let asked = Instant::now();
-        let question = wire::StatusRequest { cluster_time_ms: context.time.told_ms().filter(|_| leads_meta) };
+        let question = wire::StatusRequest { cluster_time_ms: context.time.told_ms().filter(|_| leads_meta), is_probe: leads_meta };
         let mut status = tokio::time::timeout(ASK_TIMEOUT, client.peer_status(question)).await.ok()?.ok()?.into_inner();
         // An answer that waited for this process to go on does not say when it was given.
         let took = asked.elapsed();
@@ -143,7 +148,11 @@ pub async fn of_members(context: &NodeContext) -> BTreeMap<NodeId, wire::NodeSta
         status.clock_ms = status.clock_ms.map(|clock_ms| clock_ms.saturating_add(read.elapsed().as_millis() as i64));
         (status.node_id, status)
     };
-    answers.map(present).collect()
+    let answers = answers.map(present).collect();
+    if leads_meta {
+        context.probes.record_round(&answers, member_count);
+    }
+    answers
 }
 
 /// With a damaged database nothing is certain of any group.

@@ -53,7 +53,7 @@ async fn collect(app: &App) -> Page {
     page.sample("tern_build_info", &format!("version=\"{}\"", version::TERN), 1.0);
     app.metrics.write(&mut page);
     app.writer.refusals().write_metrics(&mut page);
-    app.alertmanager.write_metrics(&mut page, app.rules.living_nodes());
+    app.alertmanager.write_metrics(&mut page);
     app.scraper.write_metrics(&mut page);
     page.gauge("tern_ingest_bytes_in_flight", "Bytes that write requests hold now.", app.writer.budget().used() as f64);
     page.gauge(

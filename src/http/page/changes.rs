@@ -14,6 +14,7 @@ use raft::MetaState;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::coordination::members::MEMBERS;
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::http::App;
 use crate::http::transport::answer;
@@ -23,7 +24,7 @@ const LISTENERS_MAX: usize = 256;
 static LISTENERS: LazyLock<Arc<FairSemaphore<Client>>> = LazyLock::new(|| FairSemaphore::new(LISTENERS_MAX, 0));
 
 /// Documents of which a page wants to hear. That an alert goes on firing changes other ones.
-const WATCHED: [&str; 4] = ["tern/alertmanager/state/silence/", "tern/alertmanager/history/", "tern/rules/", "tern/evaluators"];
+const WATCHED: [&str; 4] = ["tern/alertmanager/state/silence/", "tern/alertmanager/history/", "tern/rules/", MEMBERS];
 /// Changes in between are told as one.
 const EVERY: Duration = Duration::from_millis(500);
 /// Proxies close connections on which nothing is said.

@@ -2,7 +2,6 @@
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
-pub mod sightings;
 pub mod target_list;
 pub mod pools;
 pub mod knowledge;

@@ -7,8 +7,8 @@ use raft::NodeId;
 use tokio::sync::watch;
 
 use super::pools::{Pool, Pools};
+use crate::coordination::members::Members;
 use crate::scrape::target::target_loop::{Assignment, Order, Surroundings, TargetLoop};
-use crate::workers::Workers;
 
 /// A target in the whole cluster: its job and its hash within it.
 pub type TargetId = (String, u64);
@@ -44,12 +44,12 @@ impl OwnTargets {
     }
 
     /// Brings the loops in line with the lists.
-    pub fn adjust(&mut self, pools: &Pools, scrapers: &Workers, node: NodeId) {
+    pub fn adjust(&mut self, pools: &Pools, members: &Members, node: NodeId) {
         let mut listed: HashMap<TargetId, bool> = HashMap::new();
         for (job, pool) in pools {
             for place in 0..pool.active.len() {
                 let hash = pool.active[place].hash;
-                let is_own = scrapers.owner(&hash.to_le_bytes()) == Some(node);
+                let is_own = members.scraper(hash) == Some(node);
                 if is_own {
                     self.order((job.clone(), hash), pool, place);
                 }

@@ -6,7 +6,6 @@ pub mod keys;
 pub mod staging;
 mod left_out;
 pub mod outbox;
-pub mod contact;
 pub mod request;
 pub mod second_opinion;
 pub mod failure_log;

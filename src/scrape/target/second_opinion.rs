@@ -15,7 +15,6 @@ use proto::scrape::scrape_client::ScrapeClient;
 use raft::{Node, NodeId};
 use scraping::scrape_target::{Failure, Target};
 
-use super::contact::Contact;
 use super::request::{Job, NoAnswer, Packed};
 use crate::fairness::{FairBudget, Lease};
 
@@ -30,7 +29,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// One a node.
 pub struct SecondOpinion {
     node: Arc<Node>,
-    contact: Arc<Contact>,
     budget: Arc<FairBudget>,
     /// When any target answered last.
     answered: Mutex<Option<Instant>>,
@@ -42,8 +40,8 @@ pub fn is_silence(answer: &Result<Packed, NoAnswer>) -> bool {
 }
 
 impl SecondOpinion {
-    pub fn new(node: Arc<Node>, contact: Arc<Contact>, budget: Arc<FairBudget>) -> SecondOpinion {
-        SecondOpinion { node, contact, budget, answered: Mutex::default() }
+    pub fn new(node: Arc<Node>, budget: Arc<FairBudget>) -> SecondOpinion {
+        SecondOpinion { node, budget, answered: Mutex::default() }
     }
 
     /// Asks a target as [`Job::ask`] does, and others about it while it is silent.
@@ -70,7 +68,7 @@ impl SecondOpinion {
         if has_way(*self.answered.lock(), began, Instant::now()) || !self.others_reach(job, target).await {
             return true;
         }
-        if !self.contact.lose_targets() {
+        if !self.node.probes().work_status(|work| std::mem::replace(&mut work.targets_unreachable, true)) {
             tracing::warn!(url = target.url, "no target answers here and others reach this one: they take this node's targets over");
             let (this, job, target) = (Arc::clone(self), Arc::clone(job), Arc::clone(target));
             tokio::spawn(async move {
@@ -78,7 +76,7 @@ impl SecondOpinion {
                 while !this.reaches(&job, &target).await && this.others_reach(&job, &target).await {
                     tokio::time::sleep(PAUSE).await;
                 }
-                this.contact.reach_targets();
+                this.node.probes().work_status(|work| work.targets_unreachable = false);
             });
         }
         false

@@ -9,7 +9,6 @@ use scraping::scrape_target::{Answer, Batch, Failure, Report, Scrape, ScrapeStat
 use storage::Metadata;
 use tokio::sync::{oneshot, watch};
 
-use super::contact::Contact;
 use super::failure_log;
 use super::keys::SeriesKeys;
 use super::left_out;
@@ -18,6 +17,7 @@ use super::request::{Job, NoAnswer, Packed};
 use super::second_opinion::{SecondOpinion, is_silence};
 use super::staging;
 use crate::clock;
+use crate::coordination::contact::Contact;
 use crate::fairness::{Client, Lease, NoRoom, Share};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::scrape::metrics::ScrapeMetrics;
@@ -37,7 +37,7 @@ const HAND_OVER_MS: i64 = 1000;
 pub struct Surroundings {
     pub outbox: Arc<Outbox>,
     pub opinion: Arc<SecondOpinion>,
-    pub contact: Arc<Contact>,
+    pub contact: Contact,
     pub metrics: Arc<ScrapeMetrics>,
 }
 
