@@ -1,11 +1,11 @@
-//! `tern check alertmanager FILE…`: what amtool's `check-config` says, in its words.
+//! `tern check alertmanager FILE…`: the equivalent of `amtool check-config`, with the same output.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use super::configuration::Document;
 
-/// Checks files as a node would read them. Answers what to print, and how many can't be used.
+/// Checks files as a node would read them. Returns the report and the number of invalid files.
 pub fn check_files(files: &[PathBuf]) -> (String, usize) {
     let (mut report, mut failed) = (String::new(), 0);
     for file in files {

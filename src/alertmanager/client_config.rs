@@ -1,6 +1,6 @@
-//! A receiver's `http_config` in the form that the HTTP client takes, which is that of Prometheus' file.
+//! Converts a receiver's `http_config` to the Prometheus form that the HTTP client takes.
 //!
-//! Passwords, bearer tokens and `http_headers` are left out: they are among the headers of a receiver's request already.
+//! Passwords, bearer tokens and `http_headers` are omitted, because the receiver's request already has them as headers.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use scraping::prometheus_config::{FilePath, WebUrl};
 
 use super::secret_files::SecretFiles;
 
-/// Errs if it names a file and may not.
+/// Fails if it names a file and files are not allowed.
 pub fn http_config(http: &Http, files: &SecretFiles) -> Result<HttpConfig, String> {
     Ok(HttpConfig {
         oauth2: http.oauth2.as_ref().map(|given| oauth2(given, files)).transpose()?,

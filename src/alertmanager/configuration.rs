@@ -1,4 +1,4 @@
-//! The configuration: from Alertmanager's file to a document that all nodes share, and from there to what the manager is told.
+//! Reads Alertmanager's configuration file into a document that all nodes share, and parses that document.
 
 use std::path::{Path, PathBuf};
 
@@ -13,27 +13,27 @@ use super::secret_files::SecretFiles;
 use crate::coordination::publish::ConfigFiles;
 use crate::coordination::store;
 
-/// The store's values end at 1 MiB, and JSON escapes quotes and line ends.
+/// The store's limit for a value. It applies after JSON escaping.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
-/// A configuration as the store keeps it: the texts themselves, for the nodes' files may differ.
+/// A stored configuration. It holds the file contents, because the nodes' files may differ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Document {
     /// The name of the file, for errors.
     pub file: String,
-    /// Where relative paths begin. `None`: it came over HTTP and may name no files.
+    /// The base of relative paths. `None`: the configuration came over HTTP and may not name files.
     pub folder: Option<PathBuf>,
     pub text: String,
-    /// Names and texts of files with templates, in order.
+    /// The names and contents of the template files, in order.
     pub templates: Vec<(String, String)>,
 }
 
-/// A document that was read.
+/// A parsed [`Document`].
 pub struct Configuration {
     pub config: Config,
     pub templates: Templates,
     pub files: SecretFiles,
-    /// For people: what works otherwise than they may expect.
+    /// Settings that behave differently than users may expect.
     pub warnings: Vec<String>,
 }
 
@@ -61,8 +61,8 @@ impl Document {
         Ok(document)
     }
 
-    /// Whether it is the document `before` without its templates. Perhaps their folder is not mounted yet, and without them nobody would
-    /// be told.
+    /// Whether this is `before` without its template files. Their directory may not be mounted yet, and notifications would fail without
+    /// them.
     pub fn lacks_templates(&self, before: &Document) -> bool {
         self.text == before.text && self.templates.is_empty() && !before.templates.is_empty()
     }
@@ -106,14 +106,14 @@ impl ConfigFiles for Option<Document> {
 }
 
 impl Configuration {
-    /// What holds when nobody gave a file.
+    /// The default configuration.
     pub fn without_file() -> Result<Configuration, String> {
         let text = WITHOUT_FILE.to_string();
         Document { file: "without a file".to_string(), folder: None, text, templates: Vec::new() }.parse()
     }
 }
 
-/// Tells one configuration from another in metrics, where a number must fit a float.
+/// The hash for `alertmanager_config_hash`, small enough to be exact as a float.
 pub fn hash(bytes: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(bytes) >> 16
 }

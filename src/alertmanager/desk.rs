@@ -1,6 +1,6 @@
-//! What the leader works on: the manager, the configuration it follows, the receivers that are addresses, the history.
+//! The leader's in-memory state: the manager, its configuration, the direct receivers and the history.
 //!
-//! Everything here happens at once and in memory. What has changed is committed by [`super::leadership`] before anybody hears of it.
+//! All operations are synchronous. [`super::leadership`] commits their changes before it responds or notifies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use super::metrics::{Detours, ManagerMetrics};
 use super::secret_files::SecretFiles;
 use crate::coordination::store;
 
-/// Addresses that are receivers. Each takes a place in the routing tree.
+/// The limit for direct receivers: addresses that rules name in `__notify__`. Each adds a route.
 const DIRECT_MAX: usize = 1000;
-/// The history looks at all alerts at most this often.
+/// The minimum interval at which the history scans all alerts.
 const OBSERVE_MS: i64 = 1000;
 
-/// What stays the same while a node leads.
+/// Settings and metrics that outlive a leadership.
 #[derive(Clone)]
 pub struct World {
     pub external_url: Arc<str>,
@@ -38,19 +38,19 @@ pub struct Desk {
     world: World,
     history: History,
     observed_ms: i64,
-    /// The version of the stored configuration that was looked at last.
+    /// The version of the stored configuration that was read last.
     config_version: Option<u64>,
-    /// The configuration as it was given, without direct receivers.
+    /// The configuration without direct receivers.
     config: Config,
     setup: Setup,
     pub files: SecretFiles,
-    /// Addresses by the names of their receivers.
+    /// The addresses of direct receivers, by name.
     direct: BTreeMap<String, String>,
     direct_changed: bool,
 }
 
 impl Desk {
-    /// Goes on where the store ends. Errs when a document can't be read.
+    /// Restores the state from the store. Fails if a document cannot be decoded.
     pub fn load(world: World, kv: &Kv, now_ms: i64) -> Result<Desk, String> {
         let config_version = kv.get(CONFIG).map(|entry| entry.version);
         let configuration = match stored(kv) {
@@ -76,7 +76,7 @@ impl Desk {
         Ok(Desk { manager, world, history, observed_ms: 0, config_version, config, setup, files, direct, direct_changed: false })
     }
 
-    /// Takes another configuration when the store has one. One that can't be used changes nothing.
+    /// Applies the stored configuration if it has changed. An invalid one is ignored.
     pub fn follow_config(&mut self, kv: &Kv, now_ms: i64) {
         let version = kv.get(CONFIG).map(|entry| entry.version);
         if version == self.config_version {
@@ -100,7 +100,8 @@ impl Desk {
         self.manager.reload(self.setup.clone(), now_ms);
     }
 
-    /// Makes a batch of alerts of the cluster's own rules, whose label `__notify__` may be an address. Says which addresses can't be used.
+    /// Makes a batch of alerts from the cluster's rules, whose `__notify__` label may be an address. Also returns errors for invalid
+    /// addresses.
     pub fn batch_of_rules(&mut self, mut alerts: Vec<PostedAlert>, now_ms: i64) -> (Batch, Vec<String>) {
         let mut refusals = Vec::new();
         let (mut is_new, mut names) = (false, BTreeMap::new());
@@ -109,14 +110,14 @@ impl Desk {
             else {
                 continue;
             };
-            // Once for each address: a rule may have very many alerts.
+            // Once for each address, because a rule may have many alerts.
             let name = names.entry(address.clone()).or_insert_with(|| self.add_direct(address).map_err(|cause| refusals.push(cause)));
             match name {
                 Ok((name, added)) => {
                     is_new |= *added;
                     alert.labels.insert(NOTIFY_LABEL.to_string(), name.clone());
                 }
-                // The alert goes through the routing tree, for somebody has to hear of it.
+                // The alert falls back to the routing tree, so that it is not lost.
                 Err(()) => drop(alert.labels.remove(NOTIFY_LABEL)),
             }
         }
@@ -126,7 +127,7 @@ impl Desk {
         (Batch::new(Sender::RULES, alerts), refusals)
     }
 
-    /// The receiver of an address, and whether it is new.
+    /// Returns the name of an address's receiver, and whether it is new.
     fn add_direct(&mut self, address: &str) -> Result<(String, bool), String> {
         let name = direct_name(address);
         if self.direct.contains_key(&name) {
@@ -145,7 +146,7 @@ impl Desk {
         Ok((name, true))
     }
 
-    /// Makes the flushes that are due. What goes for its age follows `certain_ms`, a time that has surely come.
+    /// Flushes the groups that are due. Retention uses `certain_ms`, a lower bound of the current time.
     pub fn tick(&mut self, now_ms: i64, certain_ms: i64) -> Vec<Notification> {
         let notifications = self.manager.tick(now_ms);
         self.history.note_notified(&self.manager, &notifications, now_ms);
@@ -158,7 +159,7 @@ impl Desk {
         notifications
     }
 
-    /// Notes how an attempt ended, for the next flush and for people.
+    /// Records the outcome of an attempt, for the next flush and in the history.
     pub fn note_outcome(&mut self, notification: &Notification, outcome: Outcome, now_ms: i64) {
         let mut told = entry_of(notification);
         (told.result, told.error) = match &outcome {
@@ -177,7 +178,7 @@ impl Desk {
         self.history.told(told);
     }
 
-    /// What the store has to write since the last call. Alerts come before the groups that tell them.
+    /// The changes to commit since the last call. Alerts come before the groups that contain them.
     pub fn changes(&mut self) -> Vec<KvChange> {
         let mut changes = Vec::new();
         if std::mem::take(&mut self.direct_changed) {
@@ -194,8 +195,8 @@ impl Desk {
     }
 }
 
-/// Whether the store takes a document. One that is too large, of a group of very many alerts, stays there as it was: if it kept the others
-/// from being written, nobody would be told of anything. The next leader tells that group again, and being woken twice is better.
+/// Whether a document fits into the store. An oversized group keeps its old version there, because a failed commit would stop all
+/// notifications. After a failover, that group is notified again.
 fn fits(change: &KvChange) -> bool {
     let KvChange::Put { key, value } = change else { return true };
     let fits = value.len() <= VALUE_BYTES_MAX;
@@ -210,7 +211,7 @@ fn fits(change: &KvChange) -> bool {
     fits
 }
 
-/// The entry of the history for a notification that was sent.
+/// The history entry for a notification.
 fn entry_of(notification: &Notification) -> Told {
     let alerts =
         |firing: bool| notification.alerts.iter().filter(move |alert| alert.firing == firing).map(|alert| alert.fingerprint).collect();
@@ -231,7 +232,7 @@ fn entry_of(notification: &Notification) -> Told {
     }
 }
 
-/// The configuration of the store, or what holds without one.
+/// The stored configuration, or the default.
 pub fn stored(kv: &Kv) -> Result<Configuration, String> {
     match kv.get(CONFIG) {
         Some(entry) => Document::decode(&entry.value)?.parse(),

@@ -1,4 +1,4 @@
-//! What every node has: it finds the node that runs the alert manager, or runs it itself.
+//! Every node's entry point to the alert manager. It runs the manager on the leader, and forwards calls to the leader elsewhere.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,18 +33,18 @@ use crate::coordination::store;
 use crate::self_metrics::Page;
 use crate::version;
 
-/// Calls and their answers between nodes.
+/// The limit for requests and responses between nodes.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
-/// Calls up to this size do not wait for a place to be read, unless they have patterns.
+/// Requests up to this size are parsed without queueing, unless they have regular expressions.
 const SMALL_BYTES: usize = 64 << 10;
-/// A failover takes one to two seconds. Whoever calls waits for the new leader.
+/// How long a call waits for a leader. A failover takes one to two seconds.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// On the smaller side of a partition there will be none.
+/// The same on the minority side of a partition, where no leader will be elected.
 const PATIENCE_ALONE: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The alert manager as a node sees it. Cheap to copy.
+/// A handle to the cluster's alert manager. Cheap to clone.
 #[derive(Clone)]
 pub struct AlertManager(Arc<Shared>);
 
@@ -54,13 +54,13 @@ struct Shared {
     publisher: Publisher,
     world: World,
     sender: Arc<Sender>,
-    /// While this node runs the manager.
+    /// Set while this node runs the manager.
     leading: ArcSwapOption<Leadership>,
     listings: Listings,
-    /// Lists that this node makes at once while it leads, for itself and for other nodes.
+    /// Limits the lists that the leader builds concurrently, for all nodes.
     listers: Arc<Semaphore>,
     started_ms: i64,
-    /// Bounds how often the log says that a leadership can't begin.
+    /// Rate-limits the warning that the manager cannot start.
     troubled: RateLimitedLog,
 }
 
@@ -71,7 +71,7 @@ enum Leader {
 }
 
 impl AlertManager {
-    /// `external_url`: where links in notifications lead to.
+    /// `external_url` is the base of links in notifications.
     pub fn new(node: Arc<Node>, settings: AlertmanagerSettings, external_url: String) -> AlertManager {
         let external_url = external_url.into();
         let history_ms = i64::try_from(settings.history.as_millis()).unwrap_or(i64::MAX);
@@ -113,8 +113,8 @@ impl AlertManager {
         }
     }
 
-    /// Takes alerts and returns once they are committed. The label `__notify__` of an alert names a receiver, or is the address of a webhook
-    /// or a mailbox. The error says why some were refused, or that no node could take them; then send them again.
+    /// Posts alerts and returns once they are committed. An alert's `__notify__` label is a receiver name, a webhook URL or an email
+    /// address. Fails if some alerts are rejected or there is no leader; the caller should send them again.
     pub async fn post(&self, alerts: Vec<PostedAlert>) -> Result<(), String> {
         if alerts.is_empty() {
             return Ok(());
@@ -137,13 +137,13 @@ impl AlertManager {
         if refusals.is_empty() { Ok(()) } else { Err(refusals.join("; ")) }
     }
 
-    /// Makes one call of Alertmanager's API. Errs when no node runs the manager. Equal lists that are asked for together share their bytes.
+    /// Makes one call to the Alertmanager API. Fails if no node runs the manager. Concurrent equal list requests share one response.
     pub async fn call(&self, call: wire::ApiCall) -> Result<wire::ApiAnswer, String> {
         if call.method != "GET" || !is_listing(&call.path) {
             return self.call_leader(call).await;
         }
         let listing = self.0.listings.get(format!("{}?{}", call.path, call.query), self.call_leader(call));
-        // It may wait for its turn as long as for a leader.
+        // It may wait in the queue as long as for a leader.
         let answer = tokio::time::timeout(2 * PATIENCE, listing).await;
         answer.unwrap_or_else(|_| Err("too many lists of alerts are asked for; try again later".to_string()))
     }
@@ -161,7 +161,7 @@ impl AlertManager {
         answer.await
     }
 
-    /// Asks the node that runs the manager, again and again while there is none. Every call may be repeated.
+    /// Calls the node that runs the manager, and retries while there is none. All calls are idempotent.
     async fn at_leader<T, F: Future<Output = Result<T, Status>>>(&self, ask: impl Fn(Leader) -> F) -> Result<T, String> {
         let start = Instant::now();
         loop {
@@ -200,7 +200,7 @@ impl AlertManager {
         self.0.leading.load_full().filter(|leadership| !leadership.is_over())
     }
 
-    /// What another node asks of this one.
+    /// Handles alerts that another node forwards.
     pub async fn post_for_peer(&self, request: wire::PostAlertsRequest) -> Result<wire::PostAlertsReply, Status> {
         let leadership = self.here().ok_or_else(not_here)?;
         post_here(&leadership, move || request.alerts.into_iter().map(from_wire).collect()).await
@@ -223,7 +223,7 @@ impl AlertManager {
         let place = if is_listing(&path) { Arc::clone(&self.0.listers).acquire_owned().await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
         let read = move || {
-            // Until the work ends, not until its client has gone.
+            // Held until the work ends, even if the client has disconnected.
             let _place = place;
             api::read(&snapshot, &server, &path, &parameters, now_ms)
         };
@@ -243,7 +243,7 @@ impl AlertManager {
         }
     }
 
-    /// Whether alerts with this `__notify__` would reach somebody; the error says what to change.
+    /// Validates a `__notify__` value. The error says what to change.
     pub fn check_notify(&self, notify: &str) -> Result<(), String> {
         let mut config = stored(&self.0.node.meta().kv)?.config;
         if config.receiver(notify).is_some() {
@@ -256,7 +256,7 @@ impl AlertManager {
         Err(format!("no receiver is called {notify:?}; there are {}, or write the address of a webhook or a mailbox", known.join(", ")))
     }
 
-    /// Reads the configuration file again, and gives it to all nodes if it has changed. Errs, and changes nothing, when it can't be used.
+    /// Reads the configuration file again and publishes it if it has changed. An invalid file changes nothing.
     pub async fn reload(&self) -> Result<(), String> {
         self.0.publisher.reload(self.file_reader()).await
     }
@@ -274,7 +274,7 @@ impl AlertManager {
         store::read(&self.0.node, store::deadline()).await.map_err(|error| error.to_string())
     }
 
-    /// The configuration that holds, if one was given.
+    /// The active configuration, if there is one.
     pub async fn configuration(&self) -> Result<Option<Document>, String> {
         self.read_store().await?.get(CONFIG).map(|entry| Document::decode(&entry.value)).transpose()
     }
@@ -286,8 +286,8 @@ impl AlertManager {
         written.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Episodes of alerts with their notifications, the newest first. The outer error says that the cluster cannot answer, the inner one
-    /// that the question's filters take too long.
+    /// Returns alert episodes with their notifications, newest first. The outer error means that the cluster is unavailable, the inner one
+    /// that the matchers are too expensive.
     pub async fn history(&self, question: Question) -> Result<Result<Vec<Episode>, String>, String> {
         let kv = self.read_store().await?;
         let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &question);
@@ -298,7 +298,7 @@ impl AlertManager {
         let counts = self.here().map(|leadership| leadership.counts());
         let (meta, has_majority) = (self.0.node.meta(), self.0.node.hears_majority());
         let members = meta.members.values().filter(|member| !member.is_removed()).count();
-        // Cut off, a node knows of itself alone.
+        // Without a majority, the list of members may be outdated.
         let living = if has_majority { Members::of(&meta).evaluators.len().clamp(1, members.max(1)) } else { 1 };
         let config_hash = meta.kv.get(CONFIG).map_or(0, |entry| hash(&entry.value));
         self.0.world.metrics.write(page, &Present { counts, members, living, config_hash, reload: self.last_reload(), has_majority });
@@ -308,7 +308,7 @@ impl AlertManager {
 async fn write_here(leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
     let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
-    // Silences hold patterns, and a large list of alerts takes many times its size while it is read.
+    // Silences contain regular expressions, and parsing a large list of alerts takes many times its size in memory.
     let is_heavy = path == "/silences" || body.len() > SMALL_BYTES;
     let sender = AlertSender::client(&sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
@@ -321,7 +321,7 @@ async fn write_here(leadership: &Leadership, call: wire::ApiCall) -> Result<Repl
     write.await.map_err(|_| not_here())
 }
 
-/// Takes alerts of the cluster's own rules. `alerts` makes them on a thread that may block.
+/// Posts alerts from the cluster's rules. `alerts` is called on a blocking thread.
 async fn post_here(
     leadership: &Leadership,
     alerts: impl FnOnce() -> Vec<PostedAlert> + Send + 'static,

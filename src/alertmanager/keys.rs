@@ -4,7 +4,7 @@
 pub const STATE: &str = "tern/alertmanager/state/";
 /// Prefix of the incremental updates of large groups.
 pub const ROOT: &str = "tern/alertmanager/";
-/// Prefix of the history's segments.
+/// Prefix of the pieces of the history.
 pub const HISTORY: &str = "tern/alertmanager/history/";
 /// The active configuration: a [`super::configuration::Document`].
 pub const CONFIG: &str = "tern/alertmanager/config";

@@ -1,12 +1,12 @@
-//! One time that this node runs the alert manager: from its first look into the store to the moment when another node takes over.
+//! One period in which this node runs the alert manager: from loading the state until another node takes over.
 //!
-//! Whoever changes something waits until that is committed. Changes that come while a write is under way share the next one. Notifications
-//! go out once their intents are committed and this node still leads; what became of them is committed too. After any failed write this
-//! leadership is over, for another node may have begun one; a new one starts from the store.
+//! A caller that changes the state waits until the change is committed. Changes that arrive during a write share the next one. A
+//! notification is sent after its intent is committed, and only while this node leads; its outcome is committed too. Any failed write ends
+//! the leadership, because another node may have taken over. The next one starts from the store.
 //!
-//! Work at the desk runs on a thread of its own, one short piece at a time. Callers stand in [`Line`]s, and only the first of each line
-//! waits for the desk, so a flush waits for a few pieces however many call. Readers only take a snapshot there. It is always the same
-//! thread, because a regular expression keeps up to 2 MiB of cache for each thread that has used it.
+//! The state lives on a dedicated thread, which runs short jobs. Each [`Line`] has at most one job there, so a flush waits for only a few
+//! jobs however many callers there are. Readers only take a snapshot. It is always the same thread, because a regular expression keeps up
+//! to 2 MiB of cache for each thread that uses it.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -28,22 +28,22 @@ use crate::coordination::ownership::{Epoch, leadership_lost};
 use crate::coordination::store;
 use crate::system::blocking::spawn_blocking;
 
-/// How often a leader looks whether it still is one, and the clock whether it jumped.
+/// The maximum sleep, so that a stepped clock is noticed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Counting looks at every alert, and finding the next flush at every group. With many of them both are done less often, and not after
-/// every batch of alerts. A flush whose time is known does not wait for that.
+/// Counting scans all alerts, and finding the next flush scans all groups, so both run less often when there are many. A flush that is
+/// already scheduled is not delayed.
 const COUNT_PAUSE_PER_ALERT: Duration = Duration::from_micros(100);
 const COUNT_PAUSE_MAX: Duration = Duration::from_secs(5);
 const FLUSH_PAUSE_PER_GROUP: Duration = Duration::from_micros(10);
-/// When the process ends, notifications on their way have this long to get their outcomes.
+/// At shutdown, notifications in flight have this long to finish.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// This leadership has ended. What was asked for may have happened; ask again.
+/// This leadership has ended. The request may have been applied; retry it.
 #[derive(Debug, thiserror::Error)]
 #[error("this node does not run the alert manager any more")]
 pub struct Over;
 
-/// Who works at the desk.
+/// The queues for the state thread, one for each kind of caller.
 #[derive(Clone, Copy)]
 pub enum Line {
     Flushes,
@@ -51,7 +51,7 @@ pub enum Line {
     Outcomes,
     Rules,
     Clients,
-    /// New silences are matched against all alerts, so they must not hold up the alerts of clients.
+    /// New silences are matched against all alerts, so they must not delay clients' alerts.
     Silences,
     Readers,
 }
@@ -59,31 +59,31 @@ pub enum Line {
 pub struct Leadership {
     node: Arc<Node>,
     epoch: Epoch,
-    /// The thread of the desk ends when this is dropped. It has one job of each line at most.
+    /// The state thread ends when this is dropped.
     desk: mpsc::Sender<Job>,
     lines: [Arc<FairMutex<()>>; Line::Readers as usize + 1],
     /// For metrics; at most [`COUNT_PAUSE_MAX`] old.
     counts: Mutex<AlertCounts>,
     world: World,
-    /// There may be something to commit.
+    /// Notified when there may be changes to commit.
     changed: Arc<Notify>,
-    /// How many changes are committed.
+    /// The number of committed changes.
     committed: watch::Sender<u64>,
     over: CancellationToken,
-    /// Notifications on their way.
+    /// Notifications in flight.
     sending: TaskTracker,
 }
 
 type Job = Box<dyn FnOnce(&mut Counted) + Send>;
 
-/// The desk, and how many changes were made there.
+/// The state, and the number of changes made to it.
 struct Counted {
     desk: Desk,
     changes: u64,
 }
 
 impl Leadership {
-    /// Takes over from whoever led before.
+    /// Starts a new epoch and loads the state.
     pub async fn begin(node: Arc<Node>, world: World) -> anyhow::Result<Arc<Leadership>> {
         let kv = store::read(&node, store::deadline()).await?;
         let mut epoch = Epoch::of(&kv, EPOCH);
@@ -98,7 +98,7 @@ impl Leadership {
         Ok(Arc::new(Leadership { node, epoch, desk, lines, counts, world, changed, committed, over, sending: TaskTracker::new() }))
     }
 
-    /// Returns when another node leads, a write has failed, or `stop` asks for it.
+    /// Returns when the leadership is lost, a write has failed, or `stop` is cancelled.
     pub async fn run(self: Arc<Self>, sender: Arc<Sender>, stop: CancellationToken) {
         let committing = self.commit_changes();
         tokio::pin!(committing);
@@ -108,7 +108,7 @@ impl Leadership {
             () = self.count_alerts() => {}
             () = leadership_lost(&self.node) => {}
             () = stop.cancelled() => {
-                // The next leader repeats whatever has no outcome.
+                // The next leader repeats the notifications that have no outcome.
                 self.sending.close();
                 let ended = tokio::time::timeout(FAREWELL, self.sending.wait());
                 tokio::select! {
@@ -124,14 +124,14 @@ impl Leadership {
         self.over.is_cancelled()
     }
 
-    /// Does something at the desk and returns its answer once everything that this knew is committed.
+    /// Runs `work` on the state, and returns its result once all changes so far are committed.
     pub async fn work<T: Send + 'static>(&self, line: Line, work: impl FnOnce(&mut Desk, i64) -> T + Send + 'static) -> Result<T, Over> {
         let (answer, own) = self.change(line, work).await?;
         self.until_committed(own).await.map(|()| answer)
     }
 
-    /// The same for work in parts: `part` is called until it has an answer, and others work between two calls. A part begins when all but
-    /// the one before it are committed, so that a flush never waits for much to be written.
+    /// Like [`Self::work`], but calls `part` until it returns a result, and lets other jobs run in between. At most two parts are
+    /// uncommitted at a time, so that a flush never waits for a large write.
     pub async fn work_in_parts<T: Send + 'static>(
         &self,
         line: Line,
@@ -148,7 +148,7 @@ impl Leadership {
         }
     }
 
-    /// The state and its time. Afterwards it is certain that it is committed, and that no other node has led in the meantime.
+    /// Returns a committed snapshot and its time, after confirming that this node still leads.
     pub async fn snapshot(&self) -> Result<(Snapshot, i64), Over> {
         let answer = self.work(Line::Readers, |desk, now_ms| (desk.manager.snapshot(), now_ms)).await?;
         store::read(&self.node, store::deadline()).await.map_err(|_| Over)?;
@@ -159,7 +159,7 @@ impl Leadership {
         *self.counts.lock()
     }
 
-    /// Answers with the number of the change, which is not committed yet.
+    /// Also returns the number of the change, which is not committed yet.
     async fn change<T: Send + 'static>(
         &self,
         line: Line,
@@ -171,7 +171,7 @@ impl Leadership {
             counted.desk.follow_config(&node.meta().kv, now_ms);
             let answer = work(&mut counted.desk, now_ms);
             counted.changes += 1;
-            // Here, for the caller may have gone.
+            // Inside the job, because the caller may be cancelled.
             changed.notify_one();
             (answer, counted.changes)
         };
@@ -185,7 +185,7 @@ impl Leadership {
         }
         let (reply, answer) = oneshot::channel();
         let job = move |counted: &mut Counted| {
-            // Until the work ends, not until its caller has gone.
+            // Held until the job ends, even if the caller is cancelled.
             let _first = first;
             let _ = reply.send(work(counted));
         };
@@ -234,7 +234,7 @@ impl Leadership {
             let Ok((wakeup_ms, groups)) = self.at_desk(Line::Flushes, look).await else { return };
             let wait_ms = wakeup_ms.saturating_sub(clock::now_ms());
             let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(LOOK_INTERVAL);
-            // Whatever is committed may bring the next flush forward.
+            // Any commit may make the next flush due earlier.
             let pause = times(FLUSH_PAUSE_PER_GROUP, groups);
             let _ = tokio::time::timeout(wait, async { tokio::join!(meta.changed(), tokio::time::sleep(pause)) }).await;
             let Ok((notifications, files)) =
@@ -252,10 +252,10 @@ impl Leadership {
         let (mut notification, start) = (Arc::new(notification), Instant::now());
         let sent = self.over.run_until_cancelled(sender.send(&mut notification, files, || self.may_send())).await;
         let Some(outcome) = sent else { return };
-        // Without a majority for a moment, this node may go on to lead.
+        // The majority may be back in a moment, with this node still the leader.
         let outcome = outcome.unwrap_or_else(|| Outcome::Retry { cause: "no majority of the cluster answers".to_string(), after_ms: None });
         self.report(&notification, start.elapsed(), &outcome);
-        // When this leadership is over, the next one sends it again with the same key.
+        // If this leadership has ended, the next one resends the notification with the same idempotency key.
         let _ = self.work(Line::Outcomes, move |desk, now_ms| desk.note_outcome(&notification, outcome, now_ms)).await;
     }
 
@@ -280,7 +280,7 @@ fn times(each: Duration, count: usize) -> Duration {
     each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// Loads the desk on a new thread, which then runs jobs in their order. A panic ends the thread, so nothing half changed is committed.
+/// Loads the state on a new thread, which then runs jobs in order. A panic ends the thread, so a partial change is never committed.
 async fn start_desk(load: impl FnOnce() -> Result<Desk, String> + Send + 'static) -> Result<mpsc::Sender<Job>, String> {
     let ((jobs, queue), (reply, loaded)) = (mpsc::channel::<Job>(), oneshot::channel());
     let run = move || match load() {

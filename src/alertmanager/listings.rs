@@ -1,7 +1,7 @@
-//! Lists of alerts and silences are large, and in an incident many pages ask for the same one. A node makes or fetches few at a time, and
-//! equal calls that wait for their turn share one answer and its memory.
+//! Limits and deduplicates list requests. Lists of alerts and silences are large, and during an incident many clients request the same one.
+//! Equal requests that are waiting share one response.
 //!
-//! A call never shares an answer that was begun before it arrived, so everybody sees their own writes.
+//! A request never shares a response that was started before it arrived, so clients read their own writes.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -10,18 +10,18 @@ use parking_lot::Mutex;
 use proto::alerting::ApiAnswer;
 use tokio::sync::{OnceCell, Semaphore};
 
-/// Lists that are made or fetched at once.
+/// Lists that are built or fetched concurrently.
 pub const LISTINGS_MAX: usize = 2;
 
 type Answer = Result<ApiAnswer, String>;
 
 pub struct Listings {
     places: Semaphore,
-    /// Calls that have not begun, by path and query.
+    /// Requests that have not started, by path and query.
     waiting: Mutex<HashMap<String, Weak<OnceCell<Answer>>>>,
 }
 
-/// Whether the answer to a GET of this path grows with the number of alerts or silences.
+/// Whether the response to a GET of this path grows with the number of alerts or silences.
 pub fn is_listing(path: &str) -> bool {
     matches!(path, "/alerts" | "/alerts/groups" | "/silences")
 }
@@ -31,7 +31,7 @@ impl Listings {
         Listings { places: Semaphore::new(LISTINGS_MAX), waiting: Mutex::default() }
     }
 
-    /// The answer of `fetch`, or that of another call with the same key.
+    /// Returns the result of `fetch`, or of another request with the same key.
     pub async fn get(&self, key: String, fetch: impl Future<Output = Answer>) -> Answer {
         let shared = self.join(&key);
         let in_turn = || async {

@@ -1,4 +1,4 @@
-//! Hands mails to a mail server (SMTP, RFC 5321), encrypted as the receiver says.
+//! Sends email over SMTP (RFC 5321), with the receiver's TLS settings.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::mail_tls;
 use super::secret_files::SecretFiles;
 use crate::web_client::destinations::Destinations;
 
-/// With these a server refuses a mail for its size, or for what a filter found in it.
+/// Reply codes for a message that is too large or rejected by a content filter.
 const CONTENT_CODES: [&str; 3] = ["550", "552", "554"];
 
 /// Delivers one mail.
@@ -43,7 +43,7 @@ async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Dest
     let mut connection = connection.map_err(|error| described("reach the mail server", &error))?;
     let mut deed = "hand the mail over";
     if let Some(login) = &mail.login {
-        // As Alertmanager: a relay that trusts its network offers no login, and gets the mail without one.
+        // As in Alertmanager: if the relay offers no authentication, the message is sent without it.
         match offered(&mut connection, login, &mail.hello).await?.as_str() {
             "" => deed = "hand the mail over without a login, as the server offers none (many do only with require_tls: true)",
             mechanisms => log_in(&mut connection, login, mechanisms).await?,
@@ -53,7 +53,7 @@ async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Dest
         let is_about_content = error.status().is_some_and(|code| CONTENT_CODES.contains(&code.to_string().as_str()));
         return if is_about_content { Ok(Answer::MailRefused(described(deed, &error))) } else { Err(described(deed, &error)) };
     }
-    // The mail is taken; how the server says goodbye does not matter.
+    // The message is accepted, so the reply to QUIT does not matter.
     let _ = connection.quit().await;
     Ok(Answer::MailTaken)
 }
@@ -82,8 +82,7 @@ async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms:
     answer.map(drop).map_err(|error| described("log in at the mail server", &error))
 }
 
-/// The mechanisms that the server offers; empty if it offers no login. The library only tells of those that it knows, so for others the
-/// server is greeted once more.
+/// The authentication mechanisms that the server offers. The library reports only those that it knows, so EHLO is repeated for others.
 async fn offered(connection: &mut AsyncSmtpConnection, login: &Login, hello: &str) -> Result<String, String> {
     let known = [(Offered::Plain, "PLAIN"), (Offered::Login, "LOGIN")];
     let known = known.iter().filter(|(mechanism, _)| connection.server_info().supports_auth_mechanism(*mechanism));
@@ -108,7 +107,7 @@ mod tests {
 
     use super::*;
 
-    /// A server with these lines after `EHLO` and this answer to a mail. Answers the first words of the commands that it got.
+    /// A server with these lines after `EHLO` and this reply to a message. Returns the verbs of the commands that it received.
     async fn relay(listener: TcpListener, greeting: &str, verdict: &str) -> Vec<String> {
         let (reader, mut writer) = listener.accept().await.unwrap().0.into_split();
         let (mut lines, mut commands, mut is_in_mail) = (BufReader::new(reader).lines(), Vec::new(), false);
@@ -130,7 +129,7 @@ mod tests {
         commands
     }
 
-    /// The answer, and whether there was a login.
+    /// Returns the result, and whether the client authenticated.
     async fn send_with_password(greeting: &str, verdict: &str) -> (Answer, bool) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mail = Mail {
@@ -163,7 +162,7 @@ mod tests {
         assert!(matches!(send_with_password("250 relay", "451 later").await.0, Answer::NoAnswer(_)));
     }
 
-    /// Takes one mail, after STARTTLS only.
+    /// Accepts one message, only after STARTTLS.
     async fn serve(listener: TcpListener, server: tls::WebTls) -> std::io::Result<()> {
         let mut plain = BufReader::new(listener.accept().await?.0);
         for reply in ["220 hello\r\n", "250-mail\r\n250 STARTTLS\r\n"] {

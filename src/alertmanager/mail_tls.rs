@@ -1,6 +1,6 @@
-//! Encrypts the connection to a mail server: at once, or after STARTTLS (RFC 3207).
+//! TLS for SMTP: implicit, or after STARTTLS (RFC 3207).
 //!
-//! The mail library could do that itself, but would refuse certificates that a webhook with the same `tls_config` may have.
+//! The mail library's own TLS would reject certificates that a webhook with the same `tls_config` accepts.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,14 +16,14 @@ use tokio::net::TcpStream;
 
 use crate::web_client::TlsFiles;
 
-/// Of one reply, with all its lines.
+/// The limit for one reply, with all its lines.
 const REPLY_BYTES_MAX: usize = 16 << 10;
 
 /// An encrypted connection that begins with a server's greeting, as the library expects.
 pub struct Encrypted {
     stream: ClientStream<TcpStream>,
     server: SocketAddr,
-    /// Is read first. After STARTTLS a server does not greet again.
+    /// Returned by the first reads, because a server does not greet again after STARTTLS.
     greeting: &'static [u8],
 }
 
@@ -52,7 +52,7 @@ async fn start_tls(stream: &mut TcpStream, hello: &str) -> io::Result<()> {
     expect(stream, "220").await.map(drop)
 }
 
-/// Reads a reply that must have this code. Byte by byte, so that nothing that came unencrypted is left over in a buffer.
+/// Reads a reply that must have this code. It reads byte by byte, so that no plaintext is left in a buffer.
 async fn expect(stream: &mut TcpStream, code: &str) -> io::Result<String> {
     let (mut reply, mut line_begins) = (Vec::new(), 0);
     while reply.len() < REPLY_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! What the alert manager counts, under the names that Alertmanager's dashboards and alerts know.
+//! Metrics of the alert manager, under the names that Alertmanager uses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use crate::coordination::publish::Reload;
 use crate::self_metrics::{Counter, DurationHistogram, Page};
 use crate::version;
 
-/// Why notifications fail, in the words of Alertmanager's label `reason`.
+/// The values of Alertmanager's label `reason`.
 const REASONS: [&str; 3] = ["clientError", "serverError", "other"];
 
 /// Counters and gauges of one node.
 #[derive(Default)]
 pub struct ManagerMetrics {
-    /// Writes to the store that failed; nobody is told before the next one succeeds.
+    /// Failed writes to the store. No notifications are sent until the next one succeeds.
     pub commits_failed: Counter,
     /// By the kind of receiver.
     integrations: Mutex<BTreeMap<&'static str, IntegrationFigures>>,
@@ -32,7 +32,7 @@ pub struct ManagerMetrics {
 struct IntegrationFigures {
     attempts: u64,
     attempts_failed: u64,
-    /// Those that have had their last attempt.
+    /// Notifications that have had their last attempt.
     notifications: u64,
     /// In the order of [`REASONS`].
     failed: [u64; REASONS.len()],
@@ -65,21 +65,21 @@ const INTEGRATION_COUNTERS: [IntegrationCounter; 5] = [
     ("tern_alertmanager_fallbacks_total", "Notifications to a fallback receiver in the place of another.", |figures| figures.fallbacks),
 ];
 
-/// What is asked for when the page is.
+/// Values that are read when the metrics are requested.
 pub struct Present {
-    /// On the node that runs the manager.
+    /// Set on the node that runs the manager.
     pub counts: Option<AlertCounts>,
     pub members: usize,
-    /// Those of them that answer, this node included.
+    /// Live members, this node included.
     pub living: usize,
     pub config_hash: u64,
     pub reload: Reload,
-    /// Whether a majority of the nodes can be reached. Without one nobody is told anything.
+    /// Whether a majority of the nodes is reachable. Without one, no notifications are sent.
     pub has_majority: bool,
 }
 
 impl ManagerMetrics {
-    /// Notes the configuration that this node runs. The counters of its integrations begin at 0, so that `increase()` sees a first failure.
+    /// Records the active configuration. Its integrations' counters start at 0, so that `increase()` sees the first failure.
     pub fn configured(&self, config: &Config) {
         let all = || config.receivers.iter().flat_map(|receiver| &receiver.integrations);
         *self.configured.lock() = [config.receivers.len(), all().count(), config.inhibit_rules.len()];

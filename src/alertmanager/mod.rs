@@ -1,10 +1,10 @@
-//! The alert manager: takes alerts, groups them, and tells people, in place of Alertmanager.
+//! The built-in Alertmanager: receives alerts, groups them, and sends notifications.
 //!
-//! `alerting::manager` decides everything as a pure function of time. Here are the clock, the network and the store around it. The leader of
-//! the meta group runs it ([`leadership`]); all other nodes hand alerts and calls of the API to that node ([`AlertManager`]).
+//! `alerting::manager` has the logic as a pure function of time; this module adds time, storage and network. The leader of the meta group
+//! runs it ([`leadership`]). All other nodes forward alerts and API calls to the leader ([`AlertManager`]).
 //!
-//! The way of an alert: [`AlertManager::post`] → the leader's desk → committed → a flush is due → its intent is committed → `sender` →
-//! the outcome is committed, and noted in the `history`.
+//! The path of an alert: [`AlertManager::post`] → the leader's `state` → commit → a flush is due → commit the intent → `sender` → commit
+//! the outcome, with an entry in the `history`.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -1,4 +1,4 @@
-//! The other end of [`AlertManager`]: takes what other nodes hand over while this one runs the manager.
+//! The server side of [`AlertManager`]: handles the calls that other nodes forward to the leader.
 
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use tonic::{Request, Response, Status};
 
 use super::handle::{AlertManager, MESSAGE_BYTES_MAX};
 
-/// Serves before the node it belongs to exists: the node starts with its routes. Until then peers are told to come back.
+/// Registered before the manager exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
 #[derive(Clone)]
 pub struct AlertingService {
     manager: Arc<OnceCell<AlertManager>>,
-    /// Threads for work: those that the calls arrive on carry heartbeats.
+    /// The runtime for the work. The threads on which calls arrive carry Raft's heartbeats.
     workers: Handle,
 }
 

@@ -1,4 +1,4 @@
-//! Makes the requests of receivers. Those with the same `http_config` share a client, and so its connections and its token.
+//! Sends the HTTP requests of receivers. Receivers with the same `http_config` share a client, with its connections and its token.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::web_client::destinations::Destinations;
 use crate::web_client::request::{Request, header_map};
 use crate::web_client::{Limits, WebClient};
 
-/// What is read of an answer. Receivers answer with a few words, or an id.
+/// How much of a response is read. Receivers respond with a short message or an id.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const CLIENTS_MAX: usize = 256;
-/// A receiver may take its time to answer, its machine may not: what is sent must be acknowledged within this time.
+/// The TCP-level timeout: a receiver may respond slowly, but its host must acknowledge data within this time.
 const MACHINE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The clients that were used last.
+/// A cache of recently used clients.
 pub struct ReceiverClients {
     limits: Limits,
     /// The most recently used one is last.
@@ -36,7 +36,8 @@ impl ReceiverClients {
         ReceiverClients { limits, clients: Mutex::default() }
     }
 
-    /// Makes one request. Its address is in no error. Getting a token takes time, so `may_send` is asked after that; None if it says no.
+    /// Sends one request. Errors do not contain its URL. `may_send` is checked after fetching a token; if it is false, the result is
+    /// `None`.
     pub async fn send(
         &self,
         http: &Http,
@@ -74,7 +75,7 @@ impl ReceiverClients {
     }
 }
 
-/// Services have their own headers for keys, so all count as secrets but those that are known to be none.
+/// Services use custom headers for keys, so all headers are treated as secrets except for known harmless ones.
 fn for_client(request: &exchange::Request) -> Result<Request, String> {
     let method = Method::from_bytes(request.method.as_bytes()).map_err(|error| error.to_string())?;
     let mut headers = header_map(request.headers.iter().map(|(name, value)| (name, value)))?;
@@ -103,7 +104,7 @@ mod tests {
     use super::exchange::Request;
     use super::*;
 
-    /// Answers one request with this text, and gives what was asked.
+    /// Responds to one request with this text, and returns the request.
     async fn serve_once(answer: &'static str) -> (String, tokio::task::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();

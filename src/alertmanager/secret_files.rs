@@ -1,21 +1,21 @@
-//! Files that a configuration names: secrets, certificates. They are read when they are needed, so that a new secret holds at once.
+//! Secrets and certificates that a configuration names. They are read on each use, so a rotated secret applies at once.
 
 use std::path::{Path, PathBuf};
 
-/// No secret and no bundle of certificates is larger.
+/// The size limit for a secret or a certificate bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Where files are looked for.
+/// Where files may be read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretFiles {
-    /// Paths begin here.
+    /// Relative paths start here.
     Below(PathBuf),
-    /// The configuration came over HTTP. Whoever sent it may not make this node read its files.
+    /// The configuration came over HTTP, and its sender may not read this node's files.
     Refused,
 }
 
 impl SecretFiles {
-    /// Where a file lies; an error if none may be named.
+    /// Resolves a path. Fails if files are not allowed.
     pub fn path(&self, file: &str) -> Result<PathBuf, String> {
         let SecretFiles::Below(folder) = self else {
             return Err("a configuration that was set over HTTP cannot name files; write the secret itself".to_string());

@@ -1,4 +1,4 @@
-//! Sends one notification: asks the receiver for its next step, makes it, and comes back with the answer until there is an outcome.
+//! Sends one notification: performs the integration's requests one by one until there is an outcome.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,25 +21,25 @@ use crate::fairness::FairSemaphore;
 use crate::system::blocking::spawn_blocking;
 use crate::web_client::destinations::Destinations;
 
-/// Answers with keys that a receiver asks its own service for (WeChat), kept for as long as they hold.
+/// The limit for cached access tokens (WeChat).
 const TOKENS_MAX: usize = 64;
 
 /// Memory for the notifications that are being sent, in KiB.
 const MEMORY_KIB_MAX: u32 = 256 << 10;
-/// Notifications up to this size, in KiB, are bounded by their number and do not wait for large ones.
+/// Notifications up to this size, in KiB, are limited only by their number and do not wait for large ones.
 const SMALL_KIB: u32 = 512;
 
-/// Sends notifications: a bounded number at once, in bounded memory.
+/// Sends notifications with bounded concurrency and memory.
 pub struct Sender {
     clients: ReceiverClients,
     destinations: Destinations,
     timeout: Duration,
-    /// Shared by receivers, so that one that hangs does not hold up the others.
+    /// Shared fairly among receivers, so that one that hangs does not delay the others.
     places: Arc<FairSemaphore<String>>,
     memory_kib: Semaphore,
-    /// Half of the places: large notifications to a slow receiver leave the others to small ones.
+    /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
     large_places: Semaphore,
-    /// One large notification is rendered at a time: dozens of busy threads would take the processors from those that answer HTTP.
+    /// Large notifications are rendered one at a time, so that they do not starve the HTTP threads.
     large_rendering: Semaphore,
     tokens: Mutex<Vec<Token>>,
 }
@@ -65,8 +65,8 @@ impl Sender {
         }
     }
 
-    /// Sends a notification. `may_send` is asked before every request; when it says no there is no outcome, for another node takes over.
-    /// If its text cannot be sent, `notification` becomes the one with the default text.
+    /// Sends a notification. `may_send` is checked before every request; if it is false there is no outcome, and another node takes over.
+    /// If the text cannot be sent, `notification` is replaced with one that has the default text.
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let kib = u32::try_from(notification.rendering_bytes() >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
         let large = match kib > SMALL_KIB {
@@ -128,7 +128,7 @@ impl Sender {
         Some(answer)
     }
 
-    /// The answer to an equal request, while it may be used again. Who wants no old answer says that the one we know is over.
+    /// The cached response to an equal request, if it has not expired. A request that may not be cached evicts it.
     fn known(&self, request: &Request) -> Option<Answer> {
         let mut tokens = self.tokens.lock();
         let same = |token: &Token| Request { reusable_ms: request.reusable_ms, ..token.request.clone() } == *request;
@@ -145,11 +145,11 @@ impl Sender {
     }
 }
 
-/// Rendering texts and reading secrets may take a while.
+/// Runs on a blocking thread, because it renders templates and reads secrets.
 async fn next_step(notification: &Arc<Notification>, answers: &[Answer], files: &SecretFiles) -> Step {
     let (notification, answers, files) = (Arc::clone(notification), answers.to_vec(), files.clone());
     let rendered = spawn_blocking(move || step(&notification, &answers, &|file| files.read_text(file)));
-    // A template that makes us panic would do so again.
+    // A template that panics would panic again, so it is not retried.
     rendered.await.unwrap_or_else(|error| Step::End(Outcome::Refused { cause: error.to_string() }))
 }
 

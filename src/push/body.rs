@@ -1,4 +1,4 @@
-//! The body of a push, read by the reader that scrapes use.
+//! Parses the body of a push with the parser that scrapes use.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,7 +14,7 @@ use super::failure::PushFailure;
 use super::group::{GROUP_BYTES_MAX, Grouping, Series, SeriesKey, too_large};
 use crate::ingest::budget::Reservation;
 
-/// How many times its size a group takes in memory while it is changed: parsed, merged, packed and staged.
+/// The memory that a change of a group needs, as a multiple of its size: parsed, merged, compressed and staged.
 pub const MEMORY_FACTOR: usize = 6;
 /// A histogram that is pushed in both forms is kept in both.
 const HISTOGRAMS: HistogramOptions = HistogramOptions { native: true, classic_too: true, classic_to_custom_buckets: false };
@@ -26,38 +26,38 @@ pub struct Body {
     /// The header `Content-Encoding`; empty without one.
     pub encoding: String,
     pub format: Format,
-    /// Whether a sample with a timestamp makes it [`PushFailure::IsImport`]. Otherwise that sample is refused.
+    /// Whether a sample with a timestamp causes [`PushFailure::IsImport`]. Otherwise that sample is rejected.
     pub may_be_import: bool,
 }
 
-/// What a body holds.
+/// A parsed body.
 #[derive(Debug, Default)]
 pub struct Pushed {
     pub series: BTreeMap<SeriesKey, Series>,
-    /// These two are written with the push and not kept.
+    /// Exemplars and metadata are written with the push, and not stored in the group.
     pub exemplars: HashMap<SeriesKey, Vec<Exemplar>>,
     pub metadata: Vec<Metadata>,
-    /// Of all series, refused ones too, by [`Series::bytes`].
+    /// The size of all series, including rejected ones, by [`Series::bytes`].
     pub bytes: usize,
-    /// Samples that are left out, and why the first one is.
+    /// The number of rejected samples, and the first error.
     pub refused: usize,
     pub failure: Option<PushFailure>,
-    /// Of a failure that is noted after its push was committed: the time of the last success before that.
+    /// For a failure that is recorded after its push was committed: the time of the previous success.
     pub earlier_push_time: Option<Series>,
 }
 
 impl Pushed {
-    /// A push of which nothing is taken.
+    /// A push that is rejected entirely.
     pub fn failed(samples: usize, failure: PushFailure) -> Pushed {
         Pushed { refused: samples, failure: Some(failure), ..Pushed::default() }
     }
 
-    /// The same for this one.
+    /// This push, rejected entirely.
     pub fn refused_whole(&self, failure: PushFailure) -> Pushed {
         Pushed::failed(self.series.len() + self.refused, failure)
     }
 
-    /// Tells the writer of the samples that are left out.
+    /// Reports the rejected samples to the writer.
     pub fn stage_refusal(&self, columns: &mut SampleColumns) {
         if let Some(failure) = self.failure.as_ref().filter(|_| self.refused > 0) {
             let cause = if let PushFailure::Decode(error) = failure { error.cause() } else { RefusalCause::Malformed };
@@ -67,26 +67,26 @@ impl Pushed {
 }
 
 impl Body {
-    /// Reads it, and counts the memory before it takes it. A fault of the body is part of the result, for the group records it. Errs only
-    /// with [`PushFailure::Unavailable`] and [`PushFailure::IsImport`].
+    /// Parses the body, and reserves memory before using it. An invalid body is part of the result, because the group records the failure.
+    /// Fails only with [`PushFailure::Unavailable`] or [`PushFailure::IsImport`].
     pub fn read(self, grouping: &Grouping, decompressed_bytes_max: usize, memory: &mut Reservation) -> Result<Pushed, PushFailure> {
         let mut reader =
             Reader { grouping, may_be_import: self.may_be_import, memory, met: Vec::new(), pushed: Pushed::default(), stop: None };
         match self.read_into(&mut reader, decompressed_bytes_max) {
             Ok(()) => Ok(reader.pushed),
             Err(failure @ (PushFailure::Unavailable(_) | PushFailure::IsImport)) => Err(failure),
-            // How many samples stand behind the fault is not known.
+            // The number of samples after the error is unknown.
             Err(failure) => Ok(Pushed::failed(reader.pushed.series.len() + reader.pushed.refused + 1, failure)),
         }
     }
 
     fn read_into(self, reader: &mut Reader<'_>, decompressed_bytes_max: usize) -> Result<(), PushFailure> {
-        // A Pushgateway means the framed format by "snappy"; remote write means the block format.
+        // For a Pushgateway "snappy" is the framed format; for remote write it is the block format.
         let is_framed = self.encoding.eq_ignore_ascii_case("snappy") && self.bytes.starts_with(compression::SNAPPY_FRAME);
         let encoding = if is_framed { "x-snappy-framed" } else { &self.encoding };
         let reserve = |bytes| reader.memory.grow(bytes).map_err(PushFailure::from);
         let plain = compression::decompress_counted(encoding, self.bytes.clone(), decompressed_bytes_max, reserve)?;
-        // The reader makes the metadata at its end, before it shows them.
+        // The parser allocates all metadata at the end, before it calls back.
         reader.memory.grow(plain.len() + MEMORY_FACTOR * plain.len().min(GROUP_BYTES_MAX))?;
         let result = read(self.format, &plain, HISTOGRAMS, &mut SeriesMemory::new(0), reader);
         result.map_err(|error| reader.stop.take().unwrap_or_else(|| PushFailure::Invalid(error.to_string())))
@@ -97,10 +97,10 @@ struct Reader<'a> {
     grouping: &'a Grouping,
     may_be_import: bool,
     memory: &'a mut Reservation,
-    /// Key and metric name of each series of the body, or what is wrong with its labels.
+    /// The key and metric name of each series in the body, or the error in its labels.
     met: Vec<Result<(SeriesKey, String), String>>,
     pushed: Pushed,
-    /// Why the reading was ended from here.
+    /// Why parsing was aborted.
     stop: Option<PushFailure>,
 }
 
@@ -136,7 +136,7 @@ impl Reader<'_> {
 }
 
 impl Sink for Reader<'_> {
-    /// A place in `met`.
+    /// An index into `met`.
     type Handle = usize;
     const SKIPS_LINES: bool = true;
 
@@ -169,11 +169,11 @@ impl Sink for Reader<'_> {
     fn skip_line(&mut self, number: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
         self.pushed.refused += 1;
         self.pushed.failure.get_or_insert_with(|| PushFailure::Invalid(format!("line {number}: {problem}: {}", excerpt(line))));
-        // So that there is a bound on their number.
+        // Counted too, so that their number is bounded.
         self.count(Series::default().bytes(&[])).is_ok()
     }
 
-    /// Comes last, so now the series learn their families.
+    /// Called last. Assigns the series to their families.
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
         let mut families = families.unwrap_or_default();
         let types: HashMap<&str, MetricType> = families.iter().map(|family| (family.metric.as_str(), family.metric_type)).collect();

@@ -8,7 +8,7 @@ use crate::ingest::write_report::WriteFailure;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum PushFailure {
-    /// The body, or some series of it, cannot be taken: 400.
+    /// The body, or some of its series, is invalid: 400.
     #[error("{0}")]
     Invalid(String),
     /// The body cannot be uncompressed, or is too large: 400, 413 or 415.
@@ -17,7 +17,7 @@ pub enum PushFailure {
     /// The body has timestamps and the caller has asked to import such a body itself. Nothing was changed.
     #[error("the body has timestamps")]
     IsImport,
-    /// No quorum, or too much under way: 503. The push may have happened; sending it again is harmless.
+    /// No quorum, or too many requests in flight: 503. The push may have been applied; retrying is safe.
     #[error("{0}")]
     Unavailable(String),
     /// A fault of this node: 500.

@@ -27,14 +27,14 @@ use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::{WriteRules, Writer};
 use crate::system::blocking::spawn_blocking;
 
-/// Pushes that are worked on at once. Each is an entry in the log of the meta group, which alerts need too.
+/// Concurrent pushes. Each is an entry in the meta group's log, which alerts also depend on.
 const PLACES: usize = 16;
 const WAITING_MAX: usize = 2048;
 /// Locks that groups share by their hash.
 const LOCKS: usize = 256;
-/// How long an answer waits for this node's clock to reach a timestamp that a faster clock has forced on it.
+/// The maximum wait for this node's clock to reach a timestamp that a faster clock has forced on the push.
 const CLOCK_WAIT_MS_MAX: i64 = 1000;
-/// Looking at the head of a stored group takes about as long as parsing so many bytes.
+/// Reading the head of a stored group costs about as much as parsing this many bytes.
 pub(super) const HEAD_BYTES: usize = 16;
 
 const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, has_pairs: false };
@@ -43,7 +43,7 @@ const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, report
 pub enum Method {
     /// Replaces all series of the group.
     Put,
-    /// Replaces the metric families that it brings.
+    /// Replaces the metric families that are pushed.
     Post,
     Delete,
 }
@@ -56,7 +56,7 @@ pub struct Request {
     pub expire: Option<Duration>,
 }
 
-/// One a node.
+/// The push gateway. Each node has one.
 pub struct Gateway {
     pub(super) node: Arc<Node>,
     pub(super) settings: PushSettings,
@@ -64,7 +64,7 @@ pub struct Gateway {
     writer: Arc<Writer>,
     decompressed_bytes_max: usize,
     places: Arc<FairSemaphore<Client>>,
-    /// They only spare the store commits that would fail.
+    /// An optimization only: they avoid commits that would conflict.
     locks: Vec<Mutex<()>>,
 }
 
@@ -72,7 +72,7 @@ pub struct Gateway {
 struct Prepared {
     value: Vec<u8>,
     columns: SampleColumns,
-    /// The value for the time when its stale markers are written, if there are any.
+    /// The value to store after the stale markers are written, if there are any.
     settled: Option<Vec<u8>>,
     failure: Option<PushFailure>,
     earlier_push_time: Series,
@@ -91,14 +91,14 @@ impl Gateway {
         })
     }
 
-    /// Changes a group; queries see the change when this returns. A deletion has no body.
+    /// Changes a group. Queries see the change when this returns. A deletion has no body.
     ///
-    /// A body with faults sets `push_failure_time_seconds` and errs. Its good series are stored, and no series ends.
+    /// An invalid body sets `push_failure_time_seconds` and fails. Its valid series are stored, and no series is removed.
     pub async fn change(self: &Arc<Self>, request: Request, body: Option<Body>) -> Result<(), PushFailure> {
         let deadline = Instant::now() + self.timeout;
         let Ok(Ok(place)) = timeout_at(deadline, self.places.acquire(request.origin.client.clone())).await else { return Err(too_busy()) };
         let gateway = Arc::clone(self);
-        // It runs to its end also when the client leaves, and keeps its place for as long.
+        // The task holds its permit and runs to the end, even if the client disconnects.
         let task = tokio::spawn(async move {
             let _place = place;
             gateway.read_and_apply(Arc::new(request), body, deadline).await
@@ -117,19 +117,19 @@ impl Gateway {
         .await?;
         let (report, earlier_push_time) = self.apply(&request, pushed, deadline).await?;
         let Some(refused) = report.refusals.errors().filter(|_| request.method != Method::Delete) else { return Ok(()) };
-        // Limits of series are known to the writer alone. The group keeps these series, and every round tries them again.
+        // Only the writer knows the series limits. The group keeps the rejected series, and every round retries them.
         let failure = PushFailure::Invalid(refused.to_string());
         self.apply(&request, Pushed { earlier_push_time: Some(earlier_push_time), ..Pushed::failed(0, failure) }, deadline).await.map(drop)
     }
 
-    /// Answers also the time of the last success before.
+    /// Also returns the time of the previous success.
     async fn apply(
         self: &Arc<Self>,
         request: &Arc<Request>,
         pushed: Pushed,
         deadline: Instant,
     ) -> Result<(WriteReport, Series), PushFailure> {
-        // Stale markers are no loss, and what a push has lost is recorded once.
+        // Rejected stale markers are not a loss, and a push's losses are recorded only once.
         let is_recorded = request.method != Method::Delete && pushed.earlier_push_time.is_none();
         let origins = if is_recorded { Origins::from(&request.origin) } else { Origins::default() };
         let key = keys::key_of(&request.grouping, &self.node.meta().hash_key);
@@ -153,7 +153,7 @@ impl Gateway {
             let change = Change { settings: self.settings.clone(), request: Arc::clone(request), kv, key: key.clone(), at_ms };
             let shared = Arc::clone(&pushed);
             let mut prepared = match work(Some(bytes), move || change.prepare(&shared)).await {
-                // There is no room even for the time of the failure. The writer still counts what is refused.
+                // There is no room even for the failure timestamp. The writer still counts the rejected samples.
                 Err(failure @ PushFailure::Invalid(_)) => {
                     let mut columns = SampleColumns::new();
                     pushed.refused_whole(failure.clone()).stage_refusal(&mut columns);
@@ -185,7 +185,7 @@ impl Gateway {
         prepared.failure.map_or(Ok((report, prepared.earlier_push_time)), Err)
     }
 
-    /// The store with everything that was committed before the call.
+    /// A linearizable read of the store.
     pub(super) async fn current(&self, deadline: Instant) -> Result<Arc<Kv>, PushFailure> {
         let unavailable = |_| PushFailure::Unavailable("no majority of the meta group can be reached".to_owned());
         store::read(&self.node, deadline).await.map_err(unavailable)
@@ -200,8 +200,8 @@ impl Gateway {
         Ok(written.await?)
     }
 
-    /// Removes from the store what has ended and has its stale markers, unless the group has changed since `version`. The next round
-    /// repeats what fails here.
+    /// Removes ended series from the store after their stale markers are written, unless the group has changed since `version`. The next
+    /// round retries after a failure.
     pub(super) async fn settle(&self, version: u64, change: KvChange, deadline: Instant) {
         let (KvChange::Put { key, .. } | KvChange::Delete { key }) = &change;
         let condition = KvCondition { key: key.clone(), expect: Expect::Version(version) };
@@ -260,7 +260,7 @@ impl Change {
         if request.method == Method::Delete {
             return Ok((group, earlier_push_time));
         }
-        // A push of which nothing is taken does not keep old values alive.
+        // A push that is rejected entirely does not extend the group's expiry.
         if pushed.failure.is_none() || !pushed.series.is_empty() || group.is_gone() {
             let expire = Some(request.expire.unwrap_or(self.settings.expire)).filter(|expire| !expire.is_zero());
             group.head.expires_ms = expire.map(|expire| self.at_ms.saturating_add(i64::try_from(expire.as_millis()).unwrap_or(i64::MAX)));
@@ -277,7 +277,7 @@ impl Change {
     }
 }
 
-/// Runs a job on so many bytes: a small one here, a large one or one of unknown size on a thread that may block.
+/// Runs a job inline if `bytes` is small, and on a blocking thread if it is large or unknown.
 pub(super) async fn work<T: Send + 'static>(
     bytes: Option<usize>,
     job: impl FnOnce() -> Result<T, PushFailure> + Send + 'static,

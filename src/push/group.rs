@@ -1,4 +1,4 @@
-//! One group of pushed series: how it changes, how it is stored, and which samples it means. Time is an argument.
+//! One group of pushed series: its changes, its encoding and its samples. Time is an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,11 @@ use storage::chunk::STALE_MARKER_BITS;
 
 use super::failure::PushFailure;
 
-/// Of the series of one group, by [`Series::bytes`]: some 60 000 usual ones.
+/// The limit for the series of one group, by [`Series::bytes`]: about 60 000 typical series.
 pub const GROUP_BYTES_MAX: usize = 8 << 20;
-/// What a series takes beside its texts.
+/// The size of a series without its strings.
 const SERIES_BYTES: usize = 32;
-/// Groups count in multiples of this, which also pays for their keys.
+/// Group sizes are rounded up to multiples of this, which also covers their keys.
 const SIZE_STEP_BYTES: usize = 1 << 10;
 
 const PUSH_TIME: &str = "push_time_seconds";
@@ -25,7 +25,7 @@ const FAILURE_TIME: &str = "push_failure_time_seconds";
 /// The labels of a series, sorted and without empty ones, as [`label_forms::push_pair`] writes them.
 pub type SeriesKey = Vec<u8>;
 
-/// The labels that name a group. All its series have them; one with an empty value is taken from them.
+/// The grouping key. All series of the group have these labels; a label with an empty value is removed from them.
 #[derive(Clone, Debug)]
 pub struct Grouping {
     labels: BTreeMap<String, String>,
@@ -34,7 +34,7 @@ pub struct Grouping {
 }
 
 impl Grouping {
-    /// Of two labels with one name the later one counts. Errs when no series could have these labels.
+    /// If a name occurs twice, the later label wins. Fails if the labels are invalid.
     pub fn new(labels: impl IntoIterator<Item = (String, String)>) -> Result<Grouping, LabelProblem> {
         let mut grouping = Grouping { labels: labels.into_iter().collect(), push_time: Vec::new(), failure_time: Vec::new() };
         grouping.push_time = grouping.key_of([(METRIC_NAME, PUSH_TIME)].into_iter())?;
@@ -65,25 +65,25 @@ impl Grouping {
     }
 }
 
-/// What is known of a stored group without unpacking it.
+/// The part of a stored group that can be read without decompressing it.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Head {
     /// The timestamp of the samples of the last change, in milliseconds since 1970.
     #[prost(int64, tag = "1")]
     pub changed_ms: i64,
-    /// From then on all its series have ended. None: never.
+    /// When all its series expire. `None`: never.
     #[prost(int64, optional, tag = "2")]
     pub expires_ms: Option<i64>,
-    /// A hash of the client that it counts against.
+    /// A hash of the client whose quota it counts against.
     #[prost(fixed64, tag = "3")]
     pub owner: u64,
-    /// What it counts against `push.bytes_max`.
+    /// Its size for `push.bytes_max`.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
 }
 
 impl Head {
-    /// Of a value that [`Group::encode`] has made.
+    /// Reads the head of a value from [`Group::encode`].
     pub fn of(stored: &[u8]) -> Head {
         Head::decode_length_delimited(stored).unwrap_or_default()
     }
@@ -96,10 +96,10 @@ impl Head {
 /// The value of one series.
 #[derive(Clone, PartialEq, Message)]
 pub struct Series {
-    /// The metric family, which a POST replaces as a whole. Empty for the two times of the group.
+    /// The metric family, which a POST replaces as a whole. Empty for the group's two timestamp series.
     #[prost(string, tag = "1")]
     pub family: String,
-    /// Those of a float.
+    /// The bits of a float value.
     #[prost(fixed64, tag = "2")]
     pub bits: u64,
     /// An encoded native histogram; empty for a float.
@@ -111,7 +111,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// About what it takes in memory.
+    /// Its approximate size in memory.
     pub fn bytes(&self, key: &[u8]) -> usize {
         SERIES_BYTES + key.len() + self.family.len() + self.histogram.len()
     }
@@ -146,7 +146,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Whether nothing is pushed: the group is new, deleted or expired.
+    /// Whether the group has no series: it is new, deleted or expired.
     pub fn is_gone(&self) -> bool {
         self.series.values().all(|series| series.has_ended)
     }
@@ -159,13 +159,13 @@ impl Group {
         self.series.values_mut().for_each(|series| series.has_ended = true);
     }
 
-    /// Ends the series of the families that are pushed anew.
+    /// Ends the series of the families that are pushed again.
     pub fn end_families_of(&mut self, pushed: &BTreeMap<SeriesKey, Series>) {
         let families: BTreeSet<&str> = pushed.values().map(|series| series.family.as_str()).collect();
         self.series.values_mut().for_each(|series| series.has_ended |= families.contains(series.family.as_str()));
     }
 
-    /// Ends all series but the two times.
+    /// Ends all series except the two timestamps.
     pub fn end_pushed(&mut self) {
         self.series.values_mut().for_each(|series| series.has_ended |= !series.family.is_empty());
     }
@@ -184,7 +184,7 @@ impl Group {
         self.series.insert(grouping.push_time.clone(), time);
     }
 
-    /// Adds or replaces series, and notes the time of the change as that of a success or of a failure. A time that has never been is 0.
+    /// Adds or replaces series, and sets the success or the failure timestamp. A timestamp that was never set is 0.
     pub fn add(&mut self, grouping: &Grouping, pushed: &BTreeMap<SeriesKey, Series>, outcome: Result<(), &PushFailure>) {
         let time = |seconds: f64| Series { bits: seconds.to_bits(), ..Series::default() };
         let (noted, other) = match outcome {
@@ -197,8 +197,8 @@ impl Group {
         self.series.insert(other.clone(), kept);
     }
 
-    /// The value for the store: the head behind its length, then the series packed with zstd. Series that have ended are left out if the group
-    /// would be too large with them. Errs when it is too large without.
+    /// Encodes the group for the store: the length-prefixed head, then the series compressed with zstd. Ended series are omitted if they
+    /// would make it too large. Fails if it is too large without them.
     pub fn encode(&self) -> Result<Vec<u8>, PushFailure> {
         self.encode_only(|_| true).or_else(|_| self.encode_only(|series| !series.has_ended))
     }
@@ -229,7 +229,7 @@ impl Group {
     }
 }
 
-/// Beyond [`GROUP_BYTES_MAX`].
+/// The error for a group beyond [`GROUP_BYTES_MAX`].
 pub fn too_large() -> PushFailure {
     let what = "the group (spread its series over several groups, or use remote write)";
     DecodeError::TooLarge { what, limit_bytes: GROUP_BYTES_MAX }.into()

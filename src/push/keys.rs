@@ -1,10 +1,10 @@
-//! Where groups are kept, and how much each client may keep.
+//! The push gateway's keys in the meta group's store, and the quota of each client.
 //!
 //! | key | value |
 //! |---|---|
 //! | `tern/push/groups/HASH` | a group: [`super::group::Group::encode`] |
-//! | `tern/push/round` | the timestamp of the last round that has begun, in milliseconds as decimal digits |
-//! | `tern/push/growth` | empty; every push that grows a group by much changes it, on the condition that no other one has |
+//! | `tern/push/round` | the timestamp of the last round that has started, in milliseconds |
+//! | `tern/push/growth` | empty; large pushes update it by compare-and-swap, so that they cannot exceed the quota together |
 
 use raft::meta::kv::Kv;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -17,15 +17,15 @@ use crate::fairness::Client;
 pub const GROUPS: &str = "tern/push/groups/";
 pub const ROUND: &str = "tern/push/round";
 pub const GROWTH: &str = "tern/push/growth";
-/// A push that grows its group by less does not wait for others.
+/// A push that grows its group by less does not use [`GROWTH`].
 pub const SMALL_GROWTH_BYTES: u64 = 64 << 10;
 
-/// A stored time that is further ahead than this came from a clock that has been set right since. Waiting for it would hide all groups.
+/// A stored timestamp further in the future came from a wrong clock. Waiting for it would hide all groups.
 const AHEAD_MS_MAX: i64 = 60_000;
-/// A client may keep so many times the bytes that are free, as in [`crate::fairness::Shares`]. There is no minimum here: groups stay.
+/// A client may use this multiple of the free bytes, as in [`crate::fairness::Shares`]. There is no minimum share, because groups persist.
 const FREE_MULTIPLE: u64 = 3;
 
-/// The hash is seeded with the cluster's secret, so that nobody can prepare a group that has the key of another.
+/// The hash is seeded with the cluster's secret, so that collisions cannot be constructed.
 pub fn key_of(grouping: &Grouping, secret: &[u8]) -> String {
     format!("{GROUPS}{:032x}", xxh3_128(&[secret, grouping.identity()].concat()))
 }
@@ -35,12 +35,12 @@ pub fn round_ms(kv: &Kv, now_ms: i64) -> i64 {
     believed(store::json(kv, ROUND).unwrap_or(0), now_ms)
 }
 
-/// A stored time, or 0 if it is far ahead.
+/// A stored timestamp, or 0 if it is far in the future.
 pub fn believed(stored_ms: i64, now_ms: i64) -> i64 {
     if stored_ms > now_ms + AHEAD_MS_MAX { 0 } else { stored_ms }
 }
 
-/// An account is one owner at all its addresses.
+/// An account has one quota for all its addresses.
 pub fn owner_of(client: &Client) -> u64 {
     match client {
         Client::Remote { account: Some(account), .. } => xxh3_64(account.as_bytes()),
@@ -48,8 +48,8 @@ pub fn owner_of(client: &Client) -> u64 {
     }
 }
 
-/// Errs when the group under `key` would grow beyond its owner's share of `bytes_max`. What does not grow always fits. Pushes that are
-/// under way at the same time count against each other by [`GROWTH`].
+/// Fails if the group under `key` would grow beyond its owner's share of `bytes_max`. A group that does not grow always fits. Concurrent
+/// pushes are serialized by [`GROWTH`].
 pub fn check_room(kv: &Kv, key: &str, new: &Head, bytes_max: usize) -> Result<(), PushFailure> {
     if kv.get(key).is_some_and(|entry| Head::of(&entry.value).bytes >= new.bytes) {
         return Ok(());

@@ -1,14 +1,14 @@
-//! The push gateway: what a job has pushed stays visible until it is replaced, deleted or expired.
+//! The push gateway: pushed metrics stay visible until they are replaced, deleted or expired.
 //!
-//! A group is one document in the meta group's store. A push commits the new document (`gateway`) and then writes its samples. The leader of the
-//! meta group writes all groups again every `push.interval` (`rounds`), as a Prometheus does that scrapes a Pushgateway.
+//! A group is one document in the meta group's store. A push commits the new document (`gateway`) and then writes its samples. The leader
+//! of the meta group writes all groups again every `push.interval` (`rounds`), like a Prometheus that scrapes a Pushgateway.
 //!
 //! Invariants:
-//! - Samples are written only from a committed document, at a timestamp that was committed before: that of its change, or that of a round.
-//!   So writing them twice writes the same, and a former leader does no harm.
-//! - A change is later than the group's previous change and than every round that has begun: its commit is conditional on both. So an old
-//!   value never stands behind a newer one or behind a stale marker, whatever the clocks say and in whatever order writes arrive.
-//! - Series that have ended stay in the document until their stale markers are written.
+//! - Samples are written only from a committed document, at a committed timestamp: that of its change or of a round. So repeated writes are
+//!   idempotent, and a former leader does no harm.
+//! - A change's commit is conditional on the group's previous change and on the last round, and has a later timestamp than both. So an old
+//!   value never follows a newer one or a stale marker, regardless of clocks and of the order of writes.
+//! - Ended series stay in the document until their stale markers are written.
 //!
 //! Source: <https://github.com/prometheus/pushgateway#api>, version 1.11. deploy/README.md lists the differences.
 //!

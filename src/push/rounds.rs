@@ -21,9 +21,9 @@ use crate::coordination::ownership::{Epoch, while_leader};
 use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Protocol};
 
-/// How often a node looks whether it leads, and whether a round is due or a group has expired.
+/// How often the leader checks whether a round is due or a group has expired.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Groups are joined into writes of about this size.
+/// Groups are batched into writes of about this size.
 const WRITE_BYTES: usize = 2 << 20;
 /// Groups that are removed from the store at once.
 const REMOVALS_AT_ONCE: usize = 8;
@@ -32,7 +32,7 @@ const REMOVALS_AT_ONCE: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     All,
-    /// Between the rounds of all, so that groups end on time.
+    /// Runs between full rounds, so that groups expire on time.
     Expired,
 }
 
@@ -43,7 +43,7 @@ impl Scope {
     }
 }
 
-/// Works until `stop` is cancelled.
+/// Runs until `stop` is cancelled.
 pub async fn run(gateway: Arc<Gateway>, stop: CancellationToken) {
     stop.run_until_cancelled(while_leader(&gateway.node, || write_rounds(&gateway))).await;
 }
@@ -83,7 +83,7 @@ async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure>
     while !round.groups.is_empty() {
         let part;
         (part, round) = work(Some(round.bytes), move || Ok((round.next_part(), round))).await?;
-        // A shard without a leader costs only its own series.
+        // A shard without a leader affects only its own series.
         match gateway.write((&origin).into(), part.columns).await {
             Ok(_) => {
                 let settle = |(version, change)| gateway.settle(version, change, Instant::now() + gateway.timeout);
@@ -99,9 +99,9 @@ async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure>
 /// What is left to write at one timestamp.
 struct Round {
     at_ms: i64,
-    /// With their keys; the one that was changed last stands last.
+    /// With their keys, sorted by the time of their last change.
     groups: Vec<(String, Arc<KvEntry>)>,
-    /// Of all groups of the round.
+    /// The size of all groups of the round.
     bytes: usize,
     /// Hashes of the series so far. Where two groups have the same series, the later push counts.
     written: HashSet<u128>,
@@ -111,7 +111,7 @@ struct Round {
 #[derive(Default)]
 struct Part {
     columns: SampleColumns,
-    /// What becomes of groups once it is written, with the versions that they must still have.
+    /// Changes to make after the write, each with the version that its group must still have.
     settled: Vec<(u64, KvChange)>,
     failure: Option<PushFailure>,
 }
@@ -139,7 +139,7 @@ impl Round {
         part
     }
 
-    /// Stages one group, and answers how it changes when that is written.
+    /// Stages one group, and returns the change to make after it is written.
     fn stage(&mut self, key: String, stored: &[u8], columns: &mut SampleColumns) -> Result<Option<KvChange>, PushFailure> {
         let mut group = Group::decode(stored)?;
         let has_markers = group.has_ended_series();

@@ -1,6 +1,7 @@
-//! How far a store has come with a shard, and which node sends to it: `tern/remote_write/STORE/SHARD` in the meta group's store.
+//! The progress of one shard towards one endpoint, and the node that sends it: `tern/remote_write/ENDPOINT/SHARD` in the meta group's
+//! store.
 //!
-//! It is only written by compare-and-swap, so a former owner cannot move it.
+//! It is written under an [`Epoch`], so a former owner cannot move it.
 
 use std::time::Duration;
 
@@ -15,32 +16,32 @@ use crate::coordination::store::{self, StoreError};
 const PREFIX: &str = "tern/remote_write/";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A place between two samples of a shard's log.
+/// A position between two samples in a shard's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
-    /// The last entry that lies wholly before it.
+    /// The last entry that is entirely before it.
     pub index: u64,
-    /// Stored samples of the next entry that lie before it.
+    /// The number of stored samples of the next entry that are before it.
     pub samples: usize,
 }
 
-/// Samples that are sent at the same time, divided into requests by their series.
+/// Samples that are sent concurrently, divided into requests by series.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Round {
     pub end: Position,
-    /// For each request, whether the store has answered it for good.
+    /// For each request, whether it has a final response.
     pub done: Vec<bool>,
 }
 
-/// See the module's documentation.
+/// The owner and the progress of one shard and endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub owner: Option<NodeId>,
-    /// The store has everything before it.
+    /// Everything before this position has been sent.
     pub sent: Position,
-    /// The round that begins there, while some of its requests are to be retried.
+    /// The round that starts there, while some of its requests must be retried.
     pub round: Option<Round>,
-    /// While samples wait: up to which time the sender has come, in Unix milliseconds. Other shards do not run far ahead of it.
+    /// While there is a backlog: the timestamp that the sender has reached, in Unix milliseconds. Other shards do not run far ahead of it.
     pub backlog_ms: Option<i64>,
 }
 
@@ -60,7 +61,8 @@ impl Checkpoint {
         (store::json(&meta.kv, key), Epoch::of(&meta.kv, key))
     }
 
-    /// Deletes the checkpoints in `meta` of all stores but these, unless they have changed since. A store that is added again begins anew.
+    /// Deletes the checkpoints of all other endpoints, unless they have changed since `meta`. An endpoint that is added again starts
+    /// afresh.
     pub async fn delete_others(node: &Node, meta: &MetaState, stores: &[String]) -> Result<(), StoreError> {
         let is_used = |key: &str| key[PREFIX.len()..].rsplit_once('/').is_some_and(|(store, _)| stores.iter().any(|name| name == store));
         let unused: Vec<&str> = meta.kv.list(PREFIX).map(|(key, _)| key).filter(|key| !is_used(key)).collect();

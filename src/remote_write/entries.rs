@@ -1,4 +1,4 @@
-//! The samples that entries of a shard's log have stored, relabeled and divided into rounds of requests.
+//! Reads the stored samples from a shard's log, relabels them, and divides them into rounds of requests.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::checkpoint::{Position, Round};
 use super::store::Sample;
 
-/// Series whose labels are remembered; beyond that all are looked up anew.
+/// The size of the label cache. It is cleared when it is full.
 const KNOWN_MAX: usize = 1 << 20;
-/// No further entry is decoded while so many samples wait.
+/// No more entries are decoded while this many samples are queued.
 const QUEUED_MAX: usize = 1 << 17;
 
-/// What the configuration makes of series before they are sent.
+/// The transformations that are applied to series before they are sent.
 #[derive(Clone)]
 pub struct Relabeling {
     pub external_labels: Vec<(String, String)>,
@@ -29,10 +29,10 @@ pub struct Relabeling {
     pub sends_histograms: bool,
 }
 
-/// The labels with which a series is sent, and a hash of those with which it is stored. `None`: it is not sent.
+/// The labels to send, and a hash of the stored labels. `None`: the series is dropped.
 type Outgoing = Option<(Labels, u64)>;
 
-/// Reads the log of one shard for one store.
+/// Reads the log of one shard for one endpoint.
 pub struct EntryReader {
     shard: Arc<Shard>,
     relabeling: Relabeling,
@@ -68,7 +68,7 @@ impl EntryReader {
         EntryReader { shard, relabeling, known: HashMap::new(), queue: VecDeque::new(), read: from }
     }
 
-    /// Everything before this was read.
+    /// Everything before this position has been read.
     pub fn position(&self) -> Position {
         self.read
     }
@@ -78,7 +78,7 @@ impl EntryReader {
         self.queue.len()
     }
 
-    /// Reads the first of the entries that follow [`Self::position`], or all. Errors when the shard no longer knows what became of one.
+    /// Reads some or all of the entries after [`Self::position`]. Fails if the shard no longer knows which samples of an entry it stored.
     pub fn read(&mut self, entries: &[AppliedEntry]) -> anyhow::Result<()> {
         if self.known.len() > KNOWN_MAX {
             self.known.clear();
@@ -87,7 +87,7 @@ impl EntryReader {
             assert_eq!(*index, self.read.index + 1, "invariant: remote write reads entries without a gap");
             let skipped = self.shard.skipped(*index).context("the log was purged while it was read")?;
             let mut next = Position::after(self.read.index);
-            // Of a malformed entry nothing was stored.
+            // A malformed entry has stored nothing.
             for (at, batch) in batches.iter().filter_map(|joined| batch::parts(joined).ok()).flatten().enumerate() {
                 let skipped = skipped.iter().find(|(of, _)| *of == at).map(|(_, skipped)| skipped);
                 if !skipped.is_some_and(Skipped::is_all) {
@@ -136,7 +136,7 @@ impl EntryReader {
         self.queue.front().map(|(.., sample)| sample.time_ms)
     }
 
-    /// The next round of so many requests: it ends where one of them would get more than `samples_max` samples, or one after `end_ms`.
+    /// Plans the next round. It ends before a request would exceed `samples_max` samples, or before a sample later than `end_ms`.
     pub fn plan(&self, requests: usize, samples_max: usize, end_ms: i64) -> Round {
         let mut counts = vec![0; requests];
         let too_much = self.queue.iter().find(|(_, hash, sample)| {
@@ -147,7 +147,7 @@ impl EntryReader {
         Round { end: too_much.map_or(self.read, |(position, ..)| *position), done: vec![false; requests] }
     }
 
-    /// The samples of each request of a round; none for those that are done. They are the same on every replica.
+    /// Returns the samples of each request of a round, or none if it is done. The result is the same on every replica.
     pub fn take(&mut self, round: &Round) -> Vec<Vec<Sample>> {
         assert!(round.end <= self.read, "invariant: a round ends at {:?}, and the log was read up to {:?}", round.end, self.read);
         let mut requests = vec![Vec::new(); round.done.len()];
@@ -191,7 +191,7 @@ mod tests {
         builder.push(0, 3_000, 5.0);
         builder.push(1, 2_000, 4.0);
         let second = batch::join(&[builder.encode().into()]);
-        // A marker of a series that goes on is not stored, so it is not sent.
+        // A stale marker before a newer sample is not stored, so it is not sent.
         let mut builder = BatchBuilder::new(ConflictPolicy::OnlyNewest);
         builder.push(0, 1_500, f64::from_bits(0x7ff0_0000_0000_0002));
         let marker = batch::join(&[builder.encode().into()]);

@@ -1,4 +1,4 @@
-//! Follows the configuration: runs a sender for each store and shard, and has the log kept behind their checkpoints.
+//! Runs a sender for each configured endpoint and shard, and retains the log after their checkpoints.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use super::store::{Store, unusable};
 use crate::scrape::Scraper;
 use crate::self_metrics::{Counter, Page, SelfMetrics};
 
-/// How often the configuration and the checkpoints are looked at.
+/// How often the configuration and the checkpoints are checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// A store that is configured within this time after the start gets what was written since the start.
+/// An endpoint that is configured within this time after the start gets all samples written since the start.
 const START_UP: Duration = Duration::from_secs(10);
-/// How long a node that shuts down waits for the answers to its last requests.
+/// How long a stopping node waits for the responses to its last requests.
 const FLUSH_DEADLINE: Duration = Duration::from_secs(10);
 
-/// One a node.
+/// The remote write manager. Each node has one.
 pub struct Forwarder {
     node: Arc<Node>,
     scraper: Arc<Scraper>,
@@ -42,18 +42,18 @@ struct Stores {
     senders: BTreeMap<String, AbortOnDropHandle<()>>,
     /// Stops the senders of this configuration.
     stop: CancellationToken,
-    /// The last entry of each shard before the last look: where a new store begins.
+    /// The last entry of each shard before the previous check. A new endpoint starts there.
     applied: Vec<u64>,
 }
 
 impl Forwarder {
-    /// To be called before the node takes writes.
+    /// Call it before the node accepts writes.
     pub fn new(node: Arc<Node>, scraper: Arc<Scraper>, metrics: Arc<SelfMetrics>) -> Forwarder {
         let stores = Mutex::new(Stores { applied: applied(&node), ..Stores::default() });
         Forwarder { node, scraper, metrics, stores }
     }
 
-    /// Runs until told to stop.
+    /// Runs until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let started = Instant::now();
         let looks = async {
@@ -63,7 +63,7 @@ impl Forwarder {
                 self.look(&config);
                 if self.node.leads_meta() && self.scraper.is_in_force(&meta) {
                     let names: Vec<String> = self.stores.lock().all.iter().map(|store| store.name.clone()).collect();
-                    // The next look tries again.
+                    // The next check retries.
                     let _ = Checkpoint::delete_others(&self.node, &meta, &names).await;
                 }
                 if started.elapsed() > START_UP {
@@ -87,7 +87,7 @@ impl Forwarder {
             stores.config = Arc::clone(config);
             std::mem::take(&mut stores.stop).cancel();
         }
-        // A sender is followed by another only when it has ended.
+        // A sender is replaced only after it has ended.
         stores.senders.retain(|_, sender| !sender.is_finished());
         let meta = self.node.meta();
         for shard in 0..self.node.shard_map().shard_count() {
@@ -132,20 +132,20 @@ impl Forwarder {
     }
 }
 
-/// Name, help and source of a metric of each store.
+/// The name, help and value of a per-endpoint metric.
 type Figure = (&'static str, &'static str, fn(&Store) -> &Counter);
 
 fn applied(node: &Node) -> Vec<u64> {
     (0..node.shard_map().shard_count()).map(|shard| node.applied(group_of(shard)).unwrap_or(0)).collect()
 }
 
-/// The stores of a configuration; those that have not changed keep their connections and counters.
+/// Returns the configured endpoints. Unchanged ones keep their connections and counters.
 fn configured(config: &Config, before: &[Arc<Store>]) -> Vec<Arc<Store>> {
     let usable = config.remote_write.iter().filter(|store| unusable(store).is_none());
     let mut all: Vec<Arc<Store>> = Vec::new();
     for config in usable {
         let plain = Store::name_of(config);
-        // Two stores without names may have one address.
+        // Two unnamed endpoints may have the same URL.
         let others = all.iter().filter(|store| Store::name_of(&store.config) == plain).count();
         let name = if others == 0 { plain } else { format!("{plain}-{}", others + 1) };
         let same = before.iter().find(|store| store.config == *config && store.name == name).cloned();

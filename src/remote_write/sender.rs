@@ -1,7 +1,8 @@
-//! Sends one shard to one store, while this node owns their checkpoint.
+//! Sends one shard to one endpoint, while this node owns their checkpoint.
 //!
-//! Ownership does not follow the shard's leader: every replica has the committed log, and a new leader's may begin too late. The owner renews
-//! its lease by writing the checkpoint, and releases it when it stops. Another replica takes it when it stands still while entries wait.
+//! Ownership is a lease and does not follow the shard's leader, whose log may start after the checkpoint. The owner renews the lease by
+//! writing the checkpoint, and releases it when it stops. Another replica takes over if the checkpoint does not change while entries are
+//! waiting.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,31 +23,31 @@ use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
 
-/// Between two looks at a log that had little to send, or at a checkpoint of another node.
+/// The polling interval for a nearly idle log, or for another node's checkpoint.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 const LEASE: Duration = Duration::from_secs(10);
 /// A replica whose log does not reach back to the checkpoint waits this long for one whose log does.
 const LEASE_WITHOUT_LOG: Duration = Duration::from_secs(30);
-/// Prometheus and Mimir refuse what is an hour older than their newest sample. So while a backlog is sent, a round spans at most so many
-/// milliseconds, and no shard begins one further ahead of another.
+/// Prometheus and Mimir reject samples that are an hour older than their newest one. So during a backlog, a round spans at most this many
+/// milliseconds, and no shard runs further ahead of another.
 const LEAD_MS_MAX: i64 = 600_000;
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// See the module's documentation.
+/// Sends one shard to one endpoint.
 pub struct Sender {
     pub node: Arc<Node>,
     pub metrics: Arc<SelfMetrics>,
     pub store: Arc<Store>,
     pub relabeling: Relabeling,
     pub shard: ShardId,
-    /// A store without a checkpoint gets what was stored after this entry.
+    /// An endpoint without a checkpoint gets the samples after this entry.
     pub start: u64,
-    /// Requests under way are finished and committed first.
+    /// Requests in flight are finished and committed first.
     pub stop: CancellationToken,
 }
 
-/// The checkpoint in the hands of its owner.
+/// A checkpoint that this node owns.
 struct Lease {
     checkpoint: Checkpoint,
     epoch: Epoch,
@@ -55,14 +56,14 @@ struct Lease {
 }
 
 impl Sender {
-    /// Runs until it is told to stop.
+    /// Runs until `stop` is cancelled.
     pub async fn run(self) {
         while let Some(mut lease) = self.stop.run_until_cancelled(self.acquire()).await {
             if let Err(error) = self.send_log(&mut lease).await {
                 tracing::info!(store = self.store.name, shard = self.shard, reason = %error, "remote write: this node stops sending");
             }
             lease.checkpoint.owner = None;
-            // If that fails, the lease runs out.
+            // If this fails, the lease expires.
             let _ = lease.checkpoint.write(&self.node, &mut lease.epoch).await;
             self.pause(RENEW_INTERVAL).await;
         }
@@ -83,7 +84,7 @@ impl Sender {
             let wait = match checkpoint.owner {
                 _ if log_start > Some(checkpoint.sent.index) => LEASE_WITHOUT_LOG,
                 Some(owner) if owner != self.node.id() => LEASE,
-                // Leaders are spread over the nodes, and so the work is.
+                // Prefer the shard's leader, which spreads the work over the nodes.
                 None if !self.node.leads(self.shard) => POLL_INTERVAL * 2,
                 _ => Duration::ZERO,
             };
@@ -101,7 +102,7 @@ impl Sender {
     async fn claim(&self, mut checkpoint: Checkpoint, mut epoch: Epoch) -> Option<Lease> {
         let renewed = Instant::now();
         self.node.barrier(self.shard, renewed + BARRIER_TIMEOUT).await.ok()?;
-        // Only in a cluster that was restored from copies can a checkpoint lie beyond the log.
+        // A checkpoint can be beyond the log only after a restore from backups.
         let end = Position::after(self.node.applied(group_of(self.shard))?);
         checkpoint.sent = checkpoint.sent.min(end);
         checkpoint.backlog_ms.take_if(|_| checkpoint.sent == end);
@@ -111,7 +112,7 @@ impl Sender {
         Some(Lease { checkpoint, epoch, renewed })
     }
 
-    /// Errors when this node cannot go on: it has lost the checkpoint, its replica, or that part of the log.
+    /// Fails if this node has lost the checkpoint, its replica, or that part of the log.
     async fn send_log(&self, lease: &mut Lease) -> anyhow::Result<()> {
         let replica = self.node.replica(self.shard).context("it has no replica")?;
         if self.log_start(&replica) > lease.checkpoint.sent.index {
@@ -152,7 +153,7 @@ impl Sender {
                 self.renewing(lease, self.stop.run_until_cancelled(self.store.send_metadata(&replica.metadata(None)))).await?;
                 metadata_due = Instant::now() + metadata.send_interval;
             }
-            // Else a store would get many requests with a few samples each.
+            // Otherwise the endpoint would get many small requests.
             if is_caught_up && reader.queued() == 0 {
                 self.pause(POLL_INTERVAL).await;
             }
@@ -160,7 +161,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Returns when no other shard's backlog is much older than this time. `abandoned` collects versions of checkpoints that nobody renews.
+    /// Waits until no other shard's backlog is much older than `time_ms`. `abandoned` collects checkpoints that are no longer renewed.
     async fn wait_for_other_shards(&self, time_ms: i64, abandoned: &mut Vec<Epoch>) {
         for shard in (0..self.node.shard_map().shard_count()).filter(|shard| *shard != self.shard) {
             let key = Checkpoint::key(&self.store.name, shard);
@@ -188,7 +189,7 @@ impl Sender {
         reading.await?
     }
 
-    /// The last resort, when no log reaches back to the checkpoint: sends all samples from the oldest time that was written since.
+    /// The fallback if no log reaches back to the checkpoint: sends all samples from the oldest timestamp that was written since then.
     async fn send_by_time(&self, lease: &mut Lease, replica: &Arc<Shard>) -> anyhow::Result<()> {
         let upto = self.applied();
         (lease.checkpoint.round, lease.checkpoint.backlog_ms) = (None, None);
@@ -218,14 +219,14 @@ impl Sender {
         self.commit(lease).await
     }
 
-    /// Sends requests concurrently, and retries them until all are done. Which ones are is noted in the checkpoint's round.
+    /// Sends requests concurrently and retries them until all are done. Their progress is recorded in the checkpoint's round.
     async fn deliver(&self, lease: &mut Lease, mut requests: Vec<Request>) -> anyhow::Result<()> {
         while let Some(backoff) = requests.iter().filter(|request| !request.is_done()).map(|request| request.backoff).max() {
             if !backoff.is_zero() {
                 self.renewing(lease, self.pause(backoff)).await?;
             }
             ensure!(!self.stop.is_cancelled(), "it shuts down or reloads");
-            // After a silence, another node may own the checkpoint.
+            // The lease may have expired.
             if lease.renewed.elapsed() > LEASE / 2 {
                 self.commit(lease).await?;
             }
@@ -237,7 +238,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Waits for some work, and renews the lease meanwhile.
+    /// Waits for `work`, and renews the lease meanwhile.
     async fn renewing<T>(&self, lease: &mut Lease, work: impl Future<Output = T>) -> anyhow::Result<T> {
         let mut work = std::pin::pin!(futures::future::maybe_done(work));
         while timeout_at(lease.renewed + RENEW_INTERVAL, work.as_mut()).await.is_err() {
@@ -250,7 +251,7 @@ impl Sender {
         work.take_output().context("its work has no result")
     }
 
-    /// Writes the checkpoint, however long the meta group has no majority: what was sent must not be forgotten.
+    /// Writes the checkpoint, and retries while there is no quorum, so that sent samples are not sent again.
     async fn commit(&self, lease: &mut Lease) -> anyhow::Result<()> {
         loop {
             let begun = Instant::now();
@@ -259,7 +260,7 @@ impl Sender {
                     lease.renewed = begun;
                     return Ok(());
                 }
-                // An attempt without an answer may have been committed.
+                // An earlier attempt that timed out may have been committed.
                 Err(StoreError::Conflict(_)) if self.node.meta_barrier(Instant::now() + BARRIER_TIMEOUT).await.is_ok() => {
                     let (found, epoch) = Checkpoint::read(&self.node.meta(), lease.epoch.key());
                     ensure!(found.is_some_and(|found| found.owner == Some(self.node.id())), "another node has taken over");
@@ -273,7 +274,7 @@ impl Sender {
         }
     }
 
-    /// The entries after this one can be read here.
+    /// This node can read the entries after this index.
     fn log_start(&self, replica: &Shard) -> u64 {
         self.node.purged(group_of(self.shard)).unwrap_or(0).max(replica.journal_purged())
     }

@@ -1,4 +1,4 @@
-//! One store elsewhere: `POST` with requests of remote write 1.0.
+//! The client for one endpoint: sends remote write 1.0 requests.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,19 +19,20 @@ use crate::self_metrics::Counter;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 
-/// Requests of one shard under way at the same time; a series' samples go one after the other.
+/// The limit for concurrent requests of one shard. The samples of a series are sent in order.
 const REQUESTS_MAX: usize = 8;
-/// Prometheus answers "out of bounds" to all samples that are so much older than its newest one; "too old sample" beyond its out-of-order window.
+/// Prometheus rejects samples that are this much older than its newest one as "out of bounds", and those beyond its out-of-order window as
+/// "too old sample".
 const OUT_OF_BOUNDS_AGE_MS: i64 = 3_600_000;
-/// For so long, samples that are older still are not tried one by one.
+/// For this long after such a rejection, older samples are not retried individually.
 const OUT_OF_BOUNDS_KEPT: Duration = Duration::from_secs(60);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// A store that wants to be left alone for longer is asked again after this time.
+/// The limit for `Retry-After`.
 const WAIT_MAX: Duration = Duration::from_secs(600);
-/// What is read of an answer, for the log.
+/// How much of a response is read for the log.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
-/// See the module's story.
+/// One entry of `remote_write`.
 pub struct Store {
     /// Unique.
     pub name: String,
@@ -40,9 +41,9 @@ pub struct Store {
     pub sent: Counter,
     pub refused: Counter,
     pub retried: Counter,
-    /// The newest timestamp that the store has called too old, and when.
+    /// The newest timestamp that the endpoint has rejected as too old, and when.
     out_of_bounds: Mutex<Option<(i64, Instant)>>,
-    /// The newest timestamp that it has taken.
+    /// The newest timestamp that it has accepted.
     newest_ms: AtomicI64,
     refusals: RateLimitedLog,
     failures: RateLimitedLog,
@@ -53,16 +54,16 @@ pub struct Store {
 pub struct Sample {
     pub labels: Labels,
     pub time_ms: i64,
-    /// Means nothing beside a histogram.
+    /// Unused for a histogram.
     pub value: f64,
     pub histogram: Option<Box<Histogram>>,
 }
 
-/// Samples that are sent together, or in parts when the store refuses them together.
+/// Samples that are sent together, or in parts if the endpoint rejects them together.
 pub struct Request {
-    /// Those that are left, the next one last. Samples are in the order of time.
+    /// The remaining parts, the next one last. Samples are in order of time.
     parts: Vec<Vec<Sample>>,
-    /// Before the next attempt.
+    /// The wait before the next attempt.
     pub backoff: Duration,
 }
 
@@ -72,27 +73,27 @@ impl Request {
         Self { parts: Some(samples).filter(|samples| !samples.is_empty()).into_iter().collect(), backoff: Duration::ZERO }
     }
 
-    /// Whether the store has taken each sample, or refused it for good.
+    /// Whether every sample has been accepted or permanently rejected.
     pub fn is_done(&self) -> bool {
         self.parts.is_empty()
     }
 }
 
-/// Why a request was not taken.
+/// Why a request failed.
 enum Failure {
-    /// It never will be.
+    /// Not recoverable.
     Refused(Refusal),
-    /// It may be later; the store may have said after how long.
+    /// Recoverable, possibly with a `Retry-After`.
     Failed(String, Option<Duration>),
 }
 
 struct Refusal {
     answer: String,
-    /// Whether it may be about some of the samples, and the others would be taken.
+    /// Whether only some of the samples may be at fault.
     may_be_partial: bool,
 }
 
-/// Why nothing can be sent to a store, if so.
+/// Why an endpoint's configuration is not supported, if so.
 pub fn unusable(config: &RemoteWrite) -> Option<&'static str> {
     let has_own_signature = config.sigv4.is_some() || config.azuread.is_some() || config.google_iam.is_some();
     has_own_signature.then_some("remote_write with sigv4, azuread or google_iam (a proxy beside Tern can sign)")
@@ -105,7 +106,7 @@ impl Store {
         Store { name, config, client, sent, refused, retried, newest_ms, out_of_bounds, refusals, failures }
     }
 
-    /// The name that is written, or else one made of the address, without secrets.
+    /// The configured name, or one derived from the URL without its secrets.
     pub fn name_of(config: &RemoteWrite) -> String {
         let RemoteWrite { name, url, .. } = config;
         if name.is_empty() { format!("{}-{:06x}", url.authority(), xxh3_64(url.0.as_bytes()) >> 40) } else { name.clone() }
@@ -116,14 +117,14 @@ impl Store {
         usize::try_from(self.config.queue_config.max_samples_per_send).unwrap_or(usize::MAX).max(1)
     }
 
-    /// Among how many concurrent requests so many samples are divided.
+    /// The number of concurrent requests for this many samples.
     pub fn requests_for(&self, samples: usize) -> usize {
         let most = usize::try_from(self.config.queue_config.max_shards).unwrap_or(REQUESTS_MAX).clamp(1, REQUESTS_MAX);
         samples.div_ceil(self.request_samples()).clamp(1, most)
     }
 
-    /// Returns when the request is done, or has failed in a way that a retry may mend. Prometheus refuses a whole request for one sample, so what
-    /// is refused is sent again in halves, down to single samples.
+    /// Returns when the request is done or has failed recoverably. Prometheus rejects a whole request for one bad sample, so a rejected
+    /// request is bisected, down to single samples.
     pub async fn send(&self, request: &mut Request) {
         let RemoteWrite { remote_timeout, queue_config, .. } = &self.config;
         while let Some(mut part) = request.parts.pop() {
@@ -153,8 +154,8 @@ impl Store {
         }
     }
 
-    /// How many of the refused samples, from the first on, are known to be too old for the store. Without this an import of the past would
-    /// hold up new samples for two requests a sample.
+    /// How many leading samples of a rejected request are known to be too old. Without this, an import of old data would cost two requests
+    /// per sample and delay new samples.
     fn count_too_old(&self, refused: &[Sample], answer: &str) -> usize {
         let is_out_of_bounds = answer.ends_with(": out of bounds");
         if !is_out_of_bounds && !answer.ends_with(": too old sample") {
@@ -182,7 +183,7 @@ impl Store {
         }
     }
 
-    /// Says what metrics mean. It is said again soon, so a failure is only noted.
+    /// Sends metric metadata. It is sent periodically, so a failure is only logged.
     pub async fn send_metadata(&self, entries: &[Metadata]) {
         let most = usize::try_from(self.config.metadata_config.max_samples_per_send).unwrap_or(usize::MAX).max(1);
         for entries in entries.chunks(most) {
@@ -218,7 +219,7 @@ impl Store {
         if may_be_taken_later {
             return Err(Failure::Failed(text, wait));
         }
-        // Others are about who asks, or how often.
+        // Other statuses concern authentication or rate limits.
         Err(Failure::Refused(Refusal { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) }))
     }
 }
@@ -250,7 +251,7 @@ mod tests {
 
     use super::*;
 
-    /// A store that refuses a whole request for one bad sample, as Prometheus does; it answers how many samples it has taken.
+    /// An endpoint that rejects a whole request for one bad sample, as Prometheus does. It counts the samples that it has accepted.
     async fn strict_store() -> (String, Arc<AtomicU32>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();

@@ -1,4 +1,4 @@
-//! All groups of the cluster, read and ready: from the replicated store, each parsed once a version.
+//! All rule groups of the cluster, read from the store. Each version of a group is parsed once.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use raft::meta::kv::KvEntry;
 use super::keys::{RULES, RuleGroupId, Source};
 use super::native_rule::{NAMESPACE, NativeRule};
 
-/// A group as it is in force.
+/// A parsed rule group.
 #[derive(Debug)]
 pub struct RuleGroup {
     pub id: RuleGroupId,
-    /// Of its key in the store.
+    /// The version of its key in the store.
     pub version: u64,
     pub definition: GroupDefinition,
     /// The definition as YAML.
     pub text: String,
     pub group: Group,
-    /// As it was sent, where it is a rule of the native API.
+    /// The original request, for a rule of the native API.
     pub native: Option<NativeRule>,
 }
 
-/// What is known of the keys that were read: the version, and the group if it can be read.
+/// By key: the version that was parsed, and the group if it is valid.
 type Known = HashMap<String, (u64, Option<Arc<RuleGroup>>)>;
 
-/// One a node.
+/// A cache of parsed groups.
 pub struct Catalog {
     defaults: GroupDefaults,
     known: Mutex<Known>,
@@ -39,12 +39,12 @@ impl Catalog {
         Catalog { defaults, known: Mutex::default() }
     }
 
-    /// How groups are read on this node.
+    /// The parser options of this node.
     pub fn options(&self) -> ReadOptions {
         ReadOptions { parser: self.defaults.parser, ..ReadOptions::default() }
     }
 
-    /// All groups, in the order of their keys. May take a while when much is new, so call it where a thread may block.
+    /// Returns all groups in key order. Parsing takes time, so call it on a blocking thread.
     pub fn groups(&self, meta: &MetaState) -> Vec<Arc<RuleGroup>> {
         let mut known = self.known.lock();
         let mut now = Known::with_capacity(known.len());
@@ -61,7 +61,7 @@ impl Catalog {
         groups
     }
 
-    /// Who wrote it has checked it, but perhaps with other features of the language.
+    /// The writer has validated the group, but possibly with other feature flags.
     fn read(&self, key: &str, entry: &KvEntry) -> Option<Arc<RuleGroup>> {
         let id = RuleGroupId::of_path(key.strip_prefix(RULES)?)?;
         let read = std::str::from_utf8(&entry.value).map_err(|error| error.to_string()).and_then(|text| self.parse(&id, text));
@@ -97,7 +97,7 @@ impl Catalog {
         }
     }
 
-    /// The group that a state was written for.
+    /// Parses the definition that is saved in a group's state.
     pub fn group_of_state(&self, id: &RuleGroupId, definition: &str) -> Result<Group, String> {
         let definition = read_group(definition, &self.options()).map_err(in_words)?;
         let file = if id.source == Source::Native { NAMESPACE } else { &id.namespace };
@@ -105,7 +105,7 @@ impl Catalog {
     }
 }
 
-/// As the ruler API and errors tell of them.
+/// Joins problems into one error message.
 pub fn in_words(problems: Vec<Problem>) -> String {
     problems.iter().map(Problem::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -1,4 +1,4 @@
-//! All of this node's work on rules: which groups it owns now, the rule files, and what is shown of rules.
+//! The rule manager of a node: runs a task for each group that it owns, publishes its rule files, and lists groups for the API.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -34,23 +34,23 @@ use crate::query::runner::Runner;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
 
-/// The store changes with every state that is written; so often, at most, this node looks whether groups are affected.
+/// The minimum time between two checks for changed groups. The store changes with every state that is written.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// And this often in any case, to begin again with groups whose task has ended.
+/// The maximum time between two checks, which also restart tasks that have ended.
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// One a node.
+/// The rule manager. Each node has one.
 pub struct RuleDriver {
     evaluator: Arc<Evaluator>,
     publisher: Publisher,
     alertmanager: AlertManager,
     catalog: Arc<Catalog>,
-    /// Requests wait for it in turn, and hold no thread meanwhile.
+    /// An async lock, so that waiting requests hold no thread.
     views: Arc<Mutex<Views>>,
     metrics: Arc<RuleMetrics>,
 }
 
-/// What the driver works with.
+/// The dependencies of a [`RuleDriver`].
 pub struct RuleParts {
     pub alertmanager: AlertManager,
     pub node: Arc<Node>,
@@ -60,13 +60,13 @@ pub struct RuleParts {
     pub tell: Tell,
 }
 
-/// A group that this node looks after: the version of its rules, and the task. Of a deleted group there is no version.
+/// The task of a group that this node owns, and the version of its rules. A deleted group has no version.
 struct Task {
     version: Option<u64>,
     handle: AbortOnDropHandle<()>,
 }
 
-/// Tells cheaply whether groups, or who evaluates them, have changed.
+/// A cheap summary that changes when groups or their owners change.
 #[derive(PartialEq, Eq)]
 struct Revision {
     epoch: Epoch,
@@ -119,7 +119,7 @@ impl RuleDriver {
         })
     }
 
-    /// How groups are read here.
+    /// The parsed groups.
     pub fn catalog(&self) -> &Catalog {
         &self.catalog
     }
@@ -136,7 +136,7 @@ impl RuleDriver {
         &self.evaluator.queries
     }
 
-    /// Works until told to stop.
+    /// Runs until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, sources: RuleSources, stop: CancellationToken) {
         let options = self.catalog.options();
         let publishing = stop.run_until_cancelled(self.publisher.load_at_start(move || files::read(&sources, &options)));
@@ -150,7 +150,6 @@ impl RuleDriver {
         self.publisher.reload(move || files::read(&sources, &options)).await
     }
 
-    /// How the last reading of the rule files went.
     pub fn last_reload(&self) -> Reload {
         self.publisher.last_reload()
     }
@@ -160,11 +159,11 @@ impl RuleDriver {
     }
 
     async fn look_after_groups(&self) {
-        // A node that was away for a moment still owns its groups, and its clock may be wrong.
+        // A node that has restarted quickly still owns its groups, but its clock may be wrong.
         while !self.evaluator.node.knows_time() {
             tokio::time::sleep(LOOK_INTERVAL / 4).await;
         }
-        // Nor does it know yet who got them while it was away.
+        // Its groups may also have moved while it was down.
         while self.evaluator.node.meta_barrier(Instant::now() + LOOK_INTERVAL_MAX).await.is_err() {
             tokio::time::sleep(LOOK_INTERVAL / 4).await;
         }
@@ -194,13 +193,13 @@ impl RuleDriver {
         spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default()
     }
 
-    /// Ends the tasks of groups that are not this node's any more, or that were changed, and starts those that are missing.
+    /// Stops the tasks of groups that have moved or changed, and starts the missing ones.
     fn assign(&self, meta: &MetaState, groups: &[Arc<RuleGroup>], tasks: &mut HashMap<String, Task>) {
         let (members, own) = (Members::of(meta), Some(self.evaluator.node.id()));
         let is_own = |path: &str| members.evaluator(path) == own;
         let all: HashMap<String, &Arc<RuleGroup>> = groups.iter().map(|group| (group.id.path(), group)).collect();
         let states = meta.kv.list(STATES).filter_map(|(key, _)| key.strip_prefix(STATES));
-        // By the store, for a group that this node cannot read is not deleted.
+        // Checked in the store, because a group that this node cannot parse is not deleted.
         let deleted = states.filter(|path| is_own(path) && meta.kv.get(&format!("{RULES}{path}")).is_none());
         let deleted: BTreeSet<&str> = deleted.collect();
         let owned: BTreeMap<&str, &Arc<RuleGroup>> =
@@ -228,7 +227,7 @@ impl RuleDriver {
         }
     }
 
-    /// The groups that are wanted with their states, as everything acknowledged before has made them, in the order of files and names.
+    /// A linearizable read of the selected groups and their states, sorted by file and name.
     pub async fn view(&self, timeout: Duration, is_wanted: fn(&RuleGroup) -> bool) -> Result<Vec<GroupView>, String> {
         let node = &self.evaluator.node;
         node.meta_barrier(Instant::now() + timeout).await.map_err(|error| error.to_string())?;

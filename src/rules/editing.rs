@@ -1,4 +1,4 @@
-//! Changes of rules over HTTP. Only the rules of a file cannot be changed here: the file would bring them back.
+//! Changes to rules through the HTTP API. Groups from rule files are read-only here.
 
 use std::time::Duration;
 
@@ -17,18 +17,18 @@ use crate::query::patterns::PatternBudget;
 use crate::system::blocking::spawn_blocking;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The store is for more than rules: once it is full, nobody is notified, and no node takes over from another.
+/// Rules must leave room in the store: when it is full, notifications and failover stop.
 const STORE_BYTES_MAX: usize = TOTAL_BYTES_MAX / 4 * 3;
 
-/// Why rules are as they were.
+/// Why a change was rejected.
 #[derive(Debug)]
 pub enum EditError {
-    /// They are wrong.
+    /// The rules are invalid.
     Invalid(Mistake),
-    /// They come from somewhere else and must be changed there.
+    /// The rules come from another source and must be changed there.
     Foreign(String),
     Missing,
-    /// No majority; trying again is harmless.
+    /// No quorum. Retrying is safe.
     Unavailable(String),
 }
 
@@ -85,7 +85,7 @@ impl RuleDriver {
         self.change(keys.into_iter().map(|key| KvChange::Delete { key }).collect(), Vec::new()).await
     }
 
-    /// Creates a rule of the native API and answers its id.
+    /// Creates a rule of the native API and returns its id.
     pub async fn add_native(&self, rule: &NativeRule) -> Result<String, EditError> {
         let id = format!("{:016x}", rand::random::<u64>());
         self.check_native(rule, &id).await?;
@@ -94,7 +94,7 @@ impl RuleDriver {
         Ok(id)
     }
 
-    /// Replaces a rule. An address that was shown without its secret part stays what it was.
+    /// Replaces a rule. If `notify` is the redacted form of the current address, that address is kept.
     pub async fn replace_native(&self, id: &str, mut rule: NativeRule) -> Result<(), EditError> {
         self.check_native(&rule, id).await?;
         self.barrier().await?;
@@ -127,7 +127,7 @@ impl RuleDriver {
         self.queries().parse(&rule.expr).map_err(|failure| EditError::Invalid(Mistake::new(format!("expr: {failure}"), hint)))
     }
 
-    /// Whom it notifies is checked against the configuration as this node knows it, so pass a barrier before.
+    /// Validates `notify` against this node's copy of the configuration, so pass a read barrier first.
     async fn write_native(&self, id: &str, rule: &NativeRule, expect: Expect) -> Result<(), EditError> {
         if let Some(notify) = &rule.notify {
             let hint = "notify is a webhook's address, a mail address, or a receiver's name from the alert manager's configuration";
@@ -183,8 +183,8 @@ fn native_id(id: &str) -> RuleGroupId {
     RuleGroupId { source: Source::Native, namespace: NAMESPACE.to_owned(), name: id.to_owned() }
 }
 
-/// The patterns of a group stay in the memory of every node, so they are measured before they are read. What is no group, its reader
-/// will say.
+/// Limits the size of regular expressions before they are compiled, because every node keeps them in memory. Invalid YAML is left for the
+/// parser to report.
 fn check_patterns(yaml: &str) -> Result<(), String> {
     let Ok(group) = yaml::parse(yaml) else { return Ok(()) };
     let mut budget = PatternBudget::default();

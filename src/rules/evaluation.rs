@@ -1,4 +1,4 @@
-//! One evaluation of one group: the query of each rule, what becomes of its alerts, and its samples, one rule after the other.
+//! One evaluation of a rule group. Its rules run in order: query, update the alerts, write the samples.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,35 +28,35 @@ use crate::query::failure::QueryFailure;
 use crate::query::runner::{Query, Runner, Times};
 use crate::system::blocking::spawn_blocking;
 
-/// Groups under way for each query that may run: most of the time they wait for disks and other nodes.
+/// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
 pub const GROUPS_A_QUERY: usize = 16;
-/// While shards elect leaders, a rule tries again this often, for as long as follows.
+/// The interval and the time limit of retries while shards elect leaders.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
-/// A query may take as long as its group's interval, and this long in any case.
+/// The query timeout is the group's interval, but at least this.
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
-/// Results up to so many samples are worked off where they came; more could hold up the thread's other tasks.
+/// Results up to this size are processed on the async thread, larger ones on a blocking thread.
 const SAMPLES_IN_PLACE: usize = 200;
-/// Samples of a group's rules are written when they are so many, also before a later rule needs them.
+/// Buffered samples are flushed at this count, even if no later rule reads them.
 const UNWRITTEN_MAX: usize = 50_000;
 
-/// What evaluations work with; one a node.
+/// The resources that all evaluations of a node share.
 pub struct Evaluator {
     pub node: Arc<Node>,
     pub queries: Arc<Runner>,
     pub samples: SampleWriter,
-    /// For groups under way.
+    /// Limits concurrent groups.
     pub places: Semaphore,
-    /// For the states of all groups.
+    /// Limits the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
     pub states: BatchWriter,
-    /// For the queries among them; those of users have places of their own.
+    /// Limits concurrent rule queries, separately from users' queries.
     pub admission: Admission,
     pub configured_labels: ConfiguredLabels,
-    /// The external labels of Tern's own settings; they win.
+    /// External labels from Tern's settings. They override the configured ones.
     pub own_labels: Texts,
-    /// Without a slash at its end.
+    /// Without a trailing slash.
     pub external_url: String,
     pub metrics: Arc<RuleMetrics>,
     pub tell: Tell,
@@ -64,9 +64,9 @@ pub struct Evaluator {
 
 /// Why a rule has no result.
 enum Fault {
-    /// Its own fault: it is shown, and the next slot begins anew.
+    /// An error of the rule. It is reported, and the slot counts as evaluated.
     Rule(String),
-    /// No majority of a shard answers. The slot is not done.
+    /// A shard has no quorum. The slot must be evaluated again.
     Unavailable(String),
 }
 
@@ -78,14 +78,14 @@ impl Fault {
     }
 }
 
-/// What an evaluation of a group gave.
+/// The result of evaluating a group.
 #[derive(Default)]
 pub struct Outcome {
-    /// Whether the slot is done: nothing failed only because the cluster could not answer.
+    /// False if a rule failed because the cluster was unavailable.
     pub is_complete: bool,
-    /// Whether the state should reach the log at once: an alert changed, or what is shown of it, or a rule began to fail.
+    /// Whether to commit the state at once: an alert's state or value has changed, or a rule's health.
     pub has_news: bool,
-    /// For the alert manager, once the state is in the log.
+    /// To be sent after the state is committed.
     pub alerts: Vec<OutgoingAlert>,
     pub samples: usize,
     /// How long each rule took.
@@ -96,13 +96,13 @@ pub struct Outcome {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
     All,
-    /// For slots that are made up for.
+    /// For backfilling missed slots.
     Recording,
 }
 
 impl Evaluator {
-    /// Evaluates a slot. `state` goes from rule to rule, so that after a fault of the cluster the slot can be done again. The queries see all
-    /// that was acknowledged before `since`, which moves on when something is written.
+    /// Evaluates one slot. `state` is updated rule by rule, so an incomplete slot can be repeated. Queries see all writes acknowledged
+    /// before `since`, which advances when the group writes.
     pub async fn evaluate(
         self: &Arc<Self>,
         group: &Arc<RuleGroup>,
@@ -129,7 +129,7 @@ impl Evaluator {
             metrics.evaluations.add(1);
             metrics.failures.add(u64::from(state.rules.get(index).is_some_and(|rule| rule.error.is_some())));
             if !is_available {
-                // The others would fail alike, each after its time.
+                // The remaining rules would time out too.
                 outcome.is_complete = false;
                 return outcome;
             }
@@ -144,14 +144,14 @@ impl Evaluator {
         outcome
     }
 
-    /// What the alert manager is to be told when the cluster cannot answer: firing alerts go on.
+    /// Returns the firing alerts to resend while the cluster is unavailable, so that they do not resolve.
     pub fn remind(&self, group: &RuleGroup, state: &mut GroupState, slot_ms: i64) -> Vec<OutgoingAlert> {
         let external_labels = self.external_labels();
         let slot = self.slot(group, &external_labels, slot_ms, false);
         group.group.rules.iter().zip(&mut state.rules).flat_map(|(rule, state)| rule.remind(state, &slot)).collect()
     }
 
-    /// False when the cluster cannot answer.
+    /// Returns false if the cluster is unavailable.
     async fn evaluate_rule(
         self: &Arc<Self>,
         group: &Arc<RuleGroup>,
@@ -182,7 +182,7 @@ impl Evaluator {
         is_available
     }
 
-    /// Writes what rules gave, in one request. False when the cluster does not take it; the slot is not done then.
+    /// Writes the buffered samples in one request. Returns false if the cluster is unavailable.
     async fn write_rules(&self, unwritten: &mut Unwritten, state: &mut GroupState, outcome: &mut Outcome, since: &mut Instant) -> bool {
         let Unwritten { rules, .. } = std::mem::take(unwritten);
         if rules.is_empty() {
@@ -193,7 +193,7 @@ impl Evaluator {
         *since = Instant::now();
         let Err(fault) = written else { return true };
         outcome.has_news = true;
-        // One by one it is known whose samples they are. Writing the others again is harmless.
+        // Separate writes show which rule is at fault. Writing the others again is harmless.
         for (index, name, samples) in rules {
             let error = match &fault {
                 Fault::Unavailable(error) => Some(error.clone()),
@@ -207,7 +207,7 @@ impl Evaluator {
         outcome.is_complete
     }
 
-    /// Works off the result, and hands the allowance back. Templates may take long and ask queries of their own, so they get a thread.
+    /// Processes a query result and returns the allowance. Templates can be slow and run queries, so they get a blocking thread.
     async fn step(
         self: &Arc<Self>,
         (group, index): (&Arc<RuleGroup>, usize),
@@ -263,8 +263,8 @@ impl Evaluator {
         Slot { is_settling, alert_labels, ..Slot::of(&group.group, slot_ms, external_labels, &self.external_url) }
     }
 
-    /// Learns which series recording rules have written at the newest slot that was done, since the log does not hold them. Where the
-    /// cluster does not answer they stay unknown, and those that are gone end by themselves after the lookback.
+    /// Recomputes which series the recording rules wrote in the last evaluated slot, because the stored state omits them. If that fails,
+    /// series that have disappeared get no stale markers and end after the lookback delta.
     pub async fn recall_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) {
         let Some(done_ms) = state.done_ms else { return };
         let (query_ms, since) = (done_ms - group.query_offset_ms, Instant::now());
@@ -296,7 +296,7 @@ impl Evaluator {
         answer.map_err(Fault::text)
     }
 
-    /// The value at a time, over all that was acknowledged before `since`.
+    /// Runs an instant query that sees all writes acknowledged before `since`.
     async fn query(
         &self,
         Asked { text, expression, count_first_value }: Asked<'_>,
@@ -322,7 +322,7 @@ impl Evaluator {
                 Ok(value) => return Ok(value),
                 Err(QueryFailure::Unavailable(_)) if Instant::now() < give_up => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
-                    // What was shared has failed.
+                    // Do not reuse the barrier that has failed.
                     since = Instant::now();
                 }
                 Err(failure @ QueryFailure::Unavailable(_)) => return Err(Fault::Unavailable(failure.to_string())),
@@ -337,7 +337,7 @@ impl Evaluator {
         Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
     }
 
-    /// Writes samples of rules; they are there for the next query. With the name of their rule, what is refused is recorded.
+    /// Writes samples, so that the next query sees them. If `rule` is given, rejected samples are recorded under its name.
     async fn write(&self, samples: Vec<Sample>, rule: Option<&str>) -> Result<(), Fault> {
         if samples.is_empty() {
             return Ok(());
@@ -360,7 +360,7 @@ impl Evaluator {
         }
     }
 
-    /// Ends series at a time.
+    /// Writes stale markers.
     pub async fn end_series(&self, samples: Vec<Sample>) -> Result<(), String> {
         self.write(samples, None).await.map_err(Fault::text)
     }
@@ -379,10 +379,10 @@ impl Asked<'_> {
     }
 }
 
-/// Samples of rules that no query has asked for yet: most rules of a group do not read each other, and one write is cheaper than many.
+/// Buffered samples. Most rules of a group do not read each other's results, and one write is cheaper than many.
 #[derive(Default)]
 struct Unwritten {
-    /// With the positions and names of their rules.
+    /// The index, name and samples of each rule.
     rules: Vec<(usize, String, Vec<Sample>)>,
     names: Vec<String>,
 }
@@ -413,7 +413,7 @@ impl Unwritten {
     }
 }
 
-/// The values of pending and firing alerts, bit by bit.
+/// The bit patterns of the values of pending and firing alerts.
 fn shown_values(state: &RuleState) -> Vec<u64> {
     state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
 }

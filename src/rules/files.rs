@@ -1,4 +1,4 @@
-//! Rule files: found by patterns, checked, and published for the whole cluster as far as they can be used.
+//! Finds and validates rule files. Their valid parts are published by [`crate::coordination::publish`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,38 +10,38 @@ use scraping::prometheus_config::{Config, Disk, Files};
 use super::keys::{self, RULES, RuleGroupId, Source};
 use crate::coordination::publish::ConfigFiles;
 
-/// More files than these are a pattern that says too much.
+/// A pattern that matches more files is probably a mistake.
 const FILES_MAX: usize = 10_000;
 
-/// Where the rule files of a node are named.
+/// The settings that name a node's rule files.
 #[derive(Clone, Debug, Default)]
 pub struct RuleSources {
-    /// Patterns of Tern's own settings.
+    /// `rules.files`.
     pub patterns: Vec<String>,
-    /// Prometheus' configuration file with its `rule_files`.
+    /// The Prometheus configuration file, for its `rule_files`.
     pub prometheus_config: Option<PathBuf>,
 }
 
-/// What groups follow that do not say it themselves. None: the settings of the node that evaluates them.
+/// Defaults for groups that do not set these. `None`: the settings of the evaluating node apply.
 #[derive(Clone, Copy, Default)]
 struct Defaults {
     interval_ms: Option<i64>,
     query_offset_ms: Option<i64>,
 }
 
-/// All groups of the files, checked: texts by their keys.
+/// The validated groups of all files, as YAML by key.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FileGroups {
     pub groups: BTreeMap<String, String>,
     pub files: usize,
     pub rules: usize,
-    /// Patterns were given, and there is no file. Perhaps their folder is not mounted yet.
+    /// Patterns were given but match no file. Their directory may not be mounted yet.
     pub is_missing: bool,
-    /// One line for each part that cannot be used, with file and line.
+    /// One line for each invalid part, with file and line number.
     pub left_out: Vec<String>,
-    /// Those parts by their files. What is in force of them stays.
+    /// The invalid parts by file. Their last valid versions stay in force.
     parts_left_out: BTreeMap<String, Vec<Part>>,
-    /// A mistake in Prometheus' configuration that may hide files or change the intervals of groups.
+    /// An error in the Prometheus configuration that may hide files or change evaluation intervals.
     shared_mistake: Option<String>,
 }
 
@@ -51,7 +51,7 @@ impl FileGroups {
         self.parts_left_out.entry(path.to_owned()).or_default().push(part);
     }
 
-    /// The groups, completed by the last good versions of what is left out.
+    /// The groups, plus the last valid versions of the invalid parts.
     fn with_kept(&self, stored: &BTreeMap<&str, &[u8]>) -> BTreeMap<String, String> {
         let options = ReadOptions { parser: promql::ParserOptions::experimental(), ..ReadOptions::default() };
         let mut groups = self.groups.clone();
@@ -72,7 +72,7 @@ impl FileGroups {
     }
 }
 
-/// Reads all files that are named. Errs only when it is not known which files these are.
+/// Reads all rule files. Fails only if the list of files cannot be determined.
 pub fn read(sources: &RuleSources, options: &ReadOptions) -> Result<FileGroups, String> {
     let mut read = FileGroups::default();
     let (mut files, has_patterns) = files_of_prometheus(sources, &mut read)?;
@@ -85,7 +85,7 @@ pub fn read(sources: &RuleSources, options: &ReadOptions) -> Result<FileGroups, 
     Ok(read)
 }
 
-/// Those of `rule_files`, whose groups follow the section `global` beside it, and whether there are any patterns.
+/// Returns the files of `rule_files` with the defaults from `global`, and whether there are any patterns.
 fn files_of_prometheus(sources: &RuleSources, read: &mut FileGroups) -> Result<(BTreeMap<String, Defaults>, bool), String> {
     let Some(path) = &sources.prometheus_config else { return Ok((BTreeMap::new(), false)) };
     let path = std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?;

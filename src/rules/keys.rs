@@ -1,8 +1,8 @@
-//! Where rules and their state are kept: in the meta group's key-value store, so that every node knows the same.
+//! The keys of rules and their state in the meta group's store.
 //!
 //! | key | value |
 //! |---|---|
-//! | `tern/rules/SOURCE/NAMESPACE/GROUP` | a group as YAML; of the source `native` a rule as JSON |
+//! | `tern/rules/SOURCE/NAMESPACE/GROUP` | a group as YAML; for the source `native`, a rule as JSON |
 //! | `tern/eval/SOURCE/NAMESPACE/GROUP` | the state of a group: [`super::state::StoredState`] |
 
 use raft::meta::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -23,7 +23,7 @@ pub enum Source {
 
 const SOURCES: [(Source, &str); 3] = [(Source::File, "file"), (Source::Ruler, "ruler"), (Source::Native, "native")];
 
-/// Names a group in the whole cluster.
+/// Identifies a group in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RuleGroupId {
     pub source: Source,
@@ -32,7 +32,7 @@ pub struct RuleGroupId {
 }
 
 impl RuleGroupId {
-    /// What follows the prefix of its keys.
+    /// The part of its keys after the prefix.
     pub fn path(&self) -> String {
         format!("{}{}", folder(self.source, &self.namespace), escape(&self.name))
     }
@@ -41,7 +41,7 @@ impl RuleGroupId {
         format!("{RULES}{}", self.path())
     }
 
-    /// The other way round.
+    /// The inverse of [`Self::path`].
     pub fn of_path(path: &str) -> Option<RuleGroupId> {
         let mut parts = path.split('/');
         let (source, namespace, name) = (parts.next()?, parts.next()?, parts.next()?);
@@ -49,7 +49,7 @@ impl RuleGroupId {
         parts.next().is_none().then(|| RuleGroupId { source, namespace: unescape(namespace), name: unescape(name) })
     }
 
-    /// Errs when the names do not fit into a key.
+    /// Fails if the names are too long for a key.
     pub fn check(&self) -> Result<(), String> {
         let over = (self.rules_key().len() + STATES.len()).checked_sub(KEY_BYTES_MAX).filter(|over| *over > 0);
         match over {
@@ -59,13 +59,13 @@ impl RuleGroupId {
     }
 }
 
-/// What the paths of all groups of a namespace begin with.
+/// The common prefix of the paths of a namespace.
 pub fn folder(source: Source, namespace: &str) -> String {
     let word = SOURCES.into_iter().find(|(known, _)| *known == source).map_or("", |(_, word)| word);
     format!("{word}/{}/", escape(namespace))
 }
 
-/// Errs when a group is larger than the store takes.
+/// Fails if a group is too large for the store.
 pub fn check_size(text: &str) -> Result<(), String> {
     match text.len() {
         0..=VALUE_BYTES_MAX => Ok(()),

@@ -1,4 +1,4 @@
-//! What the rules of one group hold of `rules.memory_bytes`, and what one evaluation may take.
+//! Accounts a group's memory against `rules.memory_bytes`, and limits the time of one evaluation.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 
 use crate::fairness::{FairBudget, Lease, Share};
 
-/// Alerts that come late on a busy node are better than none.
+/// On a busy node, late alerts are better than none.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// The memory of one group's state.
 pub struct GroupMemory {
     share: Arc<Share>,
-    /// By the position of the rule.
+    /// By rule index.
     rules: HashMap<usize, Lease>,
 }
 
-/// The memory and the time of one evaluation of one rule.
+/// The memory and time budget of one evaluation of one rule.
 pub struct Allowance {
     lease: RefCell<Lease>,
     timeout: Duration,
@@ -29,20 +29,20 @@ impl GroupMemory {
         GroupMemory { share: budget.share(), rules: HashMap::new() }
     }
 
-    /// For an evaluation that begins now, and may take as long as `timeout`, or [`TIMEOUT_MIN`].
+    /// Starts the budget of an evaluation. The timeout is at least [`TIMEOUT_MIN`].
     pub fn allow(&self, timeout: Duration) -> Allowance {
         let timeout = timeout.max(TIMEOUT_MIN);
         Allowance { lease: RefCell::new(self.share.lease()), timeout, began: Instant::now() }
     }
 
-    /// Holds what an evaluation took in place of what the rule's state before it did.
+    /// Replaces a rule's previous reservation with that of its latest evaluation.
     pub fn keep(&mut self, rule: usize, allowance: Allowance) {
         self.rules.insert(rule, allowance.lease.into_inner());
     }
 }
 
 impl Allowance {
-    /// See [`alerting::rules::Slot::reserve`]. It is asked after every template, so it also ends an evaluation whose time is over.
+    /// See [`alerting::rules::Slot::reserve`]. It is called after every template, so it also enforces the timeout.
     pub fn reserve(&self, bytes: usize) -> Result<(), String> {
         if self.began.elapsed() > self.timeout {
             return Err(format!("labels and annotations took longer than {:?}; simplify their templates", self.timeout));

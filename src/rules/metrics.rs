@@ -1,4 +1,4 @@
-//! What this node counts about rules, by the names that Prometheus' dashboards and mixins use.
+//! Metrics of rule evaluation, under the names that Prometheus uses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use super::catalog::RuleGroup;
 use crate::self_metrics::{Counter, DurationHistogram, Page};
 
-/// One a node.
 #[derive(Default)]
 pub struct RuleMetrics {
     /// The groups that this node owns, by `FILE;GROUP`.
@@ -46,7 +45,7 @@ impl GroupMetrics {
 }
 
 impl RuleMetrics {
-    /// The figures of a group that this node owns from now on; they go on where they were.
+    /// Returns the metrics of a group that this node owns. Existing counters are kept.
     pub fn group(&self, group: &RuleGroup) -> Arc<GroupMetrics> {
         let metrics = Arc::clone(self.groups.lock().entry(name(group)).or_default());
         metrics.rules.store(group.group.rules.len() as u64, Ordering::Relaxed);
@@ -54,7 +53,7 @@ impl RuleMetrics {
         metrics
     }
 
-    /// Forgets the groups of others.
+    /// Drops the metrics of groups that this node no longer owns.
     pub fn keep_only<'a>(&self, owned: impl Iterator<Item = &'a RuleGroup>) {
         let owned: std::collections::BTreeSet<String> = owned.map(name).collect();
         self.groups.lock().retain(|name, _| owned.contains(name));

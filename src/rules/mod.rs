@@ -1,9 +1,11 @@
-//! Rules: recorded series and alerts, evaluated by all nodes together.
+//! Recording and alerting rules. Each group is evaluated by one node.
 //!
-//! The way of a rule: a file ([`files`]), the ruler API or the native API writes its group into the replicated store ([`keys`]). Every
-//! node reads all groups from there ([`catalog`]) and finds out which are its own ([`crate::coordination::members`]). For each of these [`driver`] runs a
-//! task ([`owner`]) that evaluates it slot by slot ([`evaluation`]), keeps the alerts' state in the store ([`state`]), and then hands
-//! them to whoever [`Tell`] leads to. What a rule does is decided in the crate `alerting`; here are clock, log and network.
+//! Rule [`files`], the ruler API and the native API write groups to the replicated store ([`keys`]). Every node parses all of them
+//! ([`catalog`]) and finds its own in the list of [`crate::coordination::members`]. [`driver`] runs a task for each ([`owner`]), which
+//! evaluates the group ([`evaluation`]), commits its [`state`], and then sends its alerts ([`Tell`]). The crate `alerting` has the
+//! semantics of rules; this module adds time, storage and network.
+//!
+//! A *slot* is one of a group's evaluation timestamps. Slots depend only on the group, so they are the same on every node.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
@@ -32,8 +34,8 @@ pub use files::{RuleSources, read as read_files};
 use futures::future::BoxFuture;
 pub use views::GroupView;
 
-/// The labels that Prometheus' configuration gives to all alerts, as they are now.
+/// Returns the current `external_labels` of the Prometheus configuration.
 pub type ConfiguredLabels = Arc<dyn Fn() -> Texts + Send + Sync>;
 
-/// Takes alerts to whoever notifies people. On an error they are sent again at the next slot of their group.
+/// Sends alerts to the alert manager. After an error they are sent again at the group's next slot.
 pub type Tell = Arc<dyn Fn(Vec<PostedAlert>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;

@@ -1,4 +1,4 @@
-//! A rule as `POST /alerts/rules` takes it: one alert without a file around it.
+//! A rule of `POST /alerts/rules`: a single alerting rule without a rule file.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use promql::ast::Expr;
 use promql::function_signatures::Function;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The label of an alert that names who is told of it: a receiver, a webhook's address or a mail address.
+/// The label that names an alert's destination: a receiver, a webhook URL or an email address.
 pub const NOTIFY_LABEL: &str = "__notify__";
-/// The namespace of these rules in the lists of all groups.
+/// The namespace under which these rules are listed.
 pub const NAMESPACE: &str = "alerts";
-/// Whoever makes a first alert does not want to wait for a minute.
+/// Shorter than Prometheus' default, so that a first alert fires quickly.
 const INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,13 +20,13 @@ const INTERVAL: Duration = Duration::from_secs(15);
 pub struct NativeRule {
     pub name: String,
     pub expr: String,
-    /// The alert is for values above it. None: the expression compares by itself.
+    /// The alert fires for values above it. `None`: the expression has its own comparison.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub threshold: Option<f64>,
-    /// For how long the condition must hold: `5m`, or seconds.
+    /// How long the condition must hold: a duration such as `5m`, or seconds.
     #[serde(default, rename = "for", skip_serializing_if = "Option::is_none", deserialize_with = "text_or_number")]
     pub for_text: Option<String>,
-    /// A receiver's name, a webhook's address or a mail address.
+    /// A receiver name, a webhook URL or an email address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notify: Option<String>,
     #[serde(default, skip_serializing_if = "Texts::is_empty")]
@@ -35,7 +35,7 @@ pub struct NativeRule {
     pub annotations: Texts,
 }
 
-/// What is wrong with a rule, and what to write instead.
+/// A validation error with a hint.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Mistake {
     pub error: String,
@@ -49,12 +49,12 @@ impl Mistake {
 }
 
 impl NativeRule {
-    /// The group of this one rule. `expression` is [`Self::expr`], read.
+    /// Builds a group with this one rule. `expression` is the parsed [`Self::expr`].
     pub fn group(&self, id: &str, expression: &Expr) -> Result<GroupDefinition, Mistake> {
         if self.name.trim().is_empty() {
             return Err(Mistake::new("the rule has no name", "say what is wrong when it fires: \"name\": \"High error rate\""));
         }
-        // Printed from the tree, so that a comment at its end does not swallow the comparison.
+        // Printed from the syntax tree, so that a trailing comment cannot swallow the comparison.
         let expr = match self.threshold {
             Some(threshold) if !threshold.is_finite() => return Err(Mistake::new("threshold is not a number", "write e.g. 5 or 0.05")),
             Some(threshold) => format!("({expression}) > {threshold}"),
@@ -87,7 +87,7 @@ impl NativeRule {
     }
 }
 
-/// Who is told, for people who may only read: the path of a webhook's address is often all that protects it.
+/// Redacts `notify` for readers. The path of a webhook URL is often its only secret.
 pub fn shown_address(notify: &str) -> String {
     let Some((scheme, rest)) = notify.split_once("://") else { return notify.to_owned() };
     let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -95,7 +95,7 @@ pub fn shown_address(notify: &str) -> String {
     if rest.trim_end_matches('/') == host { notify.to_owned() } else { format!("{scheme}://{host}/<secret>") }
 }
 
-/// Whether an expression gives series only when something is wrong.
+/// Whether an expression is a condition, which returns series only when the alert should fire.
 fn is_condition(expression: &Expr) -> bool {
     let mut found = false;
     expression.walk(&mut |expr| match expr {

@@ -1,7 +1,7 @@
-//! What the owner of a group does, slot by slot: evaluate, commit the state, tell the alert manager.
+//! The loop of a group's owner. For each slot: evaluate, commit the state, send the alerts.
 //!
-//! Nobody is told what could be lost: an alert's change is in the log before a message leaves. When this node dies in between, the next
-//! owner tells it. Everything else about the state is written once a minute, for an older mark only means that some slots are done again.
+//! An alert's change is committed before it is sent. If the node dies in between, the next owner sends it. An unchanged state is committed
+//! only once a minute; after a failover, the slots since then are evaluated again.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,18 +26,18 @@ use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
 use crate::system::blocking::spawn_blocking;
 
-/// A state without news is written when the one in the log is this old.
+/// How often an unchanged state is committed.
 const WRITE_INTERVAL_MS: i64 = 60_000;
-/// The alert manager has so long to take alerts; then they are sent again at the next slot.
+/// The timeout for sending alerts. After it, they are sent again at the next slot.
 const TELL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Missed slots are made up for in order for this long. Then the newest slot comes first, for somebody may wait for its alerts.
+/// Missed slots are backfilled in order for this long. Then the newest slot goes first, so that its alerts are not delayed.
 const MAKE_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A slot is evaluated soon after it. One that is older is made up for.
+/// A slot older than this counts as backfilled.
 const RECENT: Duration = Duration::from_secs(2);
-/// The clock may be set, so nobody sleeps for longer without looking at it.
+/// The clock can be stepped, so it is checked at least this often.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
 
-/// This node is not the owner, or somebody else has written the state.
+/// This node no longer owns the group, or another node has written its state.
 struct Lost;
 
 struct Owner {
@@ -46,20 +46,20 @@ struct Owner {
     metrics: Arc<GroupMetrics>,
     stored: StoredState,
     memory: GroupMemory,
-    /// The state's key as it was written or read last.
+    /// The version of the state that was last read or written.
     epoch: Epoch,
     written_ms: Option<i64>,
-    /// The log lacks something that somebody must be told.
+    /// A change to an alert is not committed yet.
     has_unwritten_news: bool,
-    /// Whether slots may have passed that nobody evaluated.
+    /// Whether slots may have been missed.
     was_away: bool,
-    /// Slots of recorded series that are still to be made up for, oldest first.
+    /// Slots of recording rules that are still to be backfilled, oldest first.
     owed: VecDeque<i64>,
-    /// When this group wrote last: its queries must see that.
+    /// The time of this group's last write, which its queries must see.
     wrote: Instant,
 }
 
-/// Evaluates a group until it is somebody else's, or the task is dropped.
+/// Evaluates a group until it moves to another node or the task is dropped.
 pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>) {
     let mut memory = GroupMemory::new(&evaluator.memory);
     let (stored, epoch) = take_over(&evaluator, &catalog, &group, &mut memory).await;
@@ -79,8 +79,7 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
     while owner.turn().await.is_ok() {}
 }
 
-/// The state that the log has. This node knows that it owns the group from an entry of the same log, so it has all that was written
-/// before.
+/// Loads the committed state. The list of members that made this node the owner is in the same log, so all earlier writes are visible.
 async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Epoch) {
     let (mut stored, epoch) = read(evaluator, &group.id);
     if stored.definition.is_empty() || stored.definition == group.text {
@@ -114,7 +113,7 @@ fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
 }
 
 impl Owner {
-    /// Waits for the next slot, or does it.
+    /// Waits for the next slot, or evaluates it.
     async fn turn(&mut self) -> Result<(), Lost> {
         let slots = self.group.group.slots();
         let now_ms = clock::now_ms();
@@ -158,7 +157,7 @@ impl Owner {
 
     async fn evaluate(&mut self, slot_ms: i64, rules: Rules) -> Outcome {
         let ago = Duration::from_millis((clock::now_ms() - slot_ms).unsigned_abs());
-        // Slots that are made up for read all that is there now.
+        // Backfilled slots read all data that exists now.
         let due = Instant::now().checked_sub(ago).filter(|_| ago < RECENT).unwrap_or_else(Instant::now);
         let mut since = due.max(self.wrote);
         let outcome = self
@@ -169,7 +168,7 @@ impl Owner {
         outcome
     }
 
-    /// Recorded series get the values that nobody wrote. False when the cluster cannot answer.
+    /// Backfills the recording rules of missed slots. Returns false if the cluster is unavailable.
     async fn make_up_first(&mut self, due: Due) -> bool {
         self.metrics.iterations_missed.add(due.missed);
         let start = Instant::now();
@@ -185,7 +184,7 @@ impl Owner {
         true
     }
 
-    /// What is left of them, while the next slot is not due. What the newest slot has ended stays so: these know of no series before.
+    /// Continues the backfill until the next slot is due. It starts from an empty state, so it writes no stale markers.
     async fn make_up_rest(&mut self) {
         let next_ms = self.group.group.slots().next(clock::now_ms());
         while clock::now_ms() < next_ms
@@ -215,7 +214,7 @@ impl Owner {
                     self.stored.forget_sent();
                     return Ok(());
                 }
-                // Too many alerts for one value. Whoever is woken late is worse off than whoever is woken twice.
+                // The state is too large for the store. The alerts are sent anyway: a duplicate is better than a missed one.
                 Err(StoreError::Refused(error)) => {
                     tracing::error!(group = self.group.id.name, error, "the state of a rule group cannot be kept; give its rules a limit");
                 }
@@ -232,7 +231,7 @@ impl Owner {
         }
         let stored = std::mem::take(&mut self.stored);
         let work = spawn_blocking(move || (stored.encode(), stored)).await;
-        // The state went with the thread that failed; the log has it.
+        // The state is lost with the thread that panicked. The task restarts from the store.
         let (value, stored) = work.map_err(|error| StoreError::Conflict(error.to_string()))?;
         self.stored = stored;
         let value = value.map_err(|error| StoreError::Refused(error.to_string()))?;
@@ -259,8 +258,8 @@ impl Owner {
     }
 }
 
-/// When the groups of a slot's neighbourhood begin, so that they share barriers and writes: a little after the slot, at most a sixteenth of the
-/// interval. The slot stays the time of all queries and samples.
+/// Rounds a start time up, by at most 1/16 of the interval, so that groups with nearby slots share barriers and writes. Queries and samples
+/// keep the slot's timestamp.
 fn together_ms(slot_ms: i64, interval_ms: i64) -> i64 {
     let steps = [1000, 500, 250, 100, 50];
     let step = steps.into_iter().find(|step| step * 16 <= interval_ms).unwrap_or(1);
@@ -278,8 +277,8 @@ fn posted(alert: OutgoingAlert, slot_ms: i64) -> PostedAlert {
     }
 }
 
-/// What is left to do for a group that was deleted: after two intervals its series end and its alerts are over, unless a rule of the same
-/// name has them now (a group was renamed, or a rule moved). Then its state goes.
+/// Cleans up after a deleted group. After two intervals its series get stale markers and its alerts are resolved, unless a rule of the same
+/// name still exists (a renamed group, a moved rule). Then its state is deleted.
 pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId) {
     let (mut stored, epoch) = read(&evaluator, &id);
     match catalog.group_of_state(&id, &stored.definition) {
@@ -307,7 +306,7 @@ pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: 
     }
 }
 
-/// The names of all rules that are in force.
+/// The names of all current rules.
 async fn names_of_all(evaluator: &Evaluator, catalog: &Arc<Catalog>) -> BTreeSet<String> {
     let (meta, catalog) = (evaluator.node.meta(), Arc::clone(catalog));
     let groups = spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default();
@@ -318,7 +317,7 @@ fn is_alive(series: &Labels, names: &BTreeSet<String>) -> bool {
     names.contains(series.get(METRIC_NAME)) || names.contains(series.get(ALERT_NAME))
 }
 
-/// The ends of the alerts that fired last.
+/// Resolves the firing alerts of rules that no longer exist.
 fn over(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, now_ms: i64) -> Vec<PostedAlert> {
     let alerts = state.rules.iter().flat_map(|rule| &rule.alerts);
     let gone = alerts.filter(|alert| alert.state == AlertState::Firing && !is_alive(&alert.labels, alive));

@@ -1,4 +1,4 @@
-//! What rules write: through the same way as every other write.
+//! Writes the samples of rules through the normal write path.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,36 +22,36 @@ use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{WriteRules, Writer};
 
-/// A slot that is evaluated again gives the same, and where it does not, the later evaluation knew more.
+/// Evaluating a slot again gives the same samples, or better ones because more data has arrived.
 const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: true, has_pairs: false };
-/// What a staged sample takes beside its labels and buckets.
+/// The size of a staged sample without its labels and buckets.
 const SAMPLE_BYTES: usize = 32;
 
-/// Bytes of samples of several groups that are written together.
+/// The size limit of a write that several groups share.
 const TOGETHER_BYTES: usize = 256 << 10;
-/// More bytes of one group are several writes: its series share their labels, and a write spells them out.
+/// A larger result is split into several writes. Series share their labels in memory, but a write copies them.
 const WRITE_BYTES: usize = 8 << 20;
 
-/// What cannot be stored is told as an error's text.
+/// `Ok(Some(_))` describes samples that were rejected.
 type Written = Result<Option<String>, WriteFailure>;
 
-/// One a node.
+/// Batches the samples of concurrent groups.
 pub struct SampleWriter {
     writer: Arc<Writer>,
     batcher: Batcher<Part, Written>,
 }
 
-/// Some samples of a list.
+/// A range of a list of samples.
 #[derive(Clone)]
 struct Part {
     all: Arc<Vec<Sample>>,
     range: Range<usize>,
-    /// When they are staged.
+    /// The size when staged.
     bytes: usize,
 }
 
 impl Part {
-    /// From `start` on, as many as one write takes.
+    /// As many samples from `start` on as fit into one write.
     fn of(all: &Arc<Vec<Sample>>, start: usize) -> Part {
         let mut part = Part { all: Arc::clone(all), range: start..start, bytes: 0 };
         while let Some(sample) = all.get(part.range.end).filter(|_| part.bytes < WRITE_BYTES) {
@@ -77,18 +77,19 @@ impl SampleWriter {
         SampleWriter { writer, batcher: Batcher::new(TOGETHER_BYTES, move |parts| write_together(Arc::clone(&shared), parts)) }
     }
 
-    /// Returns when the samples are replicated, so that the next query sees them. What is refused is not recorded: see [`Self::write_alone`].
+    /// Returns when the samples are replicated, so that the next query sees them. Unlike [`Self::write_alone`], it does not record
+    /// rejections.
     pub async fn write(&self, samples: Arc<Vec<Sample>>) -> Written {
         let part = Part::of(&samples, 0);
         if part.bytes > TOGETHER_BYTES {
-            // Others would have to wait for them.
+            // A large write would delay the other groups.
             return self.write_alone(samples, Origins::default()).await;
         }
         let bytes = part.bytes;
         self.batcher.submit(part, bytes).await.unwrap_or_else(|| Err(WriteFailure::Unavailable("this node is stopping".to_owned())))
     }
 
-    /// Writes a list part by part, and records what is refused under `origins`.
+    /// Writes the samples in parts, and records rejected ones under `origins`.
     pub async fn write_alone(&self, samples: Arc<Vec<Sample>>, origins: Origins) -> Written {
         let (mut part, mut refused) = (Part::of(&samples, 0), None);
         while !part.range.is_empty() {
@@ -118,7 +119,7 @@ async fn write(writer: &Arc<Writer>, origins: Origins, parts: Vec<Part>) -> Writ
     Ok(report.refusals.errors().map(|errors| errors.to_string()))
 }
 
-/// In the form of the disk. A difference of histograms can have negative counts, which cannot be stored.
+/// Converts a histogram for storage. The difference of two histograms can have negative counts, which cannot be stored.
 fn histogram(sample: &Sample) -> Option<Result<Histogram, String>> {
     let SampleValue::Histogram(histogram) = &sample.value else { return None };
     let histogram = to_disk(histogram).reduced();
@@ -136,12 +137,12 @@ fn stage(sample: &Sample, columns: &mut SampleColumns) -> Result<(), DecodeError
         None => None,
     };
     let mark = columns.arena_mark();
-    // Who is told is nobody's business who reads series, and may be a secret address.
+    // The destination may be a secret URL, so it must not appear in series.
     for label in sample.labels.iter().filter(|label| &*label.name != NOTIFY_LABEL) {
         columns.push_pair(label.name.as_bytes(), label.value.as_bytes());
     }
     columns.begin_series_from_arena(mark)?;
-    // An alert that begins while the cluster takes no new series must still be seen, and survive a failover.
+    // Alerts are exempt from series limits: they must be visible and survive a failover.
     if sample.labels.iter().any(|label| &*label.name == METRIC_NAME && matches!(&*label.value, "ALERTS" | "ALERTS_FOR_STATE")) {
         columns.exempt_from_limits();
     }

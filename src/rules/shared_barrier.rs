@@ -1,7 +1,7 @@
 //! One read barrier for all rules that are due together.
 //!
-//! A barrier asks every peer about every shard, which costs more than a cheap rule itself. One that began after a slot was due has seen
-//! everything that was acknowledged before the slot, so it serves every group whose slot came before it.
+//! A barrier asks every peer about every shard, which costs more than a cheap rule. A barrier that started after a slot was due covers all
+//! writes acknowledged before that slot, so it can be reused.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +12,13 @@ use crate::query::failure::QueryFailure;
 use crate::query::replicas::Replicas;
 use crate::query::runner::Runner;
 
-/// An older barrier serves nobody: its replicas may have moved to other nodes meanwhile.
+/// An older barrier is not reused, because its replicas may have moved.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
-/// One a node.
+/// The latest barrier of this node.
 #[derive(Default)]
 pub struct SharedBarrier {
-    /// Held while a barrier is passed: who comes then waits, and shares it if it can.
+    /// Locked while a barrier is in progress. Later callers wait, and reuse it if they can.
     newest: Mutex<Option<Passed>>,
 }
 
@@ -29,7 +29,7 @@ struct Passed {
 }
 
 impl SharedBarrier {
-    /// Replicas with everything that was acknowledged before `since`.
+    /// Returns replicas that have all writes acknowledged before `since`.
     pub async fn pass(&self, queries: &Runner, since: Instant, deadline: Instant) -> Result<Replicas, QueryFailure> {
         let mut newest = self.newest.lock().await;
         if let Some(passed) = newest.as_ref().filter(|passed| passed.began >= since && passed.began.elapsed() < AGE_MAX) {

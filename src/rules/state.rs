@@ -1,22 +1,22 @@
-//! The state of a group as the replicated store keeps it.
+//! The stored state of a rule group.
 
 use std::io::{BufWriter, Error, Read, Write};
 
 use alerting::rules::GroupState;
 use serde::{Deserialize, Serialize};
 
-/// What a state may unpack to. Alerts are mostly the same labels again and again, so a value of the store holds tens of thousands.
+/// The limit of the uncompressed state. Alerts compress well, so one value of the store holds tens of thousands.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// A group's state, and what was in force when it was written.
+/// A group's state and the definition that produced it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StoredState {
     /// The node that evaluated the group.
     pub node: u64,
-    /// The group as YAML: after a change, its rules take over the alerts of those before.
+    /// The group as YAML. After a change, the new rules inherit the alerts of matching old ones.
     pub definition: String,
     pub state: GroupState,
-    /// How long the last evaluation took, of the group and of each rule.
+    /// The duration of the last evaluation, for the group and for each rule.
     pub seconds: f64,
     pub rule_seconds: Vec<f64>,
 }
@@ -40,15 +40,14 @@ impl Write for Bounded {
 }
 
 impl StoredState {
-    /// Errs when it is too large to be read again.
+    /// Fails if the state is too large to be decoded.
     pub fn encode(&self) -> std::io::Result<Vec<u8>> {
         let mut out = BufWriter::new(Bounded { encoder: zstd::Encoder::new(Vec::new(), 1)?, left: BYTES_MAX });
         serde_json::to_writer(&mut out, self)?;
         out.into_inner().map_err(|error| error.into_error())?.encoder.finish()
     }
 
-    /// The next owner tells the alert manager of everything once more: the one before may have died between its last write and its
-    /// last message. Telling twice is harmless.
+    /// Marks all alerts as unsent, because the previous owner may have died between committing and sending. The alert manager deduplicates.
     pub fn decode(bytes: &[u8]) -> std::io::Result<StoredState> {
         let mut json = Vec::new();
         zstd::Decoder::new(bytes)?.take(BYTES_MAX).read_to_end(&mut json)?;
@@ -57,7 +56,7 @@ impl StoredState {
         Ok(stored)
     }
 
-    /// Makes the next evaluation tell of all alerts, whenever they were told of last.
+    /// Makes the next evaluation send all alerts.
     pub fn forget_sent(&mut self) {
         self.state.rules.iter_mut().flat_map(|rule| &mut rule.alerts).for_each(|alert| alert.sent_ms = None);
     }

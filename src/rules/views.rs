@@ -1,4 +1,4 @@
-//! Groups with their states, for the API. A state is decoded once for each of its versions, and all requests share it.
+//! Groups with their states, for the API. Each version of a state is decoded once and shared by all requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,28 +11,28 @@ use super::catalog::{Catalog, RuleGroup};
 use super::keys::{RuleGroupId, STATES};
 use super::state::StoredState;
 
-/// A decoded state that nobody has asked for is kept so long.
+/// An unused state is cached for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
-/// A group with its newest state in the log.
+/// A group with its latest committed state.
 pub struct GroupView {
     pub group: Arc<RuleGroup>,
     pub stored: Arc<StoredState>,
 }
 
-/// The states that were asked for lately. One a node.
+/// A cache of decoded states.
 #[derive(Default)]
 pub struct Views(HashMap<RuleGroupId, Decoded>);
 
 struct Decoded {
-    /// Of the group and of its state in the store.
+    /// The versions of the group and of its state.
     versions: (u64, Option<u64>),
     stored: Arc<StoredState>,
     used: Instant,
 }
 
 impl Views {
-    /// The groups that are wanted, in the order of files and names. May take a while, so call it where a thread may block.
+    /// Returns the selected groups, sorted by file and name. Call it on a blocking thread.
     pub fn of(&mut self, catalog: &Catalog, meta: &MetaState, is_wanted: fn(&RuleGroup) -> bool) -> Vec<GroupView> {
         let mut groups = catalog.groups(meta);
         groups.retain(|group| is_wanted(group));
@@ -40,7 +40,7 @@ impl Views {
         groups.into_iter().map(|group| GroupView { stored: self.state(catalog, meta, &group), group }).collect()
     }
 
-    /// Lets go of the states that nobody has asked for lately.
+    /// Evicts the states that were not requested recently.
     pub fn forget_unused(&mut self) {
         self.0.retain(|_, decoded| decoded.used.elapsed() < UNUSED_MAX);
     }
@@ -58,7 +58,7 @@ impl Views {
 fn decode(catalog: &Catalog, group: &RuleGroup, entry: Option<&KvEntry>) -> StoredState {
     let mut stored = entry.and_then(|entry| StoredState::decode(&entry.value).ok()).unwrap_or_default();
     if !stored.definition.is_empty() && stored.definition != group.text {
-        // The group was changed and not evaluated since.
+        // The group has changed since its last evaluation.
         stored.state = match catalog.group_of_state(&group.id, &stored.definition) {
             Ok(before) => std::mem::take(&mut stored.state).take_over(&before, &group.group),
             Err(_) => Default::default(),

@@ -1,4 +1,4 @@
-//! How all targets fare and what they say about their metrics: what only their nodes know, gathered from all of them.
+//! The health and metadata of all targets, collected from the nodes that scrape them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -14,20 +14,20 @@ use super::sharing::own_targets::TargetId;
 use super::target::target_loop::Outcome;
 use crate::coordination::members::Members;
 
-/// Who has not answered by then is shown as silent.
+/// A node that takes longer is reported as not responding.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How a target fares, as far as its node tells.
+/// The health of a target, as reported by its node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fate {
     /// Not scraped yet.
     Unknown,
-    /// Its node does not answer.
+    /// Its node does not respond.
     Silent,
     Scraped(Outcome),
 }
 
-/// How all targets fare.
+/// The health of all targets.
 pub struct Fates {
     members: Members,
     outcomes: HashMap<TargetId, Outcome>,
@@ -35,7 +35,7 @@ pub struct Fates {
 }
 
 impl Fates {
-    /// Of one target: the node that scrapes it, and how that went.
+    /// Returns the node that scrapes a target, and the target's health.
     pub fn of(&self, job: &str, hash: u64) -> (Option<NodeId>, Fate) {
         let owner = self.members.scraper(hash);
         let outcome = self.outcomes.get(&(job.to_owned(), hash));
@@ -50,7 +50,7 @@ impl Fates {
 }
 
 impl Scraper {
-    /// Asks all other nodes at once.
+    /// Queries all other nodes concurrently.
     pub async fn fates(&self) -> Fates {
         let mut fates = Fates { members: self.members(), outcomes: self.own_health(), silent: BTreeSet::new() };
         let answers = self.ask_others(|mut client| async move { client.health(wire::HealthRequest {}).await }).await;
@@ -67,7 +67,7 @@ impl Scraper {
                     began_ms: health.scraped_ms,
                     duration: Duration::try_from_secs_f64(health.duration_seconds).unwrap_or_default(),
                 };
-                // A target that has just moved was scraped by two nodes; the later one counts.
+                // A target that has just moved is reported by two nodes. The later scrape counts.
                 let known = fates.outcomes.entry((id.job, id.hash)).or_insert_with(|| outcome.clone());
                 if known.began_ms < outcome.began_ms {
                     *known = outcome;
@@ -77,7 +77,7 @@ impl Scraper {
         fates
     }
 
-    /// What targets say about their metrics; of all if none is named.
+    /// Returns the metric metadata of the requested targets, or of all if none is named.
     pub async fn metadata(&self, request: wire::MetadataRequest) -> Vec<wire::TargetMetadata> {
         let mut found = self.own_metadata(&request);
         let answers = self.ask_others(|mut client| {

@@ -1,4 +1,4 @@
-//! What scraping counts, under the names that Prometheus' dashboards and alerts know, as far as they use them.
+//! Metrics of scraping, under the names that Prometheus uses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::self_metrics::{Counter, DurationHistogram, Page};
 /// Counters of one node.
 #[derive(Default)]
 pub struct ScrapeMetrics {
-    /// Scrapes whose answer there was no room for, and samples that found none while they waited for a shard.
+    /// Scrapes that were dropped for lack of memory, while being read or while waiting for a shard.
     pub scrapes_lost: Counter,
-    /// Failures that were not written, because this node had lost touch with the cluster.
+    /// Failed scrapes that were not written, because this node may have been the cause.
     pub bad_news_withheld: Counter,
     pub pools_computed: Counter,
     pub pools_computing: DurationHistogram,
@@ -27,7 +27,7 @@ pub struct ScrapeMetrics {
     out_of_bounds: Counter,
     out_of_order: Counter,
     exemplars_refused: Counter,
-    /// Time between the beginnings of two scrapes, by the planned interval.
+    /// The actual time between scrapes, by configured interval.
     intervals: Mutex<BTreeMap<Duration, DurationHistogram>>,
     discoveries: Mutex<BTreeMap<&'static str, DiscoveryFigures>>,
 }
@@ -38,7 +38,7 @@ struct DiscoveryFigures {
     failures: u64,
 }
 
-/// A job, as it is when the page is asked for.
+/// The current gauges of a job.
 pub struct PoolFigures {
     pub job: String,
     /// In the whole cluster.

@@ -1,11 +1,11 @@
-//! Scraping: the targets of a Prometheus configuration file, shared out over all nodes.
+//! Scrapes the targets of a Prometheus configuration file. Each target is scraped by one node.
 //!
-//! The way of a target: a node's file becomes the [`configuration`] of the cluster. The leader of the meta group looks for targets
-//! ([`discovery`]) and tells all nodes of them. Every node computes all targets from both and finds its own by the list of nodes that live
-//! ([`sharing`]). For each of these it runs a loop that asks the [`target`] at its planned moments and hands the samples to `ingest`.
+//! A node's file becomes the cluster's [`configuration`]. The leader of the meta group runs service [`discovery`] and sends the results to
+//! all nodes. Every node computes all targets and finds its own in the list of live nodes ([`sharing`]). For each of them it runs a
+//! [`scrape_loop`], which passes the samples to `ingest`.
 //!
-//! What follows from its arguments alone (the file's meaning, relabelling, what answers mean, which samples and markers are written) is in the
-//! crate `scraping`; here are clock, network and store.
+//! The crate `scraping` has the pure logic: the configuration file, relabeling, parsing and staleness. This module adds time, storage and
+//! network.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

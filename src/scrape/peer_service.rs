@@ -1,4 +1,4 @@
-//! The other end of what nodes ask each other about scraping (`scrape.proto`).
+//! The server side of `scrape.proto`.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::scraper::Scraper;
 use super::sharing::target_list::{ListVersion, MESSAGE_BYTES_MAX, TargetList, unpack};
 use crate::system::blocking::spawn_blocking;
 
-/// Serves before the scraper exists: the node starts with its routes. Until then peers are told to come back.
+/// Registered before the scraper exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
 #[derive(Clone, Default)]
 pub struct ScrapeService {
     scraper: Arc<OnceCell<Arc<Scraper>>>,

@@ -1,4 +1,4 @@
-//! A node's part in scraping, from its configuration to its targets.
+//! The scrape manager of a node: follows the configuration and keeps a loop running for each of its targets.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -34,10 +34,10 @@ use crate::ingest::writer::Writer;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
 
-/// How often a node that has just started looks whether it knows the cluster's time.
+/// How often a starting node checks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// One a node.
+/// The scrape manager. Each node has one.
 pub struct Scraper {
     node: Arc<Node>,
     settings: ScrapeSettings,
@@ -46,9 +46,9 @@ pub struct Scraper {
     context: Arc<Surroundings>,
     pools: ArcSwap<Pools>,
     own: Mutex<OwnTargets>,
-    /// Version of the configuration that is in force here.
+    /// The version of the active configuration.
     in_force: Mutex<u64>,
-    /// The configuration itself, for those who use other parts of it, with the version that was read last.
+    /// The version that was read last, even if it was invalid, and the active configuration.
     configuration: watch::Sender<(u64, Arc<Config>)>,
 }
 
@@ -123,7 +123,7 @@ impl Scraper {
         }
     }
 
-    /// Reads this node's files again and publishes what can be used of them. The error has a line for all that cannot.
+    /// Reads this node's files again and publishes their valid parts. The error has one line for each invalid part.
     pub async fn reload(&self) -> Result<(), String> {
         let settings = self.settings.clone();
         self.publisher.reload(move || ScrapeFiles::read(&settings)).await
@@ -133,7 +133,7 @@ impl Scraper {
         self.publisher.last_reload()
     }
 
-    /// Takes over the configuration that the cluster has agreed on, if it is a new one.
+    /// Applies the cluster's configuration if it has changed.
     async fn follow_configuration(&self) {
         let meta = self.node.meta();
         let Some(entry) = meta.kv.get(CONFIG).cloned() else { return };
@@ -161,19 +161,19 @@ impl Scraper {
         *self.in_force.lock() = version;
     }
 
-    /// Whether the configuration that `meta` holds is the one in force here.
+    /// Whether the configuration in `meta` is the active one on this node.
     pub fn is_in_force(&self, meta: &raft::MetaState) -> bool {
         meta.kv.get(CONFIG).is_some_and(|entry| entry.version == *self.in_force.lock())
     }
 
-    /// The configuration that is in force here; an empty one before there is any.
+    /// Watches the active configuration, which is empty at first.
     pub fn watch_configuration(&self) -> watch::Receiver<(u64, Arc<Config>)> {
         let mut watching = self.configuration.subscribe();
         watching.mark_changed();
         watching
     }
 
-    /// The same, once this node has read what the store holds now.
+    /// Waits until this node has read the stored configuration, and returns the active one.
     pub async fn newest_configuration(&self) -> Arc<Config> {
         let version = self.node.meta().kv.get(CONFIG).map_or(0, |entry| entry.version);
         let mut watching = self.configuration.subscribe();
@@ -182,12 +182,12 @@ impl Scraper {
         newest.map_or_else(|_| Arc::default(), |newest| Arc::clone(&newest.1))
     }
 
-    /// Looks for something else than targets by the same means.
+    /// Starts service discovery for something other than targets, such as Alertmanagers.
     pub fn search(&self, provider: Provider) -> Search {
         Search::begin(provider, Arc::clone(&self.context.metrics), self.settings.discovery_bytes_max)
     }
 
-    /// Computes all targets, and scrapes those that are this node's.
+    /// Computes all targets, and starts or stops the loops of this node.
     async fn assign(&self) {
         let (jobs, list, before) = (self.knowledge.jobs(), self.knowledge.list(), self.pools.load_full());
         let begin = std::time::Instant::now();
@@ -219,7 +219,7 @@ impl Scraper {
         &self.node
     }
 
-    /// Whether a target of the cluster answers this node.
+    /// Whether this node can reach a target.
     pub async fn reaches(&self, target: &wire::TargetId) -> bool {
         let pools = self.pools();
         let Some(pool) = pools.get(&target.job) else { return false };
@@ -229,13 +229,13 @@ impl Scraper {
         }
     }
 
-    /// How the targets fare that this node scrapes.
+    /// The last scrape of each of this node's targets.
     pub fn own_health(&self) -> HashMap<TargetId, Outcome> {
         let own = self.own.lock();
         own.iter().filter_map(|(id, target)| Some((id.clone(), target.outcome()?))).collect()
     }
 
-    /// What this node's targets say about their metrics.
+    /// The metric metadata of this node's targets.
     pub fn own_metadata(&self, request: &wire::MetadataRequest) -> Vec<wire::TargetMetadata> {
         let wanted: BTreeSet<TargetId> = request.targets.iter().map(|target| (target.job.clone(), target.hash)).collect();
         let targets: Vec<_> = {

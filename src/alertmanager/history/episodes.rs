@@ -1,4 +1,4 @@
-//! Puts episodes together from events when somebody asks.
+//! Builds episodes from the stored events at query time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,44 +9,44 @@ use alerting::manager::matcher::{AlertMatcher, all_match_within};
 
 use super::event::{Addressee, Event, Told, ToldAlerts, documents};
 
-/// The newest notifications of an episode that are shown.
+/// The number of latest notifications that are shown for an episode.
 const NOTIFICATIONS_MAX: usize = 1000;
-/// The same for all episodes of an answer together, and the fewest that this leaves to each.
+/// The limit for all episodes of a response, and the minimum for each.
 const ALL_NOTIFICATIONS_MAX: usize = 20_000;
 const NOTIFICATIONS_MIN: usize = 20;
 
-/// One time that an alert fired.
+/// One period in which an alert was firing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Episode {
     pub alert: u64,
     pub labels: LabelSet,
     pub began_ms: i64,
     pub ended_ms: Option<i64>,
-    /// Whether each told that it fires, in order of time.
+    /// In order of time, each with whether it reported the alert as firing.
     pub notifications: Vec<(bool, Arc<Told>)>,
 }
 
-/// Which episodes are asked for.
+/// Selects episodes.
 #[derive(Clone, Debug)]
 pub struct Question {
-    /// Those that overlap this time, both ends included.
+    /// The time range that episodes must overlap, inclusive.
     pub start_ms: i64,
     pub end_ms: i64,
     pub matchers: Vec<AlertMatcher>,
     pub limit: usize,
 }
 
-/// Puts episodes together from documents in their order; the newest episode comes first. Errs when the matchers take too long.
+/// Builds episodes, newest first, from documents in key order. Fails if the matchers are too expensive.
 pub fn episodes<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>, question: &Question) -> Result<Vec<Episode>, String> {
     // Each with the number of notifications that came before it began.
     let mut found: Vec<(usize, Episode)> = Vec::new();
-    // The last episode of each alert that is asked for.
+    // The latest episode of each selected alert.
     let mut latest: BTreeMap<u64, usize> = BTreeMap::new();
     let (mut notifications, mut work) = (Vec::new(), filter_work());
     for event in documents(stored).flat_map(|document| document.events()) {
         match event {
             Event::Began { at_ms, alert, labels } => {
-                // One that fires for longer than the history goes back is noted again.
+                // An alert that fires for longer than the history's retention is recorded again.
                 let goes_on = latest.get(&alert).is_some_and(|index| found[*index].1.ended_ms.is_none());
                 if !goes_on && all_match_within(&question.matchers, &labels, &mut work).map_err(|_| TOO_MUCH_WORK)? {
                     latest.insert(alert, found.len());
@@ -56,7 +56,7 @@ pub fn episodes<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>, quest
             }
             Event::Ended { at_ms, alert } => {
                 if let Some((_, episode)) = latest.get(&alert).map(|index| &mut found[*index]) {
-                    // Whoever sends the end may say that it was before the beginning.
+                    // A client may send an end that is before the start.
                     episode.ended_ms = Some(at_ms.max(episode.began_ms));
                 }
             }
@@ -74,7 +74,7 @@ pub fn episodes<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>, quest
     Ok(episodes)
 }
 
-/// `beginnings` has for all episodes in order how many notifications came before, the alert, and the place in `episodes` if it is shown.
+/// For every episode in order, `beginnings` has the number of earlier notifications, the alert, and the index in `episodes` if it is shown.
 fn add_notifications(episodes: &mut [Episode], beginnings: impl Iterator<Item = (usize, u64, Option<usize>)>, notifications: Vec<Told>) {
     let kept = (ALL_NOTIFICATIONS_MAX / episodes.len().max(1)).clamp(NOTIFICATIONS_MIN, NOTIFICATIONS_MAX);
     let wanted: std::collections::BTreeSet<u64> = episodes.iter().map(|episode| episode.alert).collect();
@@ -86,7 +86,7 @@ fn add_notifications(episodes: &mut [Episode], beginnings: impl Iterator<Item = 
         }
         let mut alerts = told.take_alerts().map(|alerts| &alerts & &wanted);
         if told.is_difference {
-            // The event that it refers to may be forgotten.
+            // The base of the difference may have expired.
             let Some([firing, resolved]) = before.get(&told.addressee()) else { continue };
             alerts = [&alerts[0] ^ firing, &alerts[1] ^ resolved];
         }

@@ -1,7 +1,7 @@
-//! Events of the history, and the documents that hold them.
+//! The events of the history, and the documents that store them.
 //!
-//! A piece is named by the time at which it begins. While it is open, each write adds a part, `PIECE/NUMBER`, with only the new events.
-//! When it is full it is written once as a whole, and its parts are removed.
+//! Events are stored in pieces, each named by its start time. While a piece is open, each write adds a part, `PIECE/NUMBER`, with only the
+//! new events. A full piece is written once as a whole, and its parts are deleted.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::keys::HISTORY;
 
-/// Something that happened. Times are Unix milliseconds.
+/// One event. Times are Unix milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
@@ -20,16 +20,16 @@ pub enum Event {
     Told(Told),
 }
 
-/// An attempt to notify, or several in a row that failed alike.
+/// A notification attempt, or several consecutive attempts that failed in the same way.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Told {
     pub at_ms: i64,
     pub firing: Fingerprints,
     pub resolved: Fingerprints,
-    /// Both sets are symmetric differences to those of the event before with the same [`Told::addressee`].
+    /// Both sets are symmetric differences from those of the previous event with the same [`Told::addressee`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_difference: bool,
-    /// The key of the group: the matchers that led there, and its labels.
+    /// The group key: the matchers of the route, and the group's labels.
     pub route: String,
     pub receiver: String,
     /// Such as `webhook[0]`.
@@ -41,7 +41,7 @@ pub struct Told {
     pub result: ToldResult,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// When this integration hears of the group again.
+    /// When this integration is next notified of the group.
     pub next_ms: Option<i64>,
 }
 
@@ -49,9 +49,9 @@ pub struct Told {
 #[serde(rename_all = "snake_case")]
 pub enum ToldResult {
     Delivered,
-    /// It is tried again.
+    /// It will be retried.
     Failed,
-    /// It is not tried again before the next flush.
+    /// It is not retried before the next flush.
     Refused,
 }
 
@@ -65,7 +65,7 @@ impl Told {
         [self.route.clone(), self.receiver.clone(), self.integration.clone()]
     }
 
-    /// Whether `later` is another attempt of this notification, which is shown in its place.
+    /// Whether `later` is a retry of this attempt, and replaces it.
     pub fn is_retried_by(&self, later: &Told) -> bool {
         self.key == later.key && self.result == ToldResult::Failed
     }
@@ -81,12 +81,12 @@ pub struct Document<'a> {
     pub value: &'a [u8],
     pub begins_ms: i64,
     pub is_part: bool,
-    /// A part of a piece that was written as a whole; a crash left it behind.
+    /// A part of a piece that is already written as a whole, left behind by a crash.
     pub is_obsolete: bool,
 }
 
 impl Document<'_> {
-    /// None if it is obsolete or can't be read.
+    /// Empty if the document is obsolete or cannot be decoded.
     pub fn events(&self) -> Vec<Event> {
         if self.is_obsolete {
             return Vec::new();
@@ -98,7 +98,7 @@ impl Document<'_> {
     }
 }
 
-/// Reads the keys of documents, which come in the order of these.
+/// Parses the keys of documents, which must be in key order.
 pub fn documents<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> impl Iterator<Item = Document<'a>> {
     let mut whole = None;
     stored.into_iter().filter_map(move |(key, value)| {

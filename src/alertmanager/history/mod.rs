@@ -1,7 +1,7 @@
-//! The history: every episode of an alert, and who was told about it with what result.
+//! The history: every episode of an alert, with its notifications and their results.
 //!
-//! The leader notes events: an alert begins, it ends, somebody is told. A write costs what its new events weigh, and what is old goes by its
-//! name ([`event`]). Whoever asks puts episodes together again ([`episodes`]).
+//! The leader records events: an alert starts, it ends, a notification is attempted. A write contains only new events, and old ones are
+//! deleted by key ([`event`]). Queries rebuild the episodes ([`episodes`]).
 
 mod event;
 mod episodes;
@@ -21,35 +21,35 @@ pub use self::event::{Told, ToldResult};
 
 use self::event::{Addressee, Event, ToldAlerts, documents, part_key, piece_key};
 
-/// A piece is closed from this size on.
+/// A piece is closed at this size.
 const PIECE_BYTES: usize = 32 << 10;
-/// All pieces together; the oldest go first.
+/// The limit for all pieces. The oldest are deleted first.
 const BYTES_MAX: usize = 16 << 20;
-/// Alerts of one notification that are remembered.
+/// The limit for the recorded alerts of one notification.
 const ALERTS_MAX: usize = 20_000;
-/// Bytes of a group's key that are remembered.
+/// A longer group key is truncated.
 const ROUTE_BYTES_MAX: usize = 1 << 10;
-/// Old pieces that go at once. Alerts that still fire are noted anew, so this must come to an end.
+/// Expired pieces that are deleted at a time. Alerts that still fire are recorded again, so this must be bounded.
 const FORGOTTEN_AT_ONCE: usize = 10;
-/// Bytes of events that one look at the alerts notes, about; the next one goes on.
+/// The approximate limit for the events of one scan. The next scan continues.
 const OBSERVED_BYTES_MAX: usize = 2 << 20;
-/// A notification about more alerts than this is noted as a difference to the one before.
+/// A notification with more alerts is recorded as a difference from the previous one.
 const FEW_ALERTS: usize = 32;
-/// Differences can't be read once the full list before them is forgotten. So that is written again after this time, or these bytes.
+/// Differences are unreadable once their base has expired, so the full list is written again after this time or this many bytes.
 const FULL_LIST_MS: i64 = 86_400_000;
 const FULL_LIST_BYTES: usize = BYTES_MAX / 8;
 
-/// What the leader has of the history: the piece that is being written, and which alerts fire.
+/// The leader's part of the history: the open piece and the firing alerts.
 #[derive(Default)]
 pub struct History {
-    /// When each closed piece begins, and its bytes.
+    /// The start time and size of each closed piece.
     pieces: VecDeque<(i64, usize)>,
     open: Option<OpenPiece>,
-    /// Alerts that fire, with the piece that knows their labels.
+    /// Firing alerts, each with the piece that has its labels.
     firing: BTreeMap<u64, i64>,
     /// The last notifications of large groups.
     told: HashMap<Addressee, LastTold>,
-    /// Bytes of all events that this leader has noted.
+    /// The size of all events that this leader has recorded.
     noted_bytes: usize,
     changes: Vec<KvChange>,
 }
@@ -58,7 +58,7 @@ pub struct History {
 struct OpenPiece {
     begins_ms: i64,
     events: Vec<Event>,
-    /// Of its parts, written or not.
+    /// The size of its parts, written or not.
     bytes: usize,
     parts: usize,
     /// The events of the next part, as JSON.
@@ -72,7 +72,7 @@ struct LastTold {
 }
 
 impl History {
-    /// Goes on where another leader ended. A piece that can't be read is left alone.
+    /// Restores the history from the store. Unreadable pieces are skipped.
     pub fn load<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> History {
         let mut history = History::default();
         for document in documents(stored) {
@@ -100,7 +100,7 @@ impl History {
         history
     }
 
-    /// Notes which alerts have begun and ended since the last call, and forgets what happened before `oldest_ms`.
+    /// Records the alerts that have started or ended since the last call, and deletes events before `oldest_ms`.
     pub fn observe(&mut self, manager: &Manager, oldest_ms: i64, now_ms: i64) {
         let (mut begun, mut ended) = (Vec::new(), Vec::new());
         let mut known = self.firing.keys().copied().peekable();
@@ -119,7 +119,7 @@ impl History {
             self.firing.remove(&alert);
             self.add(Event::Ended { at_ms, alert }, now_ms);
         }
-        // Small alerts first: a flood of large ones must not hold them up.
+        // Small alerts first, so that a flood of large ones does not delay them.
         begun.sort_by_cached_key(|(_, alert)| alert.labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>());
         let until = self.noted_bytes + OBSERVED_BYTES_MAX;
         for (fingerprint, alert) in begun {
@@ -135,7 +135,7 @@ impl History {
         self.firing.insert(fingerprint, piece);
     }
 
-    /// Notes the beginnings of alerts that are about to be told, if no look has reached them yet.
+    /// Records the start of alerts that are about to be notified, if no scan has done so yet.
     pub fn note_notified(&mut self, manager: &Manager, notifications: &[Notification], now_ms: i64) {
         for notified in notifications.iter().flat_map(|notification| &notification.alerts) {
             if notified.firing
@@ -147,7 +147,7 @@ impl History {
         }
     }
 
-    /// Notes an attempt to notify.
+    /// Records a notification attempt.
     pub fn told(&mut self, mut told: Told) {
         told.route.truncate((0..=ROUTE_BYTES_MAX).rev().find(|end| told.route.is_char_boundary(*end)).unwrap_or(0));
         let mut alerts = told.take_alerts();
@@ -170,12 +170,12 @@ impl History {
         self.add(Event::Told(told), now_ms);
     }
 
-    /// Adds an event and answers the piece that has it.
+    /// Adds an event and returns the start time of its piece.
     fn add(&mut self, event: Event, now_ms: i64) -> i64 {
         if self.open.as_ref().is_some_and(|open| open.bytes >= PIECE_BYTES) {
             self.close();
         }
-        // Pieces have names of their own, also when the clock was set back.
+        // Start times stay unique, even if the clock was set back.
         let begins_ms = self.pieces.back().map_or(now_ms, |(last_ms, _)| now_ms.max(last_ms + 1));
         let open = self.open.get_or_insert_with(|| OpenPiece { begins_ms, ..OpenPiece::default() });
         // Invariant: maps with text as keys can always be written as JSON.
@@ -212,7 +212,7 @@ impl History {
             forgotten.push(piece);
         }
         let Some(newest_forgotten) = forgotten.last().copied() else { return };
-        // What still fires begins in a newer piece from now on, unless it is so much that it would push itself out again and again.
+        // Firing alerts are recorded again in a newer piece, unless they are so large that they would keep evicting themselves.
         let firing = || manager.alerts().filter(|(_, alert)| !alert.is_resolved(now_ms));
         if firing().map(|(_, alert)| pairs_bytes(&alert.labels) + 64).sum::<usize>() <= BYTES_MAX / 2 {
             for (fingerprint, alert) in firing() {
@@ -223,7 +223,7 @@ impl History {
         }
     }
 
-    /// What the store has to write since the last call.
+    /// The changes to commit since the last call.
     pub fn changes(&mut self) -> Vec<KvChange> {
         if let Some(open) = self.open.as_mut().filter(|open| !open.unwritten.is_empty()) {
             let value = [&b"["[..], &std::mem::take(&mut open.unwritten).join(&b','), b"]"].concat();
@@ -235,7 +235,7 @@ impl History {
 }
 
 impl OpenPiece {
-    /// A further attempt takes the place of one that failed. It is about the same alerts.
+    /// A retry with the same alerts replaces the failed attempt.
     fn push(&mut self, event: Event) {
         let Event::Told(told) = event else { return self.events.push(event) };
         let last = self.events.iter_mut().rev().find_map(|event| match event {
@@ -298,7 +298,7 @@ mod tests {
         }
     }
 
-    /// Changes the store as a commit does, and answers the bytes of the values.
+    /// Applies the changes as a commit would, and returns the size of the values.
     fn commit(history: &mut History, store: &mut BTreeMap<String, Vec<u8>>) -> usize {
         let changes = history.changes();
         let bytes = changes.iter().map(|change| if let KvChange::Put { value, .. } = change { value.len() } else { 0 }).sum();

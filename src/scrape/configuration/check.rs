@@ -1,4 +1,4 @@
-//! `tern check config`: whether a server could work by a file.
+//! `tern check config`: validates configuration files.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use alerting::rules::ReadOptions;
 use super::document::{Document, unused_sections};
 use crate::rules::{RuleSources, read_files};
 
-/// Reads each file as a server would. Answers what is to be said, and how many files cannot be used.
+/// Reads each file as a server would. Returns the report and the number of invalid files.
 pub fn check_files(files: &[PathBuf]) -> (String, usize) {
     let (mut report, mut failed) = (String::new(), 0);
     for file in files {

@@ -1,5 +1,5 @@
-//! The configuration as all nodes have it: Prometheus' file together with everything that reading it needs, so that any node comes to the
-//! same jobs without a look at its own disk.
+//! The replicated configuration: the Prometheus file with every file and variable that it refers to. Any node derives the same jobs from it
+//! without reading its own disk.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,31 +17,31 @@ use serde_json::{Value, json};
 
 use crate::config::PlainTarget;
 
-/// The job of the targets that the setting `scrape` names.
+/// The job name for the targets of the setting `scrape`.
 const PLAIN_JOB: &str = "scrape";
-/// All files together, unpacked.
+/// The limit for all files together, uncompressed.
 const UNPACKED_BYTES_MAX: usize = 64 << 20;
 
-/// See the module's story.
+/// A self-contained configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Document {
-    /// The file that was named; none where only `scrape` is set.
+    /// The main file; `None` if only `scrape` is set.
     path: Option<PathBuf>,
     /// The texts of all files that were read.
     files: BTreeMap<PathBuf, String>,
-    /// The files that each pattern led to.
+    /// The files that each pattern matched.
     patterns: BTreeMap<PathBuf, Vec<PathBuf>>,
-    /// Variables of the environment that external labels use.
+    /// Environment variables that external labels use.
     variables: BTreeMap<String, String>,
     /// Addresses of the setting `scrape`.
     targets: Vec<String>,
-    /// Earlier documents, the newest first, with the last good versions of parts that have a mistake now.
+    /// Earlier documents, newest first. They hold the last valid versions of parts that are invalid now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     earlier: Vec<Document>,
 }
 
 impl Document {
-    /// Reads the files. The error names file and line; mistakes in parts are no error, see [`Config::left_out`].
+    /// Reads the files. Errors name file and line. An invalid part is not an error: see [`Config::left_out`].
     pub fn read(path: Option<&Path>, targets: &[String]) -> Result<Document, String> {
         let recorder = Recorder(RefCell::new(Document { targets: targets.to_vec(), ..Document::default() }));
         if let Some(path) = path {
@@ -54,21 +54,21 @@ impl Document {
         Ok(document)
     }
 
-    /// Whether there is nothing to scrape by.
+    /// Whether neither a file nor targets are configured.
     pub fn is_empty(&self) -> bool {
         self.path.is_none() && self.targets.is_empty()
     }
 
-    /// A pattern that leads nowhere and led to files in the document `before`. Perhaps their folder is not mounted yet.
+    /// A pattern that matched files in `before` and matches none now. Its directory may not be mounted yet.
     pub fn lost_pattern(&self, before: &Document) -> Option<&Path> {
         let had_files = |pattern: &PathBuf| before.patterns.get(pattern).is_some_and(|files| !files.is_empty());
         self.patterns.iter().find(|(pattern, files)| files.is_empty() && had_files(pattern)).map(|(pattern, _)| pattern.as_path())
     }
 
-    /// This document with what it needs of the one `before`, so that a mistake in a part does not stop that part.
+    /// Adds the last valid versions of invalid parts from `before`, so that these parts keep running.
     pub fn following(&self, mut before: Document) -> Result<Document, String> {
         let mut config = self.configuration()?;
-        // Leaving such a setting out would change all jobs, unless it was left out before too.
+        // Ignoring an invalid global setting would change all jobs, unless it was ignored before too.
         if let Some(mistake) = config.shared_mistake().filter(|_| before.path.is_some())
             && before.configuration().is_ok_and(|before| !shared_mistakes(&config).is_subset(&shared_mistakes(&before)))
         {
@@ -102,7 +102,7 @@ impl Document {
         Ok(config)
     }
 
-    /// Whoever has no file cannot set `fallback_scrape_protocol`, so an answer of an unknown type is read as text.
+    /// Without a file, `fallback_scrape_protocol` cannot be set, so an unknown content type is parsed as text.
     fn plain_job(&self, config: &Config) -> Result<ScrapeConfig, String> {
         let targets = self.targets.iter().map(|text| PlainTarget::parse(text)).collect::<Result<Vec<_>, _>>()?;
         let groups: Vec<Value> = targets.iter().map(|target| plain_group(target, &targets)).collect();
@@ -112,7 +112,7 @@ impl Document {
         job.map_err(|error| error.message)
     }
 
-    /// The form that is stored.
+    /// Encodes the document for the store.
     pub fn encode(&self) -> Result<Vec<u8>, String> {
         let text = serde_json::to_vec(self).map_err(|error| error.to_string())?;
         let packed = zstd::encode_all(&text[..], 3).map_err(|error| format!("pack the configuration: {error}"))?;
@@ -130,7 +130,7 @@ impl Document {
     }
 }
 
-/// Without their lines, which move.
+/// The messages without line numbers, which change with unrelated edits.
 fn shared_mistakes(config: &Config) -> BTreeSet<&str> {
     let shared = config.left_out.iter().filter(|left_out| left_out.part == Part::Shared);
     shared
@@ -140,7 +140,7 @@ fn shared_mistakes(config: &Config) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Several pages of one server have their whole URL as `instance`, or their series would collide.
+/// Targets that share an address get their full URL as `instance`, or their series would collide.
 fn plain_group(target: &PlainTarget, all: &[PlainTarget]) -> Value {
     let PlainTarget { scheme, address, path, parameters } = target;
     let mut labels = json!({"__scheme__": scheme, "__metrics_path__": path});
@@ -158,7 +158,7 @@ fn needs_signed_token(job: &ScrapeConfig) -> bool {
     job.http_config.oauth2.as_ref().is_some_and(|oauth2| oauth2.grant_type.ends_with("jwt-bearer"))
 }
 
-/// Names of sections that are read, checked, and then not used, with what to do instead.
+/// Lists the sections that are validated but ignored, with what to use instead.
 pub fn unused_sections(config: &Config) -> Vec<&'static str> {
     let written = config.written_sections();
     let is_written = |name: &str| written.get(name).copied().unwrap_or_default();
@@ -182,7 +182,7 @@ pub fn unused_sections(config: &Config) -> Vec<&'static str> {
     sections.into_iter().filter(|(is_written, _)| *is_written).map(|(_, name)| name).collect()
 }
 
-/// Reads the disk and remembers what it found.
+/// Reads from disk and records the results.
 struct Recorder(RefCell<Document>);
 
 impl Files for Recorder {

@@ -1,4 +1,4 @@
-//! The configuration of scraping: read from a node's files, the same on all nodes.
+//! The scrape configuration: read from one node's files and replicated to all.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -1,4 +1,4 @@
-//! `consul_sd_configs`: services of a Consul catalogue, asked for anew at each refresh.
+//! `consul_sd_configs`: services of a Consul catalog, polled at each refresh.
 
 use futures::{StreamExt, TryStreamExt};
 use hyper::header::HeaderMap;
@@ -13,10 +13,10 @@ use scraping::target_group::TargetGroup;
 use crate::web_client::WebClient;
 use crate::web_client::request::header_value;
 
-/// Services that are asked for at once.
+/// Concurrent requests for services.
 const AT_ONCE: usize = 8;
 
-/// The client for a catalogue: its user may stand beside the other settings.
+/// The HTTP client for a catalog. Its `username` may be set outside of the HTTP settings.
 pub fn client(config: &ConsulSd) -> WebClient {
     let mut http = config.http_config.clone();
     if !config.username.is_empty() || !config.password.is_zero() {

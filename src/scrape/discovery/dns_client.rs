@@ -1,4 +1,4 @@
-//! Asks the name servers of `/etc/resolv.conf` for records, since the system's resolver knows addresses only.
+//! Queries the name servers of `/etc/resolv.conf`, because the system resolver returns only addresses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -17,12 +17,12 @@ const ATTEMPTS: usize = 2;
 /// Larger answers come over TCP.
 const DATAGRAM_BYTES_MAX: usize = 4096;
 
-/// What `/etc/resolv.conf` says, as far as it is used here.
+/// The parts of `/etc/resolv.conf` that are used here.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Resolver {
     servers: Vec<SocketAddr>,
     search: Vec<String>,
-    /// A name with so many dots is tried as it is first.
+    /// `ndots`: a name with this many dots is first tried without a search domain.
     dots: usize,
 }
 
@@ -58,7 +58,7 @@ impl Resolver {
         resolver
     }
 
-    /// The names to ask for, in their order.
+    /// The names to query, in order.
     fn candidates(&self, name: &str) -> Vec<String> {
         if let Some(whole) = name.strip_suffix('.') {
             return vec![whole.to_owned()];
@@ -70,7 +70,7 @@ impl Resolver {
         }
     }
 
-    /// The records of a name. A name that does not exist has none, which is no failure.
+    /// Returns the records of a name. A name that does not exist has none, which is not an error.
     pub async fn look_up(&self, name: &str, record_type: RecordType) -> Result<Vec<DnsRecord>, String> {
         for candidate in self.candidates(name) {
             match self.ask_servers(&candidate, record_type).await? {
@@ -105,7 +105,7 @@ async fn ask(server: SocketAddr, name: &str, record_type: RecordType) -> Result<
     let mut answer = vec![0; DATAGRAM_BYTES_MAX];
     let length = loop {
         let length = socket.recv(&mut answer).await.map_err(io)?;
-        // Another id: a late answer to an earlier question, or somebody's guess.
+        // A different id is a late response to an earlier query, or a spoofed one.
         if answer[..length].starts_with(&id.to_be_bytes()) {
             break length;
         }
@@ -144,7 +144,7 @@ fn question(id: u16, name: &str, record_type: RecordType) -> Result<Vec<u8>, Str
     packet.build_bytes_vec().map_err(wrong)
 }
 
-/// `None`: it was too long for a datagram.
+/// `None`: the response was truncated.
 fn read(answer: &[u8]) -> Result<Option<Answered>, String> {
     let packet = Packet::parse(answer).map_err(|error| format!("the answer cannot be read: {error}"))?;
     if packet.has_flags(PacketFlag::TRUNCATION) {

@@ -58,7 +58,7 @@ pub async fn containers(config: &DockerSd, client: &WebClient, room: Room) -> Re
 
 pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
     let engine = Engine::new(&config.host, client, room);
-    // Filters are for the objects of the role.
+    // Filters apply only to the objects of the role.
     let of_role = |role| if config.role == Some(role) { filters(&config.filters) } else { String::new() };
     let group = match config.role.unwrap_or_default() {
         SwarmRole::Nodes => docker_swarm::nodes(config.port, &engine.list(&format!("/nodes{}", of_role(SwarmRole::Nodes))).await?),

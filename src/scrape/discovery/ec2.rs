@@ -1,5 +1,5 @@
-//! `ec2_sd_configs`: instances of Amazon's EC2. Credentials come from the settings, the environment, a file of profiles, or the instance that
-//! this runs on, in this order.
+//! `ec2_sd_configs`: Amazon EC2 instances. Credentials come from the configuration, the environment, the shared credentials file, or the
+//! instance's role, in this order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 use crate::web_client::request::{Request, header_map, header_value};
 
-/// What an instance may ask about itself.
+/// The instance metadata service.
 const INSTANCE: &str = "http://169.254.169.254/latest";
 const INSTANCE_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -33,7 +33,7 @@ pub async fn look(config: &Ec2Sd, client: &WebClient, mut room: Room) -> Result<
     let region = region(config).await?;
     let service = Service { client, region: &region, keys: keys(config, client, &region).await?, endpoint: &config.endpoint };
     let zones = service.ask("ec2", "2016-11-15", "DescribeAvailabilityZones", Parameters::new()).await;
-    // They only add a label, and some accounts may not ask for them.
+    // Zones only add a label, and some accounts may not list them.
     let zones = zones.and_then(|body| ec2::zone_ids(&body).map_err(|error| error.to_string())).unwrap_or_default();
     let (mut parameters, mut targets) = (filters(config), Vec::new());
     for _ in 0..PAGES_MAX {
@@ -63,7 +63,7 @@ struct Service<'a> {
     client: &'a WebClient,
     region: &'a str,
     keys: sigv4::Credentials,
-    /// Empty: Amazon's own.
+    /// Empty: the default endpoint.
     endpoint: &'a str,
 }
 
@@ -121,7 +121,7 @@ async fn keys(config: &Ec2Sd, client: &WebClient, region: &str) -> Result<sigv4:
     if config.role_arn.is_zero() { Ok(keys) } else { lent(config, client, region, keys).await }
 }
 
-/// Of the file that Amazon's own tools write.
+/// Reads credentials from the shared credentials file.
 async fn of_profile(profile: &str) -> Option<sigv4::Credentials> {
     let path = std::env::var("AWS_SHARED_CREDENTIALS_FILE").ok();
     let path = path.or_else(|| Some(format!("{}/.aws/credentials", std::env::var("HOME").ok()?)))?;
@@ -141,7 +141,7 @@ fn keys_in(text: &str, profile: &str) -> Option<sigv4::Credentials> {
     })
 }
 
-/// Those of the role that the instance has.
+/// Fetches the credentials of the instance's role.
 async fn of_role() -> Result<sigv4::Credentials, String> {
     let role = of_instance("meta-data/iam/security-credentials/").await?;
     let answer = of_instance(&format!("meta-data/iam/security-credentials/{}", role.lines().next().unwrap_or_default())).await?;
@@ -166,7 +166,7 @@ async fn of_instance(path: &str) -> Result<String, String> {
     tokio::time::timeout(INSTANCE_TIMEOUT, asking).await.map_err(|_| "the metadata service does not answer".to_owned())?
 }
 
-/// Keys of another role (`role_arn`).
+/// Assumes the role `role_arn`.
 async fn lent(config: &Ec2Sd, client: &WebClient, region: &str, keys: sigv4::Credentials) -> Result<sigv4::Credentials, String> {
     let mut parameters =
         Parameters::from([("RoleArn".to_owned(), config.role_arn.clone()), ("RoleSessionName".to_owned(), "tern".to_owned())]);

@@ -1,5 +1,5 @@
-//! `file_sd_configs`: lists of targets in files. They are looked at every two seconds: watches would miss links that are swapped, as
-//! Kubernetes does with mounted files, and changes on network disks.
+//! `file_sd_configs`: targets listed in files. The files are polled every two seconds, because inotify misses swapped symlinks (as in
+//! Kubernetes volumes) and changes on network file systems.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -17,7 +17,7 @@ use crate::system::blocking::spawn_blocking;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A file as it was read last.
+/// The last read of a file.
 struct KnownFile {
     stamp: (i64, i64, u64, u64),
     read_at: Instant,
@@ -44,7 +44,7 @@ pub async fn follow(config: FileSd, finding: &Finding) {
     }
 }
 
-/// Reads what has changed. A file that cannot be read keeps its targets.
+/// Reads the files that have changed. An unreadable file keeps its previous targets.
 fn look(config: &FileSd, room: Room, known: &mut BTreeMap<PathBuf, KnownFile>) -> Vec<String> {
     let (mut errors, mut there) = (Vec::new(), Vec::new());
     for pattern in &config.files {

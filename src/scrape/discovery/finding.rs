@@ -1,4 +1,4 @@
-//! What one section of the configuration has found so far.
+//! The latest result of one discovery section.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use scraping::target_group::TargetGroup;
 
 use crate::scrape::metrics::ScrapeMetrics;
 
-/// Written by the task that looks, read by the leader's rounds.
+/// Written by the discovery task, read by the leader.
 pub struct Finding {
     kind: &'static str,
-    /// For all targets of the section.
+    /// The memory limit for all targets of the section.
     pub room: Room,
     groups: Mutex<Option<Arc<Vec<TargetGroup>>>>,
     metrics: Arc<ScrapeMetrics>,
@@ -24,12 +24,12 @@ impl Finding {
         Finding { kind, room, groups: Mutex::default(), metrics, complaints: RateLimitedLog::default() }
     }
 
-    /// None before the first success. The same list as long as nothing changes.
+    /// `None` before the first success. Returns the same `Arc` until the targets change.
     pub fn groups(&self) -> Option<Arc<Vec<TargetGroup>>> {
         self.groups.lock().clone()
     }
 
-    /// Groups that do not fit into the room count as a failure.
+    /// Groups that exceed the memory limit count as a failed refresh.
     pub fn found(&self, new: Vec<TargetGroup>) {
         let mut room = self.room;
         let new = match new.into_iter().map(|group| room.admit(group)).collect::<Result<Vec<_>, _>>() {

@@ -18,15 +18,15 @@ use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
 use crate::web_client::answer::next_piece;
 
-/// After a failure.
+/// The wait after a failure.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Changes are collected for so long, as all pods of a deployment change one after the other.
+/// Changes are batched for this long, because the pods of a deployment change one after the other.
 const SETTLING: Duration = Duration::from_millis(500);
-/// How long the server keeps one watch open, in seconds; and how long this node waits for it in all.
+/// The server-side timeout of a watch, in seconds, and the client-side timeout.
 const WATCH_SECONDS: u64 = 240;
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
-/// One object of a watch.
+/// The limit for one watch event.
 const LINE_BYTES_MAX: usize = 16 << 20;
 /// A large cluster has some hundred megabytes of objects.
 const LIST_BYTES_MAX: usize = 512 << 20;
@@ -37,7 +37,7 @@ struct Shared {
     client: WebClient,
     cluster: Mutex<Cluster>,
     changed: Notify,
-    /// Lists that have not come yet.
+    /// Initial lists that have not arrived yet.
     missing: AtomicUsize,
 }
 
@@ -103,7 +103,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, finding: &Finding
     }
 }
 
-/// What the server shall leave out.
+/// The label and field selectors to send to the server.
 fn selectors(config: &KubernetesSd, kind: Kind) -> String {
     let of_kind = config.selectors.iter().filter(|selector| selector.role.map(KubernetesRole::kind) == Some(kind));
     let mut text = String::new();
@@ -150,7 +150,7 @@ impl Watch {
         format!("{}{}?{more}{}", self.shared.server, self.kind.path(self.namespace.as_deref()), self.selectors)
     }
 
-    /// Answers the version from which to watch.
+    /// Lists the objects and returns the resource version to watch from.
     async fn list(&self) -> Result<String, String> {
         let url = self.url("resourceVersion=0");
         let asking = tokio::time::timeout(LIST_TIMEOUT, self.shared.client.get_list(&url, None, HeaderMap::new(), LIST_BYTES_MAX));
@@ -160,7 +160,7 @@ impl Watch {
         taking.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
-    /// Follows changes until the server has forgotten the version: then the objects must be listed again.
+    /// Watches until the resource version expires. Then the objects must be listed again.
     async fn watch(&self, mut version: String) -> Result<(), String> {
         loop {
             let options = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds={WATCH_SECONDS}&resourceVersion={version}");
@@ -173,7 +173,7 @@ impl Watch {
         }
     }
 
-    /// Answers whether the version is still good when the server ends the watch.
+    /// Returns whether the resource version is still valid when the server ends the watch.
     async fn follow_changes(&self, url: &str, version: &mut String) -> Result<bool, String> {
         let mut response = self.shared.client.get(url, None, HeaderMap::new()).await?;
         match response.status().as_u16() {

@@ -8,19 +8,19 @@ use scraping::prometheus_config::setting::Secret;
 use scraping::prometheus_config::{FilePath, Setting};
 use yaml::Node;
 
-/// Where a pod finds what it needs.
+/// Where the service account is mounted in a pod.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 pub struct Access {
-    /// Without a slash at the end.
+    /// Without a trailing slash.
     pub server: String,
     pub http: HttpConfig,
-    /// That of the pod this runs in, or of the kubeconfig's context.
+    /// The namespace of this pod, or of the kubeconfig's context.
     pub own_namespace: Option<String>,
 }
 
 impl Access {
-    /// Reads files; to be called where that is allowed.
+    /// Reads files, so call it on a blocking thread.
     pub fn find(config: &KubernetesSd) -> Result<Access, String> {
         if !config.api_server.is_zero() {
             let server = config.api_server.0.trim_end_matches('/').to_owned();

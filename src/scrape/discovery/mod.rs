@@ -1,6 +1,6 @@
-//! Finds targets where they are registered. Only the leader of the meta group does, so that there is one view and one load.
+//! Service discovery. Only the leader of the meta group runs it, so all nodes have the same targets and the registry has one client.
 //!
-//! What answers mean is decided in `scraping::discovery`; here are the requests. A failure changes nothing: what was found before stays.
+//! `scraping::discovery` interprets the responses; this module makes the requests. After a failure, the previous targets are kept.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

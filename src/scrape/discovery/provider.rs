@@ -1,4 +1,4 @@
-//! All kinds of discovery as one.
+//! A common interface for all discovery mechanisms.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 
-/// One refresh may take so long, whatever its interval.
+/// The timeout of one refresh, whatever its interval.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(60);
-/// After a failure a section with a long interval is tried again this soon.
+/// A failed refresh is retried after this time at the latest.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// One section of a job that finds targets. Equal ones share one finding.
+/// One discovery section of a job. Equal sections share one task.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Provider {
     File(FileSd),
@@ -36,7 +36,7 @@ pub enum Provider {
     Ec2(Box<Ec2Sd>),
 }
 
-/// Those of a job, in an order that all nodes agree on.
+/// The sections of a job, in the same order on all nodes.
 pub fn providers(discovery: &ServiceDiscovery) -> Vec<Provider> {
     let mut providers: Vec<Provider> = discovery.file_sd_configs.iter().cloned().map(Provider::File).collect();
     providers.extend(discovery.http_sd_configs.iter().cloned().map(|config| Provider::Http(Box::new(config))));
@@ -50,7 +50,7 @@ pub fn providers(discovery: &ServiceDiscovery) -> Vec<Provider> {
 }
 
 impl Provider {
-    /// As metrics and the log name it.
+    /// The name of the mechanism in metrics and logs.
     pub fn kind(&self) -> &'static str {
         match self {
             Provider::File(_) => "file",
@@ -64,7 +64,7 @@ impl Provider {
         }
     }
 
-    /// Looks for targets until it is aborted.
+    /// Discovers targets until it is aborted.
     pub async fn run(self, finding: Arc<Finding>) {
         match self {
             Provider::File(config) => return files::follow(config, &finding).await,
@@ -112,7 +112,7 @@ impl Provider {
             Provider::Docker(config) => config.refresh_interval,
             Provider::DockerSwarm(config) => config.refresh_interval,
             Provider::Ec2(config) => config.refresh_interval,
-            // It watches.
+            // Kubernetes is watched, not polled.
             Provider::Kubernetes(_) => Duration::ZERO,
         }
     }

@@ -1,4 +1,4 @@
-//! One section of a configuration that is being looked for.
+//! The running discovery of one section.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use super::finding::Finding;
 use super::provider::Provider;
 use crate::scrape::metrics::ScrapeMetrics;
 
-/// Kubernetes lists every port of every pod with all its annotations, and relabelling chooses among them later.
+/// Kubernetes lists every port of every pod with all annotations, before relabeling drops most of them.
 const KUBERNETES_FACTOR: usize = 8;
 
-/// Looks for targets, in a task of its own, until it is dropped.
+/// Discovers targets in a background task until it is dropped.
 pub struct Search {
     provider: Provider,
     finding: Arc<Finding>,

@@ -1,4 +1,4 @@
-//! What a node knows of the whole cluster's scraping: the jobs, what discovery has found, and whether that is fresh.
+//! This node's copy of the cluster's jobs and discovered targets.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use tokio::sync::Notify;
 use super::target_list::TargetList;
 use crate::scrape::target::request::Job;
 
-/// See the module's story.
+/// The inputs of [`super::pools::compute`].
 #[derive(Default)]
 pub struct Knowledge {
     jobs: ArcSwap<Vec<Arc<Job>>>,
     list: ArcSwap<TargetList>,
-    /// Told whenever jobs or list are others.
+    /// Notified when the jobs or the list change.
     pub changed: Notify,
 }
 
@@ -31,7 +31,7 @@ impl Knowledge {
         self.list.load_full()
     }
 
-    /// Takes a list, unless a newer one is known.
+    /// Replaces the list, unless a newer one is known.
     pub fn set_list(&self, list: TargetList) {
         let list = Arc::new(list);
         self.list.rcu(|known| Arc::clone(if list.version > known.version { &list } else { known }));

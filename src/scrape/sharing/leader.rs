@@ -18,9 +18,9 @@ use crate::scrape::metrics::ScrapeMetrics;
 use crate::scrape::target::request::Job;
 use crate::system::blocking::spawn_blocking;
 
-/// A long list takes a while.
+/// The timeout for sending a list, which can be large.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Changes are collected for so long.
+/// The minimum time between two lists.
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
 
 pub type ScrapePeer = ScrapeClient<PeerChannel>;
@@ -79,14 +79,14 @@ struct PackedList {
 }
 
 impl Discovery<'_> {
-    /// Begins and ends searches as the configuration says. Equal sections share one.
+    /// Starts and stops discovery to match the configuration. Equal sections share one task.
     fn follow_jobs(&mut self) {
         let jobs = self.knowledge.jobs();
         if Arc::ptr_eq(&jobs, &self.jobs) {
             return;
         }
         if !self.jobs.is_empty() {
-            // What was found for other settings says nothing.
+            // Inherited targets of a job that has changed are no longer valid.
             let is_same =
                 |name: &String| jobs.iter().any(|job| job.config.job_name == *name && self.jobs.iter().any(|old| Arc::ptr_eq(old, job)));
             self.inherited.retain(|(name, _), _| is_same(name));
@@ -101,7 +101,7 @@ impl Discovery<'_> {
         self.jobs = jobs;
     }
 
-    /// Everything that is known to be there.
+    /// The current targets of all sections.
     fn found(&self) -> FoundGroups {
         let mut found = FoundGroups::new();
         for job in self.jobs.iter() {

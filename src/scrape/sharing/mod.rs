@@ -1,4 +1,4 @@
-//! All targets: found by one node, known to all, each scraped by one.
+//! Distributes the targets: one node discovers them, all nodes know them, and one node scrapes each.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -1,4 +1,4 @@
-//! The loops of this node's own targets: begun, told of changes, and ended as the lists say.
+//! Starts, updates and stops the scrape loops of this node's targets.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use super::pools::{Pool, Pools};
 use crate::coordination::members::Members;
 use crate::scrape::target::target_loop::{Assignment, Order, Surroundings, TargetLoop};
 
-/// A target in the whole cluster: its job and its hash within it.
+/// Identifies a target in the cluster by its job and its hash.
 pub type TargetId = (String, u64);
 
-/// See the module's story.
+/// The scrape loops of this node.
 pub struct OwnTargets {
     around: Arc<Surroundings>,
     loops: HashMap<TargetId, Running>,
@@ -33,17 +33,17 @@ impl OwnTargets {
         self.loops.iter().map(|(id, running)| (id, &running.target_loop))
     }
 
-    /// Those of one job.
+    /// The number of loops of a job.
     pub fn count(&self, job: &str) -> usize {
         self.loops.keys().filter(|(name, _)| name == job).count()
     }
 
-    /// This node stops. Others go on with its targets, so nothing is written about them.
+    /// Stops all loops without stale markers, because other nodes take the targets over.
     pub fn end_all(&mut self) {
         self.loops.clear();
     }
 
-    /// Brings the loops in line with the lists.
+    /// Makes the loops match the targets and the list of members.
     pub fn adjust(&mut self, pools: &Pools, members: &Members, node: NodeId) {
         let mut listed: HashMap<TargetId, bool> = HashMap::new();
         for (job, pool) in pools {
@@ -58,7 +58,7 @@ impl OwnTargets {
         }
         self.loops.retain(|id, running| match listed.get(id) {
             Some(is_own) => *is_own,
-            // It has time to come back; its loop ends by itself.
+            // The target may come back. Otherwise its loop ends by itself.
             None => {
                 running.orders.send_if_modified(|order| {
                     let is_new = matches!(order, Order::Scrape(_));

@@ -1,4 +1,4 @@
-//! The targets of all jobs, computed from the configuration and from what discovery has found. Every node has all of them and comes to the same.
+//! The scrape pools of all jobs, computed from the configuration and the discovered targets. Every node computes the same pools.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use crate::scrape::target::request::Job;
 /// A job and its targets.
 pub struct Pool {
     pub job: Arc<Job>,
-    /// What discovery found, by the places of the job's sections.
+    /// The discovered groups, by the index of their section.
     found: Vec<(u32, Arc<Vec<TargetGroup>>)>,
     pub active: Vec<Arc<Target>>,
-    /// Discovered labels of those that relabelling dropped, at most `keep_dropped_targets`.
+    /// Discovered labels of the targets that relabeling dropped, at most `keep_dropped_targets`.
     pub dropped: Vec<Labels>,
     pub dropped_count: usize,
-    /// Targets that cannot be scraped as they are.
+    /// Targets with invalid labels or addresses.
     pub failed_count: usize,
-    /// More targets than the job may have: none of them is scraped.
+    /// `target_limit` is exceeded, so no target is scraped.
     pub exceeds_limit: bool,
 }
 
 /// All jobs by name.
 pub type Pools = BTreeMap<String, Arc<Pool>>;
 
-/// The jobs of a configuration. Those that are the same as before are kept, with their connections.
+/// Returns the jobs of a configuration. Unchanged jobs are reused, with their connections.
 pub fn jobs(config: &Config, before: &[Arc<Job>]) -> Vec<Arc<Job>> {
     let job = |config: &scraping::prometheus_config::ScrapeConfig| {
         let same = before.iter().find(|job| job.config == *config);
@@ -38,7 +38,7 @@ pub fn jobs(config: &Config, before: &[Arc<Job>]) -> Vec<Arc<Job>> {
     config.scrape_configs.iter().map(job).collect()
 }
 
-/// Computes the pools of jobs for which anything has changed; answers how many those were. Takes a while for thousands of targets.
+/// Recomputes the pools whose inputs have changed, and returns their number too. Slow for thousands of targets.
 pub fn compute(jobs: &[Arc<Job>], found: &FoundGroups, before: &Pools) -> (Pools, usize) {
     let mut computed = 0;
     let pools = jobs.iter().map(|job| {

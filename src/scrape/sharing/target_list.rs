@@ -1,4 +1,4 @@
-//! What discovery has found, as it travels from the leader of the meta group to all nodes: one packed message with a version.
+//! The discovered targets, as the leader of the meta group sends them to all nodes: one compressed, versioned message.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,22 +10,22 @@ use proto::scrape as wire;
 use scraping::labels::Labels;
 use scraping::target_group::TargetGroup;
 
-/// All labels of all targets, unpacked.
+/// The limit for all labels of all targets, uncompressed.
 const UNPACKED_BYTES_MAX: usize = 1 << 30;
-/// One message between nodes.
+/// The limit for one message between nodes.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// Groups by job and the section's place in it. Sections that have found nothing yet are missing.
+/// Target groups by job and section index. Sections without a result yet are absent.
 pub type FoundGroups = BTreeMap<(String, u32), Arc<Vec<TargetGroup>>>;
 
-/// Which list is newer: a later leader's always is.
+/// Orders lists. The list of a later leader is always newer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListVersion {
     pub term: u64,
     pub number: u64,
 }
 
-/// See the module's story.
+/// All discovered targets.
 #[derive(Clone, Debug, Default)]
 pub struct TargetList {
     pub version: ListVersion,
@@ -44,7 +44,7 @@ impl From<ListVersion> for wire::ListVersion {
     }
 }
 
-/// Packs the groups for their way.
+/// Encodes and compresses the groups.
 pub fn pack(found: &FoundGroups) -> Result<Bytes, String> {
     let section = |((job, section), groups): (&(String, u32), &Arc<Vec<TargetGroup>>)| wire::FoundGroups {
         job: job.clone(),

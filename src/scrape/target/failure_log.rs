@@ -8,7 +8,7 @@ use scraping::prometheus_config::{ScrapeConfig, Setting};
 
 use crate::system::blocking::spawn_blocking;
 
-/// Appends a line, if the job wants that. The file is opened anew each time, so it may be moved away.
+/// Appends a line if the job has such a file. It is reopened each time, so it can be rotated.
 pub fn write(job: &ScrapeConfig, url: &str, failure: &str, now_ms: i64) {
     if job.scrape_failure_log_file.is_zero() {
         return;
@@ -19,7 +19,7 @@ pub fn write(job: &ScrapeConfig, url: &str, failure: &str, now_ms: i64) {
     });
     spawn_blocking(move || {
         let opened = OpenOptions::new().create(true).append(true).open(&path);
-        // One call, so that lines do not mix.
+        // A single write, so that lines do not interleave.
         if let Err(error) = opened.and_then(|mut file| file.write_all(format!("{entry}\n").as_bytes())) {
             tracing::warn!(path = %path.display(), %error, "write scrape_failure_log_file");
         }

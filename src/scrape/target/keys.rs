@@ -1,6 +1,6 @@
-//! The stored series of one target: their labels as the write path wants them, kept from scrape to scrape.
+//! Caches the labels of a target's series between scrapes, in the form that the write path needs.
 //!
-//! Nearly all series of a target have the target's own labels, so these are kept once.
+//! Nearly all series have the target's labels, so these are stored once.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use formats::label_forms::push_pair;
 use scraping::labels::Labels;
 use scraping::scrape_target::ScrapeState;
 
-/// Keys that are not needed any more are kept until there are so many of them beside those that are.
+/// Unused keys are compacted once they exceed the used ones by this much.
 const UNUSED_MIN: usize = 256;
 const UNUSED_BYTES_MIN: usize = 1 << 20;
 
-/// See the module's story. Series are named by their places.
+/// The labels of one target's series. A series is identified by its index.
 #[derive(Debug, Default)]
 pub struct SeriesKeys {
-    /// Writes under way refer to it too.
+    /// Shared with writes in flight.
     labels: Arc<KeptLabels>,
     places: Vec<Place>,
-    /// Bytes of the keys when the last unused ones went.
+    /// The size of the keys after the last compaction.
     tidy_bytes: usize,
 }
 
@@ -28,7 +28,7 @@ pub struct SeriesKeys {
 struct Place {
     start: u32,
     end: u32,
-    /// Whether the target's labels belong to it too.
+    /// Whether the series also has the target's labels.
     has_common: bool,
 }
 
@@ -39,7 +39,7 @@ impl SeriesKeys {
         SeriesKeys { labels: Arc::new(KeptLabels { common, own: Vec::new(), seed: rand::random() }), places: Vec::new(), tidy_bytes: 0 }
     }
 
-    /// Keeps a series and names it.
+    /// Adds a series and returns its index.
     pub fn add(&mut self, target: &Labels, labels: &Labels) -> u32 {
         let has_common = target.iter().all(|(name, value)| labels.get(name) == value);
         let own = &mut Arc::make_mut(&mut self.labels).own;
@@ -63,9 +63,9 @@ impl SeriesKeys {
         columns.begin_kept_series(form, &self.labels, place.start..place.end)
     }
 
-    /// Lets go of series that the target has no longer, if they are many. Names that were given before must not be used afterwards.
+    /// Drops unused series if there are many. This invalidates all indexes except those in `state`.
     pub fn tidy(&mut self, state: &mut ScrapeState<u32>) {
-        // A few long keys can weigh more than all others, so their bytes count as well.
+        // A few long keys can outweigh all others, so bytes count as well.
         let is_swollen = self.labels.own.len() > 2 * self.tidy_bytes + UNUSED_BYTES_MIN;
         if self.places.len() <= 2 * state.series_count() + UNUSED_MIN && !is_swollen {
             return;

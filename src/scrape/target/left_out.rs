@@ -8,7 +8,7 @@ use crate::ingest::origin::Origin;
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
 
-/// A target that does not answer has lost nothing; one whose answer cannot be used has lost all of it.
+/// An unreachable target loses no samples. A rejected response loses all of them.
 pub fn record(log: &RefusalLog, origin: &Origin, report: &Report, batch: &Batch<u32>, keys: &SeriesKeys) {
     if let Some(failure) = &report.failure {
         let reason = failure.to_string();

@@ -1,4 +1,4 @@
-//! One target: it is asked, its answer is read, and what follows is written.
+//! Scrapes one target: sends the request, parses the response, and writes the samples.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

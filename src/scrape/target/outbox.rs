@@ -1,8 +1,8 @@
-//! Writes what was scraped, and keeps it while its shards have no leader. The times of samples are fixed, so writing them again is harmless.
+//! Writes scraped samples, and buffers them while their shards have no leader. Their timestamps are fixed, so retries are idempotent.
 //!
-//! What many targets answer within a moment is one write: each write costs every shard an entry of its log, on all replicas, which is more than
-//! what a scrape costs otherwise. Targets still fail apart: a large scrape is written by itself, each target waits within its own share of the
-//! memory, and when a joint write is refused its parts are written one by one.
+//! Scrapes that finish at about the same time share one write, because a write costs a log entry on every replica of every shard. Targets
+//! still fail independently: a large scrape is written alone, each target has its own share of the memory, and a rejected batch is retried
+//! scrape by scrape.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,52 +23,52 @@ use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{WriteRules, Writer};
 use crate::scrape::metrics::ScrapeMetrics;
 
-/// For so long scrapes are gathered into one write.
+/// How long scrapes are batched.
 const GATHERED: Duration = Duration::from_millis(400);
-/// The pause behind the first attempt that failed, and the longest one.
+/// The initial and the maximum backoff.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The first value of a time stays. Another one comes from the node that had the target before, and is no loss.
+/// The first value at a timestamp wins. A different one comes from the target's previous owner, and is not reported as a loss.
 const SAMPLES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: false, has_pairs: false };
-/// Where the target gives the times, another value at a known time is its own.
+/// If the target sets timestamps, a conflict is its own fault and is reported.
 const TIMESTAMPED: WriteRules = WriteRules { reports_conflicts: true, ..SAMPLES };
-/// Never within a series that goes on.
+/// A stale marker is never written before a newer sample.
 const MARKERS: WriteRules = WriteRules { conflicts: ConflictPolicy::OnlyNewest, ..SAMPLES };
 
-/// Columns, and whose they are; nobody's for stale markers, which are no loss when they are refused.
+/// Samples and their origin. Stale markers have none, because a rejected marker is not a loss.
 type Part = (Arc<SampleColumns>, Option<Arc<Origin>>);
 
-/// One a node.
+/// The write buffer of all scrape loops of a node.
 pub struct Outbox {
     writer: Arc<Writer>,
-    /// Bounds what targets answer and what waits here, together.
+    /// One limit for responses and buffered samples.
     budget: Arc<FairBudget>,
     metrics: Arc<ScrapeMetrics>,
     gathered: Mutex<Gathered>,
-    /// Writes that wait for a shard.
+    /// The number of writes that wait for a shard.
     retrying: AtomicUsize,
 }
 
-/// What one scrape of one target has to write.
+/// The samples of one scrape.
 pub struct Parcel {
     pub origin: Arc<Origin>,
-    /// Whether the target gave the times of samples. Such a scrape is written by itself, for shards do not tell whose samples conflict.
+    /// Whether the target set timestamps. Such a scrape is written alone, so that conflicts can be attributed to it.
     pub has_timestamps: bool,
-    /// The scraper's own series come first.
+    /// The generated series, such as `up`, come first.
     pub samples: Vec<SampleColumns>,
-    /// They are written behind the samples, for these tell which series go on: an old marker that came first would cut one of them.
+    /// Written after the samples. An old marker that was written first would interrupt a series that continues.
     pub markers: Vec<SampleColumns>,
-    /// Of the target's share.
+    /// Part of the target's share of the memory.
     pub held: Lease,
-    /// Dropped when the parcel is written.
+    /// Dropped when the scrape is written.
     pub written: Option<oneshot::Sender<()>>,
 }
 
-/// What a parcel keeps until it is written.
+/// What a scrape holds until it is written.
 type Kept = (Lease, Option<oneshot::Sender<()>>);
 
-/// Parcels that wait for others.
+/// The batch that is being collected.
 #[derive(Default)]
 struct Gathered {
     parcels: Vec<Parcel>,
@@ -80,8 +80,8 @@ impl Parcel {
         self.samples.iter().chain(&self.markers)
     }
 
-    /// Holds memory for what it has, and for `more` bytes. Where there is no room, only the scraper's own series stay; the error
-    /// has the number of samples that are lost.
+    /// Reserves memory for the columns and `more` bytes. If that fails, only the generated series are kept, and the error has the number of
+    /// dropped samples.
     fn hold(&mut self, more: usize) -> Result<(), (usize, String)> {
         let Err(refusal) = self.held.resize(more + self.columns().map(SampleColumns::bytes).sum::<usize>()) else { return Ok(()) };
         let count = |samples: &[SampleColumns]| samples.iter().map(SampleColumns::sample_count).sum::<usize>();
@@ -104,17 +104,17 @@ impl Outbox {
         &self.budget
     }
 
-    /// Whether samples wait for a shard, and so fill the memory of scrapes.
+    /// Whether samples are waiting for a shard and using up the memory for scrapes.
     pub fn is_backed_up(&self) -> bool {
         self.retrying.load(Ordering::Relaxed) > 0
     }
 
-    /// Writes a parcel soon, and keeps it until that succeeds. Does not wait for it.
+    /// Queues a scrape for the next batch, which is retried until it succeeds.
     pub fn send(self: &Arc<Self>, parcel: Parcel) {
         self.gather(parcel, GATHERED);
     }
 
-    /// The same at once, for a scrape that has failed: the next one may begin right behind it, and waits for its markers.
+    /// Like [`Self::send`], without the delay. For a failed scrape, whose stale markers the next scrape waits for.
     pub fn send_now(self: &Arc<Self>, parcel: Parcel) {
         self.gather(parcel, Duration::ZERO);
     }
@@ -142,7 +142,7 @@ impl Outbox {
         }
     }
 
-    /// Writes what has been gathered.
+    /// Writes the current batch.
     pub async fn flush(&self) {
         let parcels = std::mem::take(&mut *self.gathered.lock()).parcels;
         self.deliver_together(parcels).await;
@@ -152,7 +152,7 @@ impl Outbox {
         let (samples, markers, _held) = self.open(parcels);
         for (columns, rules) in [(samples, SAMPLES), (markers, MARKERS)] {
             if self.write(&columns, rules).await.is_err() {
-                // What was written already is harmless to write again.
+                // Writing samples again is harmless.
                 self.write_each(&columns, rules).await;
             }
         }
@@ -167,11 +167,11 @@ impl Outbox {
         self.write_each(&markers, MARKERS).await;
     }
 
-    /// The samples, markers and leases of parcels.
+    /// Splits scrapes into samples, stale markers and leases.
     fn open(&self, parcels: Vec<Parcel>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
         for mut parcel in parcels {
-            // While it waits, its target may go on to other series, and then the labels are kept for this parcel alone.
+            // While the scrape waits, its target may change its series. Then this scrape alone keeps the old labels in memory.
             if self.is_backed_up()
                 && let Err((samples, reason)) = parcel.hold(parcel.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0))
             {
@@ -195,7 +195,7 @@ impl Outbox {
         }
     }
 
-    /// One write, which is tried until shards answer. Errs when it is refused for good.
+    /// Retries a write until its shards are available. Fails if it is rejected.
     async fn write(&self, columns: &[Part], rules: WriteRules) -> Result<(), WriteFailure> {
         let mut written = self.try_write(columns, rules).await;
         if !matches!(written, Err(WriteFailure::Unavailable(_))) {
@@ -204,7 +204,7 @@ impl Outbox {
         self.retrying.fetch_add(1, Ordering::Relaxed);
         let mut pause = PAUSE_MIN;
         while matches!(written, Err(WriteFailure::Unavailable(_))) {
-            // Not all at once.
+            // With jitter.
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
             pause = (pause * 2).min(PAUSE_MAX);
             written = self.try_write(columns, rules).await;
@@ -234,7 +234,7 @@ impl Outbox {
         self.writer.refusals()
     }
 
-    /// Records a scrape that this node has no memory for, or cannot write. `samples` is 0 where they were not counted.
+    /// Records a scrape that was dropped or could not be written. `samples` is 0 if they were not counted.
     pub fn lose(&self, origin: &Origin, samples: usize, reason: &str) {
         self.metrics.scrapes_lost.add(1);
         match samples {

@@ -1,4 +1,4 @@
-//! One request to a target, and its answer within all limits.
+//! The HTTP request of a scrape, with its time and size limits.
 
 use std::io::Read;
 use std::time::Duration;
@@ -18,29 +18,29 @@ use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_b
 
 /// See [`Packed::is_small`].
 const SMALL_BYTES: usize = 8 << 10;
-/// What is read of an answer that is only quoted, and the part of the timeout that this may take.
+/// How much of an error response is read for the message, and the fraction of the timeout that this may take.
 const QUOTED_BYTES: usize = 8 << 10;
 const QUOTING_SHARE: u32 = 10;
 
-/// A job with what its requests need.
+/// A scrape configuration and its HTTP client.
 pub struct Job {
     pub config: ScrapeConfig,
     client: WebClient,
     accept: String,
 }
 
-/// An answer with status 200, as it came.
+/// A response with status 200, possibly still compressed.
 pub struct Packed {
     format: Format,
     is_gzip: bool,
     is_private: bool,
-    /// The credentials of the request, which a page may repeat.
+    /// The credentials of the request, which the response may echo.
     pub secrets: Vec<String>,
     body: Bytes,
 }
 
 impl Packed {
-    /// Whether it is read in a moment. What gzip unpacks to is not known before.
+    /// Whether it is quick to parse. The size of a compressed body is not known in advance.
     pub fn is_small(&self) -> bool {
         !self.is_gzip && self.body.len() <= SMALL_BYTES
     }
@@ -51,12 +51,12 @@ impl Packed {
     }
 }
 
-/// Why there is nothing to read.
+/// Why a scrape has no body to parse.
 #[derive(Debug)]
 pub enum NoAnswer {
-    /// The target's fault, or that of the way to it.
+    /// The target or the network has failed.
     Failed(Failure),
-    /// This node has no room for it.
+    /// This node has no memory for the response.
     NoRoom(NoRoom),
 }
 
@@ -80,7 +80,7 @@ impl Job {
         Job { client: WebClient::new(&config.http_config), accept: config.accept_header(), config }
     }
 
-    /// Asks a target. Everything that is read is counted in `held`.
+    /// Requests the target's metrics. The response is accounted in `held`.
     pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<Packed, NoAnswer> {
         let asking = tokio::time::timeout(target.timeout, self.exchange(target, held));
         let timed_out = |_| Failure::Request(format!("the target did not answer within {}", in_words(target.timeout)));
@@ -116,7 +116,7 @@ impl Job {
         }
     }
 
-    /// The body as the target wrote it, counted in `held` while it grows. Takes a moment for large ones.
+    /// Decompresses the body and accounts it in `held`. Slow for large bodies.
     pub fn unpack(&self, packed: Packed, held: &mut Lease) -> Result<(Format, Bytes), NoAnswer> {
         if !packed.is_gzip {
             return Ok((packed.format, packed.body));
@@ -125,18 +125,18 @@ impl Job {
         Ok((packed.format, body))
     }
 
-    /// Reaching `body_size_limit` fails already.
+    /// A body of exactly `body_size_limit` bytes is too large, as in Prometheus.
     fn unpacked_max(&self) -> usize {
         usize::try_from(self.config.body_size_limit.0).ok().and_then(|limit| limit.checked_sub(1)).unwrap_or(usize::MAX)
     }
 }
 
-/// Adds what the target has said, if that comes within `patience`.
+/// Adds the start of the response body to the failure, if it arrives within `timeout`.
 async fn with_beginning(failure: Failure, mut response: Response, patience: Duration) -> Failure {
     let Ok(Ok(mut body)) = tokio::time::timeout(patience, read_beginning(&mut response, QUOTED_BYTES)).await else { return failure };
     if response.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip") {
         let packed = std::mem::take(&mut body);
-        // It may be cut off; what was unpacked until then will do.
+        // The body may be truncated. What was decompressed is enough.
         let _ = flate2::read::GzDecoder::new(&packed[..]).take(QUOTED_BYTES as u64).read_to_end(&mut body);
     }
     let beginning = quote(&response, &body);
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
     use crate::fairness::FairBudget;
 
-    /// Asks a server that answers once with this body, packed; `settings` are those of the job.
+    /// Scrapes a server that responds once with this body, compressed. `settings` are those of the job.
     async fn ask(settings: &str, body: &str) -> Result<String, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();

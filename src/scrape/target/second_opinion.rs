@@ -1,8 +1,8 @@
-//! Whether a target is at fault, or the way to it.
+//! Distinguishes a target that is down from a node that cannot reach it.
 //!
-//! A node may hear the whole cluster and still be cut off from the targets. Its failures would be false news about targets that are well. So
-//! when a target does not answer, and no other one has answered meanwhile, this node asks the others whether they reach it. If one does, this
-//! node gives its targets up until it reaches that one again.
+//! A node can be connected to the cluster but cut off from the targets, and must not report them as down. So if a target does not respond,
+//! and no other target has responded meanwhile, the node asks its peers to try. If one of them succeeds, the node gives up all its targets
+//! until it reaches that target again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,23 +18,22 @@ use scraping::scrape_target::{Failure, Target};
 use super::request::{Job, NoAnswer, Packed};
 use crate::fairness::{FairBudget, Lease};
 
-/// Others are asked once a target has not answered for so long, well before its time is up: who is cut off shall lose its targets before their
-/// next moment.
+/// Peers are asked after this time, well before the scrape timeout, so that the targets can move before their next scrape.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// In so short a time others must have an answer, else the target is slow for all.
+/// A check that takes longer has failed: the target is slow for everyone.
 const OTHERS_LIMIT: Duration = Duration::from_millis(500);
-/// Between two looks whether the way is free again.
+/// The interval between checks whether the target is reachable again.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// One a node.
+/// Tracks whether this node reaches its targets.
 pub struct SecondOpinion {
     node: Arc<Node>,
     budget: Arc<FairBudget>,
-    /// When any target answered last.
+    /// When any target last responded.
     answered: Mutex<Option<Instant>>,
 }
 
-/// A target did not answer; everything else is an answer, though perhaps a bad one.
+/// Whether the target sent no response. An error status or an invalid body is a response.
 pub fn is_silence(answer: &Result<Packed, NoAnswer>) -> bool {
     matches!(answer, Err(NoAnswer::Failed(Failure::Request(_))))
 }
@@ -44,7 +43,7 @@ impl SecondOpinion {
         SecondOpinion { node, budget, answered: Mutex::default() }
     }
 
-    /// Asks a target as [`Job::ask`] does, and others about it while it is silent.
+    /// Like [`Job::ask`], but asks the peers while the target does not respond.
     pub async fn ask(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, held: &mut Lease) -> Result<Packed, NoAnswer> {
         let began = Instant::now();
         let doubting = async {
@@ -62,8 +61,7 @@ impl SecondOpinion {
         answer
     }
 
-    /// Whether the silence of a target that was asked at `began` is its own fault. Takes as long as others need to look, [`OTHERS_LIMIT`] and a
-    /// little at most.
+    /// Whether a target that has not responded since `began` is really down. Waits up to twice [`OTHERS_LIMIT`] for the peers.
     pub async fn is_at_fault(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, began: Instant) -> bool {
         if has_way(*self.answered.lock(), began, Instant::now()) || !self.others_reach(job, target).await {
             return true;
@@ -72,7 +70,7 @@ impl SecondOpinion {
             tracing::warn!(url = target.url, "no target answers here and others reach this one: they take this node's targets over");
             let (this, job, target) = (Arc::clone(self), Arc::clone(job), Arc::clone(target));
             tokio::spawn(async move {
-                // If it has gone for all, it says nothing any more.
+                // If no node reaches the target any more, it says nothing about this node.
                 while !this.reaches(&job, &target).await && this.others_reach(&job, &target).await {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -82,7 +80,7 @@ impl SecondOpinion {
         false
     }
 
-    /// Whether a target answers this node quickly, in whatever way.
+    /// Whether a target sends this node any response quickly.
     pub async fn reaches(&self, job: &Job, target: &Target) -> bool {
         let mut held = self.budget.share().lease();
         let asking = tokio::time::timeout(OTHERS_LIMIT, job.ask(target, &mut held));
@@ -110,7 +108,7 @@ impl SecondOpinion {
     }
 }
 
-/// Whether this node reaches targets: another one has answered since `began`, and not long ago.
+/// Whether another target has responded recently, and after `began`.
 fn has_way(answered: Option<Instant>, began: Instant, now: Instant) -> bool {
     answered.is_some_and(|at| at >= began && now.duration_since(at) < PATIENCE)
 }

@@ -1,4 +1,4 @@
-//! From the outcome of a scrape to the columns that the write path takes.
+//! Converts the result of a scrape to the columns of the write path.
 
 use std::collections::HashMap;
 
@@ -11,15 +11,15 @@ use storage::{Histogram, Metadata};
 
 use super::keys::SeriesKeys;
 
-/// The most that one write should weigh; see [`weight`].
+/// The maximum [`weight`] of one write.
 pub const WRITE_WEIGHT: usize = 4 << 20;
 
-/// How much work and memory columns mean for the writer, in bytes. Labels count less: they are spelled out for new series only.
+/// Estimates the writer's cost for these columns, in bytes. Labels count less, because they are copied only for new series.
 pub fn weight(columns: &SampleColumns) -> usize {
     columns.bytes() + columns.spelled_kept_bytes() / 8
 }
 
-/// Columns of which each is small enough for one write.
+/// A list of columns, each small enough for one write.
 #[derive(Default)]
 struct Writes {
     full: Vec<SampleColumns>,
@@ -27,7 +27,7 @@ struct Writes {
 }
 
 impl Writes {
-    /// Where the next series or entry of metadata goes.
+    /// The columns for the next series or metadata entry.
     fn next(&mut self) -> &mut SampleColumns {
         if weight(&self.open) >= WRITE_WEIGHT {
             self.close();
@@ -47,8 +47,8 @@ impl Writes {
     }
 }
 
-/// Samples, exemplars, and what the target says about its metrics. The scraper's own series come first and by themselves, so that `up` is
-/// written whatever becomes of the rest.
+/// Stages samples, exemplars and metadata. The generated series come first, in their own write, so that `up` is written even if the rest is
+/// rejected.
 pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> Result<Vec<SampleColumns>, DecodeError> {
     let mut writes = Writes::default();
     let mut exemplars: HashMap<u32, Vec<&Exemplar>> = HashMap::new();
@@ -86,7 +86,7 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
     Ok(writes.finish())
 }
 
-/// Markers of the series that ended.
+/// Stages stale markers for the series that have disappeared.
 pub fn stale_markers(batch: &Batch<u32>, keys: &SeriesKeys) -> Result<Vec<SampleColumns>, DecodeError> {
     let mut writes = Writes::default();
     for &(series, is_histogram) in &batch.stale {

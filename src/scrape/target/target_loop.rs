@@ -1,4 +1,4 @@
-//! Scrapes one target at its planned moments, for as long as this node owns it.
+//! Scrapes one target on its schedule, for as long as this node owns it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,13 +24,13 @@ use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::blocking::spawn_blocking;
 use formats::columns::SampleColumns;
 
-/// What targets say about their metrics is sent again after so many scrapes: a shard may have had no room for it.
+/// Metadata is written again after this many scrapes, in case a shard had no room for it.
 const METADATA_EVERY: u32 = 240;
 
-/// Scrapes whose markers wait for this node to be back in touch.
+/// The number of scrapes whose stale markers are kept while this node has no contact with the leader.
 const WITHHELD_MAX: usize = 4;
 
-/// Who takes a target over also makes up for a moment that has passed so little ago: the owner before may have stopped just before it.
+/// A new owner also does a scrape that was due this recently, because the previous owner may have stopped just before it.
 const HAND_OVER_MS: i64 = 1000;
 
 /// What all loops of a node share.
@@ -41,46 +41,46 @@ pub struct Surroundings {
     pub metrics: Arc<ScrapeMetrics>,
 }
 
-/// What a loop has to do. When nobody gives orders any more, the target has moved to another node, or this one stops: then the loop ends and
-/// writes nothing.
+/// What a loop should do. A closed channel means that the target has moved or the node is stopping: the loop ends without stale markers.
 #[derive(Clone)]
 pub enum Order {
     Scrape(Arc<Assignment>),
-    /// The target is in no list any more.
+    /// The target has disappeared from service discovery.
     Gone,
 }
 
 pub struct Assignment {
     pub job: Arc<Job>,
     pub target: Arc<Target>,
-    /// Targets of the job, if they are more than its `target_limit`: then no request is made.
+    /// The job's number of targets, if it exceeds `target_limit`. Then no request is made.
     pub over_limit: Option<usize>,
 }
 
-/// How the last scrape went.
+/// The result of the last scrape.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// None: it succeeded.
+    /// `None` after a success.
     pub failure: Option<String>,
-    /// What is not stored of its latest scrapes.
+    /// Describes samples of recent scrapes that were rejected.
     pub warning: Option<String>,
     pub began_ms: i64,
     pub duration: Duration,
 }
 
-/// One target of this node.
+/// The scrape loop of one target.
 pub struct TargetLoop {
     around: Arc<Surroundings>,
     origin: Arc<Origin>,
-    /// A refusal is shown as the target's warning for so long: the last scrape may not be written yet.
+    /// How long a rejection is shown as a warning. The last scrape may not be written yet.
     warns_for: Duration,
-    /// Of the memory of all scrapes.
+    /// This target's share of the memory for scrapes.
     share: Arc<Share>,
     outcome: Mutex<Option<Outcome>>,
     memory: Mutex<Memory>,
-    /// Markers from moments at which this node had lost touch. They are due once it is back, and do no harm if others have gone on.
+    /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
+    /// the series.
     withheld: Mutex<Vec<Vec<SampleColumns>>>,
-    /// Ends when the markers of the last scrape, which failed, are written. Behind newer samples they would be refused.
+    /// Resolves when the stale markers of the last failed scrape are written. After newer samples they would be rejected.
     markers_written: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
@@ -88,17 +88,17 @@ pub struct TargetLoop {
 struct Memory {
     state: ScrapeState<u32>,
     keys: SeriesKeys,
-    /// Whose rules the state knows.
+    /// The job whose relabeling rules `state` has cached.
     job: Arc<Job>,
     metadata_sent: u64,
     scrapes_since: u32,
 }
 
-/// What a scrape came to.
+/// A parsed scrape.
 struct Digest {
     report: Report,
     parcel: Parcel,
-    /// Why it failed, if that was for want of memory.
+    /// Set if the scrape failed for lack of memory.
     no_room: Option<NoRoom>,
 }
 
@@ -124,12 +124,12 @@ impl TargetLoop {
         }
     }
 
-    /// None before the first scrape.
+    /// `None` before the first scrape.
     pub fn outcome(&self) -> Option<Outcome> {
         Some(Outcome { warning: self.origin.last_refusal(self.warns_for), ..self.outcome.lock().clone()? })
     }
 
-    /// What the target says about its metrics, of those that `is_wanted` chooses.
+    /// The target's metadata for the metric families that `is_wanted` selects.
     pub fn metadata(&self, is_wanted: impl Fn(&Metadata) -> bool) -> Vec<Metadata> {
         self.memory.lock().state.metadata().iter().filter(|family| is_wanted(family)).cloned().collect()
     }
@@ -158,7 +158,7 @@ impl TargetLoop {
             }
             let began = Instant::now();
             if clock::now_ms() - planned_ms >= interval_ms(&assignment.target) {
-                // This process stood still. Only the latest moment is made up for.
+                // The process was paused. Only the latest missed scrape is done.
                 last = Some((planned_ms, began));
                 continue;
             }
@@ -182,10 +182,10 @@ impl TargetLoop {
         let began_ms = clock::now_ms();
         let late = Duration::from_millis(u64::try_from(began_ms - planned_ms).unwrap_or(0));
         let was_in_touch = contact.is_fresh_since(began.checked_sub(late).unwrap_or(began));
-        // Else others may have scraped it as well, and of one time there is one sample.
+        // Otherwise another node may do the same scrape, and both must use the same timestamp.
         let is_alone = was_in_touch && !is_first;
         if !is_alone && late > assignment.target.timeout {
-            // An answer of now would say nothing about that moment, and whoever took over has had it.
+            // It is too late for that timestamp, and another node has probably done the scrape.
             return;
         }
         let may_be_made_up_for = began_ms - planned_ms < hand_over_ms(&assignment.target);
@@ -213,14 +213,14 @@ impl TargetLoop {
         self.keep_order(&mut digest.parcel, has_failed, assignment.target.interval).await;
         if let Some(no_room) = digest.no_room {
             metrics.scrapes_lost.add(1);
-            // When others or waiting samples have filled the memory, that says nothing about this target.
+            // If other targets or buffered samples have filled the memory, this target is not at fault.
             let is_at_fault = no_room.is_large() && !outbox.is_backed_up();
             return self.tell(digest, true, was_in_touch && is_at_fault, orders);
         }
         if !is_silent {
             return self.tell(digest, has_failed, was_in_touch, orders);
         }
-        // The next scrape does not wait until others have looked.
+        // The next scrape does not wait for the peers' answers.
         let (this, assignment, orders) = (Arc::clone(self), Arc::clone(assignment), orders.clone());
         tokio::spawn(async move {
             let is_at_fault = this.around.opinion.is_at_fault(&assignment.job, &assignment.target, began).await;
@@ -228,7 +228,7 @@ impl TargetLoop {
         });
     }
 
-    /// Waits for the markers of the scrape before, for half an interval at most, and lets the next one wait for those of this.
+    /// Waits up to half an interval for the previous scrape's stale markers, and makes the next scrape wait for those of this one.
     async fn keep_order(&self, parcel: &mut Parcel, has_failed: bool, interval: Duration) {
         let (written, next) = (has_failed && !parcel.markers.is_empty()).then(oneshot::channel).unzip();
         parcel.written = written;
@@ -238,7 +238,7 @@ impl TargetLoop {
         }
     }
 
-    /// Writes what a scrape came to, but for bad news that may be false.
+    /// Writes a scrape. `up == 0` and stale markers are withheld unless this node is sure of them and still owns the target.
     fn tell(&self, digest: Digest, has_failed: bool, is_sure: bool, orders: &watch::Receiver<Order>) {
         let Surroundings { outbox, contact, metrics, .. } = &*self.around;
         let may_tell_bad_news = is_sure && contact.is_fresh() && is_own(orders);
@@ -259,7 +259,7 @@ impl TargetLoop {
         }
     }
 
-    /// Large answers are read on a thread that may take its time. The error is this node's own fault.
+    /// Parses large responses on a blocking thread. An error is internal to this node.
     async fn digest_where_it_fits(
         self: &Arc<Self>,
         assignment: &Arc<Assignment>,
@@ -276,7 +276,7 @@ impl TargetLoop {
         reading.await.map_err(|error| error.to_string())?
     }
 
-    /// Reads the answer and decides what is written.
+    /// Parses the response and stages its samples.
     fn digest(
         &self,
         assignment: &Assignment,
@@ -302,7 +302,7 @@ impl TargetLoop {
             state.rules_changed();
             *known_job = Arc::clone(job);
         }
-        // The store takes late samples of any age that it keeps.
+        // The storage accepts out-of-order samples within the whole retention.
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed(), out_of_order_window: Duration::MAX };
         let mut batch = Batch::default();
         let mut report = state.apply(&scrape, answer, &mut |labels: &Labels| keys.add(&target.labels, labels), &mut batch);
@@ -312,7 +312,7 @@ impl TargetLoop {
         }
         left_out::record(self.around.outbox.refusals(), &self.origin, &report, &batch, keys);
         if report.failure.is_some() {
-            // The failure itself is shown, and only until a scrape succeeds.
+            // The failure is shown instead, until a scrape succeeds.
             self.origin.forget_refusal();
         }
         *scrapes_since += 1;
@@ -329,8 +329,8 @@ impl TargetLoop {
         Ok(Digest { report, parcel, no_room })
     }
 
-    /// The target has left its list. After two more moments and a tenth of an interval its series end, with the time of the first of them,
-    /// unless it comes back before. Answers whether that was the end.
+    /// Waits two intervals and a tenth for a target that has disappeared, as Prometheus does. Then it writes stale markers at the time of
+    /// the first missed scrape. Returns false if the target has come back.
     async fn wait_for_end(&self, target: &Target, orders: &mut watch::Receiver<Order>) -> bool {
         let interval_ms = interval_ms(target);
         let first_ms = target.next_scrape_ms(clock::now_ms());
@@ -343,7 +343,7 @@ impl TargetLoop {
             if self.around.contact.is_fresh() {
                 break;
             }
-            // Perhaps it never left: who is cut off has an old list.
+            // Without contact with the leader, this node's list of targets may be outdated.
             end_ms = clock::now_ms() + 1000;
         }
         let mut memory = self.memory.lock();
@@ -365,26 +365,25 @@ fn too_large(refusal: &NoRoom) -> String {
     format!("{refusal}; let the target expose less, drop series with metric_relabel_configs, or raise the setting")
 }
 
-/// Whether the last order still is to scrape, and somebody gives orders.
+/// Whether this node still owns the target.
 fn is_own(orders: &watch::Receiver<Order>) -> bool {
     orders.has_changed().is_ok() && matches!(&*orders.borrow(), Order::Scrape(_))
 }
 
-/// The planned moment behind the last one. One that has passed is made up for at once, but only the latest of them, and at the first time only if
-/// it was just now.
+/// The next scheduled time. The latest missed scrape is due at once; for a new loop, only if it was missed just now.
 fn next_moment(target: &Target, last_ms: Option<i64>, now_ms: i64) -> i64 {
     let coming_ms = target.next_scrape_ms(now_ms);
     let interval_ms = interval_ms(target);
     match last_ms {
         Some(last_ms) if last_ms < coming_ms - interval_ms => coming_ms - interval_ms,
         None if now_ms - (coming_ms - interval_ms) < hand_over_ms(target) => coming_ms - interval_ms,
-        // The moment that was planned last may lie a little ahead, when the timer was early.
+        // If the timer fired early, the last scheduled time is still ahead.
         Some(last_ms) if last_ms == coming_ms => coming_ms + interval_ms,
         _ => coming_ms,
     }
 }
 
-/// Until then after a moment its next owner makes up for it, so there may be two answers, and both must have the same time.
+/// For this long after a scheduled time, a new owner repeats the scrape. Both scrapes must then have the same timestamp.
 fn hand_over_ms(target: &Target) -> i64 {
     HAND_OVER_MS.min(interval_ms(target) / 5)
 }
