@@ -37,7 +37,7 @@ use crate::push;
 use crate::query::peer_service::PeerService;
 use crate::query::runner::{Runner, SubqueryStep};
 use crate::remote_write::Forwarder;
-use crate::rules::{RuleDriver, RuleParts, RuleSources, Tell};
+use crate::rules::{RuleDriver, RuleParts, RuleSources, SendAlerts};
 use crate::scrape::{ScrapeService, Scraper};
 use crate::self_metrics::SelfMetrics;
 use crate::short_retention;
@@ -210,7 +210,7 @@ async fn start(
             let config = Arc::clone(&configuration.borrow().1);
             config.global.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect()
         }),
-        tell: tell_everybody(alertmanager.clone(), Arc::clone(&notifier)),
+        send_alerts: alert_sender(alertmanager.clone(), Arc::clone(&notifier)),
     };
     let rules = RuleDriver::new(parts, &settings);
     let lanes = http::Lanes::new(&settings);
@@ -255,7 +255,7 @@ async fn node_config(settings: &Settings, files: OpenFiles, trust: &Trust, log_d
 }
 
 /// Alerts of the cluster's own rules go to the alert manager, and to those elsewhere.
-fn tell_everybody(alertmanager: AlertManager, notifier: Arc<Notifier>) -> Tell {
+fn alert_sender(alertmanager: AlertManager, notifier: Arc<Notifier>) -> SendAlerts {
     Arc::new(move |alerts| {
         let (alertmanager, notifier) = (alertmanager.clone(), Arc::clone(&notifier));
         Box::pin(async move {

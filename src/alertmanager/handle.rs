@@ -17,14 +17,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::configuration::{Document, hash};
-use super::desk::{World, stored};
-use super::history::{Episode, Question, episodes};
+use super::history::{Episode, HistoryQuery, episodes};
 use super::keys::{CONFIG, HISTORY};
-use super::leadership::{Leadership, Line};
+use super::leadership::{Leadership, Queue};
 use super::listings::{LISTINGS_MAX, Listings, is_listing};
-use super::metrics::{ManagerMetrics, Present};
+use super::metrics::{ClusterGauges, ManagerMetrics};
 use super::reading::read_on_blocking_thread;
 use super::sender::Sender;
+use super::state::{ManagerContext, stored};
 use crate::clock;
 use crate::config::AlertmanagerSettings;
 use crate::coordination::members::Members;
@@ -38,9 +38,9 @@ pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// Requests up to this size are parsed without queueing, unless they have regular expressions.
 const SMALL_BYTES: usize = 64 << 10;
 /// How long a call waits for a leader. A failover takes one to two seconds.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// The same on the minority side of a partition, where no leader will be elected.
-const PATIENCE_ALONE: Duration = Duration::from_secs(3);
+const LEADER_WAIT_IN_MINORITY: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -52,7 +52,7 @@ struct Shared {
     node: Arc<Node>,
     settings: AlertmanagerSettings,
     publisher: Publisher,
-    world: World,
+    context: ManagerContext,
     sender: Arc<Sender>,
     /// Set while this node runs the manager.
     leading: ArcSwapOption<Leadership>,
@@ -61,7 +61,7 @@ struct Shared {
     listers: Arc<Semaphore>,
     started_ms: i64,
     /// Rate-limits the warning that the manager cannot start.
-    troubled: RateLimitedLog,
+    start_warnings: RateLimitedLog,
 }
 
 /// The node that runs the manager.
@@ -75,12 +75,23 @@ impl AlertManager {
     pub fn new(node: Arc<Node>, settings: AlertmanagerSettings, external_url: String) -> AlertManager {
         let external_url = external_url.into();
         let history_ms = i64::try_from(settings.history.as_millis()).unwrap_or(i64::MAX);
-        let world = World { external_url, history_ms, metrics: Arc::new(ManagerMetrics::default()) };
+        let context = ManagerContext { external_url, history_ms, metrics: Arc::new(ManagerMetrics::default()) };
         let sender = Arc::new(Sender::new(&settings));
-        let (leading, started_ms, troubled) = (ArcSwapOption::empty(), clock::now_ms(), RateLimitedLog::default());
+        let (leading, started_ms, start_warnings) = (ArcSwapOption::empty(), clock::now_ms(), RateLimitedLog::default());
         let (listings, listers) = (Listings::new(), Arc::new(Semaphore::new(LISTINGS_MAX)));
         let publisher = Publisher::new(Arc::clone(&node), "alertmanager");
-        AlertManager(Arc::new(Shared { node, settings, publisher, world, sender, leading, listings, listers, started_ms, troubled }))
+        AlertManager(Arc::new(Shared {
+            node,
+            settings,
+            publisher,
+            context,
+            sender,
+            leading,
+            listings,
+            listers,
+            started_ms,
+            start_warnings,
+        }))
     }
 
     /// Runs the manager whenever this node leads the meta group.
@@ -101,14 +112,14 @@ impl AlertManager {
     }
 
     async fn lead(&self, stop: &CancellationToken) {
-        match Leadership::begin(Arc::clone(&self.0.node), self.0.world.clone()).await {
+        match Leadership::begin(Arc::clone(&self.0.node), self.0.context.clone()).await {
             Ok(leadership) => {
                 tracing::info!("this node runs the alert manager");
                 self.0.leading.store(Some(Arc::clone(&leadership)));
                 leadership.run(Arc::clone(&self.0.sender), stop.clone()).await;
                 self.0.leading.store(None);
             }
-            Err(error) if self.0.troubled.is_due() => tracing::warn!(%error, "begin to run the alert manager"),
+            Err(error) if self.0.start_warnings.is_due() => tracing::warn!(%error, "begin to run the alert manager"),
             Err(_) => {}
         }
     }
@@ -144,7 +155,7 @@ impl AlertManager {
         }
         let listing = self.0.listings.get(format!("{}?{}", call.path, call.query), self.call_leader(call));
         // It may wait in the queue as long as for a leader.
-        let answer = tokio::time::timeout(2 * PATIENCE, listing).await;
+        let answer = tokio::time::timeout(2 * LEADER_WAIT, listing).await;
         answer.unwrap_or_else(|_| Err("too many lists of alerts are asked for; try again later".to_string()))
     }
 
@@ -176,8 +187,8 @@ impl AlertManager {
                 },
                 None => "no node runs the alert manager now; a majority of the nodes is needed".to_string(),
             };
-            let patience = if self.0.node.hears_majority() { PATIENCE } else { PATIENCE_ALONE };
-            if start.elapsed() >= patience {
+            let wait_max = if self.0.node.hears_majority() { LEADER_WAIT } else { LEADER_WAIT_IN_MINORITY };
+            if start.elapsed() >= wait_max {
                 return Err(failure);
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -197,7 +208,7 @@ impl AlertManager {
 
     /// The leadership of this node, if it has one.
     fn here(&self) -> Option<Arc<Leadership>> {
-        self.0.leading.load_full().filter(|leadership| !leadership.is_over())
+        self.0.leading.load_full().filter(|leadership| !leadership.has_ended())
     }
 
     /// Handles alerts that another node forwards.
@@ -288,9 +299,9 @@ impl AlertManager {
 
     /// Returns alert episodes with their notifications, newest first. The outer error means that the cluster is unavailable, the inner one
     /// that the matchers are too expensive.
-    pub async fn history(&self, question: Question) -> Result<Result<Vec<Episode>, String>, String> {
+    pub async fn history(&self, query: HistoryQuery) -> Result<Result<Vec<Episode>, String>, String> {
         let kv = self.read_store().await?;
-        let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &question);
+        let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &query);
         read_on_blocking_thread(true, read).await
     }
 
@@ -301,7 +312,10 @@ impl AlertManager {
         // Without a majority, the list of members may be outdated.
         let living = if has_majority { Members::of(&meta).evaluators.len().clamp(1, members.max(1)) } else { 1 };
         let config_hash = meta.kv.get(CONFIG).map_or(0, |entry| hash(&entry.value));
-        self.0.world.metrics.write(page, &Present { counts, members, living, config_hash, reload: self.last_reload(), has_majority });
+        self.0
+            .context
+            .metrics
+            .write(page, &ClusterGauges { counts, members, living, config_hash, reload: self.last_reload(), has_majority });
     }
 }
 
@@ -316,8 +330,8 @@ async fn write_here(leadership: &Leadership, call: wire::ApiCall) -> Result<Repl
         Ok(change) => change,
         Err(refusal) => return Ok(refusal),
     };
-    let line = if matches!(change, Change::Alerts(_)) { Line::Clients } else { Line::Silences };
-    let write = leadership.work_in_parts(line, move |desk, now_ms| api::write(&mut desk.manager, &mut change, random, now_ms));
+    let line = if matches!(change, Change::Alerts(_)) { Queue::Clients } else { Queue::Silences };
+    let write = leadership.work_in_parts(line, move |state, now_ms| api::write(&mut state.manager, &mut change, random, now_ms));
     write.await.map_err(|_| not_here())
 }
 
@@ -328,9 +342,9 @@ async fn post_here(
 ) -> Result<wire::PostAlertsReply, Status> {
     let mut alerts = read_on_blocking_thread(false, alerts).await.map_err(Status::internal)?;
     let mut begun = None;
-    let post = leadership.work_in_parts(Line::Rules, move |desk, now_ms| {
-        let (batch, refusals) = begun.get_or_insert_with(|| desk.batch_of_rules(std::mem::take(&mut alerts), now_ms));
-        desk.manager.take_part(batch, now_ms);
+    let post = leadership.work_in_parts(Queue::Rules, move |state, now_ms| {
+        let (batch, refusals) = begun.get_or_insert_with(|| state.batch_of_rules(std::mem::take(&mut alerts), now_ms));
+        state.manager.take_part(batch, now_ms);
         batch.is_done().then(|| [std::mem::take(refusals), batch.errors()].concat())
     });
     Ok(wire::PostAlertsReply { refusals: post.await.map_err(|_| not_here())? })

@@ -4,7 +4,7 @@
 //! notification is sent after its intent is committed, and only while this node leads; its outcome is committed too. Any failed write ends
 //! the leadership, because another node may have taken over. The next one starts from the store.
 //!
-//! The state lives on a dedicated thread, which runs short jobs. Each [`Line`] has at most one job there, so a flush waits for only a few
+//! The state lives on a dedicated thread, which runs short jobs. Each [`Queue`] has at most one job there, so a flush waits for only a few
 //! jobs however many callers there are. Readers only take a snapshot. It is always the same thread, because a regular expression keeps up
 //! to 2 MiB of cache for each thread that uses it.
 
@@ -19,33 +19,33 @@ use tokio::sync::{Mutex as FairMutex, Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::desk::{Desk, World};
 use super::keys::EPOCH;
 use super::secret_files::SecretFiles;
 use super::sender::Sender;
+use super::state::{ManagerContext, ManagerState};
 use crate::clock;
 use crate::coordination::ownership::{Epoch, leadership_lost};
 use crate::coordination::store;
 use crate::system::blocking::spawn_blocking;
 
 /// The maximum sleep, so that a stepped clock is noticed.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Counting scans all alerts, and finding the next flush scans all groups, so both run less often when there are many. A flush that is
 /// already scheduled is not delayed.
 const COUNT_PAUSE_PER_ALERT: Duration = Duration::from_micros(100);
 const COUNT_PAUSE_MAX: Duration = Duration::from_secs(5);
 const FLUSH_PAUSE_PER_GROUP: Duration = Duration::from_micros(10);
 /// At shutdown, notifications in flight have this long to finish.
-const FAREWELL: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This leadership has ended. The request may have been applied; retry it.
 #[derive(Debug, thiserror::Error)]
 #[error("this node does not run the alert manager any more")]
-pub struct Over;
+pub struct NotLeader;
 
 /// The queues for the state thread, one for each kind of caller.
 #[derive(Clone, Copy)]
-pub enum Line {
+pub enum Queue {
     Flushes,
     Commits,
     Outcomes,
@@ -60,42 +60,42 @@ pub struct Leadership {
     node: Arc<Node>,
     epoch: Epoch,
     /// The state thread ends when this is dropped.
-    desk: mpsc::Sender<Job>,
-    lines: [Arc<FairMutex<()>>; Line::Readers as usize + 1],
+    jobs: mpsc::Sender<Job>,
+    queues: [Arc<FairMutex<()>>; Queue::Readers as usize + 1],
     /// For metrics; at most [`COUNT_PAUSE_MAX`] old.
     counts: Mutex<AlertCounts>,
-    world: World,
+    context: ManagerContext,
     /// Notified when there may be changes to commit.
     changed: Arc<Notify>,
     /// The number of committed changes.
     committed: watch::Sender<u64>,
-    over: CancellationToken,
+    ended: CancellationToken,
     /// Notifications in flight.
     sending: TaskTracker,
 }
 
-type Job = Box<dyn FnOnce(&mut Counted) + Send>;
+type Job = Box<dyn FnOnce(&mut VersionedState) + Send>;
 
 /// The state, and the number of changes made to it.
-struct Counted {
-    desk: Desk,
+struct VersionedState {
+    state: ManagerState,
     changes: u64,
 }
 
 impl Leadership {
     /// Starts a new epoch and loads the state.
-    pub async fn begin(node: Arc<Node>, world: World) -> anyhow::Result<Arc<Leadership>> {
+    pub async fn begin(node: Arc<Node>, context: ManagerContext) -> anyhow::Result<Arc<Leadership>> {
         let kv = store::read(&node, store::deadline()).await?;
         let mut epoch = Epoch::of(&kv, EPOCH);
         // Checked after the read, so that a deposed leader cannot take the epoch from its successor.
         anyhow::ensure!(node.leads_meta(), "another node runs the alert manager now");
         epoch.advance(&node, &node.id(), Vec::new(), store::deadline()).await?;
         // This read has everything that earlier leaders wrote.
-        let (kv, own) = (store::read(&node, store::deadline()).await?, world.clone());
-        let desk = start_desk(move || Desk::load(own, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
-        let (lines, counts) = Default::default();
-        let (changed, committed, over) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
-        Ok(Arc::new(Leadership { node, epoch, desk, lines, counts, world, changed, committed, over, sending: TaskTracker::new() }))
+        let (kv, own) = (store::read(&node, store::deadline()).await?, context.clone());
+        let jobs = start_state_thread(move || ManagerState::load(own, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
+        let (queues, counts) = Default::default();
+        let (changed, committed, ended) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
+        Ok(Arc::new(Leadership { node, epoch, jobs, queues, counts, context, changed, committed, ended, sending: TaskTracker::new() }))
     }
 
     /// Returns when the leadership is lost, a write has failed, or `stop` is cancelled.
@@ -110,23 +110,27 @@ impl Leadership {
             () = stop.cancelled() => {
                 // The next leader repeats the notifications that have no outcome.
                 self.sending.close();
-                let ended = tokio::time::timeout(FAREWELL, self.sending.wait());
+                let drained = tokio::time::timeout(DRAIN_TIMEOUT, self.sending.wait());
                 tokio::select! {
                     () = &mut committing => {}
-                    _ = ended => {}
+                    _ = drained => {}
                 }
             }
         }
-        self.over.cancel();
+        self.ended.cancel();
     }
 
-    pub fn is_over(&self) -> bool {
-        self.over.is_cancelled()
+    pub fn has_ended(&self) -> bool {
+        self.ended.is_cancelled()
     }
 
     /// Runs `work` on the state, and returns its result once all changes so far are committed.
-    pub async fn work<T: Send + 'static>(&self, line: Line, work: impl FnOnce(&mut Desk, i64) -> T + Send + 'static) -> Result<T, Over> {
-        let (answer, own) = self.change(line, work).await?;
+    pub async fn work<T: Send + 'static>(
+        &self,
+        queue: Queue,
+        work: impl FnOnce(&mut ManagerState, i64) -> T + Send + 'static,
+    ) -> Result<T, NotLeader> {
+        let (answer, own) = self.change(queue, work).await?;
         self.until_committed(own).await.map(|()| answer)
     }
 
@@ -134,12 +138,12 @@ impl Leadership {
     /// uncommitted at a time, so that a flush never waits for a large write.
     pub async fn work_in_parts<T: Send + 'static>(
         &self,
-        line: Line,
-        mut part: impl FnMut(&mut Desk, i64) -> Option<T> + Send + 'static,
-    ) -> Result<T, Over> {
+        queue: Queue,
+        mut part: impl FnMut(&mut ManagerState, i64) -> Option<T> + Send + 'static,
+    ) -> Result<T, NotLeader> {
         let mut before = 0;
         loop {
-            let ((answer, rest), own) = self.change(line, move |desk, now_ms| (part(desk, now_ms), part)).await?;
+            let ((answer, rest), own) = self.change(queue, move |state, now_ms| (part(state, now_ms), part)).await?;
             if let Some(answer) = answer {
                 return self.until_committed(own).await.map(|()| answer);
             }
@@ -149,10 +153,10 @@ impl Leadership {
     }
 
     /// Returns a committed snapshot and its time, after confirming that this node still leads.
-    pub async fn snapshot(&self) -> Result<(Snapshot, i64), Over> {
-        let answer = self.work(Line::Readers, |desk, now_ms| (desk.manager.snapshot(), now_ms)).await?;
-        store::read(&self.node, store::deadline()).await.map_err(|_| Over)?;
-        if self.node.leads_meta() && !self.is_over() { Ok(answer) } else { Err(Over) }
+    pub async fn snapshot(&self) -> Result<(Snapshot, i64), NotLeader> {
+        let answer = self.work(Queue::Readers, |state, now_ms| (state.manager.snapshot(), now_ms)).await?;
+        store::read(&self.node, store::deadline()).await.map_err(|_| NotLeader)?;
+        if self.node.leads_meta() && !self.has_ended() { Ok(answer) } else { Err(NotLeader) }
     }
 
     pub fn counts(&self) -> AlertCounts {
@@ -162,49 +166,53 @@ impl Leadership {
     /// Also returns the number of the change, which is not committed yet.
     async fn change<T: Send + 'static>(
         &self,
-        line: Line,
-        work: impl FnOnce(&mut Desk, i64) -> T + Send + 'static,
-    ) -> Result<(T, u64), Over> {
+        queue: Queue,
+        work: impl FnOnce(&mut ManagerState, i64) -> T + Send + 'static,
+    ) -> Result<(T, u64), NotLeader> {
         let (node, changed) = (Arc::clone(&self.node), Arc::clone(&self.changed));
-        let change = move |counted: &mut Counted| {
+        let change = move |versioned: &mut VersionedState| {
             let now_ms = clock::now_ms();
-            counted.desk.follow_config(&node.meta().kv, now_ms);
-            let answer = work(&mut counted.desk, now_ms);
-            counted.changes += 1;
+            versioned.state.follow_config(&node.meta().kv, now_ms);
+            let answer = work(&mut versioned.state, now_ms);
+            versioned.changes += 1;
             // Inside the job, because the caller may be cancelled.
             changed.notify_one();
-            (answer, counted.changes)
+            (answer, versioned.changes)
         };
-        self.at_desk(line, change).await
+        self.run_job(queue, change).await
     }
 
-    async fn at_desk<T: Send + 'static>(&self, line: Line, work: impl FnOnce(&mut Counted) -> T + Send + 'static) -> Result<T, Over> {
-        let first = Arc::clone(&self.lines[line as usize]).lock_owned().await;
-        if self.is_over() {
-            return Err(Over);
+    async fn run_job<T: Send + 'static>(
+        &self,
+        queue: Queue,
+        work: impl FnOnce(&mut VersionedState) -> T + Send + 'static,
+    ) -> Result<T, NotLeader> {
+        let first = Arc::clone(&self.queues[queue as usize]).lock_owned().await;
+        if self.has_ended() {
+            return Err(NotLeader);
         }
         let (reply, answer) = oneshot::channel();
-        let job = move |counted: &mut Counted| {
+        let job = move |versioned: &mut VersionedState| {
             // Held until the job ends, even if the caller is cancelled.
             let _first = first;
-            let _ = reply.send(work(counted));
+            let _ = reply.send(work(versioned));
         };
-        self.desk.send(Box::new(job)).map_err(|_| Over)?;
-        answer.await.map_err(|_| Over)
+        self.jobs.send(Box::new(job)).map_err(|_| NotLeader)?;
+        answer.await.map_err(|_| NotLeader)
     }
 
-    async fn until_committed(&self, change: u64) -> Result<(), Over> {
+    async fn until_committed(&self, change: u64) -> Result<(), NotLeader> {
         let mut committed = self.committed.subscribe();
         tokio::select! {
-            waited = committed.wait_for(|committed| *committed >= change) => waited.map(drop).map_err(|_| Over),
-            () = self.over.cancelled() => Err(Over),
+            waited = committed.wait_for(|committed| *committed >= change) => waited.map(drop).map_err(|_| NotLeader),
+            () = self.ended.cancelled() => Err(NotLeader),
         }
     }
 
     async fn count_alerts(&self) {
-        let look = |counted: &mut Counted| (counted.desk.manager.snapshot(), counted.desk.manager.group_count());
-        while let Ok((snapshot, groups)) = self.at_desk(Line::Readers, look).await {
-            let pause = times(COUNT_PAUSE_PER_ALERT, snapshot.alert_count()).clamp(LOOK_INTERVAL, COUNT_PAUSE_MAX);
+        let look = |versioned: &mut VersionedState| (versioned.state.manager.snapshot(), versioned.state.manager.group_count());
+        while let Ok((snapshot, groups)) = self.run_job(Queue::Readers, look).await {
+            let pause = times(COUNT_PAUSE_PER_ALERT, snapshot.alert_count()).clamp(POLL_INTERVAL, COUNT_PAUSE_MAX);
             if let Ok(counts) = spawn_blocking(move || snapshot.counts(clock::now_ms())).await {
                 *self.counts.lock() = AlertCounts { groups, ..counts };
             }
@@ -215,11 +223,12 @@ impl Leadership {
     async fn commit_changes(&self) {
         loop {
             self.changed.notified().await;
-            let Ok((changes, count)) = self.at_desk(Line::Commits, |counted| (counted.desk.changes(), counted.changes)).await else {
+            let Ok((changes, count)) = self.run_job(Queue::Commits, |versioned| (versioned.state.changes(), versioned.changes)).await
+            else {
                 return;
             };
             if let Err(error) = self.epoch.write(&self.node, changes).await {
-                self.world.metrics.commits_failed.add(1);
+                self.context.metrics.commits_failed.add(1);
                 tracing::warn!(%error, "commit the state of alerts; nobody is notified until that succeeds");
                 return;
             }
@@ -230,15 +239,15 @@ impl Leadership {
     async fn flush_groups(self: &Arc<Self>, sender: &Arc<Sender>) {
         let mut meta = self.node.watch_meta();
         loop {
-            let look = |counted: &mut Counted| (counted.desk.manager.next_wakeup(), counted.desk.manager.group_count());
-            let Ok((wakeup_ms, groups)) = self.at_desk(Line::Flushes, look).await else { return };
+            let look = |versioned: &mut VersionedState| (versioned.state.manager.next_wakeup(), versioned.state.manager.group_count());
+            let Ok((wakeup_ms, groups)) = self.run_job(Queue::Flushes, look).await else { return };
             let wait_ms = wakeup_ms.saturating_sub(clock::now_ms());
-            let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(LOOK_INTERVAL);
+            let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(POLL_INTERVAL);
             // Any commit may make the next flush due earlier.
             let pause = times(FLUSH_PAUSE_PER_GROUP, groups);
             let _ = tokio::time::timeout(wait, async { tokio::join!(meta.changed(), tokio::time::sleep(pause)) }).await;
             let Ok((notifications, files)) =
-                self.work(Line::Flushes, |desk, now_ms| (desk.tick(now_ms, clock::earliest_now_ms()), desk.files.clone())).await
+                self.work(Queue::Flushes, |state, now_ms| (state.tick(now_ms, clock::earliest_now_ms()), state.files.clone())).await
             else {
                 return;
             };
@@ -250,18 +259,18 @@ impl Leadership {
 
     async fn notify(self: Arc<Self>, sender: Arc<Sender>, notification: Notification, files: SecretFiles) {
         let (mut notification, start) = (Arc::new(notification), Instant::now());
-        let sent = self.over.run_until_cancelled(sender.send(&mut notification, files, || self.may_send())).await;
+        let sent = self.ended.run_until_cancelled(sender.send(&mut notification, files, || self.may_send())).await;
         let Some(outcome) = sent else { return };
         // The majority may be back in a moment, with this node still the leader.
         let outcome = outcome.unwrap_or_else(|| Outcome::Retry { cause: "no majority of the cluster answers".to_string(), after_ms: None });
         self.report(&notification, start.elapsed(), &outcome);
         // If this leadership has ended, the next one resends the notification with the same idempotency key.
-        let _ = self.work(Line::Outcomes, move |desk, now_ms| desk.note_outcome(&notification, outcome, now_ms)).await;
+        let _ = self.work(Queue::Outcomes, move |state, now_ms| state.note_outcome(&notification, outcome, now_ms)).await;
     }
 
     /// Without a majority another node may be sending already.
     fn may_send(&self) -> bool {
-        !self.is_over() && self.node.leads_meta() && self.node.hears_majority()
+        !self.has_ended() && self.node.leads_meta() && self.node.hears_majority()
     }
 
     fn report(&self, notification: &Notification, duration: Duration, outcome: &Outcome) {
@@ -272,7 +281,7 @@ impl Leadership {
         if let Outcome::Retry { cause, .. } | Outcome::Refused { cause } = outcome {
             tracing::warn!(receiver, integration, cause, "a notification did not arrive");
         }
-        self.world.metrics.attempted(notification.settings.kind(), duration, outcome);
+        self.context.metrics.attempted(notification.settings.kind(), duration, outcome);
     }
 }
 
@@ -281,13 +290,13 @@ fn times(each: Duration, count: usize) -> Duration {
 }
 
 /// Loads the state on a new thread, which then runs jobs in order. A panic ends the thread, so a partial change is never committed.
-async fn start_desk(load: impl FnOnce() -> Result<Desk, String> + Send + 'static) -> Result<mpsc::Sender<Job>, String> {
+async fn start_state_thread(load: impl FnOnce() -> Result<ManagerState, String> + Send + 'static) -> Result<mpsc::Sender<Job>, String> {
     let ((jobs, queue), (reply, loaded)) = (mpsc::channel::<Job>(), oneshot::channel());
     let run = move || match load() {
-        Ok(desk) => {
+        Ok(state) => {
             let _ = reply.send(Ok(jobs));
-            let mut counted = Counted { desk, changes: 0 };
-            queue.into_iter().for_each(|job| job(&mut counted));
+            let mut versioned = VersionedState { state, changes: 0 };
+            queue.into_iter().for_each(|job| job(&mut versioned));
         }
         Err(error) => drop(reply.send(Err(error))),
     };

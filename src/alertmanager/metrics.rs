@@ -43,14 +43,14 @@ struct IntegrationFigures {
 
 /// How a notification differs from the configured one.
 #[derive(Clone, Copy, Default)]
-pub struct Detours {
+pub struct Fallbacks {
     has_default_text: bool,
     is_for_fallback: bool,
 }
 
-impl Detours {
-    pub fn of(notification: &Notification) -> Detours {
-        Detours { has_default_text: notification.text_fault.is_some(), is_for_fallback: notification.fallback_reason.is_some() }
+impl Fallbacks {
+    pub fn of(notification: &Notification) -> Fallbacks {
+        Fallbacks { has_default_text: notification.text_fault.is_some(), is_for_fallback: notification.fallback_reason.is_some() }
     }
 }
 
@@ -66,7 +66,7 @@ const INTEGRATION_COUNTERS: [IntegrationCounter; 5] = [
 ];
 
 /// Values that are read when the metrics are requested.
-pub struct Present {
+pub struct ClusterGauges {
     /// Set on the node that runs the manager.
     pub counts: Option<AlertCounts>,
     pub members: usize,
@@ -99,12 +99,12 @@ impl ManagerMetrics {
     }
 
     /// Counts a notification by the outcome of its last attempt.
-    pub fn ended(&self, kind: &'static str, outcome: &Outcome, detours: Detours) {
+    pub fn ended(&self, kind: &'static str, outcome: &Outcome, fallbacks: Fallbacks) {
         let mut integrations = self.integrations.lock();
         let figures = integrations.entry(kind).or_default();
         figures.notifications += 1;
-        figures.default_texts += u64::from(detours.has_default_text && matches!(outcome, Outcome::Done { .. }));
-        figures.fallbacks += u64::from(detours.is_for_fallback);
+        figures.default_texts += u64::from(fallbacks.has_default_text && matches!(outcome, Outcome::Done { .. }));
+        figures.fallbacks += u64::from(fallbacks.is_for_fallback);
         let [client_errors, server_errors, others] = &mut figures.failed;
         match outcome {
             Outcome::Done { .. } => {}
@@ -118,25 +118,25 @@ impl ManagerMetrics {
         self.figures.lock().add(more);
     }
 
-    pub fn write(&self, page: &mut Page, present: &Present) {
-        Self::write_reload(page, &present.reload);
+    pub fn write(&self, page: &mut Page, gauges: &ClusterGauges) {
+        Self::write_reload(page, &gauges.reload);
         let number = |truth: bool| f64::from(u8::from(truth));
-        page.gauge("tern_alertmanager_active", "1 on the node that runs the alert manager.", number(present.counts.is_some()));
+        page.gauge("tern_alertmanager_active", "1 on the node that runs the alert manager.", number(gauges.counts.is_some()));
         let help = "1 while this node reaches a majority. Without one nobody is notified.";
-        page.gauge("tern_alertmanager_has_majority", help, number(present.has_majority));
+        page.gauge("tern_alertmanager_has_majority", help, number(gauges.has_majority));
         let help = "Writes of the alert manager's state that failed; notifications wait until one succeeds.";
         page.counter("tern_alertmanager_commits_failed_total", help, self.commits_failed.get());
-        page.gauge("alertmanager_cluster_members", "Nodes of the cluster that answer.", present.living as f64);
-        let failed = present.members.saturating_sub(present.living);
+        page.gauge("alertmanager_cluster_members", "Nodes of the cluster that answer.", gauges.living as f64);
+        let failed = gauges.members.saturating_sub(gauges.living);
         page.gauge("alertmanager_cluster_failed_peers", "Nodes of the cluster that do not answer.", failed as f64);
         let help = "Hash of the configuration that the whole cluster has.";
-        page.gauge("alertmanager_config_hash", help, present.config_hash as f64);
-        page.gauge("alertmanager_cluster_enabled", "1 if the cluster has more than one node.", number(present.members > 1));
+        page.gauge("alertmanager_config_hash", help, gauges.config_hash as f64);
+        page.gauge("alertmanager_cluster_enabled", "1 if the cluster has more than one node.", number(gauges.members > 1));
         let name = "alertmanager_build_info";
         page.family(name, "gauge", "The version of Alertmanager that this one behaves like; the revision is Tern's version.");
         page.sample(name, &format!("version=\"{VERSION}\",revision=\"{}\"", version::TERN), 1.0);
-        self.write_sizes(page, present.counts);
-        self.write_alerts(page, present.counts);
+        self.write_sizes(page, gauges.counts);
+        self.write_alerts(page, gauges.counts);
         self.write_notifications(page);
     }
 
@@ -234,11 +234,11 @@ mod tests {
         for outcome in [&Outcome::Done { memory: BTreeMap::new() }, &busy] {
             metrics.attempted("webhook", Duration::from_millis(3), &busy);
             metrics.attempted("webhook", Duration::from_millis(3), outcome);
-            metrics.ended("webhook", outcome, Detours::default());
+            metrics.ended("webhook", outcome, Fallbacks::default());
         }
         let mut page = Page::default();
         let (counts, reload) = (Some(AlertCounts::default()), Reload::default());
-        metrics.write(&mut page, &Present { counts, members: 3, living: 2, config_hash: 7, reload, has_majority: true });
+        metrics.write(&mut page, &ClusterGauges { counts, members: 3, living: 2, config_hash: 7, reload, has_majority: true });
         let text = page.into_text();
         for line in [
             "alertmanager_notifications_total{integration=\"webhook\"} 2\n",

@@ -21,7 +21,7 @@ use crate::web_client::{Limits, WebClient};
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const CLIENTS_MAX: usize = 256;
 /// The TCP-level timeout: a receiver may respond slowly, but its host must acknowledge data within this time.
-const MACHINE_TIMEOUT: Duration = Duration::from_secs(10);
+const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A cache of recently used clients.
 pub struct ReceiverClients {
@@ -32,7 +32,7 @@ pub struct ReceiverClients {
 
 impl ReceiverClients {
     pub fn new(destinations: Destinations) -> ReceiverClients {
-        let limits = Limits { destinations, connect_timeout: MACHINE_TIMEOUT, silence_timeout: MACHINE_TIMEOUT };
+        let limits = Limits { destinations, connect_timeout: TCP_TIMEOUT, silence_timeout: TCP_TIMEOUT };
         ReceiverClients { limits, clients: Mutex::default() }
     }
 

@@ -16,14 +16,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::alertmanager::{Alertmanager, queued};
 use super::queue::{Queue, Queued};
 use crate::rules::native_rule::NOTIFY_LABEL;
-use crate::scrape::{Provider, Search, providers};
+use crate::scrape::{Discoverer, Provider, providers};
 use crate::web_client::WebClient;
 
 /// Ends with all its tasks when it is dropped.
 pub struct Section {
     pub config: AlertmanagerConfig,
     client: Arc<WebClient>,
-    searches: Vec<Search>,
+    discoverers: Vec<Discoverer>,
     found: Mutex<Found>,
 }
 
@@ -45,10 +45,10 @@ struct Told {
 
 impl Section {
     /// Those that it finds are told of `recent` alerts first.
-    pub fn begin(config: AlertmanagerConfig, recent: &[PostedAlert], search: impl Fn(Provider) -> Search) -> Section {
-        let searches = providers(&config.service_discovery).into_iter().map(search).collect();
+    pub fn begin(config: AlertmanagerConfig, recent: &[PostedAlert], search: impl Fn(Provider) -> Discoverer) -> Section {
+        let discoverers = providers(&config.service_discovery).into_iter().map(search).collect();
         let client = Arc::new(WebClient::new(&config.http_config));
-        let section = Section { config, client, searches, found: Mutex::default() };
+        let section = Section { config, client, discoverers, found: Mutex::default() };
         let mut found = section.found.lock();
         found.early.push(section.shown(recent));
         section.tell_those(&mut found);
@@ -59,7 +59,7 @@ impl Section {
     /// Takes over what discovery has found since.
     pub fn look(&self) {
         let mut found = self.found.lock();
-        let groups: Vec<_> = self.searches.iter().map(Search::groups).collect();
+        let groups: Vec<_> = self.discoverers.iter().map(Discoverer::groups).collect();
         let is_same = |(one, other): (&Option<Arc<_>>, &Option<Arc<_>>)| one.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr);
         if groups.len() != found.groups.len() || !groups.iter().zip(&found.groups).all(is_same) {
             found.groups = groups;
@@ -89,7 +89,7 @@ impl Section {
     }
 
     fn has_searched(&self, found: &Found) -> bool {
-        found.groups.len() == self.searches.len() && found.groups.iter().all(Option::is_some)
+        found.groups.len() == self.discoverers.len() && found.groups.iter().all(Option::is_some)
     }
 
     fn told(&self, url: &str) -> Told {

@@ -28,7 +28,7 @@ use crate::ingest::writer::{WriteRules, Writer};
 use crate::system::blocking::spawn_blocking;
 
 /// Concurrent pushes. Each is an entry in the meta group's log, which alerts also depend on.
-const PLACES: usize = 16;
+const CONCURRENCY: usize = 16;
 const WAITING_MAX: usize = 2048;
 /// Locks that groups share by their hash.
 const LOCKS: usize = 256;
@@ -86,7 +86,7 @@ impl Gateway {
             settings: settings.push.clone(),
             timeout: settings.ingest.timeout,
             decompressed_bytes_max: settings.ingest.decompressed_bytes,
-            places: FairSemaphore::new(PLACES, WAITING_MAX),
+            places: FairSemaphore::new(CONCURRENCY, WAITING_MAX),
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
         })
     }
@@ -146,7 +146,7 @@ impl Gateway {
             let mut memory = self.writer.budget().reservation(request.origin.client.clone());
             memory.grow(MEMORY_FACTOR * stored.bytes as usize)?;
             let now_ms = clock::now_ms();
-            let at_ms = now_ms.max(keys::round_ms(&kv, now_ms).max(keys::believed(stored.changed_ms, now_ms)) + 1);
+            let at_ms = now_ms.max(keys::round_ms(&kv, now_ms).max(keys::plausible_ms(stored.changed_ms, now_ms)) + 1);
             let mut conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, keys::ROUND)];
             let no_growth = store::unchanged(&kv, keys::GROWTH);
             let bytes = stored.bytes as usize + pushed.bytes + kv.len() * HEAD_BYTES;

@@ -32,11 +32,11 @@ pub fn key_of(grouping: &Grouping, secret: &[u8]) -> String {
 
 /// The timestamp of the last round; 0 before the first.
 pub fn round_ms(kv: &Kv, now_ms: i64) -> i64 {
-    believed(store::json(kv, ROUND).unwrap_or(0), now_ms)
+    plausible_ms(store::json(kv, ROUND).unwrap_or(0), now_ms)
 }
 
 /// A stored timestamp, or 0 if it is far in the future.
-pub fn believed(stored_ms: i64, now_ms: i64) -> i64 {
+pub fn plausible_ms(stored_ms: i64, now_ms: i64) -> i64 {
     if stored_ms > now_ms + AHEAD_MS_MAX { 0 } else { stored_ms }
 }
 

@@ -22,7 +22,7 @@ use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Protocol};
 
 /// How often the leader checks whether a round is due or a group has expired.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Groups are batched into writes of about this size.
 const WRITE_BYTES: usize = 2 << 20;
 /// Groups that are removed from the store at once.
@@ -39,7 +39,7 @@ enum Scope {
 impl Scope {
     /// Groups that have changed since the round began are left out: they have later samples.
     fn covers(self, head: &Head, at_ms: i64) -> bool {
-        keys::believed(head.changed_ms, at_ms) < at_ms && (self == Scope::All || head.is_expired(at_ms))
+        keys::plausible_ms(head.changed_ms, at_ms) < at_ms && (self == Scope::All || head.is_expired(at_ms))
     }
 }
 
@@ -51,7 +51,7 @@ pub async fn run(gateway: Arc<Gateway>, stop: CancellationToken) {
 /// A new leader starts with a round of all groups.
 async fn write_rounds(gateway: &Gateway) {
     let warnings = RateLimitedLog::default();
-    let mut ticks = tokio::time::interval(LOOK_INTERVAL.min(gateway.settings.interval));
+    let mut ticks = tokio::time::interval(CHECK_INTERVAL.min(gateway.settings.interval));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last: Option<Instant> = None;
     loop {

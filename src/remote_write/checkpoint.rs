@@ -52,8 +52,8 @@ impl Position {
 }
 
 impl Checkpoint {
-    pub fn key(store: &str, shard: ShardId) -> String {
-        format!("{PREFIX}{store}/{shard}")
+    pub fn key(endpoint: &str, shard: ShardId) -> String {
+        format!("{PREFIX}{endpoint}/{shard}")
     }
 
     /// The checkpoint, if there is one, and the epoch under which it can be replaced.
@@ -63,8 +63,9 @@ impl Checkpoint {
 
     /// Deletes the checkpoints of all other endpoints, unless they have changed since `meta`. An endpoint that is added again starts
     /// afresh.
-    pub async fn delete_others(node: &Node, meta: &MetaState, stores: &[String]) -> Result<(), StoreError> {
-        let is_used = |key: &str| key[PREFIX.len()..].rsplit_once('/').is_some_and(|(store, _)| stores.iter().any(|name| name == store));
+    pub async fn delete_others(node: &Node, meta: &MetaState, endpoints: &[String]) -> Result<(), StoreError> {
+        let is_used =
+            |key: &str| key[PREFIX.len()..].rsplit_once('/').is_some_and(|(endpoint, _)| endpoints.iter().any(|name| name == endpoint));
         let unused: Vec<&str> = meta.kv.list(PREFIX).map(|(key, _)| key).filter(|key| !is_used(key)).collect();
         for key in unused {
             Epoch::of(&meta.kv, key).write(node, vec![KvChange::Delete { key: key.to_owned() }]).await?;

@@ -14,7 +14,7 @@ use storage::{Histogram, Shard, Skipped, histogram};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checkpoint::{Position, Round};
-use super::store::Sample;
+use super::endpoint::Sample;
 
 /// The size of the label cache. It is cleared when it is full.
 const KNOWN_MAX: usize = 1 << 20;

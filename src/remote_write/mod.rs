@@ -10,7 +10,7 @@
 //! Modules stand bottom-up: each imports only those above it.
 
 mod checkpoint;
-mod store;
+mod endpoint;
 mod entries;
 mod sender;
 mod forwarder;

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::checkpoint::{Checkpoint, Position};
+use super::endpoint::{Endpoint, Request};
 use super::entries::{EntryReader, Relabeling};
-use super::store::{Request, Store};
 use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
 use crate::query::shards::ordered::OrderedCursor;
@@ -38,7 +38,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Sender {
     pub node: Arc<Node>,
     pub metrics: Arc<SelfMetrics>,
-    pub store: Arc<Store>,
+    pub endpoint: Arc<Endpoint>,
     pub relabeling: Relabeling,
     pub shard: ShardId,
     /// An endpoint without a checkpoint gets the samples after this entry.
@@ -60,7 +60,7 @@ impl Sender {
     pub async fn run(self) {
         while let Some(mut lease) = self.stop.run_until_cancelled(self.acquire()).await {
             if let Err(error) = self.send_log(&mut lease).await {
-                tracing::info!(store = self.store.name, shard = self.shard, reason = %error, "remote write: this node stops sending");
+                tracing::info!(store = self.endpoint.name, shard = self.shard, reason = %error, "remote write: this node stops sending");
             }
             lease.checkpoint.owner = None;
             // If this fails, the lease expires.
@@ -71,7 +71,7 @@ impl Sender {
 
     /// Returns when this node owns the checkpoint.
     async fn acquire(&self) -> Lease {
-        let key = Checkpoint::key(&self.store.name, self.shard);
+        let key = Checkpoint::key(&self.endpoint.name, self.shard);
         let (mut seen, mut since) = (None, Instant::now());
         loop {
             let (found, epoch) = Checkpoint::read(&self.node.meta(), &key);
@@ -137,7 +137,8 @@ impl Sender {
                 lease.checkpoint.backlog_ms = Some(reached_ms);
                 self.renewing(lease, self.wait_for_other_shards(reached_ms, &mut abandoned)).await?;
             }
-            let plan = || reader.plan(self.store.requests_for(reader.queued()), self.store.request_samples(), reached_ms + LEAD_MS_MAX);
+            let plan =
+                || reader.plan(self.endpoint.requests_for(reader.queued()), self.endpoint.request_samples(), reached_ms + LEAD_MS_MAX);
             let round = lease.checkpoint.round.clone().unwrap_or_else(plan);
             if round.end > lease.checkpoint.sent {
                 let (requests, end) = (reader.take(&round).into_iter().map(Request::new).collect(), round.end);
@@ -148,9 +149,9 @@ impl Sender {
                 lease.checkpoint.backlog_ms = next_ms.filter(|_| end.index < self.applied());
                 self.commit(lease).await?;
             }
-            let metadata = &self.store.config.metadata_config;
+            let metadata = &self.endpoint.config.metadata_config;
             if metadata.send && Instant::now() >= metadata_due {
-                self.renewing(lease, self.stop.run_until_cancelled(self.store.send_metadata(&replica.metadata(None)))).await?;
+                self.renewing(lease, self.stop.run_until_cancelled(self.endpoint.send_metadata(&replica.metadata(None)))).await?;
                 metadata_due = Instant::now() + metadata.send_interval;
             }
             // Otherwise the endpoint would get many small requests.
@@ -164,7 +165,7 @@ impl Sender {
     /// Waits until no other shard's backlog is much older than `time_ms`. `abandoned` collects checkpoints that are no longer renewed.
     async fn wait_for_other_shards(&self, time_ms: i64, abandoned: &mut Vec<Epoch>) {
         for shard in (0..self.node.shard_map().shard_count()).filter(|shard| *shard != self.shard) {
-            let key = Checkpoint::key(&self.store.name, shard);
+            let key = Checkpoint::key(&self.endpoint.name, shard);
             while let (Some(Checkpoint { backlog_ms: Some(backlog_ms), .. }), version) = Checkpoint::read(&self.node.meta(), &key)
                 && backlog_ms + LEAD_MS_MAX < time_ms
                 && !abandoned.contains(&version)
@@ -194,10 +195,15 @@ impl Sender {
         let upto = self.applied();
         (lease.checkpoint.round, lease.checkpoint.backlog_ms) = (None, None);
         if let Some(start_ms) = replica.oldest_stored_after(lease.checkpoint.sent.index) {
-            let (store, shard) = (&self.store.name, self.shard);
-            tracing::warn!(store, shard, start_ms, "remote write: the log is too short; samples from this time on are sent, some again");
+            let (endpoint, shard) = (&self.endpoint.name, self.shard);
+            tracing::warn!(
+                store = endpoint,
+                shard,
+                start_ms,
+                "remote write: the log is too short; samples from this time on are sent, some again"
+            );
             let (replica, metrics, relabeling) = (Arc::clone(replica), Arc::clone(&self.metrics), self.relabeling.clone());
-            let ((sender, mut requests), samples_max) = (tokio::sync::mpsc::channel(1), self.store.request_samples());
+            let ((sender, mut requests), samples_max) = (tokio::sync::mpsc::channel(1), self.endpoint.request_samples());
             let reading = spawn_blocking(move || -> anyhow::Result<()> {
                 let (mut cursor, mut samples) = (OrderedCursor::open(&replica, &[Vec::new()], start_ms, i64::MAX, metrics)?, Vec::new());
                 while let Some(series) = cursor.next()? {
@@ -230,7 +236,7 @@ impl Sender {
             if lease.renewed.elapsed() > LEASE / 2 {
                 self.commit(lease).await?;
             }
-            self.renewing(lease, join_all(requests.iter_mut().map(|request| self.store.send(request)))).await?;
+            self.renewing(lease, join_all(requests.iter_mut().map(|request| self.endpoint.send(request)))).await?;
             if let Some(round) = &mut lease.checkpoint.round {
                 round.done = requests.iter().map(Request::is_done).collect();
             }

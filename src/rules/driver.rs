@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Catalog, RuleGroup};
-use super::evaluation::{Evaluator, GROUPS_A_QUERY};
+use super::evaluation::{Evaluator, GROUPS_PER_QUERY};
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
 use super::metrics::RuleMetrics;
@@ -20,7 +20,7 @@ use super::owner;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
 use super::views::{GroupView, Views};
-use super::{ConfiguredLabels, Tell};
+use super::{ConfiguredLabels, SendAlerts};
 use crate::alertmanager::AlertManager;
 use crate::config::Settings;
 use crate::coordination::members::Members;
@@ -35,9 +35,9 @@ use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
 
 /// The minimum time between two checks for changed groups. The store changes with every state that is written.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum time between two checks, which also restart tasks that have ended.
-const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The rule manager. Each node has one.
 pub struct RuleDriver {
@@ -57,7 +57,7 @@ pub struct RuleParts {
     pub queries: Arc<Runner>,
     pub writer: Arc<Writer>,
     pub configured_labels: ConfiguredLabels,
-    pub tell: Tell,
+    pub send_alerts: SendAlerts,
 }
 
 /// The task of a group that this node owns, and the version of its rules. A deleted group has no version.
@@ -85,7 +85,7 @@ impl Revision {
 
 impl RuleDriver {
     pub fn new(parts: RuleParts, settings: &Settings) -> Arc<RuleDriver> {
-        let RuleParts { alertmanager, node, queries, writer, configured_labels, tell } = parts;
+        let RuleParts { alertmanager, node, queries, writer, configured_labels, send_alerts } = parts;
         let rules = &settings.rules;
         let defaults = GroupDefaults {
             interval_ms: rules.evaluation_interval.as_millis() as i64,
@@ -100,14 +100,14 @@ impl RuleDriver {
             barrier: SharedBarrier::default(),
             states: BatchWriter::new(Arc::clone(&node)),
             node,
-            places: Semaphore::new(rules.concurrency * GROUPS_A_QUERY),
+            places: Semaphore::new(rules.concurrency * GROUPS_PER_QUERY),
             admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,
             own_labels: external_labels.map(|label| (label.name.to_string(), label.value.to_string())).collect(),
             external_url: settings.external_url(),
             metrics: Arc::clone(&metrics),
-            tell,
+            send_alerts,
         };
         Arc::new(RuleDriver {
             publisher: Publisher::new(Arc::clone(&evaluator.node), "rules"),
@@ -140,8 +140,8 @@ impl RuleDriver {
     pub async fn run(self: Arc<Self>, sources: RuleSources, stop: CancellationToken) {
         let options = self.catalog.options();
         let publishing = stop.run_until_cancelled(self.publisher.load_at_start(move || files::read(&sources, &options)));
-        let looking = stop.run_until_cancelled(self.look_after_groups());
-        tokio::join!(publishing, looking);
+        let syncing = stop.run_until_cancelled(self.sync_groups());
+        tokio::join!(publishing, syncing);
     }
 
     /// Reads the rule files again and publishes their valid parts. The error has one line for each invalid part.
@@ -158,14 +158,14 @@ impl RuleDriver {
         self.metrics.write(page);
     }
 
-    async fn look_after_groups(&self) {
+    async fn sync_groups(&self) {
         // A node that has restarted quickly still owns its groups, but its clock may be wrong.
         while !self.evaluator.node.knows_time() {
-            tokio::time::sleep(LOOK_INTERVAL / 4).await;
+            tokio::time::sleep(SYNC_INTERVAL / 4).await;
         }
         // Its groups may also have moved while it was down.
-        while self.evaluator.node.meta_barrier(Instant::now() + LOOK_INTERVAL_MAX).await.is_err() {
-            tokio::time::sleep(LOOK_INTERVAL / 4).await;
+        while self.evaluator.node.meta_barrier(Instant::now() + SYNC_INTERVAL_MAX).await.is_err() {
+            tokio::time::sleep(SYNC_INTERVAL / 4).await;
         }
         let mut tasks: HashMap<String, Task> = HashMap::new();
         let mut changes = self.evaluator.node.watch_meta();
@@ -181,8 +181,8 @@ impl RuleDriver {
             if let Ok(mut views) = self.views.try_lock() {
                 views.forget_unused();
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            if let Ok(Err(_)) = tokio::time::timeout(LOOK_INTERVAL_MAX, changes.changed()).await {
+            tokio::time::sleep(SYNC_INTERVAL).await;
+            if let Ok(Err(_)) = tokio::time::timeout(SYNC_INTERVAL_MAX, changes.changed()).await {
                 return;
             }
         }
@@ -221,7 +221,7 @@ impl RuleDriver {
         }
         for path in deleted {
             let Some(id) = RuleGroupId::of_path(path).filter(|_| !tasks.contains_key(path)) else { continue };
-            let work = owner::say_farewell(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id);
+            let work = owner::clean_up_deleted(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id);
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
             tasks.insert(path.to_owned(), Task { version: None, handle });
         }

@@ -17,7 +17,7 @@ use super::memory::{Allowance, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
-use super::{ConfiguredLabels, Tell};
+use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
 use crate::coordination::store::BatchWriter;
 use crate::fairness::{Client, FairBudget};
@@ -29,7 +29,7 @@ use crate::query::runner::{Query, Runner, Times};
 use crate::system::blocking::spawn_blocking;
 
 /// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
-pub const GROUPS_A_QUERY: usize = 16;
+pub const GROUPS_PER_QUERY: usize = 16;
 /// The interval and the time limit of retries while shards elect leaders.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -59,21 +59,21 @@ pub struct Evaluator {
     /// Without a trailing slash.
     pub external_url: String,
     pub metrics: Arc<RuleMetrics>,
-    pub tell: Tell,
+    pub send_alerts: SendAlerts,
 }
 
 /// Why a rule has no result.
-enum Fault {
+enum EvalError {
     /// An error of the rule. It is reported, and the slot counts as evaluated.
     Rule(String),
     /// A shard has no quorum. The slot must be evaluated again.
     Unavailable(String),
 }
 
-impl Fault {
+impl EvalError {
     fn text(self) -> String {
         match self {
-            Fault::Rule(text) | Fault::Unavailable(text) => text,
+            EvalError::Rule(text) | EvalError::Unavailable(text) => text,
         }
     }
 }
@@ -84,7 +84,7 @@ pub struct Outcome {
     /// False if a rule failed because the cluster was unavailable.
     pub is_complete: bool,
     /// Whether to commit the state at once: an alert's state or value has changed, or a rule's health.
-    pub has_news: bool,
+    pub has_changes: bool,
     /// To be sent after the state is committed.
     pub alerts: Vec<OutgoingAlert>,
     pub samples: usize,
@@ -164,9 +164,9 @@ impl Evaluator {
         let rule = &group.group.rules[index];
         let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
         let time_ms = slot_ms - group.group.query_offset_ms;
-        let result = self.query(Asked::of(rule), (time_ms, since), timeout).await;
-        let is_available = !matches!(result, Err(Fault::Unavailable(_)));
-        let result = result.map_err(Fault::text);
+        let result = self.query(RuleQuery::of(rule), (time_ms, since), timeout).await;
+        let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
+        let result = result.map_err(EvalError::text);
         let is_settling = state.is_settling(slot_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
@@ -176,7 +176,7 @@ impl Evaluator {
         }
         outcome.samples += step.samples.len();
         unwritten.add(index, rule, std::mem::take(&mut step.samples));
-        outcome.has_news |= step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
+        outcome.has_changes |= step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
         outcome.alerts.append(&mut step.alerts);
         state.put_rule(index, step.state);
         is_available
@@ -192,18 +192,18 @@ impl Evaluator {
         let written = self.write(all, None).await;
         *since = Instant::now();
         let Err(fault) = written else { return true };
-        outcome.has_news = true;
+        outcome.has_changes = true;
         // Separate writes show which rule is at fault. Writing the others again is harmless.
         for (index, name, samples) in rules {
             let error = match &fault {
-                Fault::Unavailable(error) => Some(error.clone()),
-                Fault::Rule(_) => self.write(samples, Some(&name)).await.err().map(Fault::text),
+                EvalError::Unavailable(error) => Some(error.clone()),
+                EvalError::Rule(_) => self.write(samples, Some(&name)).await.err().map(EvalError::text),
             };
             if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {
                 rule.error = error;
             }
         }
-        outcome.is_complete = matches!(fault, Fault::Rule(_));
+        outcome.is_complete = matches!(fault, EvalError::Rule(_));
         outcome.is_complete
     }
 
@@ -273,8 +273,8 @@ impl Evaluator {
             if !rule.has_forgotten_series(state) {
                 continue;
             }
-            let result = self.query(Asked::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN).await;
-            let result = result.map_err(Fault::text);
+            let result = self.query(RuleQuery::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN).await;
+            let result = result.map_err(EvalError::text);
             let allowance = memory.allow(QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
             rule.recall_series(
@@ -291,18 +291,18 @@ impl Evaluator {
     async fn query_text(&self, text: &str, time_ms: i64) -> Result<Value, String> {
         let expression = self.queries.parse(text).map_err(|failure| failure.to_string())?;
         let answer = self
-            .query(Asked { text, expression: &expression, count_first_value: false }, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN)
+            .query(RuleQuery { text, expression: &expression, count_first_value: false }, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN)
             .await;
-        answer.map_err(Fault::text)
+        answer.map_err(EvalError::text)
     }
 
     /// Runs an instant query that sees all writes acknowledged before `since`.
     async fn query(
         &self,
-        Asked { text, expression, count_first_value }: Asked<'_>,
+        RuleQuery { text, expression, count_first_value }: RuleQuery<'_>,
         (time_ms, mut since): (i64, Instant),
         timeout: Duration,
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, EvalError> {
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
             let query = Query {
@@ -325,8 +325,8 @@ impl Evaluator {
                     // Do not reuse the barrier that has failed.
                     since = Instant::now();
                 }
-                Err(failure @ QueryFailure::Unavailable(_)) => return Err(Fault::Unavailable(failure.to_string())),
-                Err(failure) => return Err(Fault::Rule(failure.to_string())),
+                Err(failure @ QueryFailure::Unavailable(_)) => return Err(EvalError::Unavailable(failure.to_string())),
+                Err(failure) => return Err(EvalError::Rule(failure.to_string())),
             }
         }
     }
@@ -338,7 +338,7 @@ impl Evaluator {
     }
 
     /// Writes samples, so that the next query sees them. If `rule` is given, rejected samples are recorded under its name.
-    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>) -> Result<(), Fault> {
+    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>) -> Result<(), EvalError> {
         if samples.is_empty() {
             return Ok(());
         }
@@ -352,30 +352,30 @@ impl Evaluator {
             };
             match written {
                 Ok(None) => return Ok(()),
-                Ok(Some(refused)) => return Err(Fault::Rule(refused)),
+                Ok(Some(refused)) => return Err(EvalError::Rule(refused)),
                 Err(WriteFailure::Unavailable(_)) if Instant::now() < give_up => tokio::time::sleep(RETRY_INTERVAL).await,
-                Err(failure @ WriteFailure::Unavailable(_)) => return Err(Fault::Unavailable(failure.to_string())),
-                Err(failure) => return Err(Fault::Rule(failure.to_string())),
+                Err(failure @ WriteFailure::Unavailable(_)) => return Err(EvalError::Unavailable(failure.to_string())),
+                Err(failure) => return Err(EvalError::Rule(failure.to_string())),
             }
         }
     }
 
     /// Writes stale markers.
     pub async fn end_series(&self, samples: Vec<Sample>) -> Result<(), String> {
-        self.write(samples, None).await.map_err(Fault::text)
+        self.write(samples, None).await.map_err(EvalError::text)
     }
 }
 
 /// The query of a rule or of a template.
-struct Asked<'a> {
+struct RuleQuery<'a> {
     text: &'a str,
     expression: &'a Arc<Expr>,
     count_first_value: bool,
 }
 
-impl Asked<'_> {
-    fn of(rule: &Rule) -> Asked<'_> {
-        Asked { text: &rule.definition.expr, expression: &rule.expr, count_first_value: rule.definition.count_first_value }
+impl RuleQuery<'_> {
+    fn of(rule: &Rule) -> RuleQuery<'_> {
+        RuleQuery { text: &rule.definition.expr, expression: &rule.expr, count_first_value: rule.definition.count_first_value }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Rule [`files`], the ruler API and the native API write groups to the replicated store ([`keys`]). Every node parses all of them
 //! ([`catalog`]) and finds its own in the list of [`crate::coordination::members`]. [`driver`] runs a task for each ([`owner`]), which
-//! evaluates the group ([`evaluation`]), commits its [`state`], and then sends its alerts ([`Tell`]). The crate `alerting` has the
+//! evaluates the group ([`evaluation`]), commits its [`state`], and then sends its alerts ([`SendAlerts`]). The crate `alerting` has the
 //! semantics of rules; this module adds time, storage and network.
 //!
 //! A *slot* is one of a group's evaluation timestamps. Slots depend only on the group, so they are the same on every node.
@@ -38,4 +38,4 @@ pub use views::GroupView;
 pub type ConfiguredLabels = Arc<dyn Fn() -> Texts + Send + Sync>;
 
 /// Sends alerts to the alert manager. After an error they are sent again at the group's next slot.
-pub type Tell = Arc<dyn Fn(Vec<PostedAlert>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type SendAlerts = Arc<dyn Fn(Vec<PostedAlert>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;

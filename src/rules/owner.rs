@@ -29,16 +29,16 @@ use crate::system::blocking::spawn_blocking;
 /// How often an unchanged state is committed.
 const WRITE_INTERVAL_MS: i64 = 60_000;
 /// The timeout for sending alerts. After it, they are sent again at the next slot.
-const TELL_TIMEOUT: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Missed slots are backfilled in order for this long. Then the newest slot goes first, so that its alerts are not delayed.
-const MAKE_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slot older than this counts as backfilled.
 const RECENT: Duration = Duration::from_secs(2);
 /// The clock can be stepped, so it is checked at least this often.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
 
 /// This node no longer owns the group, or another node has written its state.
-struct Lost;
+struct NotOwner;
 
 struct Owner {
     evaluator: Arc<Evaluator>,
@@ -50,11 +50,11 @@ struct Owner {
     epoch: Epoch,
     written_ms: Option<i64>,
     /// A change to an alert is not committed yet.
-    has_unwritten_news: bool,
+    has_uncommitted_changes: bool,
     /// Whether slots may have been missed.
-    was_away: bool,
+    may_have_missed_slots: bool,
     /// Slots of recording rules that are still to be backfilled, oldest first.
-    owed: VecDeque<i64>,
+    to_backfill: VecDeque<i64>,
     /// The time of this group's last write, which its queries must see.
     wrote: Instant,
 }
@@ -71,12 +71,12 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
         memory,
         epoch,
         written_ms: None,
-        has_unwritten_news: false,
-        was_away: true,
-        owed: VecDeque::new(),
+        has_uncommitted_changes: false,
+        may_have_missed_slots: true,
+        to_backfill: VecDeque::new(),
         wrote: Instant::now(),
     };
-    while owner.turn().await.is_ok() {}
+    while owner.next_iteration().await.is_ok() {}
 }
 
 /// Loads the committed state. The list of members that made this node the owner is in the same log, so all earlier writes are visible.
@@ -114,7 +114,7 @@ fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
 
 impl Owner {
     /// Waits for the next slot, or evaluates it.
-    async fn turn(&mut self) -> Result<(), Lost> {
+    async fn next_iteration(&mut self) -> Result<(), NotOwner> {
         let slots = self.group.group.slots();
         let now_ms = clock::now_ms();
         if self.stored.state.follow_clock_back(&slots, now_ms) {
@@ -122,35 +122,35 @@ impl Owner {
             self.written_ms = None;
         }
         let due = match self.stored.state.done_ms {
-            Some(done_ms) if !self.was_away => slots.due_after(done_ms, now_ms),
+            Some(done_ms) if !self.may_have_missed_slots => slots.due_after(done_ms, now_ms),
             done_ms => slots.due_after_absence(done_ms, now_ms),
         };
-        let begin_ms = together_ms(due.newest.unwrap_or_else(|| slots.next(now_ms)), self.group.group.interval_ms);
+        let begin_ms = aligned_start_ms(due.newest.unwrap_or_else(|| slots.next(now_ms)), self.group.group.interval_ms);
         let Some(slot_ms) = due.newest.filter(|_| begin_ms <= now_ms) else {
             let wait = Duration::from_millis((begin_ms - now_ms).unsigned_abs());
             tokio::time::sleep(wait.min(SLEEP_MAX)).await;
             return Ok(());
         };
         let evaluator = Arc::clone(&self.evaluator);
-        let Ok(place) = evaluator.places.acquire().await else { return Err(Lost) };
-        if self.was_away {
+        let Ok(place) = evaluator.places.acquire().await else { return Err(NotOwner) };
+        if self.may_have_missed_slots {
             self.stored.state.end_absence(slot_ms, self.group.group.interval_ms);
         }
-        if !self.make_up_first(due).await {
+        if !self.backfill(due).await {
             let alerts = self.evaluator.remind(&self.group, &mut self.stored.state, slot_ms);
-            return self.commit_and_tell(slot_ms, Outcome { alerts, ..Outcome::default() }).await;
+            return self.commit_and_send(slot_ms, Outcome { alerts, ..Outcome::default() }).await;
         }
         let start = Instant::now();
         let mut outcome = self.evaluate(slot_ms, Rules::All).await;
-        self.was_away = !outcome.is_complete;
-        if self.was_away {
+        self.may_have_missed_slots = !outcome.is_complete;
+        if self.may_have_missed_slots {
             outcome.alerts.extend(self.evaluator.remind(&self.group, &mut self.stored.state, slot_ms));
         }
         self.metrics.iterated(slot_ms, start.elapsed(), outcome.samples);
         self.stored.seconds = start.elapsed().as_secs_f64();
         self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
-        self.commit_and_tell(slot_ms, outcome).await?;
-        self.make_up_rest().await;
+        self.commit_and_send(slot_ms, outcome).await?;
+        self.continue_backfill().await;
         drop(place);
         Ok(())
     }
@@ -169,42 +169,42 @@ impl Owner {
     }
 
     /// Backfills the recording rules of missed slots. Returns false if the cluster is unavailable.
-    async fn make_up_first(&mut self, due: Due) -> bool {
+    async fn backfill(&mut self, due: Due) -> bool {
         self.metrics.iterations_missed.add(due.missed);
         let start = Instant::now();
         let mut missing: VecDeque<i64> = due.records.into();
-        while start.elapsed() < MAKE_UP_TIMEOUT
+        while start.elapsed() < BACKFILL_TIMEOUT
             && let Some(slot_ms) = missing.pop_front()
         {
             if !self.evaluate(slot_ms, Rules::Recording).await.is_complete {
                 return false;
             }
         }
-        self.owed.extend(missing);
+        self.to_backfill.extend(missing);
         true
     }
 
     /// Continues the backfill until the next slot is due. It starts from an empty state, so it writes no stale markers.
-    async fn make_up_rest(&mut self) {
+    async fn continue_backfill(&mut self) {
         let next_ms = self.group.group.slots().next(clock::now_ms());
         while clock::now_ms() < next_ms
-            && let Some(slot_ms) = self.owed.pop_front()
+            && let Some(slot_ms) = self.to_backfill.pop_front()
         {
             let nothing = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
             self.evaluator.evaluate(&self.group, nothing, (slot_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
         }
     }
 
-    async fn commit_and_tell(&mut self, slot_ms: i64, outcome: Outcome) -> Result<(), Lost> {
+    async fn commit_and_send(&mut self, slot_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
         let is_old = self.written_ms.is_none_or(|written_ms| slot_ms - written_ms >= WRITE_INTERVAL_MS);
-        if outcome.has_news || self.has_unwritten_news || is_old {
-            self.has_unwritten_news = true;
+        if outcome.has_changes || self.has_uncommitted_changes || is_old {
+            self.has_uncommitted_changes = true;
             match self.commit().await {
                 Ok(()) => {
-                    self.has_unwritten_news = false;
+                    self.has_uncommitted_changes = false;
                     self.written_ms = Some(slot_ms);
                 }
-                Err(StoreError::Conflict(_)) => return Err(Lost),
+                Err(StoreError::Conflict(_)) => return Err(NotOwner),
                 Err(StoreError::Unavailable(error)) => {
                     tracing::warn!(
                         group = self.group.id.name,
@@ -220,7 +220,7 @@ impl Owner {
                 }
             }
         }
-        self.tell(slot_ms, outcome.alerts).await;
+        self.send_alerts(slot_ms, outcome.alerts).await;
         Ok(())
     }
 
@@ -241,13 +241,13 @@ impl Owner {
         Ok(())
     }
 
-    async fn tell(&mut self, slot_ms: i64, alerts: Vec<OutgoingAlert>) {
+    async fn send_alerts(&mut self, slot_ms: i64, alerts: Vec<OutgoingAlert>) {
         if alerts.is_empty() {
             return;
         }
         let alerts = alerts.into_iter().map(|alert| posted(alert, slot_ms)).collect();
-        let told = tokio::time::timeout(TELL_TIMEOUT, (self.evaluator.tell)(alerts)).await;
-        if let Err(error) = told.unwrap_or_else(|_| Err(format!("no answer within {TELL_TIMEOUT:?}"))) {
+        let sent = tokio::time::timeout(SEND_TIMEOUT, (self.evaluator.send_alerts)(alerts)).await;
+        if let Err(error) = sent.unwrap_or_else(|_| Err(format!("no answer within {SEND_TIMEOUT:?}"))) {
             tracing::warn!(
                 group = self.group.id.name,
                 error,
@@ -260,7 +260,7 @@ impl Owner {
 
 /// Rounds a start time up, by at most 1/16 of the interval, so that groups with nearby slots share barriers and writes. Queries and samples
 /// keep the slot's timestamp.
-fn together_ms(slot_ms: i64, interval_ms: i64) -> i64 {
+fn aligned_start_ms(slot_ms: i64, interval_ms: i64) -> i64 {
     let steps = [1000, 500, 250, 100, 50];
     let step = steps.into_iter().find(|step| step * 16 <= interval_ms).unwrap_or(1);
     slot_ms + (-slot_ms).rem_euclid(step)
@@ -279,7 +279,7 @@ fn posted(alert: OutgoingAlert, slot_ms: i64) -> PostedAlert {
 
 /// Cleans up after a deleted group. After two intervals its series get stale markers and its alerts are resolved, unless a rule of the same
 /// name still exists (a renamed group, a moved rule). Then its state is deleted.
-pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId) {
+pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId) {
     let (mut stored, epoch) = read(&evaluator, &id);
     match catalog.group_of_state(&id, &stored.definition) {
         Ok(group) => {
@@ -294,8 +294,8 @@ pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: 
             if let Err(error) = evaluator.end_series(markers.collect()).await {
                 tracing::warn!(group = id.name, error, "end the series of a deleted rule group");
             }
-            let over = over(&stored.state, &alive, &evaluator.own_labels, now_ms);
-            if !over.is_empty() && (evaluator.tell)(over).await.is_err() {
+            let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, now_ms);
+            if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
                 tracing::warn!(group = id.name, "the alert manager was not told that the alerts of a deleted rule group are over");
             }
         }
@@ -318,7 +318,7 @@ fn is_alive(series: &Labels, names: &BTreeSet<String>) -> bool {
 }
 
 /// Resolves the firing alerts of rules that no longer exist.
-fn over(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, now_ms: i64) -> Vec<PostedAlert> {
+fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, now_ms: i64) -> Vec<PostedAlert> {
     let alerts = state.rules.iter().flat_map(|rule| &rule.alerts);
     let gone = alerts.filter(|alert| alert.state == AlertState::Firing && !is_alive(&alert.labels, alive));
     let end = |alert: &Alert| {
@@ -341,9 +341,9 @@ mod tests {
 
     #[test]
     fn neighbours_begin_together_and_none_before_its_slot() {
-        assert_eq!([10_001, 10_999, 11_000].map(|slot_ms| together_ms(slot_ms, 60_000)), [11_000; 3]);
-        assert_eq!(together_ms(10_001, 15_000), 10_500);
-        assert_eq!(together_ms(10_001, 1_000), 10_050);
-        assert_eq!(together_ms(10_001, 10), 10_001);
+        assert_eq!([10_001, 10_999, 11_000].map(|slot_ms| aligned_start_ms(slot_ms, 60_000)), [11_000; 3]);
+        assert_eq!(aligned_start_ms(10_001, 15_000), 10_500);
+        assert_eq!(aligned_start_ms(10_001, 1_000), 10_050);
+        assert_eq!(aligned_start_ms(10_001, 10), 10_001);
     }
 }

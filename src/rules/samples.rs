@@ -28,7 +28,7 @@ const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins,
 const SAMPLE_BYTES: usize = 32;
 
 /// The size limit of a write that several groups share.
-const TOGETHER_BYTES: usize = 256 << 10;
+const BATCH_BYTES: usize = 256 << 10;
 /// A larger result is split into several writes. Series share their labels in memory, but a write copies them.
 const WRITE_BYTES: usize = 8 << 20;
 
@@ -74,14 +74,14 @@ fn staged_bytes(sample: &Sample) -> usize {
 impl SampleWriter {
     pub fn new(writer: Arc<Writer>) -> SampleWriter {
         let shared = Arc::clone(&writer);
-        SampleWriter { writer, batcher: Batcher::new(TOGETHER_BYTES, move |parts| write_together(Arc::clone(&shared), parts)) }
+        SampleWriter { writer, batcher: Batcher::new(BATCH_BYTES, move |parts| write_together(Arc::clone(&shared), parts)) }
     }
 
     /// Returns when the samples are replicated, so that the next query sees them. Unlike [`Self::write_alone`], it does not record
     /// rejections.
     pub async fn write(&self, samples: Arc<Vec<Sample>>) -> Written {
         let part = Part::of(&samples, 0);
-        if part.bytes > TOGETHER_BYTES {
+        if part.bytes > BATCH_BYTES {
             // A large write would delay the other groups.
             return self.write_alone(samples, Origins::default()).await;
         }

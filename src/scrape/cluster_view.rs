@@ -8,10 +8,10 @@ use proto::scrape as wire;
 use raft::NodeId;
 use tonic::{Response, Status};
 
+use super::scrape_loop::target_loop::Outcome;
 use super::scraper::Scraper;
 use super::sharing::leader::{ScrapePeer, peer};
 use super::sharing::own_targets::TargetId;
-use super::target::target_loop::Outcome;
 use crate::coordination::members::Members;
 
 /// A node that takes longer is reported as not responding.
@@ -19,44 +19,44 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The health of a target, as reported by its node.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Fate {
+pub enum TargetHealth {
     /// Not scraped yet.
     Unknown,
     /// Its node does not respond.
-    Silent,
+    NodeUnavailable,
     Scraped(Outcome),
 }
 
 /// The health of all targets.
-pub struct Fates {
+pub struct ClusterHealth {
     members: Members,
     outcomes: HashMap<TargetId, Outcome>,
     silent: BTreeSet<NodeId>,
 }
 
-impl Fates {
+impl ClusterHealth {
     /// Returns the node that scrapes a target, and the target's health.
-    pub fn of(&self, job: &str, hash: u64) -> (Option<NodeId>, Fate) {
+    pub fn of(&self, job: &str, hash: u64) -> (Option<NodeId>, TargetHealth) {
         let owner = self.members.scraper(hash);
         let outcome = self.outcomes.get(&(job.to_owned(), hash));
         let is_silent = owner.is_some_and(|owner| self.silent.contains(&owner));
-        let fate = match outcome {
-            Some(outcome) => Fate::Scraped(outcome.clone()),
-            None if is_silent => Fate::Silent,
-            None => Fate::Unknown,
+        let state = match outcome {
+            Some(outcome) => TargetHealth::Scraped(outcome.clone()),
+            None if is_silent => TargetHealth::NodeUnavailable,
+            None => TargetHealth::Unknown,
         };
-        (owner, fate)
+        (owner, state)
     }
 }
 
 impl Scraper {
     /// Queries all other nodes concurrently.
-    pub async fn fates(&self) -> Fates {
-        let mut fates = Fates { members: self.members(), outcomes: self.own_health(), silent: BTreeSet::new() };
+    pub async fn cluster_health(&self) -> ClusterHealth {
+        let mut cluster_health = ClusterHealth { members: self.members(), outcomes: self.own_health(), silent: BTreeSet::new() };
         let answers = self.ask_others(|mut client| async move { client.health(wire::HealthRequest {}).await }).await;
         for (node, answer) in answers {
             let Some(answer) = answer else {
-                fates.silent.insert(node);
+                cluster_health.silent.insert(node);
                 continue;
             };
             for health in answer.targets {
@@ -68,13 +68,13 @@ impl Scraper {
                     duration: Duration::try_from_secs_f64(health.duration_seconds).unwrap_or_default(),
                 };
                 // A target that has just moved is reported by two nodes. The later scrape counts.
-                let known = fates.outcomes.entry((id.job, id.hash)).or_insert_with(|| outcome.clone());
+                let known = cluster_health.outcomes.entry((id.job, id.hash)).or_insert_with(|| outcome.clone());
                 if known.began_ms < outcome.began_ms {
                     *known = outcome;
                 }
             }
         }
-        fates
+        cluster_health
     }
 
     /// Returns the metric metadata of the requested targets, or of all if none is named.

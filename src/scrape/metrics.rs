@@ -15,7 +15,7 @@ pub struct ScrapeMetrics {
     /// Scrapes that were dropped for lack of memory, while being read or while waiting for a shard.
     pub scrapes_lost: Counter,
     /// Failed scrapes that were not written, because this node may have been the cause.
-    pub bad_news_withheld: Counter,
+    pub failures_withheld: Counter,
     pub pools_computed: Counter,
     pub pools_computing: DurationHistogram,
     scrapes: Counter,
@@ -29,17 +29,17 @@ pub struct ScrapeMetrics {
     exemplars_refused: Counter,
     /// The actual time between scrapes, by configured interval.
     intervals: Mutex<BTreeMap<Duration, DurationHistogram>>,
-    discoveries: Mutex<BTreeMap<&'static str, DiscoveryFigures>>,
+    discoveries: Mutex<BTreeMap<&'static str, DiscoveryStats>>,
 }
 
 #[derive(Clone, Copy, Default)]
-struct DiscoveryFigures {
+struct DiscoveryStats {
     updates: u64,
     failures: u64,
 }
 
 /// The current gauges of a job.
-pub struct PoolFigures {
+pub struct PoolStats {
     pub job: String,
     /// In the whole cluster.
     pub targets: usize,
@@ -78,7 +78,7 @@ impl ScrapeMetrics {
         self.discoveries.lock().entry(kind).or_default().failures += 1;
     }
 
-    pub fn write(&self, page: &mut Page, pools: &[PoolFigures], bytes_held: usize) {
+    pub fn write(&self, page: &mut Page, pools: &[PoolStats], bytes_held: usize) {
         self.write_pools(page, pools);
         self.write_scrapes(page);
         page.gauge("tern_scrape_bytes_held", "Answers of targets, and samples of them that wait for a shard.", bytes_held as f64);
@@ -91,10 +91,10 @@ impl ScrapeMetrics {
         discoveries.iter().for_each(|(kind, figures)| page.sample(name, &format!("mechanism=\"{kind}\""), figures.failures as f64));
     }
 
-    fn write_pools(&self, page: &mut Page, pools: &[PoolFigures]) {
+    fn write_pools(&self, page: &mut Page, pools: &[PoolStats]) {
         page.counter("prometheus_target_scrape_pools_total", "Jobs that were set up.", pools.len() as u64);
-        type PoolFigure = (&'static str, &'static str, &'static str, fn(&PoolFigures) -> usize);
-        let figures: [PoolFigure; 3] = [
+        type PoolGauge = (&'static str, &'static str, &'static str, fn(&PoolStats) -> usize);
+        let figures: [PoolGauge; 3] = [
             ("prometheus_target_scrape_pool_targets", "scrape_job", "Targets of a job in the whole cluster.", |pool| pool.targets),
             ("prometheus_sd_discovered_targets", "config", "Targets of a job before relabelling.", |pool| pool.discovered),
             ("tern_scrape_own_targets", "scrape_job", "Targets that this node scrapes.", |pool| pool.own),
@@ -118,7 +118,7 @@ impl ScrapeMetrics {
             (
                 "tern_scrape_bad_news_withheld_total",
                 "Failures that were not written, because this node itself was cut off from the cluster.",
-                &self.bad_news_withheld,
+                &self.failures_withheld,
             ),
             ("prometheus_target_scrapes_exceeded_sample_limit_total", "Scrapes beyond sample_limit.", &self.over_sample_limit),
             ("prometheus_target_scrapes_exceeded_body_size_limit_total", "Scrapes beyond body_size_limit.", &self.over_body_limit),
@@ -157,7 +157,7 @@ mod tests {
         metrics.began_after(Duration::from_secs(15), Duration::from_millis(15_003));
         metrics.discovery_failed("http");
         let mut page = Page::default();
-        let pool = PoolFigures { job: "a\"b".to_owned(), targets: 3, discovered: 4, own: 1 };
+        let pool = PoolStats { job: "a\"b".to_owned(), targets: 3, discovered: 4, own: 1 };
         metrics.write(&mut page, &[pool], 0);
         let text = page.into_text();
         for line in [

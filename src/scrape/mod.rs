@@ -12,15 +12,15 @@
 mod metrics;
 mod configuration;
 mod discovery;
-mod target;
+mod scrape_loop;
 mod sharing;
 mod scraper;
 mod cluster_view;
 mod peer_service;
 
-pub use cluster_view::{Fate, Fates};
+pub use cluster_view::{ClusterHealth, TargetHealth};
 pub use configuration::check::check_files;
-pub use discovery::{Provider, Search, providers};
+pub use discovery::{Discoverer, Provider, providers};
 pub use peer_service::ScrapeService;
 pub use scraper::Scraper;
 pub use sharing::pools::Pool;

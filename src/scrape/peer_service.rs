@@ -38,10 +38,10 @@ impl Scrape for ScrapeService {
         let scraper = self.scraper()?;
         let wire::SetTargetsRequest { version, list } = request.into_inner();
         let version = version.map(ListVersion::from).ok_or_else(|| Status::invalid_argument("the version of the list is missing"))?;
-        if version > scraper.knowledge().list().version {
+        if version > scraper.cluster_targets().list().version {
             // A long list takes time, and these threads carry Raft's heartbeats.
             let found = spawn_blocking(move || unpack(list)).await.map_err(|error| Status::internal(error.to_string()))?;
-            scraper.knowledge().set_list(TargetList { version, found: found.map_err(Status::invalid_argument)? });
+            scraper.cluster_targets().set_list(TargetList { version, found: found.map_err(Status::invalid_argument)? });
         }
         scraper.node().probes().work_status(|work| (work.targets_term, work.targets_number) = (version.term, version.number));
         Ok(Response::new(wire::SetTargetsReply {}))

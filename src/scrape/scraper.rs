@@ -14,16 +14,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::configuration::document::{Document, unused_sections};
 use super::configuration::files::{CONFIG, ScrapeFiles};
-use super::discovery::{Provider, Search};
-use super::metrics::{PoolFigures, ScrapeMetrics};
-use super::sharing::knowledge::Knowledge;
+use super::discovery::{Discoverer, Provider};
+use super::metrics::{PoolStats, ScrapeMetrics};
+use super::scrape_loop::outbox::Outbox;
+use super::scrape_loop::reachability::Reachability;
+use super::scrape_loop::target_loop::{LoopContext, Outcome};
+use super::sharing::cluster_targets::ClusterTargets;
 use super::sharing::leader;
 use super::sharing::own_targets::{OwnTargets, TargetId};
 use super::sharing::pools::{self, Pools};
 use super::sharing::target_list::ListVersion;
-use super::target::outbox::Outbox;
-use super::target::second_opinion::SecondOpinion;
-use super::target::target_loop::{Outcome, Surroundings};
 use crate::config::ScrapeSettings;
 use crate::coordination::contact::Contact;
 use crate::coordination::members::{self, Members};
@@ -42,8 +42,8 @@ pub struct Scraper {
     node: Arc<Node>,
     settings: ScrapeSettings,
     publisher: Publisher,
-    knowledge: Knowledge,
-    context: Arc<Surroundings>,
+    cluster_targets: ClusterTargets,
+    context: Arc<LoopContext>,
     pools: ArcSwap<Pools>,
     own: Mutex<OwnTargets>,
     /// The version of the active configuration.
@@ -68,13 +68,13 @@ impl Scraper {
         let metrics = Arc::<ScrapeMetrics>::default();
         let budget = FairBudget::new(settings.bytes_in_flight_max, "scraping.bytes_in_flight_max");
         let outbox = Arc::new(Outbox::new(writer, Arc::clone(&budget), Arc::clone(&metrics)));
-        let opinion = Arc::new(SecondOpinion::new(Arc::clone(&node), budget));
-        let context = Arc::new(Surroundings { outbox, opinion, contact: Contact::default(), metrics });
+        let reachability = Arc::new(Reachability::new(Arc::clone(&node), budget));
+        let context = Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics });
         Arc::new(Scraper {
             publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,
             settings: settings.clone(),
-            knowledge: Knowledge::default(),
+            cluster_targets: ClusterTargets::default(),
             pools: ArcSwap::default(),
             own: Mutex::new(OwnTargets::new(Arc::clone(&context))),
             context,
@@ -86,7 +86,7 @@ impl Scraper {
     /// Scrapes until `stop` is cancelled and other nodes have taken over. Writes no stale markers for the targets that it hands over.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let (node, settings) = (&*self.node, self.settings.clone());
-        let discover = || leader::run(node, &self.knowledge, &self.context.metrics, self.settings.discovery_bytes_max);
+        let discover = || leader::run(node, &self.cluster_targets, &self.context.metrics, self.settings.discovery_bytes_max);
         let publishing = self.publisher.load_at_start(move || ScrapeFiles::read(&settings));
         let working =
             async { tokio::join!(publishing, while_leader(node, discover), self.context.contact.follow(node), self.sync_targets()) };
@@ -109,7 +109,8 @@ impl Scraper {
         loop {
             self.follow_configuration().await;
             let configuration = self.configuration.borrow().0;
-            let inputs = Some(Inputs { configuration, list: self.knowledge.list().version, members: Members::epoch(&self.node.meta()) });
+            let inputs =
+                Some(Inputs { configuration, list: self.cluster_targets.list().version, members: Members::epoch(&self.node.meta()) });
             // Until the cluster's time is known, a wrong clock would give the first scrapes wrong timestamps.
             if known != inputs && self.node.knows_time() {
                 self.assign().await;
@@ -117,7 +118,7 @@ impl Scraper {
             }
             tokio::select! {
                 () = tokio::time::sleep(TIME_POLL_INTERVAL), if known.is_none() => {}
-                () = self.knowledge.changed.notified() => {}
+                () = self.cluster_targets.changed.notified() => {}
                 changed = meta.changed() => if changed.is_err() { return },
             }
         }
@@ -156,7 +157,7 @@ impl Scraper {
         }
         config.warnings.iter().for_each(|warning| tracing::warn!(warning, "Prometheus configuration"));
         tracing::info!(jobs = config.scrape_configs.len(), "a configuration of scraping is in force");
-        self.knowledge.set_jobs(pools::jobs(&config, &self.knowledge.jobs()));
+        self.cluster_targets.set_jobs(pools::jobs(&config, &self.cluster_targets.jobs()));
         self.configuration.send_replace((version, Arc::new(config)));
         *self.in_force.lock() = version;
     }
@@ -183,13 +184,13 @@ impl Scraper {
     }
 
     /// Starts service discovery for something other than targets, such as Alertmanagers.
-    pub fn search(&self, provider: Provider) -> Search {
-        Search::begin(provider, Arc::clone(&self.context.metrics), self.settings.discovery_bytes_max)
+    pub fn search(&self, provider: Provider) -> Discoverer {
+        Discoverer::begin(provider, Arc::clone(&self.context.metrics), self.settings.discovery_bytes_max)
     }
 
     /// Computes all targets, and starts or stops the loops of this node.
     async fn assign(&self) {
-        let (jobs, list, before) = (self.knowledge.jobs(), self.knowledge.list(), self.pools.load_full());
+        let (jobs, list, before) = (self.cluster_targets.jobs(), self.cluster_targets.list(), self.pools.load_full());
         let begin = std::time::Instant::now();
         let computing = spawn_blocking(move || pools::compute(&jobs, &list.found, &before));
         let Ok((pools, computed)) = computing.await else { return };
@@ -202,8 +203,8 @@ impl Scraper {
         self.own.lock().adjust(&pools, &self.members(), self.node.id());
     }
 
-    pub fn knowledge(&self) -> &Knowledge {
-        &self.knowledge
+    pub fn cluster_targets(&self) -> &ClusterTargets {
+        &self.cluster_targets
     }
 
     /// All jobs with their targets in the whole cluster.
@@ -224,7 +225,7 @@ impl Scraper {
         let pools = self.pools();
         let Some(pool) = pools.get(&target.job) else { return false };
         match pool.active.iter().find(|active| active.hash == target.hash) {
-            Some(active) => self.context.opinion.reaches(&pool.job, active).await,
+            Some(active) => self.context.reachability.reaches(&pool.job, active).await,
             None => false,
         }
     }
@@ -270,7 +271,7 @@ impl Scraper {
     pub fn write_metrics(&self, page: &mut Page) {
         let pools = self.pools();
         let own = self.own.lock();
-        let figures = pools.iter().map(|(job, pool)| PoolFigures {
+        let figures = pools.iter().map(|(job, pool)| PoolStats {
             job: job.clone(),
             targets: pool.active.len(),
             discovered: pool.discovered_count(),

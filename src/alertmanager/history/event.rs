@@ -15,18 +15,26 @@ use crate::alertmanager::keys::HISTORY;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
-    Began { at_ms: i64, alert: u64, labels: LabelSet },
-    Ended { at_ms: i64, alert: u64 },
-    Told(Told),
+    Began {
+        at_ms: i64,
+        alert: u64,
+        labels: LabelSet,
+    },
+    Ended {
+        at_ms: i64,
+        alert: u64,
+    },
+    #[serde(rename = "told")]
+    Attempt(Attempt),
 }
 
 /// A notification attempt, or several consecutive attempts that failed in the same way.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Told {
+pub struct Attempt {
     pub at_ms: i64,
     pub firing: Fingerprints,
     pub resolved: Fingerprints,
-    /// Both sets are symmetric differences from those of the previous event with the same [`Told::addressee`].
+    /// Both sets are symmetric differences from those of the previous event with the same [`Attempt::destination`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_difference: bool,
     /// The group key: the matchers of the route, and the group's labels.
@@ -38,7 +46,7 @@ pub struct Told {
     /// The idempotency key.
     pub key: String,
     pub attempts: u32,
-    pub result: ToldResult,
+    pub result: AttemptResult,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
     /// When this integration is next notified of the group.
@@ -47,7 +55,7 @@ pub struct Told {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ToldResult {
+pub enum AttemptResult {
     Delivered,
     /// It will be retried.
     Failed,
@@ -56,21 +64,21 @@ pub enum ToldResult {
 }
 
 /// The alerts of a notification: those that fire, and those that are resolved.
-pub type ToldAlerts = [BTreeSet<u64>; 2];
+pub type NotifiedAlerts = [BTreeSet<u64>; 2];
 /// Group key, receiver and integration.
-pub type Addressee = [String; 3];
+pub type Destination = [String; 3];
 
-impl Told {
-    pub fn addressee(&self) -> Addressee {
+impl Attempt {
+    pub fn destination(&self) -> Destination {
         [self.route.clone(), self.receiver.clone(), self.integration.clone()]
     }
 
     /// Whether `later` is a retry of this attempt, and replaces it.
-    pub fn is_retried_by(&self, later: &Told) -> bool {
-        self.key == later.key && self.result == ToldResult::Failed
+    pub fn is_retried_by(&self, later: &Attempt) -> bool {
+        self.key == later.key && self.result == AttemptResult::Failed
     }
 
-    pub fn take_alerts(&mut self) -> ToldAlerts {
+    pub fn take_alerts(&mut self) -> NotifiedAlerts {
         [std::mem::take(&mut self.firing.0), std::mem::take(&mut self.resolved.0)]
     }
 }

@@ -16,10 +16,10 @@ use alerting::manager::routing::shown;
 use alerting::manager::told::Fingerprints;
 use raft::meta::kv::KvChange;
 
-pub use self::episodes::{Episode, Question, episodes};
-pub use self::event::{Told, ToldResult};
+pub use self::episodes::{Episode, HistoryQuery, episodes};
+pub use self::event::{Attempt, AttemptResult};
 
-use self::event::{Addressee, Event, ToldAlerts, documents, part_key, piece_key};
+use self::event::{Destination, Event, NotifiedAlerts, documents, part_key, piece_key};
 
 /// A piece is closed at this size.
 const PIECE_BYTES: usize = 32 << 10;
@@ -48,7 +48,7 @@ pub struct History {
     /// Firing alerts, each with the piece that has its labels.
     firing: BTreeMap<u64, i64>,
     /// The last notifications of large groups.
-    told: HashMap<Addressee, LastTold>,
+    last_attempts: HashMap<Destination, LastAttempt>,
     /// The size of all events that this leader has recorded.
     noted_bytes: usize,
     changes: Vec<KvChange>,
@@ -65,8 +65,8 @@ struct OpenPiece {
     unwritten: Vec<Vec<u8>>,
 }
 
-struct LastTold {
-    alerts: ToldAlerts,
+struct LastAttempt {
+    alerts: NotifiedAlerts,
     /// The time and [`History::noted_bytes`] when its alerts were last listed in full.
     listed: (i64, usize),
 }
@@ -81,7 +81,7 @@ impl History {
                 match event {
                     Event::Began { alert, .. } => drop(history.firing.insert(*alert, begins_ms)),
                     Event::Ended { alert, .. } => drop(history.firing.remove(alert)),
-                    Event::Told(_) => {}
+                    Event::Attempt(_) => {}
                 }
             }
             if history.open.as_ref().is_some_and(|open| open.begins_ms != begins_ms) {
@@ -148,26 +148,26 @@ impl History {
     }
 
     /// Records a notification attempt.
-    pub fn told(&mut self, mut told: Told) {
-        told.route.truncate((0..=ROUTE_BYTES_MAX).rev().find(|end| told.route.is_char_boundary(*end)).unwrap_or(0));
-        let mut alerts = told.take_alerts();
+    pub fn record_attempt(&mut self, mut attempt: Attempt) {
+        attempt.route.truncate((0..=ROUTE_BYTES_MAX).rev().find(|end| attempt.route.is_char_boundary(*end)).unwrap_or(0));
+        let mut alerts = attempt.take_alerts();
         for alerts in &mut alerts {
             if let Some(first) = alerts.iter().nth(ALERTS_MAX).copied() {
                 alerts.split_off(&first);
             }
         }
-        let count = |alerts: &ToldAlerts| alerts[0].len() + alerts[1].len();
-        let before = self.told.remove(&told.addressee());
+        let count = |alerts: &NotifiedAlerts| alerts[0].len() + alerts[1].len();
+        let before = self.last_attempts.remove(&attempt.destination());
         let difference = before.map(|before| ([&alerts[0] ^ &before.alerts[0], &alerts[1] ^ &before.alerts[1]], before.listed));
         let difference = difference.filter(|(difference, _)| count(difference) < count(&alerts));
-        told.is_difference = difference.is_some();
-        let ([firing, resolved], listed) = difference.unwrap_or_else(|| (alerts.clone(), (told.at_ms, self.noted_bytes)));
-        (told.firing, told.resolved) = (Fingerprints(firing), Fingerprints(resolved));
+        attempt.is_difference = difference.is_some();
+        let ([firing, resolved], listed) = difference.unwrap_or_else(|| (alerts.clone(), (attempt.at_ms, self.noted_bytes)));
+        (attempt.firing, attempt.resolved) = (Fingerprints(firing), Fingerprints(resolved));
         if count(&alerts) > FEW_ALERTS {
-            self.told.insert(told.addressee(), LastTold { alerts, listed });
+            self.last_attempts.insert(attempt.destination(), LastAttempt { alerts, listed });
         }
-        let now_ms = told.at_ms;
-        self.add(Event::Told(told), now_ms);
+        let now_ms = attempt.at_ms;
+        self.add(Event::Attempt(attempt), now_ms);
     }
 
     /// Adds an event and returns the start time of its piece.
@@ -197,7 +197,7 @@ impl History {
 
     fn forget(&mut self, manager: &Manager, oldest_ms: i64, now_ms: i64) {
         let noted_bytes = self.noted_bytes;
-        self.told.retain(|_, last| now_ms - last.listed.0 < FULL_LIST_MS && noted_bytes - last.listed.1 < FULL_LIST_BYTES);
+        self.last_attempts.retain(|_, last| now_ms - last.listed.0 < FULL_LIST_MS && noted_bytes - last.listed.1 < FULL_LIST_BYTES);
         let mut bytes: usize = self.pieces.iter().map(|(_, bytes)| bytes).sum();
         let mut forgotten = Vec::new();
         while let Some((piece, piece_bytes)) = self.pieces.front().copied() {
@@ -237,20 +237,20 @@ impl History {
 impl OpenPiece {
     /// A retry with the same alerts replaces the failed attempt.
     fn push(&mut self, event: Event) {
-        let Event::Told(told) = event else { return self.events.push(event) };
+        let Event::Attempt(attempt) = event else { return self.events.push(event) };
         let last = self.events.iter_mut().rev().find_map(|event| match event {
-            Event::Told(known) if known.route == told.route && known.addressee() == told.addressee() => Some(known),
+            Event::Attempt(known) if known.route == attempt.route && known.destination() == attempt.destination() => Some(known),
             _ => None,
         });
-        let is_same = |known: &Told| match told.is_difference {
-            true => told.firing.0.is_empty() && told.resolved.0.is_empty(),
-            false => !known.is_difference && (&known.firing, &known.resolved) == (&told.firing, &told.resolved),
+        let is_same = |known: &Attempt| match attempt.is_difference {
+            true => attempt.firing.0.is_empty() && attempt.resolved.0.is_empty(),
+            false => !known.is_difference && (&known.firing, &known.resolved) == (&attempt.firing, &attempt.resolved),
         };
-        let Some(known) = last.filter(|known| known.is_retried_by(&told) && is_same(known)) else {
-            return self.events.push(Event::Told(told));
+        let Some(known) = last.filter(|known| known.is_retried_by(&attempt) && is_same(known)) else {
+            return self.events.push(Event::Attempt(attempt));
         };
         let [firing, resolved] = known.take_alerts().map(Fingerprints);
-        *known = Told { firing, resolved, is_difference: known.is_difference, ..told };
+        *known = Attempt { firing, resolved, is_difference: known.is_difference, ..attempt };
     }
 }
 
@@ -277,11 +277,11 @@ mod tests {
         assert_eq!(manager.take([alert], now_ms), Vec::<String>::new());
     }
 
-    fn told(alert: u64, at_ms: i64, result: ToldResult) -> Told {
+    fn attempt(alert: u64, at_ms: i64, result: AttemptResult) -> Attempt {
         let (firing, resolved) = (Fingerprints([alert].into()), Fingerprints::default());
         let text = String::new;
         let (route, receiver, integration, reason) = (text(), "ops".to_string(), "webhook[0]".to_string(), text());
-        Told {
+        Attempt {
             at_ms,
             firing,
             resolved,
@@ -312,8 +312,8 @@ mod tests {
     }
 
     fn list(store: &BTreeMap<String, Vec<u8>>) -> Vec<Episode> {
-        let question = Question { start_ms: 0, end_ms: i64::MAX, matchers: Vec::new(), limit: 1000 };
-        episodes(store.iter().map(|(key, value)| (key.as_str(), value.as_slice())), &question).expect("no matchers")
+        let query = HistoryQuery { start_ms: 0, end_ms: i64::MAX, matchers: Vec::new(), limit: 1000 };
+        episodes(store.iter().map(|(key, value)| (key.as_str(), value.as_slice())), &query).expect("no matchers")
     }
 
     #[test]
@@ -322,8 +322,8 @@ mod tests {
         post(&mut manager, "A", 50_000, 1_000);
         history.observe(&manager, 0, 1_000);
         let alert = manager.alerts().next().expect("one").0;
-        history.told(told(alert, 2_000, ToldResult::Failed));
-        history.told(told(alert, 3_000, ToldResult::Delivered));
+        history.record_attempt(attempt(alert, 2_000, AttemptResult::Failed));
+        history.record_attempt(attempt(alert, 3_000, AttemptResult::Delivered));
         commit(&mut history, &mut store);
 
         let mut history = History::load(store.iter().map(|(key, value)| (key.as_str(), value.as_slice())));
@@ -336,7 +336,7 @@ mod tests {
         let found = list(&store);
         let times: Vec<_> = found.iter().map(|episode| (episode.began_ms, episode.ended_ms, episode.notifications.len())).collect();
         assert_eq!(times, [(70_000, None, 0), (1_000, Some(50_000), 1)]);
-        assert_eq!(found[1].notifications[0].1.result, ToldResult::Delivered, "the failure before it is the same notification");
+        assert_eq!(found[1].notifications[0].1.result, AttemptResult::Delivered, "the failure before it is the same notification");
     }
 
     #[test]
@@ -348,9 +348,9 @@ mod tests {
             let now_ms = 2_000 + round;
             post(&mut manager, &format!("B{round}"), DAY_MS, now_ms);
             history.observe(&manager, 0, now_ms);
-            for result in [ToldResult::Failed, ToldResult::Delivered] {
+            for result in [AttemptResult::Failed, AttemptResult::Delivered] {
                 let firing = manager.alerts().map(|(fingerprint, _)| fingerprint).collect();
-                history.told(Told { firing, key: round.to_string(), ..told(0, now_ms, result) });
+                history.record_attempt(Attempt { firing, key: round.to_string(), ..attempt(0, now_ms, result) });
                 written.push(commit(&mut history, &mut store));
             }
         }
@@ -359,7 +359,7 @@ mod tests {
         let found = list(&store);
         let counts: Vec<usize> = found.iter().take(5).map(|episode| episode.notifications.len()).collect();
         assert_eq!(counts, [1, 2, 3, 4, 5]);
-        assert!(found.iter().flat_map(|episode| &episode.notifications).all(|(_, told)| told.result == ToldResult::Delivered));
+        assert!(found.iter().flat_map(|episode| &episode.notifications).all(|(_, attempt)| attempt.result == AttemptResult::Delivered));
     }
 
     #[test]
@@ -383,7 +383,7 @@ mod tests {
             let now_ms = 1_000 + day * DAY_MS;
             history.observe(&manager, now_ms - 3 * DAY_MS, now_ms);
             for index in 0..400 {
-                history.told(Told { key: format!("{day}-{index}"), ..told(7, now_ms, ToldResult::Delivered) });
+                history.record_attempt(Attempt { key: format!("{day}-{index}"), ..attempt(7, now_ms, AttemptResult::Delivered) });
                 commit(&mut history, &mut store);
             }
         }

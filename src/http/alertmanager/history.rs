@@ -9,7 +9,7 @@ use axum::response::Response;
 use formats::time_text::rfc3339;
 use serde_json::{Value, json};
 
-use crate::alertmanager::{Episode, Question, Told, read_matchers};
+use crate::alertmanager::{Attempt, Episode, HistoryQuery, read_matchers};
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
@@ -21,13 +21,13 @@ const LIMIT: usize = 1000;
 /// `GET /api/v1/alerts/history`
 pub async fn history(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let filters = params.all("filter").filter(|text| !text.is_empty()).map(str::to_owned).collect();
-    let question = Question {
+    let query = HistoryQuery {
         start_ms: params.time("start")?.unwrap_or(0),
         end_ms: params.time("end")?.unwrap_or(i64::MAX),
         matchers: read_matchers(filters).await.map_err(|error| Failure::parameter("filter", error))?,
         limit: params.limit("limit")?.unwrap_or(LIMIT).min(LIMIT),
     };
-    let episodes = app.alertmanager.history(question).await.map_err(|cause| Failure::new(Kind::Unavailable, cause))?;
+    let episodes = app.alertmanager.history(query).await.map_err(|cause| Failure::new(Kind::Unavailable, cause))?;
     let episodes = episodes.map_err(|error| Failure::parameter("filter", error))?;
     success(read, Remarks::default(), episodes.len(), move |out| {
         out.write_all(b"{\"episodes\":")?;
@@ -38,19 +38,19 @@ pub async fn history(State(app): State<Arc<App>>, read: Read, params: Params) ->
 }
 
 fn episode_json(episode: &Episode) -> Value {
-    let notification = |(firing, told): &(bool, Arc<Told>)| {
+    let notification = |(firing, attempt): &(bool, Arc<Attempt>)| {
         json!({
-            "at": rfc3339(told.at_ms),
+            "at": rfc3339(attempt.at_ms),
             "status": if *firing { "firing" } else { "resolved" },
-            "route": told.route,
-            "receiver": told.receiver,
-            "integration": told.integration,
-            "reason": told.reason,
-            "result": told.result,
-            "error": told.error,
-            "attempts": told.attempts,
-            "key": told.key,
-            "nextAt": told.next_ms.map(rfc3339),
+            "route": attempt.route,
+            "receiver": attempt.receiver,
+            "integration": attempt.integration,
+            "reason": attempt.reason,
+            "result": attempt.result,
+            "error": attempt.error,
+            "attempts": attempt.attempts,
+            "key": attempt.key,
+            "nextAt": attempt.next_ms.map(rfc3339),
         })
     };
     json!({

@@ -21,7 +21,7 @@ use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks, small};
 use crate::query::patterns::PatternBudget;
-use crate::scrape::{Fate, Fates, Pool};
+use crate::scrape::{ClusterHealth, Pool, TargetHealth};
 
 /// Values of one target, roughly.
 const TARGET_VALUES: usize = 40;
@@ -31,15 +31,15 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
     let (state, wanted) = (params.get("state").unwrap_or("").to_lowercase(), params.get("scrapePool").unwrap_or("").to_owned());
     let (shows_active, shows_dropped) = (matches!(&*state, "" | "any" | "active"), matches!(&*state, "" | "any" | "dropped"));
     let pools = app.scraper.pools();
-    let fates = if shows_active { Some(app.scraper.fates().await) } else { None };
+    let cluster_health = if shows_active { Some(app.scraper.cluster_health().await) } else { None };
     let is_shown = move |(job, _): &(&String, &Arc<Pool>)| wanted.is_empty() || **job == wanted;
     let values = pools.iter().filter(&is_shown).map(|(_, pool)| pool.active.len() + pool.dropped.len()).sum::<usize>() * TARGET_VALUES;
     let write = move |out: &mut dyn Write| {
         let mut list = List::begin(out, "{\"activeTargets\":")?;
-        if let Some(fates) = &fates {
+        if let Some(cluster_health) = &cluster_health {
             for (job, pool) in pools.iter().filter(&is_shown) {
                 for target in &pool.active {
-                    list.push(&active(&app, job, target, fates))?;
+                    list.push(&active(&app, job, target, cluster_health))?;
                 }
             }
         }
@@ -84,15 +84,15 @@ impl<'a> List<'a> {
 }
 
 /// Beside what Prometheus tells: the node that scrapes the target.
-fn active(app: &App, job: &str, target: &Target, fates: &Fates) -> Value {
-    let (scraper, fate) = fates.of(job, target.hash);
-    let health = match fate {
-        Fate::Unknown => Health::default(),
-        Fate::Silent => {
+fn active(app: &App, job: &str, target: &Target, cluster_health: &ClusterHealth) -> Value {
+    let (scraper, state) = cluster_health.of(job, target.hash);
+    let health = match state {
+        TargetHealth::Unknown => Health::default(),
+        TargetHealth::NodeUnavailable => {
             let node = scraper.unwrap_or_default();
             Health { last_error: format!("node {node}, which scrapes this target, does not answer"), ..Health::default() }
         }
-        Fate::Scraped(outcome) => Health {
+        TargetHealth::Scraped(outcome) => Health {
             is_up: Some(outcome.failure.is_none()),
             last_error: outcome.failure.or(outcome.warning).unwrap_or_default(),
             last_scrape: Some(rfc3339(outcome.began_ms)),

@@ -118,7 +118,7 @@ async fn keys(config: &Ec2Sd, client: &WebClient, region: &str) -> Result<sigv4:
     } else {
         return Err(format!("the profile {:?} has no keys", config.profile));
     };
-    if config.role_arn.is_zero() { Ok(keys) } else { lent(config, client, region, keys).await }
+    if config.role_arn.is_zero() { Ok(keys) } else { assume_role(config, client, region, keys).await }
 }
 
 /// Reads credentials from the shared credentials file.
@@ -167,7 +167,7 @@ async fn of_instance(path: &str) -> Result<String, String> {
 }
 
 /// Assumes the role `role_arn`.
-async fn lent(config: &Ec2Sd, client: &WebClient, region: &str, keys: sigv4::Credentials) -> Result<sigv4::Credentials, String> {
+async fn assume_role(config: &Ec2Sd, client: &WebClient, region: &str, keys: sigv4::Credentials) -> Result<sigv4::Credentials, String> {
     let mut parameters =
         Parameters::from([("RoleArn".to_owned(), config.role_arn.clone()), ("RoleSessionName".to_owned(), "tern".to_owned())]);
     if !config.external_id.is_empty() {

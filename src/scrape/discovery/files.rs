@@ -12,7 +12,7 @@ use scraping::prometheus_config::service_discovery::FileSd;
 use scraping::prometheus_config::{Disk, Files};
 use scraping::target_group::TargetGroup;
 
-use super::finding::Finding;
+use super::results::DiscoveryResults;
 use crate::system::blocking::spawn_blocking;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,20 +25,20 @@ struct KnownFile {
 }
 
 /// Runs until it is aborted.
-pub async fn follow(config: FileSd, finding: &Finding) {
+pub async fn follow(config: FileSd, results: &DiscoveryResults) {
     let mut known = BTreeMap::new();
     loop {
-        let (config, room) = (config.clone(), finding.room);
+        let (config, room) = (config.clone(), results.room);
         let looking = spawn_blocking(move || {
             let errors = look(&config, room, &mut known);
             (known, errors)
         });
         let Ok((looked, errors)) = looking.await else { return };
         known = looked;
-        errors.iter().for_each(|error| finding.failed(error));
+        errors.iter().for_each(|error| results.failed(error));
         // Files that were never readable must not look like an empty list.
         if errors.is_empty() || !known.is_empty() {
-            finding.found(known.values().flat_map(|file: &KnownFile| file.groups.clone()).collect());
+            results.found(known.values().flat_map(|file: &KnownFile| file.groups.clone()).collect());
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
     }

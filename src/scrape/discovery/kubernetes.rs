@@ -12,8 +12,8 @@ use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::finding::Finding;
 use super::kubernetes_access::Access;
+use super::results::DiscoveryResults;
 use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
 use crate::web_client::answer::next_piece;
@@ -21,7 +21,7 @@ use crate::web_client::answer::next_piece;
 /// The wait after a failure.
 const PAUSE: Duration = Duration::from_secs(5);
 /// Changes are batched for this long, because the pods of a deployment change one after the other.
-const SETTLING: Duration = Duration::from_millis(500);
+const DEBOUNCE: Duration = Duration::from_millis(500);
 /// The server-side timeout of a watch, in seconds, and the client-side timeout.
 const WATCH_SECONDS: u64 = 240;
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
@@ -42,19 +42,19 @@ struct Shared {
 }
 
 /// Runs until it is aborted.
-pub async fn follow(config: KubernetesSd, finding: &Finding) {
+pub async fn follow(config: KubernetesSd, results: &DiscoveryResults) {
     loop {
         let settings = config.clone();
         match spawn_blocking(move || Access::find(&settings)).await {
-            Ok(Ok(access)) => return follow_cluster(&config, access, finding).await,
-            Ok(Err(error)) => finding.failed(&error),
+            Ok(Ok(access)) => return follow_cluster(&config, access, results).await,
+            Ok(Err(error)) => results.failed(&error),
             Err(_) => return,
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn follow_cluster(config: &KubernetesSd, access: Access, finding: &Finding) {
+async fn follow_cluster(config: &KubernetesSd, access: Access, results: &DiscoveryResults) {
     let role = config.role.unwrap_or_default();
     let mut namespaces: Vec<Option<String>> = config.namespaces.names.iter().cloned().map(Some).collect();
     if config.namespaces.own_namespace {
@@ -86,19 +86,19 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, finding: &Finding
         tokio::select! {
             () = shared.changed.notified() => {}
             error = failed.recv() => {
-                finding.failed(&error.unwrap_or_default());
+                results.failed(&error.unwrap_or_default());
                 continue;
             }
         }
-        tokio::time::sleep(SETTLING).await;
+        tokio::time::sleep(DEBOUNCE).await;
         if shared.missing.load(Ordering::Relaxed) > 0 {
             continue;
         }
-        let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), finding.room);
+        let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), results.room);
         let Ok(groups) = spawn_blocking(move || shared.cluster.lock().groups(role, &attach, room)).await else { return };
         match groups {
-            Ok(groups) => finding.found(groups),
-            Err(error) => finding.failed(&error.to_string()),
+            Ok(groups) => results.found(groups),
+            Err(error) => results.failed(&error.to_string()),
         }
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
-mod finding;
+mod results;
 mod dns_client;
 mod files;
 mod consul;
@@ -13,7 +13,7 @@ mod ec2;
 mod kubernetes_access;
 mod kubernetes;
 mod provider;
-mod search;
+mod discoverer;
 
+pub use discoverer::Discoverer;
 pub use provider::{Provider, providers};
-pub use search::Search;

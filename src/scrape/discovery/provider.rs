@@ -12,14 +12,14 @@ use scraping::prometheus_config::service_discovery::{ConsulSd, DnsSd, DockerSd, 
 use scraping::target_group::TargetGroup;
 
 use super::dns_client::Resolver;
-use super::finding::Finding;
+use super::results::DiscoveryResults;
 use super::{consul, docker, ec2, files, kubernetes};
 use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 
 /// The timeout of one refresh, whatever its interval.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(60);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(60);
 /// A failed refresh is retried after this time at the latest.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -65,26 +65,26 @@ impl Provider {
     }
 
     /// Discovers targets until it is aborted.
-    pub async fn run(self, finding: Arc<Finding>) {
+    pub async fn run(self, results: Arc<DiscoveryResults>) {
         match self {
-            Provider::File(config) => return files::follow(config, &finding).await,
-            Provider::Kubernetes(config) => return kubernetes::follow(*config, &finding).await,
+            Provider::File(config) => return files::follow(config, &results).await,
+            Provider::Kubernetes(config) => return kubernetes::follow(*config, &results).await,
             _ => {}
         }
         let client = self.client();
         loop {
             let interval = self.refresh_interval();
-            let pause = match tokio::time::timeout(LOOK_TIMEOUT, self.look(&client, finding.room)).await {
+            let pause = match tokio::time::timeout(REFRESH_TIMEOUT, self.look(&client, results.room)).await {
                 Ok(Ok(groups)) => {
-                    finding.found(groups);
+                    results.found(groups);
                     interval
                 }
                 Ok(Err(error)) => {
-                    finding.failed(&error);
+                    results.failed(&error);
                     interval.min(RETRY)
                 }
                 Err(_) => {
-                    finding.failed("no answer in time");
+                    results.failed("no answer in time");
                     interval.min(RETRY)
                 }
             };

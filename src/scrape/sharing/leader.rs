@@ -11,11 +11,11 @@ use raft::{META_GROUP, Node, NodeId, PeerChannel, ProbeRound};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use super::knowledge::Knowledge;
+use super::cluster_targets::ClusterTargets;
 use super::target_list::{FoundGroups, ListVersion, MESSAGE_BYTES_MAX, TargetList, pack};
-use crate::scrape::discovery::{Provider, Search, providers};
+use crate::scrape::discovery::{Discoverer, Provider, providers};
 use crate::scrape::metrics::ScrapeMetrics;
-use crate::scrape::target::request::Job;
+use crate::scrape::scrape_loop::request::Job;
 use crate::system::blocking::spawn_blocking;
 
 /// The timeout for sending a list, which can be large.
@@ -32,16 +32,16 @@ pub fn peer(node: &Node, id: NodeId) -> Result<ScrapePeer, Status> {
 }
 
 /// Runs discovery for one leadership; cancel it when that ends.
-pub async fn run(node: &Node, knowledge: &Knowledge, metrics: &Arc<ScrapeMetrics>, discovery_bytes_max: usize) {
+pub async fn run(node: &Node, cluster_targets: &ClusterTargets, metrics: &Arc<ScrapeMetrics>, discovery_bytes_max: usize) {
     tracing::info!("this node leads, so it looks for targets from now on");
     let mut discovery = Discovery {
         node,
-        knowledge,
+        cluster_targets,
         metrics,
         discovery_bytes_max,
-        searches: Vec::new(),
+        discoverers: Vec::new(),
         jobs: Arc::default(),
-        inherited: knowledge.list().found.clone(),
+        inherited: cluster_targets.list().found.clone(),
         packed: None,
         sending: BTreeMap::new(),
     };
@@ -59,10 +59,10 @@ pub async fn run(node: &Node, knowledge: &Knowledge, metrics: &Arc<ScrapeMetrics
 
 struct Discovery<'a> {
     node: &'a Node,
-    knowledge: &'a Knowledge,
+    cluster_targets: &'a ClusterTargets,
     metrics: &'a Arc<ScrapeMetrics>,
     discovery_bytes_max: usize,
-    searches: Vec<Search>,
+    discoverers: Vec<Discoverer>,
     jobs: Arc<Vec<Arc<Job>>>,
     /// The previous leader's targets. A section keeps them until it has a result of its own.
     inherited: FoundGroups,
@@ -81,7 +81,7 @@ struct PackedList {
 impl Discovery<'_> {
     /// Starts and stops discovery to match the configuration. Equal sections share one task.
     fn follow_jobs(&mut self) {
-        let jobs = self.knowledge.jobs();
+        let jobs = self.cluster_targets.jobs();
         if Arc::ptr_eq(&jobs, &self.jobs) {
             return;
         }
@@ -92,10 +92,10 @@ impl Discovery<'_> {
             self.inherited.retain(|(name, _), _| is_same(name));
         }
         let wanted: Vec<Provider> = jobs.iter().flat_map(|job| providers(&job.config.service_discovery)).collect();
-        self.searches.retain(|search| wanted.contains(search.provider()));
+        self.discoverers.retain(|search| wanted.contains(search.provider()));
         for provider in wanted {
-            if self.searches.iter().all(|search| *search.provider() != provider) {
-                self.searches.push(Search::begin(provider, Arc::clone(self.metrics), self.discovery_bytes_max));
+            if self.discoverers.iter().all(|search| *search.provider() != provider) {
+                self.discoverers.push(Discoverer::begin(provider, Arc::clone(self.metrics), self.discovery_bytes_max));
             }
         }
         self.jobs = jobs;
@@ -107,8 +107,8 @@ impl Discovery<'_> {
         for job in self.jobs.iter() {
             for (section, provider) in providers(&job.config.service_discovery).into_iter().enumerate() {
                 let key = (job.config.job_name.clone(), section as u32);
-                let search = self.searches.iter().find(|search| *search.provider() == provider);
-                let groups = search.and_then(Search::groups).or_else(|| self.inherited.get(&key).cloned());
+                let search = self.discoverers.iter().find(|search| *search.provider() == provider);
+                let groups = search.and_then(Discoverer::groups).or_else(|| self.inherited.get(&key).cloned());
                 found.extend(groups.map(|groups| (key, groups)));
             }
         }
@@ -122,7 +122,7 @@ impl Discovery<'_> {
         // A deposed leader may know its successor's term already, and must not make a list under it.
         let status = self.node.status();
         let Some(meta) = status.groups.iter().find(|group| group.group == META_GROUP && group.role == "leader") else { return Ok(()) };
-        let (term, known, found) = (meta.term, self.knowledge.list(), self.found());
+        let (term, known, found) = (meta.term, self.cluster_targets.list(), self.found());
         let is_same = found.len() == known.found.len()
             && found.iter().zip(&known.found).all(|(one, other)| one.0 == other.0 && Arc::ptr_eq(one.1, other.1));
         if is_same && known.version.term == term && self.packed.is_some() {
@@ -133,7 +133,7 @@ impl Discovery<'_> {
         let number = if known.version.term == term { known.version.number + 1 } else { 1 };
         let version = ListVersion { term, number };
         self.packed = Some(PackedList { version, bytes, created: Instant::now() });
-        self.knowledge.set_list(TargetList { version, found });
+        self.cluster_targets.set_list(TargetList { version, found });
         Ok(())
     }
 

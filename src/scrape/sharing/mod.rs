@@ -4,6 +4,6 @@
 
 pub mod target_list;
 pub mod pools;
-pub mod knowledge;
+pub mod cluster_targets;
 pub mod leader;
 pub mod own_targets;

@@ -8,25 +8,25 @@ use tokio::sync::watch;
 
 use super::pools::{Pool, Pools};
 use crate::coordination::members::Members;
-use crate::scrape::target::target_loop::{Assignment, Order, Surroundings, TargetLoop};
+use crate::scrape::scrape_loop::target_loop::{Assignment, Command, LoopContext, TargetLoop};
 
 /// Identifies a target in the cluster by its job and its hash.
 pub type TargetId = (String, u64);
 
 /// The scrape loops of this node.
 pub struct OwnTargets {
-    around: Arc<Surroundings>,
+    context: Arc<LoopContext>,
     loops: HashMap<TargetId, Running>,
 }
 
 struct Running {
-    orders: watch::Sender<Order>,
+    commands: watch::Sender<Command>,
     target_loop: Arc<TargetLoop>,
 }
 
 impl OwnTargets {
-    pub fn new(around: Arc<Surroundings>) -> OwnTargets {
-        OwnTargets { around, loops: HashMap::new() }
+    pub fn new(context: Arc<LoopContext>) -> OwnTargets {
+        OwnTargets { context, loops: HashMap::new() }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&TargetId, &Arc<TargetLoop>)> {
@@ -51,7 +51,7 @@ impl OwnTargets {
                 let hash = pool.active[place].hash;
                 let is_own = members.scraper(hash) == Some(node);
                 if is_own {
-                    self.order((job.clone(), hash), pool, place);
+                    self.start_or_update((job.clone(), hash), pool, place);
                 }
                 listed.insert((job.clone(), hash), is_own);
             }
@@ -60,39 +60,39 @@ impl OwnTargets {
             Some(is_own) => *is_own,
             // The target may come back. Otherwise its loop ends by itself.
             None => {
-                running.orders.send_if_modified(|order| {
-                    let is_new = matches!(order, Order::Scrape(_));
-                    *order = Order::Gone;
+                running.commands.send_if_modified(|command| {
+                    let is_new = matches!(command, Command::Scrape(_));
+                    *command = Command::Gone;
                     is_new
                 });
-                !running.orders.is_closed()
+                !running.commands.is_closed()
             }
         });
     }
 
-    fn order(&mut self, id: TargetId, pool: &Pool, place: usize) {
+    fn start_or_update(&mut self, id: TargetId, pool: &Pool, place: usize) {
         let target = &pool.active[place];
         let assignment = Assignment {
             job: Arc::clone(&pool.job),
             target: Arc::clone(target),
             over_limit: pool.exceeds_limit.then_some(pool.active.len()),
         };
-        let is_same = |order: &Order| match order {
-            Order::Scrape(known) => {
+        let is_same = |command: &Command| match command {
+            Command::Scrape(known) => {
                 let same_job = Arc::ptr_eq(&known.job, &assignment.job) && known.over_limit == assignment.over_limit;
                 same_job && Arc::ptr_eq(&known.target, &assignment.target)
             }
-            Order::Gone => false,
+            Command::Gone => false,
         };
-        if let Some(running) = self.loops.get(&id).filter(|running| !running.orders.is_closed()) {
-            if !is_same(&running.orders.borrow()) {
-                running.orders.send_replace(Order::Scrape(Arc::new(assignment)));
+        if let Some(running) = self.loops.get(&id).filter(|running| !running.commands.is_closed()) {
+            if !is_same(&running.commands.borrow()) {
+                running.commands.send_replace(Command::Scrape(Arc::new(assignment)));
             }
             return;
         }
-        let target_loop = Arc::new(TargetLoop::new(Arc::clone(&self.around), &assignment));
-        let (orders, received) = watch::channel(Order::Scrape(Arc::new(assignment)));
+        let target_loop = Arc::new(TargetLoop::new(Arc::clone(&self.context), &assignment));
+        let (commands, received) = watch::channel(Command::Scrape(Arc::new(assignment)));
         tokio::spawn(Arc::clone(&target_loop).run(received));
-        self.loops.insert(id, Running { orders, target_loop });
+        self.loops.insert(id, Running { commands, target_loop });
     }
 }

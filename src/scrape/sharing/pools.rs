@@ -9,7 +9,7 @@ use scraping::scrape_target::{Target, targets_of};
 use scraping::target_group::TargetGroup;
 
 use super::target_list::FoundGroups;
-use crate::scrape::target::request::Job;
+use crate::scrape::scrape_loop::request::Job;
 
 /// A job and its targets.
 pub struct Pool {

@@ -24,10 +24,10 @@ use crate::ingest::writer::{WriteRules, Writer};
 use crate::scrape::metrics::ScrapeMetrics;
 
 /// How long scrapes are batched.
-const GATHERED: Duration = Duration::from_millis(400);
+const BATCH_WINDOW: Duration = Duration::from_millis(400);
 /// The initial and the maximum backoff.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The first value at a timestamp wins. A different one comes from the target's previous owner, and is not reported as a loss.
 const SAMPLES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: false, has_pairs: false };
@@ -45,13 +45,13 @@ pub struct Outbox {
     /// One limit for responses and buffered samples.
     budget: Arc<FairBudget>,
     metrics: Arc<ScrapeMetrics>,
-    gathered: Mutex<Gathered>,
+    batch: Mutex<Batch>,
     /// The number of writes that wait for a shard.
     retrying: AtomicUsize,
 }
 
 /// The samples of one scrape.
-pub struct Parcel {
+pub struct PendingScrape {
     pub origin: Arc<Origin>,
     /// Whether the target set timestamps. Such a scrape is written alone, so that conflicts can be attributed to it.
     pub has_timestamps: bool,
@@ -70,12 +70,12 @@ type Kept = (Lease, Option<oneshot::Sender<()>>);
 
 /// The batch that is being collected.
 #[derive(Default)]
-struct Gathered {
-    parcels: Vec<Parcel>,
+struct Batch {
+    scrapes: Vec<PendingScrape>,
     weight: usize,
 }
 
-impl Parcel {
+impl PendingScrape {
     fn columns(&self) -> impl Iterator<Item = &SampleColumns> {
         self.samples.iter().chain(&self.markers)
     }
@@ -97,7 +97,7 @@ impl Parcel {
 
 impl Outbox {
     pub fn new(writer: Arc<Writer>, budget: Arc<FairBudget>, metrics: Arc<ScrapeMetrics>) -> Outbox {
-        Outbox { writer, budget, metrics, gathered: Mutex::default(), retrying: AtomicUsize::new(0) }
+        Outbox { writer, budget, metrics, batch: Mutex::default(), retrying: AtomicUsize::new(0) }
     }
 
     pub fn budget(&self) -> &Arc<FairBudget> {
@@ -110,31 +110,31 @@ impl Outbox {
     }
 
     /// Queues a scrape for the next batch, which is retried until it succeeds.
-    pub fn send(self: &Arc<Self>, parcel: Parcel) {
-        self.gather(parcel, GATHERED);
+    pub fn send(self: &Arc<Self>, pending: PendingScrape) {
+        self.enqueue(pending, BATCH_WINDOW);
     }
 
     /// Like [`Self::send`], without the delay. For a failed scrape, whose stale markers the next scrape waits for.
-    pub fn send_now(self: &Arc<Self>, parcel: Parcel) {
-        self.gather(parcel, Duration::ZERO);
+    pub fn send_now(self: &Arc<Self>, pending: PendingScrape) {
+        self.enqueue(pending, Duration::ZERO);
     }
 
-    fn gather(self: &Arc<Self>, mut parcel: Parcel, pause: Duration) {
-        if let Err((samples, reason)) = parcel.hold(0) {
-            self.lose(&parcel.origin, samples, &reason);
+    fn enqueue(self: &Arc<Self>, mut pending: PendingScrape, pause: Duration) {
+        if let Err((samples, reason)) = pending.hold(0) {
+            self.lose(&pending.origin, samples, &reason);
         }
-        let (outbox, own_weight) = (Arc::clone(self), parcel.columns().map(weight).sum::<usize>());
-        if own_weight >= WRITE_WEIGHT || parcel.has_timestamps {
-            tokio::spawn(async move { outbox.deliver_alone(parcel).await });
+        let (outbox, own_weight) = (Arc::clone(self), pending.columns().map(weight).sum::<usize>());
+        if own_weight >= WRITE_WEIGHT || pending.has_timestamps {
+            tokio::spawn(async move { outbox.deliver_alone(pending).await });
             return;
         }
-        let mut gathered = self.gathered.lock();
-        gathered.weight += own_weight;
-        gathered.parcels.push(parcel);
-        if gathered.weight >= WRITE_WEIGHT || pause.is_zero() {
-            let parcels = std::mem::take(&mut *gathered).parcels;
-            tokio::spawn(async move { outbox.deliver_together(parcels).await });
-        } else if gathered.parcels.len() == 1 {
+        let mut batch = self.batch.lock();
+        batch.weight += own_weight;
+        batch.scrapes.push(pending);
+        if batch.weight >= WRITE_WEIGHT || pause.is_zero() {
+            let scrapes = std::mem::take(&mut *batch).scrapes;
+            tokio::spawn(async move { outbox.deliver_together(scrapes).await });
+        } else if batch.scrapes.len() == 1 {
             tokio::spawn(async move {
                 tokio::time::sleep(pause).await;
                 outbox.flush().await;
@@ -144,12 +144,12 @@ impl Outbox {
 
     /// Writes the current batch.
     pub async fn flush(&self) {
-        let parcels = std::mem::take(&mut *self.gathered.lock()).parcels;
-        self.deliver_together(parcels).await;
+        let scrapes = std::mem::take(&mut *self.batch.lock()).scrapes;
+        self.deliver_together(scrapes).await;
     }
 
-    async fn deliver_together(&self, parcels: Vec<Parcel>) {
-        let (samples, markers, _held) = self.open(parcels);
+    async fn deliver_together(&self, scrapes: Vec<PendingScrape>) {
+        let (samples, markers, _held) = self.open(scrapes);
         for (columns, rules) in [(samples, SAMPLES), (markers, MARKERS)] {
             if self.write(&columns, rules).await.is_err() {
                 // Writing samples again is harmless.
@@ -158,9 +158,9 @@ impl Outbox {
         }
     }
 
-    async fn deliver_alone(&self, parcel: Parcel) {
-        let rules = if parcel.has_timestamps { TIMESTAMPED } else { SAMPLES };
-        let (samples, markers, _held) = self.open(vec![parcel]);
+    async fn deliver_alone(&self, pending: PendingScrape) {
+        let rules = if pending.has_timestamps { TIMESTAMPED } else { SAMPLES };
+        let (samples, markers, _held) = self.open(vec![pending]);
         let (own, exposed) = samples.split_at(samples.len().min(1));
         self.write_each(own, SAMPLES).await;
         self.write_each(exposed, rules).await;
@@ -168,18 +168,18 @@ impl Outbox {
     }
 
     /// Splits scrapes into samples, stale markers and leases.
-    fn open(&self, parcels: Vec<Parcel>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
+    fn open(&self, scrapes: Vec<PendingScrape>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
-        for mut parcel in parcels {
+        for mut pending in scrapes {
             // While the scrape waits, its target may change its series. Then this scrape alone keeps the old labels in memory.
             if self.is_backed_up()
-                && let Err((samples, reason)) = parcel.hold(parcel.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0))
+                && let Err((samples, reason)) = pending.hold(pending.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0))
             {
-                self.lose(&parcel.origin, samples, &reason);
+                self.lose(&pending.origin, samples, &reason);
             }
-            samples.extend(parcel.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&parcel.origin)))));
-            markers.extend(parcel.markers.into_iter().map(|columns| (Arc::new(columns), None)));
-            held.push((parcel.held, parcel.written));
+            samples.extend(pending.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&pending.origin)))));
+            markers.extend(pending.markers.into_iter().map(|columns| (Arc::new(columns), None)));
+            held.push((pending.held, pending.written));
         }
         (samples, markers, held)
     }
@@ -202,11 +202,11 @@ impl Outbox {
             return written;
         }
         self.retrying.fetch_add(1, Ordering::Relaxed);
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF_MIN;
         while matches!(written, Err(WriteFailure::Unavailable(_))) {
             // With jitter.
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = (pause * 2).min(BACKOFF_MAX);
             written = self.try_write(columns, rules).await;
         }
         self.retrying.fetch_sub(1, Ordering::Relaxed);

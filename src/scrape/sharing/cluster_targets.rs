@@ -6,18 +6,18 @@ use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 
 use super::target_list::TargetList;
-use crate::scrape::target::request::Job;
+use crate::scrape::scrape_loop::request::Job;
 
 /// The inputs of [`super::pools::compute`].
 #[derive(Default)]
-pub struct Knowledge {
+pub struct ClusterTargets {
     jobs: ArcSwap<Vec<Arc<Job>>>,
     list: ArcSwap<TargetList>,
     /// Notified when the jobs or the list change.
     pub changed: Notify,
 }
 
-impl Knowledge {
+impl ClusterTargets {
     pub fn jobs(&self) -> Arc<Vec<Arc<Job>>> {
         self.jobs.load_full()
     }
@@ -46,10 +46,10 @@ mod tests {
 
     #[test]
     fn a_leader_that_was_replaced_is_not_followed() {
-        let knowledge = Knowledge::default();
+        let cluster_targets = ClusterTargets::default();
         let set = |term, number| {
-            knowledge.set_list(TargetList { version: ListVersion { term, number }, ..TargetList::default() });
-            (knowledge.list().version.term, knowledge.list().version.number)
+            cluster_targets.set_list(TargetList { version: ListVersion { term, number }, ..TargetList::default() });
+            (cluster_targets.list().version.term, cluster_targets.list().version.number)
         };
         assert_eq!([set(2, 1), set(1, 9), set(3, 1)], [(2, 1), (2, 1), (3, 1)]);
     }

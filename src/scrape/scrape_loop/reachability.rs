@@ -15,18 +15,18 @@ use proto::scrape::scrape_client::ScrapeClient;
 use raft::{Node, NodeId};
 use scraping::scrape_target::{Failure, Target};
 
-use super::request::{Job, NoAnswer, Packed};
+use super::request::{Job, RawResponse, ScrapeError};
 use crate::fairness::{FairBudget, Lease};
 
 /// Peers are asked after this time, well before the scrape timeout, so that the targets can move before their next scrape.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const PEER_CHECK_DELAY: Duration = Duration::from_millis(1500);
 /// A check that takes longer has failed: the target is slow for everyone.
-const OTHERS_LIMIT: Duration = Duration::from_millis(500);
+const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval between checks whether the target is reachable again.
-const PAUSE: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Tracks whether this node reaches its targets.
-pub struct SecondOpinion {
+pub struct Reachability {
     node: Arc<Node>,
     budget: Arc<FairBudget>,
     /// When any target last responded.
@@ -34,36 +34,36 @@ pub struct SecondOpinion {
 }
 
 /// Whether the target sent no response. An error status or an invalid body is a response.
-pub fn is_silence(answer: &Result<Packed, NoAnswer>) -> bool {
-    matches!(answer, Err(NoAnswer::Failed(Failure::Request(_))))
+pub fn is_unreachable(answer: &Result<RawResponse, ScrapeError>) -> bool {
+    matches!(answer, Err(ScrapeError::Failed(Failure::Request(_))))
 }
 
-impl SecondOpinion {
-    pub fn new(node: Arc<Node>, budget: Arc<FairBudget>) -> SecondOpinion {
-        SecondOpinion { node, budget, answered: Mutex::default() }
+impl Reachability {
+    pub fn new(node: Arc<Node>, budget: Arc<FairBudget>) -> Reachability {
+        Reachability { node, budget, answered: Mutex::default() }
     }
 
     /// Like [`Job::ask`], but asks the peers while the target does not respond.
-    pub async fn ask(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, held: &mut Lease) -> Result<Packed, NoAnswer> {
+    pub async fn ask(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
         let began = Instant::now();
-        let doubting = async {
-            tokio::time::sleep(PATIENCE).await;
+        let checking = async {
+            tokio::time::sleep(PEER_CHECK_DELAY).await;
             self.is_at_fault(job, target, began).await;
             std::future::pending().await
         };
         let answer = tokio::select! {
             answer = job.ask(target, held) => answer,
-            never = doubting => never,
+            never = checking => never,
         };
-        if !is_silence(&answer) {
+        if !is_unreachable(&answer) {
             *self.answered.lock() = Some(Instant::now());
         }
         answer
     }
 
-    /// Whether a target that has not responded since `began` is really down. Waits up to twice [`OTHERS_LIMIT`] for the peers.
+    /// Whether a target that has not responded since `began` is really down. Waits up to twice [`CHECK_TIMEOUT`] for the peers.
     pub async fn is_at_fault(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, began: Instant) -> bool {
-        if has_way(*self.answered.lock(), began, Instant::now()) || !self.others_reach(job, target).await {
+        if reaches_other_targets(*self.answered.lock(), began, Instant::now()) || !self.others_reach(job, target).await {
             return true;
         }
         if !self.node.probes().work_status(|work| std::mem::replace(&mut work.targets_unreachable, true)) {
@@ -72,7 +72,7 @@ impl SecondOpinion {
             tokio::spawn(async move {
                 // If no node reaches the target any more, it says nothing about this node.
                 while !this.reaches(&job, &target).await && this.others_reach(&job, &target).await {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RECHECK_INTERVAL).await;
                 }
                 this.node.probes().work_status(|work| work.targets_unreachable = false);
             });
@@ -83,8 +83,8 @@ impl SecondOpinion {
     /// Whether a target sends this node any response quickly.
     pub async fn reaches(&self, job: &Job, target: &Target) -> bool {
         let mut held = self.budget.share().lease();
-        let asking = tokio::time::timeout(OTHERS_LIMIT, job.ask(target, &mut held));
-        asking.await.is_ok_and(|answer| !is_silence(&answer))
+        let asking = tokio::time::timeout(CHECK_TIMEOUT, job.ask(target, &mut held));
+        asking.await.is_ok_and(|answer| !is_unreachable(&answer))
     }
 
     async fn others_reach(&self, job: &Job, target: &Target) -> bool {
@@ -104,13 +104,13 @@ impl SecondOpinion {
         let Ok(channel) = self.node.channel(other) else { return false };
         let mut client = ScrapeClient::new(channel);
         let asking = client.reach(wire::ReachRequest { target: Some(target) });
-        matches!(tokio::time::timeout(OTHERS_LIMIT * 2, asking).await, Ok(Ok(answer)) if answer.get_ref().is_reached)
+        matches!(tokio::time::timeout(CHECK_TIMEOUT * 2, asking).await, Ok(Ok(answer)) if answer.get_ref().is_reached)
     }
 }
 
 /// Whether another target has responded recently, and after `began`.
-fn has_way(answered: Option<Instant>, began: Instant, now: Instant) -> bool {
-    answered.is_some_and(|at| at >= began && now.duration_since(at) < PATIENCE)
+fn reaches_other_targets(answered: Option<Instant>, began: Instant, now: Instant) -> bool {
+    answered.is_some_and(|at| at >= began && now.duration_since(at) < PEER_CHECK_DELAY)
 }
 
 #[cfg(test)]
@@ -121,9 +121,9 @@ mod tests {
     fn only_answers_since_then_and_of_late_show_a_way() {
         let began = Instant::now();
         let at = |seconds: f64| began + Duration::from_secs_f64(seconds);
-        assert!(!has_way(None, began, at(3.0)));
-        assert!(has_way(Some(at(2.0)), began, at(3.0)));
-        assert!(!has_way(Some(at(0.1)), began, at(3.0)), "it was cut off while it waited");
-        assert!(!has_way(Some(began), at(0.1), at(0.2)), "an answer before the request says nothing about it");
+        assert!(!reaches_other_targets(None, began, at(3.0)));
+        assert!(reaches_other_targets(Some(at(2.0)), began, at(3.0)));
+        assert!(!reaches_other_targets(Some(at(0.1)), began, at(3.0)), "it was cut off while it waited");
+        assert!(!reaches_other_targets(Some(began), at(0.1), at(0.2)), "an answer before the request says nothing about it");
     }
 }

@@ -33,7 +33,7 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// One entry of `remote_write`.
-pub struct Store {
+pub struct Endpoint {
     /// Unique.
     pub name: String,
     pub config: RemoteWrite,
@@ -99,11 +99,11 @@ pub fn unusable(config: &RemoteWrite) -> Option<&'static str> {
     has_own_signature.then_some("remote_write with sigv4, azuread or google_iam (a proxy beside Tern can sign)")
 }
 
-impl Store {
-    pub fn new(name: String, config: RemoteWrite) -> Store {
+impl Endpoint {
+    pub fn new(name: String, config: RemoteWrite) -> Endpoint {
         let client = WebClient::new(&config.http_config);
         let (sent, refused, retried, newest_ms, out_of_bounds, refusals, failures) = Default::default();
-        Store { name, config, client, sent, refused, retried, newest_ms, out_of_bounds, refusals, failures }
+        Endpoint { name, config, client, sent, refused, retried, newest_ms, out_of_bounds, refusals, failures }
     }
 
     /// The configured name, or one derived from the URL without its secrets.
@@ -288,14 +288,14 @@ mod tests {
     async fn refused_samples_cost_no_others_however_many_they_are() {
         let (address, taken) = strict_store().await;
         let config = RemoteWrite { url: WebUrl(format!("http://{address}/")), ..RemoteWrite::default() };
-        let store = Store::new("one".to_owned(), config);
+        let endpoint = Endpoint::new("one".to_owned(), config);
         let sample = |n: i64| Sample {
             labels: Labels::from_pairs([("__name__", "m".to_owned()), ("n", (n % 30).to_string())]),
             time_ms: n / 30,
             value: if n % 4 == 0 { 13.0 } else { 1.0 },
             histogram: None,
         };
-        store.send(&mut Request::new((0..600).map(sample).collect())).await;
-        assert_eq!((taken.load(Ordering::SeqCst), store.sent.get(), store.refused.get()), (450, 450, 150));
+        endpoint.send(&mut Request::new((0..600).map(sample).collect())).await;
+        assert_eq!((taken.load(Ordering::SeqCst), endpoint.sent.get(), endpoint.refused.get()), (450, 450, 150));
     }
 }

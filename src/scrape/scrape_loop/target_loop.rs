@@ -12,9 +12,9 @@ use tokio::sync::{oneshot, watch};
 use super::failure_log;
 use super::keys::SeriesKeys;
 use super::left_out;
-use super::outbox::{Outbox, Parcel};
-use super::request::{Job, NoAnswer, Packed};
-use super::second_opinion::{SecondOpinion, is_silence};
+use super::outbox::{Outbox, PendingScrape};
+use super::reachability::{Reachability, is_unreachable};
+use super::request::{Job, RawResponse, ScrapeError};
 use super::staging;
 use crate::clock;
 use crate::coordination::contact::Contact;
@@ -34,16 +34,16 @@ const WITHHELD_MAX: usize = 4;
 const HAND_OVER_MS: i64 = 1000;
 
 /// What all loops of a node share.
-pub struct Surroundings {
+pub struct LoopContext {
     pub outbox: Arc<Outbox>,
-    pub opinion: Arc<SecondOpinion>,
+    pub reachability: Arc<Reachability>,
     pub contact: Contact,
     pub metrics: Arc<ScrapeMetrics>,
 }
 
 /// What a loop should do. A closed channel means that the target has moved or the node is stopping: the loop ends without stale markers.
 #[derive(Clone)]
-pub enum Order {
+pub enum Command {
     Scrape(Arc<Assignment>),
     /// The target has disappeared from service discovery.
     Gone,
@@ -69,14 +69,14 @@ pub struct Outcome {
 
 /// The scrape loop of one target.
 pub struct TargetLoop {
-    around: Arc<Surroundings>,
+    context: Arc<LoopContext>,
     origin: Arc<Origin>,
     /// How long a rejection is shown as a warning. The last scrape may not be written yet.
     warns_for: Duration,
     /// This target's share of the memory for scrapes.
     share: Arc<Share>,
     outcome: Mutex<Option<Outcome>>,
-    memory: Mutex<Memory>,
+    cache: Mutex<ScrapeCache>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
     /// the series.
     withheld: Mutex<Vec<Vec<SampleColumns>>>,
@@ -85,7 +85,7 @@ pub struct TargetLoop {
 }
 
 /// What is kept from one scrape to the next.
-struct Memory {
+struct ScrapeCache {
     state: ScrapeState<u32>,
     keys: SeriesKeys,
     /// The job whose relabeling rules `state` has cached.
@@ -95,16 +95,16 @@ struct Memory {
 }
 
 /// A parsed scrape.
-struct Digest {
+struct ParsedScrape {
     report: Report,
-    parcel: Parcel,
+    pending: PendingScrape,
     /// Set if the scrape failed for lack of memory.
     no_room: Option<NoRoom>,
 }
 
 impl TargetLoop {
-    pub fn new(around: Arc<Surroundings>, first: &Assignment) -> TargetLoop {
-        let memory = Memory {
+    pub fn new(context: Arc<LoopContext>, first: &Assignment) -> TargetLoop {
+        let cache = ScrapeCache {
             state: ScrapeState::new(rand::random()),
             keys: SeriesKeys::new(&first.target.labels),
             job: Arc::clone(&first.job),
@@ -115,10 +115,10 @@ impl TargetLoop {
         TargetLoop {
             origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
             warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
-            share: around.outbox.budget().share(),
-            around,
+            share: context.outbox.budget().share(),
+            context,
             outcome: Mutex::default(),
-            memory: Mutex::new(memory),
+            cache: Mutex::new(cache),
             withheld: Mutex::default(),
             markers_written: Mutex::default(),
         }
@@ -131,27 +131,27 @@ impl TargetLoop {
 
     /// The target's metadata for the metric families that `is_wanted` selects.
     pub fn metadata(&self, is_wanted: impl Fn(&Metadata) -> bool) -> Vec<Metadata> {
-        self.memory.lock().state.metadata().iter().filter(|family| is_wanted(family)).cloned().collect()
+        self.cache.lock().state.metadata().iter().filter(|family| is_wanted(family)).cloned().collect()
     }
 
     /// Runs until the target has moved, or has been gone for a while.
-    pub async fn run(self: Arc<Self>, mut orders: watch::Receiver<Order>) {
+    pub async fn run(self: Arc<Self>, mut commands: watch::Receiver<Command>) {
         let mut last: Option<(i64, Instant)> = None;
         let mut target: Option<Arc<Target>> = None;
         loop {
-            let order = orders.borrow_and_update().clone();
-            let Order::Scrape(assignment) = order else {
+            let command = commands.borrow_and_update().clone();
+            let Command::Scrape(assignment) = command else {
                 let Some(target) = &target else { return };
-                if self.wait_for_end(target, &mut orders).await {
+                if self.wait_for_end(target, &mut commands).await {
                     return;
                 }
                 continue;
             };
             target = Some(Arc::clone(&assignment.target));
-            let planned_ms = next_moment(&assignment.target, last.map(|(planned_ms, _)| planned_ms), clock::now_ms());
+            let planned_ms = next_scrape_time(&assignment.target, last.map(|(planned_ms, _)| planned_ms), clock::now_ms());
             tokio::select! {
                 () = sleep_until(planned_ms) => {}
-                changed = orders.changed() => match changed {
+                changed = commands.changed() => match changed {
                     Ok(()) => continue,
                     Err(_) => return,
                 },
@@ -163,10 +163,10 @@ impl TargetLoop {
                 continue;
             }
             if let Some((_, before)) = last {
-                self.around.metrics.began_after(assignment.target.interval, began - before);
+                self.context.metrics.began_after(assignment.target.interval, began - before);
             }
             let is_first = last.replace((planned_ms, began)).is_none();
-            self.scrape(&assignment, planned_ms, is_first, began, &orders).await;
+            self.scrape(&assignment, planned_ms, is_first, began, &commands).await;
         }
     }
 
@@ -176,62 +176,62 @@ impl TargetLoop {
         planned_ms: i64,
         is_first: bool,
         began: Instant,
-        orders: &watch::Receiver<Order>,
+        commands: &watch::Receiver<Command>,
     ) {
-        let Surroundings { outbox, opinion, contact, metrics, .. } = &*self.around;
+        let LoopContext { outbox, reachability, contact, metrics, .. } = &*self.context;
         let began_ms = clock::now_ms();
         let late = Duration::from_millis(u64::try_from(began_ms - planned_ms).unwrap_or(0));
-        let was_in_touch = contact.is_fresh_since(began.checked_sub(late).unwrap_or(began));
+        let had_contact = contact.is_fresh_since(began.checked_sub(late).unwrap_or(began));
         // Otherwise another node may do the same scrape, and both must use the same timestamp.
-        let is_alone = was_in_touch && !is_first;
+        let is_alone = had_contact && !is_first;
         if !is_alone && late > assignment.target.timeout {
             // It is too late for that timestamp, and another node has probably done the scrape.
             return;
         }
-        let may_be_made_up_for = began_ms - planned_ms < hand_over_ms(&assignment.target);
-        let time_ms = match is_alone && !may_be_made_up_for {
+        let may_be_repeated = began_ms - planned_ms < hand_over_ms(&assignment.target);
+        let time_ms = match is_alone && !may_be_repeated {
             true => assignment.target.sample_time_ms(planned_ms, began_ms),
             false => planned_ms,
         };
         let mut held = self.share.lease();
         let answer = match assignment.over_limit {
             Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
-            None => opinion.ask(&assignment.job, &assignment.target, &mut held).await,
+            None => reachability.ask(&assignment.job, &assignment.target, &mut held).await,
         };
-        let is_silent = is_silence(&answer);
-        let mut digest = match self.digest_where_it_fits(assignment, time_ms, began, answer, held).await {
-            Ok(digest) => digest,
+        let had_no_response = is_unreachable(&answer);
+        let mut parsed = match self.parse_off_thread_if_large(assignment, time_ms, began, answer, held).await {
+            Ok(parsed) => parsed,
             Err(cause) => return outbox.lose(&self.origin, 0, &cause),
         };
-        let failure = digest.report.failure.as_ref().map(ToString::to_string);
-        metrics.scraped(&digest.report);
+        let failure = parsed.report.failure.as_ref().map(ToString::to_string);
+        metrics.scraped(&parsed.report);
         if let Some(failure) = &failure {
             failure_log::write(&assignment.job.config, &assignment.target.url, failure, began_ms);
         }
         let has_failed = failure.is_some();
         *self.outcome.lock() = Some(Outcome { failure, warning: None, began_ms, duration: began.elapsed() });
-        self.keep_order(&mut digest.parcel, has_failed, assignment.target.interval).await;
-        if let Some(no_room) = digest.no_room {
+        self.keep_order(&mut parsed.pending, has_failed, assignment.target.interval).await;
+        if let Some(no_room) = parsed.no_room {
             metrics.scrapes_lost.add(1);
             // If other targets or buffered samples have filled the memory, this target is not at fault.
             let is_at_fault = no_room.is_large() && !outbox.is_backed_up();
-            return self.tell(digest, true, was_in_touch && is_at_fault, orders);
+            return self.submit(parsed, true, had_contact && is_at_fault, commands);
         }
-        if !is_silent {
-            return self.tell(digest, has_failed, was_in_touch, orders);
+        if !had_no_response {
+            return self.submit(parsed, has_failed, had_contact, commands);
         }
         // The next scrape does not wait for the peers' answers.
-        let (this, assignment, orders) = (Arc::clone(self), Arc::clone(assignment), orders.clone());
+        let (this, assignment, commands) = (Arc::clone(self), Arc::clone(assignment), commands.clone());
         tokio::spawn(async move {
-            let is_at_fault = this.around.opinion.is_at_fault(&assignment.job, &assignment.target, began).await;
-            this.tell(digest, true, was_in_touch && is_at_fault, &orders);
+            let is_at_fault = this.context.reachability.is_at_fault(&assignment.job, &assignment.target, began).await;
+            this.submit(parsed, true, had_contact && is_at_fault, &commands);
         });
     }
 
     /// Waits up to half an interval for the previous scrape's stale markers, and makes the next scrape wait for those of this one.
-    async fn keep_order(&self, parcel: &mut Parcel, has_failed: bool, interval: Duration) {
-        let (written, next) = (has_failed && !parcel.markers.is_empty()).then(oneshot::channel).unzip();
-        parcel.written = written;
+    async fn keep_order(&self, pending: &mut PendingScrape, has_failed: bool, interval: Duration) {
+        let (written, next) = (has_failed && !pending.markers.is_empty()).then(oneshot::channel).unzip();
+        pending.written = written;
         let before = std::mem::replace(&mut *self.markers_written.lock(), next);
         if let Some(before) = before.filter(|_| !has_failed) {
             let _ = tokio::time::timeout(interval / 2, before).await;
@@ -239,19 +239,19 @@ impl TargetLoop {
     }
 
     /// Writes a scrape. `up == 0` and stale markers are withheld unless this node is sure of them and still owns the target.
-    fn tell(&self, digest: Digest, has_failed: bool, is_sure: bool, orders: &watch::Receiver<Order>) {
-        let Surroundings { outbox, contact, metrics, .. } = &*self.around;
-        let may_tell_bad_news = is_sure && contact.is_fresh() && is_own(orders);
-        let mut parcel = digest.parcel;
-        if may_tell_bad_news {
-            parcel.markers.splice(..0, std::mem::take(&mut *self.withheld.lock()).into_iter().flatten());
-            return if has_failed { outbox.send_now(parcel) } else { outbox.send(parcel) };
+    fn submit(&self, parsed: ParsedScrape, has_failed: bool, is_sure: bool, commands: &watch::Receiver<Command>) {
+        let LoopContext { outbox, contact, metrics, .. } = &*self.context;
+        let may_report_failure = is_sure && contact.is_fresh() && is_own(commands);
+        let mut pending = parsed.pending;
+        if may_report_failure {
+            pending.markers.splice(..0, std::mem::take(&mut *self.withheld.lock()).into_iter().flatten());
+            return if has_failed { outbox.send_now(pending) } else { outbox.send(pending) };
         }
-        let markers = std::mem::take(&mut parcel.markers);
+        let markers = std::mem::take(&mut pending.markers);
         if has_failed {
-            metrics.bad_news_withheld.add(1);
+            metrics.failures_withheld.add(1);
         } else {
-            outbox.send(parcel);
+            outbox.send(pending);
         }
         let mut withheld = self.withheld.lock();
         if !markers.is_empty() && withheld.len() < WITHHELD_MAX {
@@ -260,44 +260,44 @@ impl TargetLoop {
     }
 
     /// Parses large responses on a blocking thread. An error is internal to this node.
-    async fn digest_where_it_fits(
+    async fn parse_off_thread_if_large(
         self: &Arc<Self>,
         assignment: &Arc<Assignment>,
         time_ms: i64,
         began: Instant,
-        answer: Result<Packed, NoAnswer>,
+        answer: Result<RawResponse, ScrapeError>,
         held: Lease,
-    ) -> Result<Digest, String> {
-        if answer.as_ref().ok().is_none_or(Packed::is_small) {
-            return self.digest(assignment, time_ms, began, answer, held);
+    ) -> Result<ParsedScrape, String> {
+        if answer.as_ref().ok().is_none_or(RawResponse::is_small) {
+            return self.parse(assignment, time_ms, began, answer, held);
         }
         let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));
-        let reading = spawn_blocking(move || target_loop.digest(&assignment, time_ms, began, answer, held));
+        let reading = spawn_blocking(move || target_loop.parse(&assignment, time_ms, began, answer, held));
         reading.await.map_err(|error| error.to_string())?
     }
 
     /// Parses the response and stages its samples.
-    fn digest(
+    fn parse(
         &self,
         assignment: &Assignment,
         time_ms: i64,
         began: Instant,
-        answer: Result<Packed, NoAnswer>,
+        answer: Result<RawResponse, ScrapeError>,
         mut held: Lease,
-    ) -> Result<Digest, String> {
+    ) -> Result<ParsedScrape, String> {
         let Assignment { job, target, .. } = assignment;
-        let is_private = answer.as_ref().is_ok_and(Packed::is_private);
+        let is_private = answer.as_ref().is_ok_and(RawResponse::is_private);
         let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
         let unpacked = answer.and_then(|packed| job.unpack(packed, &mut held));
-        let mut no_room = if let Err(NoAnswer::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
+        let mut no_room = if let Err(ScrapeError::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
         let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(no_room.insert(refusal)));
         let answer = match &unpacked {
             Ok((format, body)) => Ok(Answer { format: *format, body, reserve: &mut reserve }),
-            Err(NoAnswer::Failed(failure)) => Err(failure.clone()),
-            Err(NoAnswer::NoRoom(refusal)) => Err(Failure::Refused(too_large(refusal))),
+            Err(ScrapeError::Failed(failure)) => Err(failure.clone()),
+            Err(ScrapeError::NoRoom(refusal)) => Err(Failure::Refused(too_large(refusal))),
         };
-        let mut memory = self.memory.lock();
-        let Memory { state, keys, job: known_job, metadata_sent, scrapes_since } = &mut *memory;
+        let mut cache = self.cache.lock();
+        let ScrapeCache { state, keys, job: known_job, metadata_sent, scrapes_since } = &mut *cache;
         if !Arc::ptr_eq(known_job, job) {
             state.rules_changed();
             *known_job = Arc::clone(job);
@@ -310,52 +310,52 @@ impl TargetLoop {
         if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
             report.failure = report.failure.map(Failure::without_quotes);
         }
-        left_out::record(self.around.outbox.refusals(), &self.origin, &report, &batch, keys);
+        left_out::record(self.context.outbox.refusals(), &self.origin, &report, &batch, keys);
         if report.failure.is_some() {
             // The failure is shown instead, until a scrape succeeds.
             self.origin.forget_refusal();
         }
         *scrapes_since += 1;
-        let is_told = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
-        let metadata = if is_told { &[][..] } else { state.metadata() };
+        let is_metadata_current = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
+        let metadata = if is_metadata_current { &[][..] } else { state.metadata() };
         let samples = staging::samples(&batch, keys, metadata).map_err(|error| error.to_string())?;
         let markers = staging::stale_markers(&batch, keys).map_err(|error| error.to_string())?;
-        if !is_told {
+        if !is_metadata_current {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
-        let parcel =
-            Parcel { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };
-        Ok(Digest { report, parcel, no_room })
+        let pending =
+            PendingScrape { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };
+        Ok(ParsedScrape { report, pending, no_room })
     }
 
     /// Waits two intervals and a tenth for a target that has disappeared, as Prometheus does. Then it writes stale markers at the time of
     /// the first missed scrape. Returns false if the target has come back.
-    async fn wait_for_end(&self, target: &Target, orders: &mut watch::Receiver<Order>) -> bool {
+    async fn wait_for_end(&self, target: &Target, commands: &mut watch::Receiver<Command>) -> bool {
         let interval_ms = interval_ms(target);
         let first_ms = target.next_scrape_ms(clock::now_ms());
         let mut end_ms = first_ms.saturating_add(interval_ms).saturating_add(interval_ms / 10);
         loop {
             tokio::select! {
                 () = sleep_until(end_ms) => {}
-                changed = orders.changed() => return changed.is_err(),
+                changed = commands.changed() => return changed.is_err(),
             }
-            if self.around.contact.is_fresh() {
+            if self.context.contact.is_fresh() {
                 break;
             }
             // Without contact with the leader, this node's list of targets may be outdated.
             end_ms = clock::now_ms() + 1000;
         }
-        let mut memory = self.memory.lock();
-        let Memory { state, keys, .. } = &mut *memory;
+        let mut cache = self.cache.lock();
+        let ScrapeCache { state, keys, .. } = &mut *cache;
         let mut batch = Batch::default();
         state.end(first_ms, &mut batch);
         match staging::stale_markers(&batch, keys) {
             Ok(markers) => {
                 let (origin, held) = (Arc::clone(&self.origin), self.share.lease());
-                self.around.outbox.send(Parcel { origin, has_timestamps: false, samples: Vec::new(), markers, held, written: None })
+                self.context.outbox.send(PendingScrape { origin, has_timestamps: false, samples: Vec::new(), markers, held, written: None })
             }
-            Err(error) => self.around.outbox.lose(&self.origin, 0, &error.to_string()),
+            Err(error) => self.context.outbox.lose(&self.origin, 0, &error.to_string()),
         }
         true
     }
@@ -366,12 +366,12 @@ fn too_large(refusal: &NoRoom) -> String {
 }
 
 /// Whether this node still owns the target.
-fn is_own(orders: &watch::Receiver<Order>) -> bool {
-    orders.has_changed().is_ok() && matches!(&*orders.borrow(), Order::Scrape(_))
+fn is_own(commands: &watch::Receiver<Command>) -> bool {
+    commands.has_changed().is_ok() && matches!(&*commands.borrow(), Command::Scrape(_))
 }
 
 /// The next scheduled time. The latest missed scrape is due at once; for a new loop, only if it was missed just now.
-fn next_moment(target: &Target, last_ms: Option<i64>, now_ms: i64) -> i64 {
+fn next_scrape_time(target: &Target, last_ms: Option<i64>, now_ms: i64) -> i64 {
     let coming_ms = target.next_scrape_ms(now_ms);
     let interval_ms = interval_ms(target);
     match last_ms {
@@ -412,12 +412,12 @@ mod tests {
         let groups = [TargetGroup { targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() }];
         let target = targets_of(&job, &groups).active.remove(0);
         let first = target.next_scrape_ms(1_000_000);
-        assert_eq!(next_moment(&target, None, first - 10), first);
-        assert_eq!(next_moment(&target, None, first + 900), first, "the owner before may have missed it");
-        assert_eq!(next_moment(&target, None, first + 1100), first + 10_000);
-        assert_eq!(next_moment(&target, Some(first), first + 50), first + 10_000);
-        assert_eq!(next_moment(&target, Some(first), first - 1), first + 10_000, "the timer was early");
-        assert_eq!(next_moment(&target, Some(first), first + 10_500), first + 10_000, "the scrape took longer than planned");
-        assert_eq!(next_moment(&target, Some(first), first + 35_000), first + 30_000);
+        assert_eq!(next_scrape_time(&target, None, first - 10), first);
+        assert_eq!(next_scrape_time(&target, None, first + 900), first, "the owner before may have missed it");
+        assert_eq!(next_scrape_time(&target, None, first + 1100), first + 10_000);
+        assert_eq!(next_scrape_time(&target, Some(first), first + 50), first + 10_000);
+        assert_eq!(next_scrape_time(&target, Some(first), first - 1), first + 10_000, "the timer was early");
+        assert_eq!(next_scrape_time(&target, Some(first), first + 10_500), first + 10_000, "the scrape took longer than planned");
+        assert_eq!(next_scrape_time(&target, Some(first), first + 35_000), first + 30_000);
     }
 }

@@ -10,7 +10,7 @@ use scraping::target_group::TargetGroup;
 use crate::scrape::metrics::ScrapeMetrics;
 
 /// Written by the discovery task, read by the leader.
-pub struct Finding {
+pub struct DiscoveryResults {
     kind: &'static str,
     /// The memory limit for all targets of the section.
     pub room: Room,
@@ -19,9 +19,9 @@ pub struct Finding {
     complaints: RateLimitedLog,
 }
 
-impl Finding {
-    pub fn new(kind: &'static str, room: Room, metrics: Arc<ScrapeMetrics>) -> Finding {
-        Finding { kind, room, groups: Mutex::default(), metrics, complaints: RateLimitedLog::default() }
+impl DiscoveryResults {
+    pub fn new(kind: &'static str, room: Room, metrics: Arc<ScrapeMetrics>) -> DiscoveryResults {
+        DiscoveryResults { kind, room, groups: Mutex::default(), metrics, complaints: RateLimitedLog::default() }
     }
 
     /// `None` before the first success. Returns the same `Arc` until the targets change.

@@ -19,13 +19,13 @@ const UNUSED_BYTES_MIN: usize = 1 << 20;
 pub struct SeriesKeys {
     /// Shared with writes in flight.
     labels: Arc<KeptLabels>,
-    places: Vec<Place>,
+    ranges: Vec<KeyRange>,
     /// The size of the keys after the last compaction.
     tidy_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct KeyRange {
     start: u32,
     end: u32,
     /// Whether the series also has the target's labels.
@@ -36,7 +36,7 @@ impl SeriesKeys {
     pub fn new(target: &Labels) -> SeriesKeys {
         let mut common = Vec::new();
         target.iter().for_each(|(name, value)| push_pair(&mut common, name.as_bytes(), value.as_bytes()));
-        SeriesKeys { labels: Arc::new(KeptLabels { common, own: Vec::new(), seed: rand::random() }), places: Vec::new(), tidy_bytes: 0 }
+        SeriesKeys { labels: Arc::new(KeptLabels { common, own: Vec::new(), seed: rand::random() }), ranges: Vec::new(), tidy_bytes: 0 }
     }
 
     /// Adds a series and returns its index.
@@ -48,17 +48,17 @@ impl SeriesKeys {
             push_pair(own, name.as_bytes(), value.as_bytes());
         }
         let end = own.len() as u32;
-        self.push(Place { start, end, has_common })
+        self.push(KeyRange { start, end, has_common })
     }
 
-    fn push(&mut self, place: Place) -> u32 {
-        self.places.push(place);
-        self.places.len() as u32 - 1
+    fn push(&mut self, place: KeyRange) -> u32 {
+        self.ranges.push(place);
+        self.ranges.len() as u32 - 1
     }
 
     /// Begins a series in the columns.
     pub fn begin(&self, series: u32, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-        let place = self.places[series as usize];
+        let place = self.ranges[series as usize];
         let form = if place.has_common { KeyForm::KeptWithCommon } else { KeyForm::Kept };
         columns.begin_kept_series(form, &self.labels, place.start..place.end)
     }
@@ -67,16 +67,16 @@ impl SeriesKeys {
     pub fn tidy(&mut self, state: &mut ScrapeState<u32>) {
         // A few long keys can outweigh all others, so bytes count as well.
         let is_swollen = self.labels.own.len() > 2 * self.tidy_bytes + UNUSED_BYTES_MIN;
-        if self.places.len() <= 2 * state.series_count() + UNUSED_MIN && !is_swollen {
+        if self.ranges.len() <= 2 * state.series_count() + UNUSED_MIN && !is_swollen {
             return;
         }
         let old = std::mem::take(self);
         let mut labels = KeptLabels { common: old.labels.common.clone(), own: Vec::new(), seed: old.labels.seed };
         state.rename(|series| {
-            let place = old.places[series as usize];
+            let place = old.ranges[series as usize];
             let start = labels.own.len() as u32;
             labels.own.extend_from_slice(&old.labels.own[place.start as usize..place.end as usize]);
-            self.push(Place { start, end: labels.own.len() as u32, has_common: place.has_common })
+            self.push(KeyRange { start, end: labels.own.len() as u32, has_common: place.has_common })
         });
         self.tidy_bytes = labels.own.len();
         self.labels = Arc::new(labels);

@@ -14,9 +14,9 @@ use alerting::manager::{Batch, Manager, Outcome, Sender, Setup};
 use raft::meta::kv::{Kv, KvChange, VALUE_BYTES_MAX};
 
 use super::configuration::{Configuration, Document};
-use super::history::{History, Told, ToldResult};
+use super::history::{Attempt, AttemptResult, History};
 use super::keys::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
-use super::metrics::{Detours, ManagerMetrics};
+use super::metrics::{Fallbacks, ManagerMetrics};
 use super::secret_files::SecretFiles;
 use crate::coordination::store;
 
@@ -27,15 +27,15 @@ const OBSERVE_MS: i64 = 1000;
 
 /// Settings and metrics that outlive a leadership.
 #[derive(Clone)]
-pub struct World {
+pub struct ManagerContext {
     pub external_url: Arc<str>,
     pub history_ms: i64,
     pub metrics: Arc<ManagerMetrics>,
 }
 
-pub struct Desk {
+pub struct ManagerState {
     pub manager: Manager,
-    world: World,
+    context: ManagerContext,
     history: History,
     observed_ms: i64,
     /// The version of the stored configuration that was read last.
@@ -49,9 +49,9 @@ pub struct Desk {
     direct_changed: bool,
 }
 
-impl Desk {
+impl ManagerState {
     /// Restores the state from the store. Fails if a document cannot be decoded.
-    pub fn load(world: World, kv: &Kv, now_ms: i64) -> Result<Desk, String> {
+    pub fn load(context: ManagerContext, kv: &Kv, now_ms: i64) -> Result<ManagerState, String> {
         let config_version = kv.get(CONFIG).map(|entry| entry.version);
         let configuration = match stored(kv) {
             Ok(configuration) => configuration,
@@ -66,14 +66,14 @@ impl Desk {
         };
         let Configuration { config, templates, files, .. } = configuration;
         let setup =
-            Setup { config: with_direct(&config, &direct), templates: Arc::new(templates), external_url: world.external_url.clone() };
+            Setup { config: with_direct(&config, &direct), templates: Arc::new(templates), external_url: context.external_url.clone() };
         let updates = format!("{ROOT}{GROUP_UPDATES}");
         let documents = kv.list(STATE).map(|(key, entry)| (&key[STATE.len()..], entry.value.as_slice()));
         let documents = documents.chain(kv.list(&updates).map(|(key, entry)| (&key[ROOT.len()..], entry.value.as_slice())));
         let manager = Manager::load(setup.clone(), documents, now_ms).map_err(|error| error.to_string())?;
         let history = History::load(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())));
-        world.metrics.configured(&setup.config);
-        Ok(Desk { manager, world, history, observed_ms: 0, config_version, config, setup, files, direct, direct_changed: false })
+        context.metrics.configured(&setup.config);
+        Ok(ManagerState { manager, context, history, observed_ms: 0, config_version, config, setup, files, direct, direct_changed: false })
     }
 
     /// Applies the stored configuration if it has changed. An invalid one is ignored.
@@ -96,7 +96,7 @@ impl Desk {
 
     fn reload(&mut self, now_ms: i64) {
         self.setup.config = with_direct(&self.config, &self.direct);
-        self.world.metrics.configured(&self.setup.config);
+        self.context.metrics.configured(&self.setup.config);
         self.manager.reload(self.setup.clone(), now_ms);
     }
 
@@ -150,10 +150,10 @@ impl Desk {
     pub fn tick(&mut self, now_ms: i64, certain_ms: i64) -> Vec<Notification> {
         let notifications = self.manager.tick(now_ms);
         self.history.note_notified(&self.manager, &notifications, now_ms);
-        self.world.metrics.add(self.manager.take_figures());
+        self.context.metrics.add(self.manager.take_figures());
         if !(0..OBSERVE_MS).contains(&(now_ms - self.observed_ms)) {
             self.observed_ms = now_ms;
-            self.history.observe(&self.manager, certain_ms.saturating_sub(self.world.history_ms), now_ms);
+            self.history.observe(&self.manager, certain_ms.saturating_sub(self.context.history_ms), now_ms);
             self.manager.forget_silences(certain_ms);
         }
         notifications
@@ -161,21 +161,21 @@ impl Desk {
 
     /// Records the outcome of an attempt, for the next flush and in the history.
     pub fn note_outcome(&mut self, notification: &Notification, outcome: Outcome, now_ms: i64) {
-        let mut told = entry_of(notification);
-        (told.result, told.error) = match &outcome {
+        let mut attempt = entry_of(notification);
+        (attempt.result, attempt.error) = match &outcome {
             Outcome::Done { .. } => {
                 let note = notification.text_fault.as_ref().map(|fault| format!("sent with the default text: {fault}"));
-                (ToldResult::Delivered, note.unwrap_or_default())
+                (AttemptResult::Delivered, note.unwrap_or_default())
             }
-            Outcome::Retry { cause, .. } => (ToldResult::Failed, cause.clone()),
-            Outcome::Refused { cause } => (ToldResult::Refused, cause.clone()),
+            Outcome::Retry { cause, .. } => (AttemptResult::Failed, cause.clone()),
+            Outcome::Refused { cause } => (AttemptResult::Refused, cause.clone()),
         };
         if self.manager.outcome(&notification.id, outcome.clone(), now_ms) {
-            self.world.metrics.ended(notification.settings.kind(), &outcome, Detours::of(notification));
+            self.context.metrics.ended(notification.settings.kind(), &outcome, Fallbacks::of(notification));
         }
-        told.at_ms = now_ms;
-        told.next_ms = self.manager.next_notification(&notification.id);
-        self.history.told(told);
+        attempt.at_ms = now_ms;
+        attempt.next_ms = self.manager.next_notification(&notification.id);
+        self.history.record_attempt(attempt);
     }
 
     /// The changes to commit since the last call. Alerts come before the groups that contain them.
@@ -212,10 +212,10 @@ fn fits(change: &KvChange) -> bool {
 }
 
 /// The history entry for a notification.
-fn entry_of(notification: &Notification) -> Told {
+fn entry_of(notification: &Notification) -> Attempt {
     let alerts =
         |firing: bool| notification.alerts.iter().filter(move |alert| alert.firing == firing).map(|alert| alert.fingerprint).collect();
-    Told {
+    Attempt {
         at_ms: 0,
         firing: alerts(true),
         resolved: alerts(false),
@@ -226,7 +226,7 @@ fn entry_of(notification: &Notification) -> Told {
         reason: notification.reason.text().to_string(),
         key: notification.id.key.clone(),
         attempts: notification.attempt,
-        result: ToldResult::Failed,
+        result: AttemptResult::Failed,
         error: String::new(),
         next_ms: None,
     }
@@ -256,15 +256,15 @@ mod tests {
 
     use super::*;
 
-    fn desk() -> Desk {
-        let world = World { external_url: "http://tern.test".into(), history_ms: 1_000_000, metrics: Arc::default() };
-        Desk::load(world, &Kv::default(), 0).expect("an empty store")
+    fn state() -> ManagerState {
+        let context = ManagerContext { external_url: "http://tern.test".into(), history_ms: 1_000_000, metrics: Arc::default() };
+        ManagerState::load(context, &Kv::default(), 0).expect("an empty store")
     }
 
-    fn post(desk: &mut Desk, alerts: Vec<PostedAlert>, now_ms: i64) -> Vec<String> {
-        let (mut batch, refusals) = desk.batch_of_rules(alerts, now_ms);
+    fn post(state: &mut ManagerState, alerts: Vec<PostedAlert>, now_ms: i64) -> Vec<String> {
+        let (mut batch, refusals) = state.batch_of_rules(alerts, now_ms);
         while !batch.is_done() {
-            desk.manager.take_part(&mut batch, now_ms);
+            state.manager.take_part(&mut batch, now_ms);
         }
         [refusals, batch.errors()].concat()
     }
@@ -277,68 +277,68 @@ mod tests {
 
     #[test]
     fn an_address_is_told_without_any_configuration_and_shown_to_nobody() {
-        let mut desk = desk();
-        assert_eq!(post(&mut desk, vec![alert("http://hooks.test/secret")], 1_000), Vec::<String>::new());
-        let stored = desk.changes();
+        let mut state = state();
+        assert_eq!(post(&mut state, vec![alert("http://hooks.test/secret")], 1_000), Vec::<String>::new());
+        let stored = state.changes();
         let stores = |name: &str| stored.iter().any(|change| matches!(change, KvChange::Put { key, .. } if key.starts_with(name)));
         assert!(stores(DIRECT) && stores(STATE));
 
-        let told = desk.tick(31_000, 31_000);
-        assert_eq!(told.len(), 1);
-        assert_eq!(told[0].alerts[0].alert.labels, LabelSet::from([("alertname".to_string(), "Full".to_string())]));
-        for shown in [&told[0].receiver, &told[0].group_key] {
+        let notifications = state.tick(31_000, 31_000);
+        assert_eq!(notifications.len(), 1);
+        assert_eq!(notifications[0].alerts[0].alert.labels, LabelSet::from([("alertname".to_string(), "Full".to_string())]));
+        for shown in [&notifications[0].receiver, &notifications[0].group_key] {
             assert!(shown.contains("http://hooks.test/") && !shown.contains("secret"), "{shown}");
         }
-        assert_eq!(post(&mut desk, vec![alert("http://hooks.test/secret")], 32_000), Vec::<String>::new());
-        assert_eq!(desk.direct.len(), 1);
+        assert_eq!(post(&mut state, vec![alert("http://hooks.test/secret")], 32_000), Vec::<String>::new());
+        assert_eq!(state.direct.len(), 1);
     }
 
     #[test]
     fn a_group_that_is_too_large_for_the_store_holds_up_nobody() {
-        let mut desk = desk();
+        let mut state = state();
         let of_instance = |instance: usize| {
             let mut alert = alert("http://hooks.test/");
             alert.labels.insert("instance".to_string(), instance.to_string());
             alert
         };
-        assert_eq!(post(&mut desk, (0..100_000).map(of_instance).collect(), 1_000), Vec::<String>::new());
-        let notification = desk.tick(31_000, 31_000).remove(0);
+        assert_eq!(post(&mut state, (0..100_000).map(of_instance).collect(), 1_000), Vec::<String>::new());
+        let notification = state.tick(31_000, 31_000).remove(0);
         assert_eq!(notification.alerts.len() + notification.left_out, 100_000);
-        let changes = desk.changes();
+        let changes = state.changes();
         let largest = changes.iter().map(|change| if let KvChange::Put { value, .. } = change { value.len() } else { 0 }).max();
         assert!(changes.len() > 256 && largest <= Some(VALUE_BYTES_MAX), "{largest:?}");
     }
 
     #[test]
     fn the_next_leader_finds_the_updates_of_a_large_group() {
-        let (mut desk, mut entries) = (desk(), serde_json::Map::new());
+        let (mut state, mut entries) = (state(), serde_json::Map::new());
         let of_instance = |instance: usize| {
             let mut alert = alert("http://hooks.test/");
             alert.labels.insert("instance".to_string(), instance.to_string());
             alert
         };
-        post(&mut desk, (0..1000).map(of_instance).collect(), 1_000);
+        post(&mut state, (0..1000).map(of_instance).collect(), 1_000);
         for (now_ms, instance) in [(31_000, 1000), (331_000, 1001)] {
-            post(&mut desk, (0..=instance).map(of_instance).collect(), now_ms - 1);
-            let notification = desk.tick(now_ms, now_ms).remove(0);
-            desk.note_outcome(&notification, Outcome::Done { memory: BTreeMap::new() }, now_ms);
-            for change in desk.changes() {
+            post(&mut state, (0..=instance).map(of_instance).collect(), now_ms - 1);
+            let notification = state.tick(now_ms, now_ms).remove(0);
+            state.note_outcome(&notification, Outcome::Done { memory: BTreeMap::new() }, now_ms);
+            for change in state.changes() {
                 let KvChange::Put { key, value } = change else { continue };
                 entries.insert(key, serde_json::json!({"version": 1, "value": format!("={}", String::from_utf8_lossy(&value))}));
             }
         }
         assert!(entries.keys().any(|key| key.starts_with("tern/alertmanager/group-update/")));
         let kv: Kv = serde_json::from_value(serde_json::json!({"entries": entries, "bytes": 0})).expect("a store");
-        let mut next = Desk::load(desk.world.clone(), &kv, 332_000).expect("readable");
+        let mut next = ManagerState::load(state.context.clone(), &kv, 332_000).expect("readable");
         post(&mut next, (0..=1001).map(of_instance).collect(), 500_000);
         assert!(next.tick(631_000, 631_000).is_empty());
     }
 
     #[test]
     fn an_alert_whose_address_cannot_be_used_goes_through_the_tree() {
-        let mut desk = desk();
-        let refusals = post(&mut desk, vec![alert("me@example.org")], 1_000);
+        let mut state = state();
+        let refusals = post(&mut state, vec![alert("me@example.org")], 1_000);
         assert!(refusals[0].contains("smtp_smarthost"), "{refusals:?}");
-        assert_eq!(desk.manager.alerts().count(), 1);
+        assert_eq!(state.manager.alerts().count(), 1);
     }
 }

@@ -16,7 +16,7 @@ use crate::fairness::{Lease, NoRoom};
 use crate::web_client::WebClient;
 use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
 
-/// See [`Packed::is_small`].
+/// See [`RawResponse::is_small`].
 const SMALL_BYTES: usize = 8 << 10;
 /// How much of an error response is read for the message, and the fraction of the timeout that this may take.
 const QUOTED_BYTES: usize = 8 << 10;
@@ -30,7 +30,7 @@ pub struct Job {
 }
 
 /// A response with status 200, possibly still compressed.
-pub struct Packed {
+pub struct RawResponse {
     format: Format,
     is_gzip: bool,
     is_private: bool,
@@ -39,7 +39,7 @@ pub struct Packed {
     body: Bytes,
 }
 
-impl Packed {
+impl RawResponse {
     /// Whether it is quick to parse. The size of a compressed body is not known in advance.
     pub fn is_small(&self) -> bool {
         !self.is_gzip && self.body.len() <= SMALL_BYTES
@@ -53,25 +53,25 @@ impl Packed {
 
 /// Why a scrape has no body to parse.
 #[derive(Debug)]
-pub enum NoAnswer {
+pub enum ScrapeError {
     /// The target or the network has failed.
     Failed(Failure),
     /// This node has no memory for the response.
     NoRoom(NoRoom),
 }
 
-impl From<DecodeError> for NoAnswer {
-    fn from(error: DecodeError) -> NoAnswer {
-        NoAnswer::Failed(match error {
+impl From<DecodeError> for ScrapeError {
+    fn from(error: DecodeError) -> ScrapeError {
+        ScrapeError::Failed(match error {
             DecodeError::TooLarge { limit_bytes, .. } => Failure::BodyTooLarge { limit: limit_bytes as u64 + 1 },
             error => Failure::Refused(error.to_string()),
         })
     }
 }
 
-impl From<Failure> for NoAnswer {
-    fn from(failure: Failure) -> NoAnswer {
-        NoAnswer::Failed(failure)
+impl From<Failure> for ScrapeError {
+    fn from(failure: Failure) -> ScrapeError {
+        ScrapeError::Failed(failure)
     }
 }
 
@@ -81,13 +81,13 @@ impl Job {
     }
 
     /// Requests the target's metrics. The response is accounted in `held`.
-    pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<Packed, NoAnswer> {
+    pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
         let asking = tokio::time::timeout(target.timeout, self.exchange(target, held));
         let timed_out = |_| Failure::Request(format!("the target did not answer within {}", in_words(target.timeout)));
         asking.await.map_err(timed_out)?
     }
 
-    async fn exchange(&self, target: &Target, held: &mut Lease) -> Result<Packed, NoAnswer> {
+    async fn exchange(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
         let mut headers = HeaderMap::new();
         let accept = HeaderValue::from_str(&self.accept).map_err(|error| Failure::Request(error.to_string()))?;
         headers.insert(ACCEPT, accept);
@@ -109,19 +109,19 @@ impl Job {
             Err(failure) => return Err(with_beginning(failure, response, target.timeout / QUOTING_SHARE).await.into()),
         };
         match read_counted(response, if is_gzip { usize::MAX } else { self.unpacked_max() }, held).await {
-            Ok(body) => Ok(Packed { format, is_gzip, is_private, secrets, body }),
+            Ok(body) => Ok(RawResponse { format, is_gzip, is_private, secrets, body }),
             Err(ReadFailure::TooLarge(_)) => Err(Failure::BodyTooLarge { limit: self.config.body_size_limit.0 }.into()),
-            Err(ReadFailure::NoRoom(error)) => Err(NoAnswer::NoRoom(error)),
+            Err(ReadFailure::NoRoom(error)) => Err(ScrapeError::NoRoom(error)),
             Err(ReadFailure::Broken(cause)) => Err(Failure::Request(cause).into()),
         }
     }
 
     /// Decompresses the body and accounts it in `held`. Slow for large bodies.
-    pub fn unpack(&self, packed: Packed, held: &mut Lease) -> Result<(Format, Bytes), NoAnswer> {
+    pub fn unpack(&self, packed: RawResponse, held: &mut Lease) -> Result<(Format, Bytes), ScrapeError> {
         if !packed.is_gzip {
             return Ok((packed.format, packed.body));
         }
-        let body = compression::gunzip_counted(&packed.body, self.unpacked_max(), |bytes| held.grow(bytes).map_err(NoAnswer::NoRoom))?;
+        let body = compression::gunzip_counted(&packed.body, self.unpacked_max(), |bytes| held.grow(bytes).map_err(ScrapeError::NoRoom))?;
         Ok((packed.format, body))
     }
 
@@ -132,8 +132,8 @@ impl Job {
 }
 
 /// Adds the start of the response body to the failure, if it arrives within `timeout`.
-async fn with_beginning(failure: Failure, mut response: Response, patience: Duration) -> Failure {
-    let Ok(Ok(mut body)) = tokio::time::timeout(patience, read_beginning(&mut response, QUOTED_BYTES)).await else { return failure };
+async fn with_beginning(failure: Failure, mut response: Response, timeout: Duration) -> Failure {
+    let Ok(Ok(mut body)) = tokio::time::timeout(timeout, read_beginning(&mut response, QUOTED_BYTES)).await else { return failure };
     if response.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip") {
         let packed = std::mem::take(&mut body);
         // The body may be truncated. What was decompressed is enough.
@@ -185,8 +185,8 @@ mod tests {
         let answer = job.ask(&target, &mut held).await.and_then(|packed| job.unpack(packed, &mut held));
         match answer {
             Ok((_, body)) => Ok(String::from_utf8_lossy(&body).into_owned()),
-            Err(NoAnswer::Failed(failure)) => Err(failure.to_string()),
-            Err(NoAnswer::NoRoom(error)) => Err(error.to_string()),
+            Err(ScrapeError::Failed(failure)) => Err(failure.to_string()),
+            Err(ScrapeError::NoRoom(error)) => Err(error.to_string()),
         }
     }
 

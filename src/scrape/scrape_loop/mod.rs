@@ -7,6 +7,6 @@ pub mod staging;
 mod left_out;
 pub mod outbox;
 pub mod request;
-pub mod second_opinion;
+pub mod reachability;
 pub mod failure_log;
 pub mod target_loop;
