@@ -214,7 +214,8 @@ async fn every_kind_of_target_fares_as_in_prometheus() -> TestResult {
 #[tokio::test]
 async fn targets_of_a_dead_node_go_on() -> TestResult {
     let mut targets = Vec::new();
-    for _ in 0..12 {
+    // Their ports, and so their owners, are random. With 12 targets, one run in 43 has a node without any; with 48, one in 10^8.
+    for _ in 0..48 {
         targets.push(Target::start(|number, _| text(&format!("requests {number}\n"))).await?);
     }
     let addresses: Vec<String> = targets.iter().map(|target| format!("'{}'", target.address)).collect();
@@ -222,7 +223,7 @@ async fn targets_of_a_dead_node_go_on() -> TestResult {
         format!("scrape_configs: [{{job_name: many, scrape_interval: 2s, static_configs: [{{targets: [{}]}}]}}]", addresses.join(", "));
     let configuration = Configuration::new(&text)?;
     let mut cluster = cluster(3, &configuration.path()).await?;
-    expect_now(&cluster.client(1), "count(up{job=\"many\"} == 1)", Some(12.0)).await?;
+    expect_now(&cluster.client(1), "count(up{job=\"many\"} == 1)", Some(48.0)).await?;
     // All three have joined in before one of them goes.
     let owners = wait::until("three nodes that scrape", BEGIN_LIMIT, || async {
         let active = active_targets(&cluster.client(1)).await.map_err(|error| error.to_string())?;
@@ -237,12 +238,12 @@ async fn targets_of_a_dead_node_go_on() -> TestResult {
     cluster.kill(3)?;
     let moved = owners.iter().filter(|owner| **owner == 3).count();
     ensure!(moved > 0, "node 3 scraped nothing: {owners:?}");
-    // 2 s of silence, the list, the next planned moment; the rest is for a busy machine.
+    // 1.5 s of silence, the list, the next planned moment; the rest is for a busy machine.
     let query = format!("count(timestamp(up{{job=\"many\"}}) > {killed})");
     let client = cluster.client(1);
     wait::until("all targets to go on", Duration::from_secs(20), || async {
         match client.number(&query, now()).await {
-            Ok(Some(12.0)) => Ok(()),
+            Ok(Some(48.0)) => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })
@@ -253,7 +254,7 @@ async fn targets_of_a_dead_node_go_on() -> TestResult {
     let end = now();
     let range = (end - began).ceil() as u64;
     ensure!(client.number(&format!("min(min_over_time(up{{job=\"many\"}}[{range}s]))"), end).await? == Some(1.0), "a false up 0");
-    ensure!(client.number("count(requests)", end).await? == Some(12.0), "a false stale marker");
+    ensure!(client.number("count(requests)", end).await? == Some(48.0), "a false stale marker");
     cluster.finish()?;
     Ok(())
 }
