@@ -26,7 +26,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping node waits to be removed from the list.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(1200);
 
-/// The list of live nodes. Both sets are empty until the first list is committed, and never again.
+/// The list of live nodes. Each set is empty only until a node first qualifies for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
     /// Live nodes that have become ready. They evaluate rules.
