@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::SeededBug;
 use storage::batch::BatchReader;
 use storage::batch::{BatchBuilder, Command, ConflictPolicy};
 use tokio::sync::Semaphore;
@@ -17,7 +16,7 @@ use crate::batch_id::BatchId;
 use crate::error::WriteError;
 use crate::groups::group::Common;
 use crate::groups::open_groups::OpenGroups;
-use crate::groups::proposer::{Proposal, Rejected, taken_for_written};
+use crate::groups::proposer::{Proposal, Rejected};
 use crate::identity;
 use crate::meta::MetaCommand;
 use crate::requests::forward::Forwarder;
@@ -27,14 +26,6 @@ use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Sha
 
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
-
-/// The format of logs that this build reads and says it reads: 1 is that of the first builds; from 2 on entries say who sent
-/// their batches; from 3 on series may be removed, and samples spaced; from 4 on stale markers keep none of them away; from 5 on
-/// batches name HA replicas and carry commands.
-pub const FORMAT: u32 = FORMAT_WITH_COMMANDS;
-const FORMAT_WITH_BATCH_IDS: u32 = 2;
-pub const FORMAT_WITH_REMOVALS: u32 = 3;
-pub const FORMAT_WITH_COMMANDS: u32 = 5;
 
 /// See the module's first line.
 pub struct Proposals {
@@ -57,7 +48,7 @@ impl Proposals {
     }
 
     /// Proposes on this node, without looking elsewhere.
-    pub async fn propose_here(&self, group: GroupId, mut proposal: Proposal) -> Result<Applied, Rejected> {
+    pub async fn propose_here(&self, group: GroupId, proposal: Proposal) -> Result<Applied, Rejected> {
         // What cannot be read must not enter the log, where every replica would have to cope with it for ever.
         let grows = match group {
             META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| false).map_err(|error| error.to_string()),
@@ -65,9 +56,6 @@ impl Proposals {
         };
         if grows.map_err(Rejected::Refused)? && self.common.space.get() != Space::Ample {
             return Err(Rejected::DiskFull);
-        }
-        if self.common.meta.borrow().format() < FORMAT_WITH_BATCH_IDS {
-            proposal.batch_id = None;
         }
         self.open_groups.propose(group, proposal).await
     }
@@ -85,7 +73,7 @@ impl Proposals {
         let units = u32::try_from(units).map_err(|_| WriteError::Overloaded)?;
         let budget = tokio::time::timeout_at(deadline, self.budget.acquire_many(units)).await;
         let _budget = budget.map_err(|_| WriteError::Overloaded)?.map_err(|_| WriteError::ShuttingDown)?;
-        let proposal = Proposal { batch_id: Some(self.batch_ids.next(self.common.node, group)), payload };
+        let proposal = Proposal { batch_id: self.batch_ids.next(self.common.node, group), payload };
         let mut hint = None;
         let mut attempts = 0;
         let mut disk_full = false;
@@ -141,13 +129,9 @@ impl Proposals {
             return self.propose_here(group, proposal).await;
         }
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let payload = proposal.payload.clone();
         let answer = tokio::select! {
             answer = self.forwarder.propose(target, group, proposal, remaining) => answer,
-            () = self.leaders.another_leads(group, target) => match SeededBug::BatchLostAtLeaderChange.is_on() && group != META_GROUP {
-                true => Ok(Applied { proposed: taken_for_written(&payload), entry: EntryAt::default() }),
-                false => Err(Rejected::Unknown),
-            },
+            () = self.leaders.another_leads(group, target) => Err(Rejected::Unknown),
         };
         match answer {
             Ok(_) => self.leaders.remember(group, target),
@@ -158,9 +142,6 @@ impl Proposals {
 
     /// Proposes a command to a shard, and answers its entry.
     pub async fn command(&self, shard: ShardId, command: &Command, deadline: Instant) -> Result<EntryAt, WriteError> {
-        if self.common.meta.borrow().format() < FORMAT_WITH_COMMANDS {
-            return Err(WriteError::Refused { reason: "not all nodes are upgraded yet".into() });
-        }
         let mut batch = BatchBuilder::new(ConflictPolicy::Reject);
         batch.set_command(command);
         Ok(self.propose(group_of(shard), batch.encode().into(), deadline).await?.entry)
