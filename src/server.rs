@@ -21,6 +21,7 @@ use crate::admin_client;
 use crate::alertmanager::{AlertManager, AlertingService};
 use crate::clock;
 use crate::config::{Join, Layers, Peer, Settings};
+use crate::coordination::members;
 use crate::disk;
 use crate::exit;
 use crate::http::{self, App, Web};
@@ -36,7 +37,7 @@ use crate::push;
 use crate::query::peer_service::PeerService;
 use crate::query::runner::{Runner, SubqueryStep};
 use crate::remote_write::Forwarder;
-use crate::rules::{RuleDriver, RuleParts, RuleSources, Tell};
+use crate::rules::{RuleDriver, RuleParts, RuleSources, SendAlerts};
 use crate::scrape::{ScrapeService, Scraper};
 use crate::self_metrics::SelfMetrics;
 use crate::short_retention;
@@ -123,6 +124,8 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let housekeeping = tokio::spawn(async { tokio::join!(maintenance, shortening, repeating) });
     let scrubbing =
         tokio::spawn(maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), scrub, stop.clone()));
+    // Outlives the others: a stopping leader must still hand its own work over.
+    let listing = tokio::spawn(members::run(Arc::clone(&app.node)));
     let notifying = tokio::spawn(app.alertmanager.clone().run(stop.clone()));
     let evaluating = tokio::spawn(Arc::clone(&app.rules).run(rule_sources(&app.settings), stop.clone()));
     let telling = tokio::spawn(Arc::clone(&app.notifier).run(stop.clone()));
@@ -150,6 +153,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     app.closing.cancel();
     stop.cancel();
     let _ = tokio::join!(serving, watching, housekeeping, scrubbing, reloading, notifying, evaluating, telling, forwarding, scraping);
+    listing.abort();
     let node = Arc::clone(&app.node);
     let ending = raft_runtime.spawn(async move { node.shutdown().await });
     match tokio::time::timeout(SHUTDOWN_TIMEOUT, ending).await {
@@ -206,7 +210,7 @@ async fn start(
             let config = Arc::clone(&configuration.borrow().1);
             config.global.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect()
         }),
-        tell: tell_everybody(alertmanager.clone(), Arc::clone(&notifier)),
+        send_alerts: alert_sender(alertmanager.clone(), Arc::clone(&notifier)),
     };
     let rules = RuleDriver::new(parts, &settings);
     let lanes = http::Lanes::new(&settings);
@@ -251,7 +255,7 @@ async fn node_config(settings: &Settings, files: OpenFiles, trust: &Trust, log_d
 }
 
 /// Alerts of the cluster's own rules go to the alert manager, and to those elsewhere.
-fn tell_everybody(alertmanager: AlertManager, notifier: Arc<Notifier>) -> Tell {
+fn alert_sender(alertmanager: AlertManager, notifier: Arc<Notifier>) -> SendAlerts {
     Arc::new(move |alerts| {
         let (alertmanager, notifier) = (alertmanager.clone(), Arc::clone(&notifier));
         Box::pin(async move {

@@ -1,4 +1,4 @@
-//! What every node has: it finds the node that runs the alert manager, or runs it itself.
+//! Every node's entry point to the alert manager. It runs the manager on the leader, and forwards calls to the leader elsewhere.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,56 +10,58 @@ use alerting::manager::config::is_address;
 use arc_swap::ArcSwapOption;
 use proto::alerting as wire;
 use proto::alerting::alerting_client::AlertingClient;
-use raft::meta::kv::KvChange;
+use raft::meta::kv::Kv;
 use raft::{META_GROUP, Node, PeerChannel, RateLimitedLog};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::configuration::{Document, hash};
-use super::desk::{World, stored};
-use super::history::{Episode, Question, episodes};
-use super::leadership::{Leadership, Line};
+use super::history::{Episode, HistoryQuery, episodes};
+use super::keys::{CONFIG, HISTORY};
+use super::leadership::{Leadership, Queue};
 use super::listings::{LISTINGS_MAX, Listings, is_listing};
-use super::metrics::{ManagerMetrics, Present};
+use super::metrics::{ClusterGauges, ManagerMetrics};
 use super::reading::read_on_blocking_thread;
 use super::sender::Sender;
-use super::store::{CONFIG, HISTORY, PUBLISHED, barrier, write};
+use super::state::{ManagerContext, stored};
 use crate::clock;
 use crate::config::AlertmanagerSettings;
+use crate::coordination::members::Members;
+use crate::coordination::publish::{Publisher, Reload};
+use crate::coordination::store;
 use crate::self_metrics::Page;
-use crate::system::blocking::spawn_blocking;
 use crate::version;
 
-/// Calls and their answers between nodes.
+/// The limit for requests and responses between nodes.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
-/// Calls up to this size do not wait for a place to be read, unless they have patterns.
+/// Requests up to this size are parsed without queueing, unless they have regular expressions.
 const SMALL_BYTES: usize = 64 << 10;
-/// A failover takes one to two seconds. Whoever calls waits for the new leader.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// On the smaller side of a partition there will be none.
-const PATIENCE_ALONE: Duration = Duration::from_secs(3);
-const READY_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a call waits for a leader. A failover takes one to two seconds.
+const LEADER_WAIT: Duration = Duration::from_secs(10);
+/// The same on the minority side of a partition, where no leader will be elected.
+const LEADER_WAIT_IN_MINORITY: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The alert manager as a node sees it. Cheap to copy.
+/// A handle to the cluster's alert manager. Cheap to clone.
 #[derive(Clone)]
 pub struct AlertManager(Arc<Shared>);
 
 struct Shared {
     node: Arc<Node>,
     settings: AlertmanagerSettings,
-    world: World,
+    publisher: Publisher,
+    context: ManagerContext,
     sender: Arc<Sender>,
-    /// While this node runs the manager.
+    /// Set while this node runs the manager.
     leading: ArcSwapOption<Leadership>,
     listings: Listings,
-    /// Lists that this node makes at once while it leads, for itself and for other nodes.
+    /// Limits the lists that the leader builds concurrently, for all nodes.
     listers: Arc<Semaphore>,
     started_ms: i64,
-    /// Bounds how often the log says that a leadership can't begin.
-    troubled: RateLimitedLog,
+    /// Rate-limits the warning that the manager cannot start.
+    start_warnings: RateLimitedLog,
 }
 
 /// The node that runs the manager.
@@ -69,52 +71,61 @@ enum Leader {
 }
 
 impl AlertManager {
-    /// `external_url`: where links in notifications lead to.
+    /// `external_url` is the base of links in notifications.
     pub fn new(node: Arc<Node>, settings: AlertmanagerSettings, external_url: String) -> AlertManager {
         let external_url = external_url.into();
         let history_ms = i64::try_from(settings.history.as_millis()).unwrap_or(i64::MAX);
-        let world = World { external_url, history_ms, metrics: Arc::new(ManagerMetrics::default()) };
+        let context = ManagerContext { external_url, history_ms, metrics: Arc::new(ManagerMetrics::default()) };
         let sender = Arc::new(Sender::new(&settings));
-        let (leading, started_ms, troubled) = (ArcSwapOption::empty(), clock::now_ms(), RateLimitedLog::default());
+        let (leading, started_ms, start_warnings) = (ArcSwapOption::empty(), clock::now_ms(), RateLimitedLog::default());
         let (listings, listers) = (Listings::new(), Arc::new(Semaphore::new(LISTINGS_MAX)));
-        AlertManager(Arc::new(Shared { node, settings, world, sender, leading, listings, listers, started_ms, troubled }))
+        let publisher = Publisher::new(Arc::clone(&node), "alertmanager");
+        AlertManager(Arc::new(Shared {
+            node,
+            settings,
+            publisher,
+            context,
+            sender,
+            leading,
+            listings,
+            listers,
+            started_ms,
+            start_warnings,
+        }))
     }
 
     /// Runs the manager whenever this node leads the meta group.
     pub async fn run(self, stop: CancellationToken) {
-        // Before that there is no store.
-        while !self.0.node.is_ready() && !stop.is_cancelled() {
-            tokio::time::sleep(READY_INTERVAL).await;
-        }
-        let publishing = self.clone();
-        let publishing = tokio::spawn(stop.clone().run_until_cancelled_owned(async move { publishing.publish_at_start().await }));
-        while !stop.is_cancelled() {
-            if self.0.node.leads_meta() && self.0.node.knows_time() {
-                self.lead(&stop).await;
+        let publishing = stop.run_until_cancelled(self.0.publisher.load_at_start(self.file_reader()));
+        let leading = async {
+            while !self.0.node.is_ready() && !stop.is_cancelled() {
+                tokio::time::sleep(RETRY_INTERVAL / 5).await;
             }
-            tokio::select! {
-                () = tokio::time::sleep(RETRY_INTERVAL) => {}
-                () = stop.cancelled() => {}
+            while !stop.is_cancelled() {
+                if self.0.node.leads_meta() && self.0.node.knows_time() {
+                    self.lead(&stop).await;
+                }
+                stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;
             }
-        }
-        let _ = publishing.await;
+        };
+        tokio::join!(publishing, leading);
     }
 
     async fn lead(&self, stop: &CancellationToken) {
-        match Leadership::begin(Arc::clone(&self.0.node), self.0.world.clone()).await {
+        match Leadership::begin(Arc::clone(&self.0.node), self.0.context.clone()).await {
             Ok(leadership) => {
                 tracing::info!("this node runs the alert manager");
                 self.0.leading.store(Some(Arc::clone(&leadership)));
                 leadership.run(Arc::clone(&self.0.sender), stop.clone()).await;
                 self.0.leading.store(None);
             }
-            Err(error) if self.0.troubled.is_due() => tracing::warn!(%error, "begin to run the alert manager"),
+            Err(error) if self.0.start_warnings.is_due() => tracing::warn!(%error, "begin to run the alert manager"),
             Err(_) => {}
         }
     }
 
-    /// Takes alerts and returns once they are committed. The label `__notify__` of an alert names a receiver, or is the address of a webhook
-    /// or a mailbox. The error says why some were refused, or that no node could take them; then send them again.
+    /// Posts alerts and returns once they are committed. An alert's `__notify__` label is a receiver name, a webhook URL or an email
+    /// address. Fails if some alerts are rejected or there is no leader; the caller should send them again.
     pub async fn post(&self, alerts: Vec<PostedAlert>) -> Result<(), String> {
         if alerts.is_empty() {
             return Ok(());
@@ -137,14 +148,14 @@ impl AlertManager {
         if refusals.is_empty() { Ok(()) } else { Err(refusals.join("; ")) }
     }
 
-    /// Makes one call of Alertmanager's API. Errs when no node runs the manager. Equal lists that are asked for together share their bytes.
+    /// Makes one call to the Alertmanager API. Fails if no node runs the manager. Concurrent equal list requests share one response.
     pub async fn call(&self, call: wire::ApiCall) -> Result<wire::ApiAnswer, String> {
         if call.method != "GET" || !is_listing(&call.path) {
             return self.call_leader(call).await;
         }
         let listing = self.0.listings.get(format!("{}?{}", call.path, call.query), self.call_leader(call));
-        // It may wait for its turn as long as for a leader.
-        let answer = tokio::time::timeout(2 * PATIENCE, listing).await;
+        // It may wait in the queue as long as for a leader.
+        let answer = tokio::time::timeout(2 * LEADER_WAIT, listing).await;
         answer.unwrap_or_else(|_| Err("too many lists of alerts are asked for; try again later".to_string()))
     }
 
@@ -161,7 +172,7 @@ impl AlertManager {
         answer.await
     }
 
-    /// Asks the node that runs the manager, again and again while there is none. Every call may be repeated.
+    /// Calls the node that runs the manager, and retries while there is none. All calls are idempotent.
     async fn at_leader<T, F: Future<Output = Result<T, Status>>>(&self, ask: impl Fn(Leader) -> F) -> Result<T, String> {
         let start = Instant::now();
         loop {
@@ -176,8 +187,8 @@ impl AlertManager {
                 },
                 None => "no node runs the alert manager now; a majority of the nodes is needed".to_string(),
             };
-            let patience = if self.0.node.hears_majority() { PATIENCE } else { PATIENCE_ALONE };
-            if start.elapsed() >= patience {
+            let wait_max = if self.0.node.hears_majority() { LEADER_WAIT } else { LEADER_WAIT_IN_MINORITY };
+            if start.elapsed() >= wait_max {
                 return Err(failure);
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -197,10 +208,10 @@ impl AlertManager {
 
     /// The leadership of this node, if it has one.
     fn here(&self) -> Option<Arc<Leadership>> {
-        self.0.leading.load_full().filter(|leadership| !leadership.is_over())
+        self.0.leading.load_full().filter(|leadership| !leadership.has_ended())
     }
 
-    /// What another node asks of this one.
+    /// Handles alerts that another node forwards.
     pub async fn post_for_peer(&self, request: wire::PostAlertsRequest) -> Result<wire::PostAlertsReply, Status> {
         let leadership = self.here().ok_or_else(not_here)?;
         post_here(&leadership, move || request.alerts.into_iter().map(from_wire).collect()).await
@@ -223,7 +234,7 @@ impl AlertManager {
         let place = if is_listing(&path) { Arc::clone(&self.0.listers).acquire_owned().await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
         let read = move || {
-            // Until the work ends, not until its client has gone.
+            // Held until the work ends, even if the client has disconnected.
             let _place = place;
             api::read(&snapshot, &server, &path, &parameters, now_ms)
         };
@@ -243,7 +254,7 @@ impl AlertManager {
         }
     }
 
-    /// Whether alerts with this `__notify__` would reach somebody; the error says what to change.
+    /// Validates a `__notify__` value. The error says what to change.
     pub fn check_notify(&self, notify: &str) -> Result<(), String> {
         let mut config = stored(&self.0.node.meta().kv)?.config;
         if config.receiver(notify).is_some() {
@@ -256,99 +267,62 @@ impl AlertManager {
         Err(format!("no receiver is called {notify:?}; there are {}, or write the address of a webhook or a mailbox", known.join(", ")))
     }
 
-    /// Reads the configuration file again, and gives it to all nodes if it has changed. Errs, and changes nothing, when it can't be used.
+    /// Reads the configuration file again and publishes it if it has changed. An invalid file changes nothing.
     pub async fn reload(&self) -> Result<(), String> {
+        self.0.publisher.reload(self.file_reader()).await
+    }
+
+    pub fn last_reload(&self) -> Reload {
+        self.0.publisher.last_reload()
+    }
+
+    fn file_reader(&self) -> impl FnOnce() -> Result<Option<Document>, String> + Clone + Send + use<> {
         let path = self.0.settings.config_file.clone();
-        let reading = spawn_blocking(move || path.map(|path| Document::read(&path)).transpose());
-        let document = reading.await.map_err(|error| error.to_string())?;
-        self.0.world.metrics.reloaded(clock::now_ms(), document.is_ok());
-        self.publish(document?.as_ref()).await.map_err(|error| format!("publish the alert manager's configuration: {error}"))
+        move || path.map(|path| Document::read(&path)).transpose()
     }
 
-    /// Whether the configuration file could not be used when it was last read.
-    pub fn has_failed_to_reload(&self) -> bool {
-        self.0.world.metrics.has_failed_to_reload()
+    async fn read_store(&self) -> Result<Arc<Kv>, String> {
+        store::read(&self.0.node, store::deadline()).await.map_err(|error| error.to_string())
     }
 
-    /// A file that is wrong waits for somebody to mend it; a cluster without a majority comes back by itself.
-    async fn publish_at_start(&self) {
-        while let Err(error) = self.reload().await {
-            tracing::error!(error, "the alert manager's configuration does not hold; the one before stays in force");
-            if self.0.world.metrics.has_failed_to_reload() {
-                return;
-            }
-            tokio::time::sleep(RETRY_INTERVAL * 10).await;
-        }
-    }
-
-    /// Writes this node's file to the store if it is not what this node wrote last: other nodes may have newer ones.
-    async fn publish(&self, document: Option<&Document>) -> Result<(), String> {
-        let bytes = document.map(Document::encode).transpose()?;
-        barrier(&self.0.node).await.map_err(|error| error.to_string())?;
-        let (kv, mark) = (Arc::clone(&self.0.node.meta().kv), format!("{PUBLISHED}{}", self.0.node.id()));
-        let own = bytes.as_ref().map(|bytes| hash(bytes).to_string());
-        if kv.get(&mark).map(|entry| entry.value.as_slice()) == own.as_ref().map(String::as_bytes) {
-            return Ok(());
-        }
-        let before = kv.get(CONFIG).and_then(|entry| Document::decode(&entry.value).ok());
-        if document.zip(before).is_some_and(|(document, before)| document.lacks_templates(&before)) {
-            return Err("no file matches templates any more; put them back, or remove templates from the configuration".to_string());
-        }
-        let mut changes = vec![change(mark, own.map(String::into_bytes))];
-        if kv.get(CONFIG).map(|entry| &entry.value) != bytes.as_ref() {
-            changes.push(change(CONFIG.to_string(), bytes));
-        }
-        self.change_store(changes).await
-    }
-
-    async fn change_store(&self, changes: Vec<KvChange>) -> Result<(), String> {
-        write(&self.0.node, Vec::new(), changes).await.map(drop).map_err(|error| error.to_string())
-    }
-
-    /// The configuration that holds, if one was given.
+    /// The active configuration, if there is one.
     pub async fn configuration(&self) -> Result<Option<Document>, String> {
-        barrier(&self.0.node).await.map_err(|error| error.to_string())?;
-        self.0.node.meta().kv.get(CONFIG).map(|entry| Document::decode(&entry.value)).transpose()
+        self.read_store().await?.get(CONFIG).map(|entry| Document::decode(&entry.value)).transpose()
     }
 
     /// Sets the configuration for all nodes; `None` removes it.
     pub async fn set_configuration(&self, document: Option<&Document>) -> Result<(), String> {
         let bytes = document.map(Document::encode).transpose()?;
-        self.change_store(vec![change(CONFIG.to_string(), bytes)]).await
+        let written = store::write(&self.0.node, Vec::new(), vec![store::set(CONFIG.to_string(), bytes)], store::deadline()).await;
+        written.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Episodes of alerts with their notifications, the newest first. The outer error says that the cluster cannot answer, the inner one
-    /// that the question's filters take too long.
-    pub async fn history(&self, question: Question) -> Result<Result<Vec<Episode>, String>, String> {
-        barrier(&self.0.node).await.map_err(|error| error.to_string())?;
-        let kv = Arc::clone(&self.0.node.meta().kv);
-        let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &question);
+    /// Returns alert episodes with their notifications, newest first. The outer error means that the cluster is unavailable, the inner one
+    /// that the matchers are too expensive.
+    pub async fn history(&self, query: HistoryQuery) -> Result<Result<Vec<Episode>, String>, String> {
+        let kv = self.read_store().await?;
+        let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &query);
         read_on_blocking_thread(true, read).await
     }
 
-    /// `living`: how many nodes answer, as the cluster has last agreed.
-    pub fn write_metrics(&self, page: &mut Page, living: usize) {
+    pub fn write_metrics(&self, page: &mut Page) {
         let counts = self.here().map(|leadership| leadership.counts());
         let (meta, has_majority) = (self.0.node.meta(), self.0.node.hears_majority());
         let members = meta.members.values().filter(|member| !member.is_removed()).count();
-        // Cut off, a node knows of itself alone.
-        let living = if has_majority { living.clamp(1, members.max(1)) } else { 1 };
+        // Without a majority, the list of members may be outdated.
+        let living = if has_majority { Members::of(&meta).evaluators.len().clamp(1, members.max(1)) } else { 1 };
         let config_hash = meta.kv.get(CONFIG).map_or(0, |entry| hash(&entry.value));
-        self.0.world.metrics.write(page, &Present { counts, members, living, config_hash, has_majority });
-    }
-}
-
-fn change(key: String, value: Option<Vec<u8>>) -> KvChange {
-    match value {
-        Some(value) => KvChange::Put { key, value },
-        None => KvChange::Delete { key },
+        self.0
+            .context
+            .metrics
+            .write(page, &ClusterGauges { counts, members, living, config_hash, reload: self.last_reload(), has_majority });
     }
 }
 
 async fn write_here(leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
     let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
-    // Silences hold patterns, and a large list of alerts takes many times its size while it is read.
+    // Silences contain regular expressions, and parsing a large list of alerts takes many times its size in memory.
     let is_heavy = path == "/silences" || body.len() > SMALL_BYTES;
     let sender = AlertSender::client(&sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
@@ -356,21 +330,21 @@ async fn write_here(leadership: &Leadership, call: wire::ApiCall) -> Result<Repl
         Ok(change) => change,
         Err(refusal) => return Ok(refusal),
     };
-    let line = if matches!(change, Change::Alerts(_)) { Line::Clients } else { Line::Silences };
-    let write = leadership.work_in_parts(line, move |desk, now_ms| api::write(&mut desk.manager, &mut change, random, now_ms));
+    let line = if matches!(change, Change::Alerts(_)) { Queue::Clients } else { Queue::Silences };
+    let write = leadership.work_in_parts(line, move |state, now_ms| api::write(&mut state.manager, &mut change, random, now_ms));
     write.await.map_err(|_| not_here())
 }
 
-/// Takes alerts of the cluster's own rules. `alerts` makes them on a thread that may block.
+/// Posts alerts from the cluster's rules. `alerts` is called on a blocking thread.
 async fn post_here(
     leadership: &Leadership,
     alerts: impl FnOnce() -> Vec<PostedAlert> + Send + 'static,
 ) -> Result<wire::PostAlertsReply, Status> {
     let mut alerts = read_on_blocking_thread(false, alerts).await.map_err(Status::internal)?;
     let mut begun = None;
-    let post = leadership.work_in_parts(Line::Rules, move |desk, now_ms| {
-        let (batch, refusals) = begun.get_or_insert_with(|| desk.batch_of_rules(std::mem::take(&mut alerts), now_ms));
-        desk.manager.take_part(batch, now_ms);
+    let post = leadership.work_in_parts(Queue::Rules, move |state, now_ms| {
+        let (batch, refusals) = begun.get_or_insert_with(|| state.batch_of_rules(std::mem::take(&mut alerts), now_ms));
+        state.manager.take_part(batch, now_ms);
         batch.is_done().then(|| [std::mem::take(refusals), batch.errors()].concat())
     });
     Ok(wire::PostAlertsReply { refusals: post.await.map_err(|_| not_here())? })

@@ -1,12 +1,12 @@
-//! One time that this node runs the alert manager: from its first look into the store to the moment when another node takes over.
+//! One period in which this node runs the alert manager: from loading the state until another node takes over.
 //!
-//! Whoever changes something waits until that is committed. Changes that come while a write is under way share the next one. Notifications
-//! go out once their intents are committed and this node still leads; what became of them is committed too. After any failed write this
-//! leadership is over, for another node may have begun one; a new one starts from the store.
+//! A caller that changes the state waits until the change is committed. Changes that arrive during a write share the next one. A
+//! notification is sent after its intent is committed, and only while this node leads; its outcome is committed too. Any failed write ends
+//! the leadership, because another node may have taken over. The next one starts from the store.
 //!
-//! Work at the desk runs on a thread of its own, one short piece at a time. Callers stand in [`Line`]s, and only the first of each line
-//! waits for the desk, so a flush waits for a few pieces however many call. Readers only take a snapshot there. It is always the same
-//! thread, because a regular expression keeps up to 2 MiB of cache for each thread that has used it.
+//! The state lives on a dedicated thread, which runs short jobs. Each [`Queue`] has at most one job there, so a flush waits for only a few
+//! jobs however many callers there are. Readers only take a snapshot. It is always the same thread, because a regular expression keeps up
+//! to 2 MiB of cache for each thread that uses it.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -19,37 +19,39 @@ use tokio::sync::{Mutex as FairMutex, Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::desk::{Desk, World};
+use super::keys::EPOCH;
 use super::secret_files::SecretFiles;
 use super::sender::Sender;
-use super::store::{Epoch, EpochError, barrier};
+use super::state::{ManagerContext, ManagerState};
 use crate::clock;
+use crate::coordination::ownership::{Epoch, leadership_lost};
+use crate::coordination::store;
 use crate::system::blocking::spawn_blocking;
 
-/// How often a leader looks whether it still is one, and the clock whether it jumped.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Counting looks at every alert, and finding the next flush at every group. With many of them both are done less often, and not after
-/// every batch of alerts. A flush whose time is known does not wait for that.
+/// The maximum sleep, so that a stepped clock is noticed.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Counting scans all alerts, and finding the next flush scans all groups, so both run less often when there are many. A flush that is
+/// already scheduled is not delayed.
 const COUNT_PAUSE_PER_ALERT: Duration = Duration::from_micros(100);
 const COUNT_PAUSE_MAX: Duration = Duration::from_secs(5);
 const FLUSH_PAUSE_PER_GROUP: Duration = Duration::from_micros(10);
-/// When the process ends, notifications on their way have this long to get their outcomes.
-const FAREWELL: Duration = Duration::from_secs(2);
+/// At shutdown, notifications in flight have this long to finish.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// This leadership has ended. What was asked for may have happened; ask again.
+/// This leadership has ended. The request may have been applied; retry it.
 #[derive(Debug, thiserror::Error)]
 #[error("this node does not run the alert manager any more")]
-pub struct Over;
+pub struct NotLeader;
 
-/// Who works at the desk.
+/// The queues for the state thread, one for each kind of caller.
 #[derive(Clone, Copy)]
-pub enum Line {
+pub enum Queue {
     Flushes,
     Commits,
     Outcomes,
     Rules,
     Clients,
-    /// New silences are matched against all alerts, so they must not hold up the alerts of clients.
+    /// New silences are matched against all alerts, so they must not delay clients' alerts.
     Silences,
     Readers,
 }
@@ -57,41 +59,46 @@ pub enum Line {
 pub struct Leadership {
     node: Arc<Node>,
     epoch: Epoch,
-    /// The thread of the desk ends when this is dropped. It has one job of each line at most.
-    desk: mpsc::Sender<Job>,
-    lines: [Arc<FairMutex<()>>; Line::Readers as usize + 1],
+    /// The state thread ends when this is dropped.
+    jobs: mpsc::Sender<Job>,
+    queues: [Arc<FairMutex<()>>; Queue::Readers as usize + 1],
     /// For metrics; at most [`COUNT_PAUSE_MAX`] old.
     counts: Mutex<AlertCounts>,
-    world: World,
-    /// There may be something to commit.
+    context: ManagerContext,
+    /// Notified when there may be changes to commit.
     changed: Arc<Notify>,
-    /// How many changes are committed.
+    /// The number of committed changes.
     committed: watch::Sender<u64>,
-    over: CancellationToken,
-    /// Notifications on their way.
+    ended: CancellationToken,
+    /// Notifications in flight.
     sending: TaskTracker,
 }
 
-type Job = Box<dyn FnOnce(&mut Counted) + Send>;
+type Job = Box<dyn FnOnce(&mut VersionedState) + Send>;
 
-/// The desk, and how many changes were made there.
-struct Counted {
-    desk: Desk,
+/// The state, and the number of changes made to it.
+struct VersionedState {
+    state: ManagerState,
     changes: u64,
 }
 
 impl Leadership {
-    /// Takes over from whoever led before.
-    pub async fn begin(node: Arc<Node>, world: World) -> Result<Arc<Leadership>, EpochError> {
-        let epoch = Epoch::begin(Arc::clone(&node)).await?;
-        let (meta, own) = (node.meta(), world.clone());
-        let desk = start_desk(move || Desk::load(own, &meta.kv, clock::now_ms())).await.map_err(EpochError::Unknown)?;
-        let (lines, counts) = Default::default();
-        let (changed, committed, over) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
-        Ok(Arc::new(Leadership { node, epoch, desk, lines, counts, world, changed, committed, over, sending: TaskTracker::new() }))
+    /// Starts a new epoch and loads the state.
+    pub async fn begin(node: Arc<Node>, context: ManagerContext) -> anyhow::Result<Arc<Leadership>> {
+        let kv = store::read(&node, store::deadline()).await?;
+        let mut epoch = Epoch::of(&kv, EPOCH);
+        // Checked after the read, so that a deposed leader cannot take the epoch from its successor.
+        anyhow::ensure!(node.leads_meta(), "another node runs the alert manager now");
+        epoch.advance(&node, &node.id(), Vec::new(), store::deadline()).await?;
+        // This read has everything that earlier leaders wrote.
+        let (kv, own) = (store::read(&node, store::deadline()).await?, context.clone());
+        let jobs = start_state_thread(move || ManagerState::load(own, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
+        let (queues, counts) = Default::default();
+        let (changed, committed, ended) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
+        Ok(Arc::new(Leadership { node, epoch, jobs, queues, counts, context, changed, committed, ended, sending: TaskTracker::new() }))
     }
 
-    /// Returns when another node leads, a write has failed, or `stop` asks for it.
+    /// Returns when the leadership is lost, a write has failed, or `stop` is cancelled.
     pub async fn run(self: Arc<Self>, sender: Arc<Sender>, stop: CancellationToken) {
         let committing = self.commit_changes();
         tokio::pin!(committing);
@@ -99,40 +106,44 @@ impl Leadership {
             () = &mut committing => {}
             () = self.flush_groups(&sender) => {}
             () = self.count_alerts() => {}
-            () = self.until_replaced() => {}
+            () = leadership_lost(&self.node) => {}
             () = stop.cancelled() => {
-                // The next leader repeats whatever has no outcome.
+                // The next leader repeats the notifications that have no outcome.
                 self.sending.close();
-                let ended = tokio::time::timeout(FAREWELL, self.sending.wait());
+                let drained = tokio::time::timeout(DRAIN_TIMEOUT, self.sending.wait());
                 tokio::select! {
                     () = &mut committing => {}
-                    _ = ended => {}
+                    _ = drained => {}
                 }
             }
         }
-        self.over.cancel();
+        self.ended.cancel();
     }
 
-    pub fn is_over(&self) -> bool {
-        self.over.is_cancelled()
+    pub fn has_ended(&self) -> bool {
+        self.ended.is_cancelled()
     }
 
-    /// Does something at the desk and returns its answer once everything that this knew is committed.
-    pub async fn work<T: Send + 'static>(&self, line: Line, work: impl FnOnce(&mut Desk, i64) -> T + Send + 'static) -> Result<T, Over> {
-        let (answer, own) = self.change(line, work).await?;
+    /// Runs `work` on the state, and returns its result once all changes so far are committed.
+    pub async fn work<T: Send + 'static>(
+        &self,
+        queue: Queue,
+        work: impl FnOnce(&mut ManagerState, i64) -> T + Send + 'static,
+    ) -> Result<T, NotLeader> {
+        let (answer, own) = self.change(queue, work).await?;
         self.until_committed(own).await.map(|()| answer)
     }
 
-    /// The same for work in parts: `part` is called until it has an answer, and others work between two calls. A part begins when all but
-    /// the one before it are committed, so that a flush never waits for much to be written.
+    /// Like [`Self::work`], but calls `part` until it returns a result, and lets other jobs run in between. At most two parts are
+    /// uncommitted at a time, so that a flush never waits for a large write.
     pub async fn work_in_parts<T: Send + 'static>(
         &self,
-        line: Line,
-        mut part: impl FnMut(&mut Desk, i64) -> Option<T> + Send + 'static,
-    ) -> Result<T, Over> {
+        queue: Queue,
+        mut part: impl FnMut(&mut ManagerState, i64) -> Option<T> + Send + 'static,
+    ) -> Result<T, NotLeader> {
         let mut before = 0;
         loop {
-            let ((answer, rest), own) = self.change(line, move |desk, now_ms| (part(desk, now_ms), part)).await?;
+            let ((answer, rest), own) = self.change(queue, move |state, now_ms| (part(state, now_ms), part)).await?;
             if let Some(answer) = answer {
                 return self.until_committed(own).await.map(|()| answer);
             }
@@ -141,63 +152,67 @@ impl Leadership {
         }
     }
 
-    /// The state and its time. Afterwards it is certain that it is committed, and that no other node has led in the meantime.
-    pub async fn snapshot(&self) -> Result<(Snapshot, i64), Over> {
-        let answer = self.work(Line::Readers, |desk, now_ms| (desk.manager.snapshot(), now_ms)).await?;
-        barrier(&self.node).await.map_err(|_| Over)?;
-        if self.node.leads_meta() && !self.is_over() { Ok(answer) } else { Err(Over) }
+    /// Returns a committed snapshot and its time, after confirming that this node still leads.
+    pub async fn snapshot(&self) -> Result<(Snapshot, i64), NotLeader> {
+        let answer = self.work(Queue::Readers, |state, now_ms| (state.manager.snapshot(), now_ms)).await?;
+        store::read(&self.node, store::deadline()).await.map_err(|_| NotLeader)?;
+        if self.node.leads_meta() && !self.has_ended() { Ok(answer) } else { Err(NotLeader) }
     }
 
     pub fn counts(&self) -> AlertCounts {
         *self.counts.lock()
     }
 
-    /// Answers with the number of the change, which is not committed yet.
+    /// Also returns the number of the change, which is not committed yet.
     async fn change<T: Send + 'static>(
         &self,
-        line: Line,
-        work: impl FnOnce(&mut Desk, i64) -> T + Send + 'static,
-    ) -> Result<(T, u64), Over> {
+        queue: Queue,
+        work: impl FnOnce(&mut ManagerState, i64) -> T + Send + 'static,
+    ) -> Result<(T, u64), NotLeader> {
         let (node, changed) = (Arc::clone(&self.node), Arc::clone(&self.changed));
-        let change = move |counted: &mut Counted| {
+        let change = move |versioned: &mut VersionedState| {
             let now_ms = clock::now_ms();
-            counted.desk.follow_config(&node.meta().kv, now_ms);
-            let answer = work(&mut counted.desk, now_ms);
-            counted.changes += 1;
-            // Here, for the caller may have gone.
+            versioned.state.follow_config(&node.meta().kv, now_ms);
+            let answer = work(&mut versioned.state, now_ms);
+            versioned.changes += 1;
+            // Inside the job, because the caller may be cancelled.
             changed.notify_one();
-            (answer, counted.changes)
+            (answer, versioned.changes)
         };
-        self.at_desk(line, change).await
+        self.run_job(queue, change).await
     }
 
-    async fn at_desk<T: Send + 'static>(&self, line: Line, work: impl FnOnce(&mut Counted) -> T + Send + 'static) -> Result<T, Over> {
-        let first = Arc::clone(&self.lines[line as usize]).lock_owned().await;
-        if self.is_over() {
-            return Err(Over);
+    async fn run_job<T: Send + 'static>(
+        &self,
+        queue: Queue,
+        work: impl FnOnce(&mut VersionedState) -> T + Send + 'static,
+    ) -> Result<T, NotLeader> {
+        let first = Arc::clone(&self.queues[queue as usize]).lock_owned().await;
+        if self.has_ended() {
+            return Err(NotLeader);
         }
         let (reply, answer) = oneshot::channel();
-        let job = move |counted: &mut Counted| {
-            // Until the work ends, not until its caller has gone.
+        let job = move |versioned: &mut VersionedState| {
+            // Held until the job ends, even if the caller is cancelled.
             let _first = first;
-            let _ = reply.send(work(counted));
+            let _ = reply.send(work(versioned));
         };
-        self.desk.send(Box::new(job)).map_err(|_| Over)?;
-        answer.await.map_err(|_| Over)
+        self.jobs.send(Box::new(job)).map_err(|_| NotLeader)?;
+        answer.await.map_err(|_| NotLeader)
     }
 
-    async fn until_committed(&self, change: u64) -> Result<(), Over> {
+    async fn until_committed(&self, change: u64) -> Result<(), NotLeader> {
         let mut committed = self.committed.subscribe();
         tokio::select! {
-            waited = committed.wait_for(|committed| *committed >= change) => waited.map(drop).map_err(|_| Over),
-            () = self.over.cancelled() => Err(Over),
+            waited = committed.wait_for(|committed| *committed >= change) => waited.map(drop).map_err(|_| NotLeader),
+            () = self.ended.cancelled() => Err(NotLeader),
         }
     }
 
     async fn count_alerts(&self) {
-        let look = |counted: &mut Counted| (counted.desk.manager.snapshot(), counted.desk.manager.group_count());
-        while let Ok((snapshot, groups)) = self.at_desk(Line::Readers, look).await {
-            let pause = times(COUNT_PAUSE_PER_ALERT, snapshot.alert_count()).clamp(LOOK_INTERVAL, COUNT_PAUSE_MAX);
+        let look = |versioned: &mut VersionedState| (versioned.state.manager.snapshot(), versioned.state.manager.group_count());
+        while let Ok((snapshot, groups)) = self.run_job(Queue::Readers, look).await {
+            let pause = times(COUNT_PAUSE_PER_ALERT, snapshot.alert_count()).clamp(POLL_INTERVAL, COUNT_PAUSE_MAX);
             if let Ok(counts) = spawn_blocking(move || snapshot.counts(clock::now_ms())).await {
                 *self.counts.lock() = AlertCounts { groups, ..counts };
             }
@@ -208,11 +223,12 @@ impl Leadership {
     async fn commit_changes(&self) {
         loop {
             self.changed.notified().await;
-            let Ok((changes, count)) = self.at_desk(Line::Commits, |counted| (counted.desk.changes(), counted.changes)).await else {
+            let Ok((changes, count)) = self.run_job(Queue::Commits, |versioned| (versioned.state.changes(), versioned.changes)).await
+            else {
                 return;
             };
-            if let Err(error) = self.epoch.write(changes).await {
-                self.world.metrics.commits_failed.add(1);
+            if let Err(error) = self.epoch.write(&self.node, changes).await {
+                self.context.metrics.commits_failed.add(1);
                 tracing::warn!(%error, "commit the state of alerts; nobody is notified until that succeeds");
                 return;
             }
@@ -223,15 +239,15 @@ impl Leadership {
     async fn flush_groups(self: &Arc<Self>, sender: &Arc<Sender>) {
         let mut meta = self.node.watch_meta();
         loop {
-            let look = |counted: &mut Counted| (counted.desk.manager.next_wakeup(), counted.desk.manager.group_count());
-            let Ok((wakeup_ms, groups)) = self.at_desk(Line::Flushes, look).await else { return };
+            let look = |versioned: &mut VersionedState| (versioned.state.manager.next_wakeup(), versioned.state.manager.group_count());
+            let Ok((wakeup_ms, groups)) = self.run_job(Queue::Flushes, look).await else { return };
             let wait_ms = wakeup_ms.saturating_sub(clock::now_ms());
-            let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(LOOK_INTERVAL);
-            // Whatever is committed may bring the next flush forward.
+            let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(POLL_INTERVAL);
+            // Any commit may make the next flush due earlier.
             let pause = times(FLUSH_PAUSE_PER_GROUP, groups);
             let _ = tokio::time::timeout(wait, async { tokio::join!(meta.changed(), tokio::time::sleep(pause)) }).await;
             let Ok((notifications, files)) =
-                self.work(Line::Flushes, |desk, now_ms| (desk.tick(now_ms, clock::earliest_now_ms()), desk.files.clone())).await
+                self.work(Queue::Flushes, |state, now_ms| (state.tick(now_ms, clock::earliest_now_ms()), state.files.clone())).await
             else {
                 return;
             };
@@ -243,18 +259,18 @@ impl Leadership {
 
     async fn notify(self: Arc<Self>, sender: Arc<Sender>, notification: Notification, files: SecretFiles) {
         let (mut notification, start) = (Arc::new(notification), Instant::now());
-        let sent = self.over.run_until_cancelled(sender.send(&mut notification, files, || self.may_send())).await;
+        let sent = self.ended.run_until_cancelled(sender.send(&mut notification, files, || self.may_send())).await;
         let Some(outcome) = sent else { return };
-        // Without a majority for a moment, this node may go on to lead.
+        // The majority may be back in a moment, with this node still the leader.
         let outcome = outcome.unwrap_or_else(|| Outcome::Retry { cause: "no majority of the cluster answers".to_string(), after_ms: None });
         self.report(&notification, start.elapsed(), &outcome);
-        // When this leadership is over, the next one sends it again with the same key.
-        let _ = self.work(Line::Outcomes, move |desk, now_ms| desk.note_outcome(&notification, outcome, now_ms)).await;
+        // If this leadership has ended, the next one resends the notification with the same idempotency key.
+        let _ = self.work(Queue::Outcomes, move |state, now_ms| state.note_outcome(&notification, outcome, now_ms)).await;
     }
 
     /// Without a majority another node may be sending already.
     fn may_send(&self) -> bool {
-        !self.is_over() && self.node.leads_meta() && self.node.hears_majority()
+        !self.has_ended() && self.node.leads_meta() && self.node.hears_majority()
     }
 
     fn report(&self, notification: &Notification, duration: Duration, outcome: &Outcome) {
@@ -265,13 +281,7 @@ impl Leadership {
         if let Outcome::Retry { cause, .. } | Outcome::Refused { cause } = outcome {
             tracing::warn!(receiver, integration, cause, "a notification did not arrive");
         }
-        self.world.metrics.attempted(notification.settings.kind(), duration, outcome);
-    }
-
-    async fn until_replaced(&self) {
-        while self.node.leads_meta() {
-            tokio::time::sleep(LOOK_INTERVAL / 5).await;
-        }
+        self.context.metrics.attempted(notification.settings.kind(), duration, outcome);
     }
 }
 
@@ -279,14 +289,14 @@ fn times(each: Duration, count: usize) -> Duration {
     each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// Loads the desk on a new thread, which then runs jobs in their order. A panic ends the thread, so nothing half changed is committed.
-async fn start_desk(load: impl FnOnce() -> Result<Desk, String> + Send + 'static) -> Result<mpsc::Sender<Job>, String> {
+/// Loads the state on a new thread, which then runs jobs in order. A panic ends the thread, so a partial change is never committed.
+async fn start_state_thread(load: impl FnOnce() -> Result<ManagerState, String> + Send + 'static) -> Result<mpsc::Sender<Job>, String> {
     let ((jobs, queue), (reply, loaded)) = (mpsc::channel::<Job>(), oneshot::channel());
     let run = move || match load() {
-        Ok(desk) => {
+        Ok(state) => {
             let _ = reply.send(Ok(jobs));
-            let mut counted = Counted { desk, changes: 0 };
-            queue.into_iter().for_each(|job| job(&mut counted));
+            let mut versioned = VersionedState { state, changes: 0 };
+            queue.into_iter().for_each(|job| job(&mut versioned));
         }
         Err(error) => drop(reply.send(Err(error))),
     };

@@ -1,7 +1,6 @@
-//! What the alert manager counts, under the names that Alertmanager's dashboards and alerts know.
+//! Metrics of the alert manager, under the names that Alertmanager uses.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use alerting::manager::api::VERSION;
@@ -10,31 +9,30 @@ use alerting::manager::notification::Notification;
 use alerting::manager::{AlertCounts, Figures, Outcome};
 use parking_lot::Mutex;
 
+use crate::coordination::publish::Reload;
 use crate::self_metrics::{Counter, DurationHistogram, Page};
 use crate::version;
 
-/// Why notifications fail, in the words of Alertmanager's label `reason`.
+/// The values of Alertmanager's label `reason`.
 const REASONS: [&str; 3] = ["clientError", "serverError", "other"];
 
 /// Counters and gauges of one node.
 #[derive(Default)]
 pub struct ManagerMetrics {
-    /// Writes to the store that failed; nobody is told before the next one succeeds.
+    /// Failed writes to the store. No notifications are sent until the next one succeeds.
     pub commits_failed: Counter,
     /// By the kind of receiver.
     integrations: Mutex<BTreeMap<&'static str, IntegrationFigures>>,
     figures: Mutex<Figures>,
     /// Receivers, integrations and inhibition rules of the configuration that this node ran last.
     configured: Mutex<[usize; 3]>,
-    reload_failed: AtomicBool,
-    reloaded_ms: AtomicI64,
 }
 
 #[derive(Default)]
 struct IntegrationFigures {
     attempts: u64,
     attempts_failed: u64,
-    /// Those that have had their last attempt.
+    /// Notifications that have had their last attempt.
     notifications: u64,
     /// In the order of [`REASONS`].
     failed: [u64; REASONS.len()],
@@ -45,14 +43,14 @@ struct IntegrationFigures {
 
 /// How a notification differs from the configured one.
 #[derive(Clone, Copy, Default)]
-pub struct Detours {
+pub struct Fallbacks {
     has_default_text: bool,
     is_for_fallback: bool,
 }
 
-impl Detours {
-    pub fn of(notification: &Notification) -> Detours {
-        Detours { has_default_text: notification.text_fault.is_some(), is_for_fallback: notification.fallback_reason.is_some() }
+impl Fallbacks {
+    pub fn of(notification: &Notification) -> Fallbacks {
+        Fallbacks { has_default_text: notification.text_fault.is_some(), is_for_fallback: notification.fallback_reason.is_some() }
     }
 }
 
@@ -67,20 +65,21 @@ const INTEGRATION_COUNTERS: [IntegrationCounter; 5] = [
     ("tern_alertmanager_fallbacks_total", "Notifications to a fallback receiver in the place of another.", |figures| figures.fallbacks),
 ];
 
-/// What is asked for when the page is.
-pub struct Present {
-    /// On the node that runs the manager.
+/// Values that are read when the metrics are requested.
+pub struct ClusterGauges {
+    /// Set on the node that runs the manager.
     pub counts: Option<AlertCounts>,
     pub members: usize,
-    /// Those of them that answer, this node included.
+    /// Live members, this node included.
     pub living: usize,
     pub config_hash: u64,
-    /// Whether a majority of the nodes can be reached. Without one nobody is told anything.
+    pub reload: Reload,
+    /// Whether a majority of the nodes is reachable. Without one, no notifications are sent.
     pub has_majority: bool,
 }
 
 impl ManagerMetrics {
-    /// Notes the configuration that this node runs. The counters of its integrations begin at 0, so that `increase()` sees a first failure.
+    /// Records the active configuration. Its integrations' counters start at 0, so that `increase()` sees the first failure.
     pub fn configured(&self, config: &Config) {
         let all = || config.receivers.iter().flat_map(|receiver| &receiver.integrations);
         *self.configured.lock() = [config.receivers.len(), all().count(), config.inhibit_rules.len()];
@@ -100,12 +99,12 @@ impl ManagerMetrics {
     }
 
     /// Counts a notification by the outcome of its last attempt.
-    pub fn ended(&self, kind: &'static str, outcome: &Outcome, detours: Detours) {
+    pub fn ended(&self, kind: &'static str, outcome: &Outcome, fallbacks: Fallbacks) {
         let mut integrations = self.integrations.lock();
         let figures = integrations.entry(kind).or_default();
         figures.notifications += 1;
-        figures.default_texts += u64::from(detours.has_default_text && matches!(outcome, Outcome::Done { .. }));
-        figures.fallbacks += u64::from(detours.is_for_fallback);
+        figures.default_texts += u64::from(fallbacks.has_default_text && matches!(outcome, Outcome::Done { .. }));
+        figures.fallbacks += u64::from(fallbacks.is_for_fallback);
         let [client_errors, server_errors, others] = &mut figures.failed;
         match outcome {
             Outcome::Done { .. } => {}
@@ -119,45 +118,33 @@ impl ManagerMetrics {
         self.figures.lock().add(more);
     }
 
-    pub fn reloaded(&self, now_ms: i64, succeeded: bool) {
-        self.reload_failed.store(!succeeded, Ordering::Relaxed);
-        if succeeded {
-            self.reloaded_ms.store(now_ms, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether this node could not use its configuration file when it last read it.
-    pub fn has_failed_to_reload(&self) -> bool {
-        self.reload_failed.load(Ordering::Relaxed)
-    }
-
-    pub fn write(&self, page: &mut Page, present: &Present) {
-        self.write_configuration(page);
+    pub fn write(&self, page: &mut Page, gauges: &ClusterGauges) {
+        Self::write_reload(page, &gauges.reload);
         let number = |truth: bool| f64::from(u8::from(truth));
-        page.gauge("tern_alertmanager_active", "1 on the node that runs the alert manager.", number(present.counts.is_some()));
+        page.gauge("tern_alertmanager_active", "1 on the node that runs the alert manager.", number(gauges.counts.is_some()));
         let help = "1 while this node reaches a majority. Without one nobody is notified.";
-        page.gauge("tern_alertmanager_has_majority", help, number(present.has_majority));
+        page.gauge("tern_alertmanager_has_majority", help, number(gauges.has_majority));
         let help = "Writes of the alert manager's state that failed; notifications wait until one succeeds.";
         page.counter("tern_alertmanager_commits_failed_total", help, self.commits_failed.get());
-        page.gauge("alertmanager_cluster_members", "Nodes of the cluster that answer.", present.living as f64);
-        let failed = present.members.saturating_sub(present.living);
+        page.gauge("alertmanager_cluster_members", "Nodes of the cluster that answer.", gauges.living as f64);
+        let failed = gauges.members.saturating_sub(gauges.living);
         page.gauge("alertmanager_cluster_failed_peers", "Nodes of the cluster that do not answer.", failed as f64);
         let help = "Hash of the configuration that the whole cluster has.";
-        page.gauge("alertmanager_config_hash", help, present.config_hash as f64);
-        page.gauge("alertmanager_cluster_enabled", "1 if the cluster has more than one node.", number(present.members > 1));
+        page.gauge("alertmanager_config_hash", help, gauges.config_hash as f64);
+        page.gauge("alertmanager_cluster_enabled", "1 if the cluster has more than one node.", number(gauges.members > 1));
         let name = "alertmanager_build_info";
         page.family(name, "gauge", "The version of Alertmanager that this one behaves like; the revision is Tern's version.");
         page.sample(name, &format!("version=\"{VERSION}\",revision=\"{}\"", version::TERN), 1.0);
-        self.write_sizes(page, present.counts);
-        self.write_alerts(page, present.counts);
+        self.write_sizes(page, gauges.counts);
+        self.write_alerts(page, gauges.counts);
         self.write_notifications(page);
     }
 
-    fn write_configuration(&self, page: &mut Page) {
-        let succeeded = !self.has_failed_to_reload();
+    fn write_reload(page: &mut Page, reload: &Reload) {
+        let succeeded = reload.error.is_none();
         let help = "Whether this node could use its configuration file when it last read it.";
         page.gauge("alertmanager_config_last_reload_successful", help, f64::from(u8::from(succeeded)));
-        let seconds = self.reloaded_ms.load(Ordering::Relaxed) as f64 / 1000.0;
+        let seconds = reload.succeeded_ms.unwrap_or(0) as f64 / 1000.0;
         page.gauge("alertmanager_config_last_reload_success_timestamp_seconds", "When that last succeeded.", seconds);
     }
 
@@ -247,11 +234,11 @@ mod tests {
         for outcome in [&Outcome::Done { memory: BTreeMap::new() }, &busy] {
             metrics.attempted("webhook", Duration::from_millis(3), &busy);
             metrics.attempted("webhook", Duration::from_millis(3), outcome);
-            metrics.ended("webhook", outcome, Detours::default());
+            metrics.ended("webhook", outcome, Fallbacks::default());
         }
         let mut page = Page::default();
-        metrics
-            .write(&mut page, &Present { counts: Some(AlertCounts::default()), members: 3, living: 2, config_hash: 7, has_majority: true });
+        let (counts, reload) = (Some(AlertCounts::default()), Reload::default());
+        metrics.write(&mut page, &ClusterGauges { counts, members: 3, living: 2, config_hash: 7, reload, has_majority: true });
         let text = page.into_text();
         for line in [
             "alertmanager_notifications_total{integration=\"webhook\"} 2\n",

@@ -15,15 +15,15 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::failure::PushFailure;
 use super::gateway::{Gateway, HEAD_BYTES, work};
 use super::group::{Group, Head};
-use super::store;
+use super::keys;
 use crate::clock;
+use crate::coordination::ownership::{Epoch, while_leader};
 use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Protocol};
-use crate::meta_store;
 
-/// How often a node looks whether it leads, and whether a round is due or a group has expired.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Groups are joined into writes of about this size.
+/// How often the leader checks whether a round is due or a group has expired.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Groups are batched into writes of about this size.
 const WRITE_BYTES: usize = 2 << 20;
 /// Groups that are removed from the store at once.
 const REMOVALS_AT_ONCE: usize = 8;
@@ -32,54 +32,50 @@ const REMOVALS_AT_ONCE: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     All,
-    /// Between the rounds of all, so that groups end on time.
+    /// Runs between full rounds, so that groups expire on time.
     Expired,
 }
 
 impl Scope {
     /// Groups that have changed since the round began are left out: they have later samples.
     fn covers(self, head: &Head, at_ms: i64) -> bool {
-        store::believed(head.changed_ms, at_ms) < at_ms && (self == Scope::All || head.is_expired(at_ms))
+        keys::plausible_ms(head.changed_ms, at_ms) < at_ms && (self == Scope::All || head.is_expired(at_ms))
     }
 }
 
-/// Works until `stop` is cancelled.
+/// Runs until `stop` is cancelled.
 pub async fn run(gateway: Arc<Gateway>, stop: CancellationToken) {
+    stop.run_until_cancelled(while_leader(&gateway.node, || write_rounds(&gateway))).await;
+}
+
+/// A new leader starts with a round of all groups.
+async fn write_rounds(gateway: &Gateway) {
     let warnings = RateLimitedLog::default();
-    let mut looks = tokio::time::interval(LOOK_INTERVAL.min(gateway.settings.interval));
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let rounds = async {
-        // None on a node that has just become the leader: it begins at once.
-        let mut last: Option<Instant> = None;
-        loop {
-            let now = looks.tick().await;
-            if !gateway.node.leads_meta() {
-                last = None;
-                continue;
-            }
-            let is_due = last.is_none_or(|last| now - last >= gateway.settings.interval);
-            last = if is_due { Some(now) } else { last };
-            if let Err(error) = write_round(&gateway, if is_due { Scope::All } else { Scope::Expired }).await
-                && warnings.is_due()
-            {
-                tracing::warn!(%error, "write pushed groups again");
-            }
+    let mut ticks = tokio::time::interval(CHECK_INTERVAL.min(gateway.settings.interval));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut last: Option<Instant> = None;
+    loop {
+        let now = ticks.tick().await;
+        let is_due = last.is_none_or(|last| now - last >= gateway.settings.interval);
+        last = if is_due { Some(now) } else { last };
+        if let Err(error) = write_round(gateway, if is_due { Scope::All } else { Scope::Expired }).await
+            && warnings.is_due()
+        {
+            tracing::warn!(%error, "write pushed groups again");
         }
-    };
-    stop.run_until_cancelled(rounds).await;
+    }
 }
 
 async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure> {
     let (kv, now_ms) = (Arc::clone(&gateway.node.meta().kv), clock::now_ms());
-    let at_ms = now_ms.max(store::round_ms(&kv, now_ms) + 1);
-    let condition = store::unchanged(&kv, store::ROUND);
+    let at_ms = now_ms.max(keys::round_ms(&kv, now_ms) + 1);
+    let mut epoch = Epoch::of(&kv, keys::ROUND);
     let bytes = Some(kv.len() * HEAD_BYTES);
-    if !work(bytes, move || Ok(kv.list(store::GROUPS).any(|(_, entry)| scope.covers(&Head::of(&entry.value), at_ms)))).await? {
+    if !work(bytes, move || Ok(kv.list(keys::GROUPS).any(|(_, entry)| scope.covers(&Head::of(&entry.value), at_ms)))).await? {
         return Ok(());
     }
     let deadline = Instant::now() + gateway.timeout;
-    let begin = KvChange::Put { key: store::ROUND.to_owned(), value: at_ms.to_string().into_bytes() };
-    meta_store::write(&gateway.node, vec![condition], vec![begin], deadline).await?;
+    epoch.advance(&gateway.node, &at_ms, Vec::new(), deadline).await?;
     let kv = gateway.current(deadline).await?;
     let mut round = work(bytes, move || Ok(Round::new(&kv, scope, at_ms))).await?;
     let origin = Arc::new(Origin::new(Protocol::Push, Client::Node, "the groups of the push gateway".to_owned()));
@@ -87,7 +83,7 @@ async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure>
     while !round.groups.is_empty() {
         let part;
         (part, round) = work(Some(round.bytes), move || Ok((round.next_part(), round))).await?;
-        // A shard without a leader costs only its own series.
+        // A shard without a leader affects only its own series.
         match gateway.write((&origin).into(), part.columns).await {
             Ok(_) => {
                 let settle = |(version, change)| gateway.settle(version, change, Instant::now() + gateway.timeout);
@@ -103,9 +99,9 @@ async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure>
 /// What is left to write at one timestamp.
 struct Round {
     at_ms: i64,
-    /// With their keys; the one that was changed last stands last.
+    /// With their keys, sorted by the time of their last change.
     groups: Vec<(String, Arc<KvEntry>)>,
-    /// Of all groups of the round.
+    /// The size of all groups of the round.
     bytes: usize,
     /// Hashes of the series so far. Where two groups have the same series, the later push counts.
     written: HashSet<u128>,
@@ -115,14 +111,14 @@ struct Round {
 #[derive(Default)]
 struct Part {
     columns: SampleColumns,
-    /// What becomes of groups once it is written, with the versions that they must still have.
+    /// Changes to make after the write, each with the version that its group must still have.
     settled: Vec<(u64, KvChange)>,
     failure: Option<PushFailure>,
 }
 
 impl Round {
     fn new(kv: &Kv, scope: Scope, at_ms: i64) -> Round {
-        let heads = kv.list(store::GROUPS).map(|(key, entry)| (Head::of(&entry.value), key, entry));
+        let heads = kv.list(keys::GROUPS).map(|(key, entry)| (Head::of(&entry.value), key, entry));
         let mut due: Vec<_> = heads.filter(|(head, ..)| scope.covers(head, at_ms)).collect();
         due.sort_by_key(|(head, ..)| head.changed_ms);
         let bytes = due.iter().map(|(head, ..)| head.bytes as usize).sum();
@@ -143,7 +139,7 @@ impl Round {
         part
     }
 
-    /// Stages one group, and answers how it changes when that is written.
+    /// Stages one group, and returns the change to make after it is written.
     fn stage(&mut self, key: String, stored: &[u8], columns: &mut SampleColumns) -> Result<Option<KvChange>, PushFailure> {
         let mut group = Group::decode(stored)?;
         let has_markers = group.has_ended_series();

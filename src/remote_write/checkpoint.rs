@@ -1,45 +1,47 @@
-//! How far a store has come with a shard, and which node sends to it: `tern/remote_write/STORE/SHARD` in the meta group's store.
+//! The progress of one shard towards one endpoint, and the node that sends it: `tern/remote_write/ENDPOINT/SHARD` in the meta group's
+//! store.
 //!
-//! It is only written by compare-and-swap, so a former owner cannot move it.
+//! It is written under an [`Epoch`], so a former owner cannot move it.
 
 use std::time::Duration;
 
-use raft::meta::kv::{Expect, KvChange, KvCondition};
+use raft::meta::kv::KvChange;
 use raft::{MetaState, Node, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::meta_store::{self, StoreError};
+use crate::coordination::ownership::Epoch;
+use crate::coordination::store::{self, StoreError};
 
 const PREFIX: &str = "tern/remote_write/";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A place between two samples of a shard's log.
+/// A position between two samples in a shard's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
-    /// The last entry that lies wholly before it.
+    /// The last entry that is entirely before it.
     pub index: u64,
-    /// Stored samples of the next entry that lie before it.
+    /// The number of stored samples of the next entry that are before it.
     pub samples: usize,
 }
 
-/// Samples that are sent at the same time, divided into requests by their series.
+/// Samples that are sent concurrently, divided into requests by series.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Round {
     pub end: Position,
-    /// For each request, whether the store has answered it for good.
+    /// For each request, whether it has a final response.
     pub done: Vec<bool>,
 }
 
-/// See the module's documentation.
+/// The owner and the progress of one shard and endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub owner: Option<NodeId>,
-    /// The store has everything before it.
+    /// Everything before this position has been sent.
     pub sent: Position,
-    /// The round that begins there, while some of its requests are to be retried.
+    /// The round that starts there, while some of its requests must be retried.
     pub round: Option<Round>,
-    /// While samples wait: up to which time the sender has come, in Unix milliseconds. Other shards do not run far ahead of it.
+    /// While there is a backlog: the timestamp that the sender has reached, in Unix milliseconds. Other shards do not run far ahead of it.
     pub backlog_ms: Option<i64>,
 }
 
@@ -50,33 +52,29 @@ impl Position {
 }
 
 impl Checkpoint {
-    pub fn key(store: &str, shard: ShardId) -> String {
-        format!("{PREFIX}{store}/{shard}")
+    pub fn key(endpoint: &str, shard: ShardId) -> String {
+        format!("{PREFIX}{endpoint}/{shard}")
     }
 
-    /// The checkpoint, if there is one, and the condition under which it can be replaced.
-    pub fn read(meta: &MetaState, key: &str) -> (Option<Self>, Expect) {
-        let Some(entry) = meta.kv.get(key) else { return (None, Expect::Absent) };
-        (serde_json::from_slice(&entry.value).ok(), Expect::Version(entry.version))
+    /// The checkpoint, if there is one, and the epoch under which it can be replaced.
+    pub fn read(meta: &MetaState, key: &str) -> (Option<Self>, Epoch) {
+        (store::json(&meta.kv, key), Epoch::of(&meta.kv, key))
     }
 
-    /// Deletes the checkpoints in `meta` of all stores but these, unless they have changed since. A store that is added again begins anew.
-    pub async fn delete_others(node: &Node, meta: &MetaState, stores: &[String]) -> Result<(), StoreError> {
-        let is_used = |key: &str| key[PREFIX.len()..].rsplit_once('/').is_some_and(|(store, _)| stores.iter().any(|name| name == store));
-        let unused = meta.kv.list(PREFIX).filter(|(key, _)| !is_used(key));
-        let conditions: Vec<_> =
-            unused.map(|(key, entry)| KvCondition { key: key.to_string(), expect: Expect::Version(entry.version) }).collect();
-        for condition in conditions {
-            let change = KvChange::Delete { key: condition.key.clone() };
-            meta_store::write(node, vec![condition], vec![change], Instant::now() + TIMEOUT).await?;
+    /// Deletes the checkpoints of all other endpoints, unless they have changed since `meta`. An endpoint that is added again starts
+    /// afresh.
+    pub async fn delete_others(node: &Node, meta: &MetaState, endpoints: &[String]) -> Result<(), StoreError> {
+        let is_used =
+            |key: &str| key[PREFIX.len()..].rsplit_once('/').is_some_and(|(endpoint, _)| endpoints.iter().any(|name| name == endpoint));
+        let unused: Vec<&str> = meta.kv.list(PREFIX).map(|(key, _)| key).filter(|key| !is_used(key)).collect();
+        for key in unused {
+            Epoch::of(&meta.kv, key).write(node, vec![KvChange::Delete { key: key.to_owned() }]).await?;
         }
         Ok(())
     }
 
-    /// Commits it, and answers the condition for the next write.
-    pub async fn write(&self, node: &Node, key: &str, expect: Expect) -> Result<Expect, StoreError> {
-        let value = serde_json::to_vec(self).map_err(|error| StoreError::Refused(error.to_string()))?;
-        let (condition, change) = (KvCondition { key: key.to_owned(), expect }, KvChange::Put { key: key.to_owned(), value });
-        meta_store::write(node, vec![condition], vec![change], Instant::now() + TIMEOUT).await.map(Expect::Version)
+    /// Commits the checkpoint and advances the epoch.
+    pub async fn write(&self, node: &Node, epoch: &mut Epoch) -> Result<(), StoreError> {
+        epoch.advance(node, self, Vec::new(), Instant::now() + TIMEOUT).await
     }
 }

@@ -1,4 +1,4 @@
-//! All of this node's work on rules: which groups it owns now, the rule files, and what is shown of rules.
+//! The rule manager of a node: runs a task for each group that it owns, publishes its rule files, and lists groups for the API.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,65 +12,64 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Catalog, RuleGroup};
-use super::evaluation::{Evaluator, GROUPS_A_QUERY};
-use super::evaluators;
+use super::evaluation::{Evaluator, GROUPS_PER_QUERY};
 use super::files::{self, RuleSources};
-use super::metrics::{Reload, RuleMetrics};
+use super::keys::{RULES, RuleGroupId, STATES};
+use super::metrics::RuleMetrics;
 use super::owner;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
-use super::state_writer::StateWriter;
-use super::store::{EVALUATORS, RULES, RuleGroupId, STATES, StoreError};
 use super::views::{GroupView, Views};
-use super::{ConfiguredLabels, Tell};
+use super::{ConfiguredLabels, SendAlerts};
 use crate::alertmanager::AlertManager;
 use crate::config::Settings;
+use crate::coordination::members::Members;
+use crate::coordination::ownership::Epoch;
+use crate::coordination::publish::{Publisher, Reload};
+use crate::coordination::store::BatchWriter;
 use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
 use crate::query::runner::Runner;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
-use crate::workers::Workers;
 
-/// The store changes with every state that is written; so often, at most, this node looks whether groups are affected.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// And this often in any case, to begin again with groups whose task has ended.
-const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(1);
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
-/// At the start the cluster may not be there yet.
-const PUBLISH_RETRY: Duration = Duration::from_secs(1);
+/// The minimum time between two checks for changed groups. The store changes with every state that is written.
+const SYNC_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum time between two checks, which also restart tasks that have ended.
+const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// One a node.
+/// The rule manager. Each node has one.
 pub struct RuleDriver {
     evaluator: Arc<Evaluator>,
+    publisher: Publisher,
     alertmanager: AlertManager,
     catalog: Arc<Catalog>,
-    /// Requests wait for it in turn, and hold no thread meanwhile.
+    /// An async lock, so that waiting requests hold no thread.
     views: Arc<Mutex<Views>>,
     metrics: Arc<RuleMetrics>,
 }
 
-/// What the driver works with.
+/// The dependencies of a [`RuleDriver`].
 pub struct RuleParts {
     pub alertmanager: AlertManager,
     pub node: Arc<Node>,
     pub queries: Arc<Runner>,
     pub writer: Arc<Writer>,
     pub configured_labels: ConfiguredLabels,
-    pub tell: Tell,
+    pub send_alerts: SendAlerts,
 }
 
-/// A group that this node looks after: the version of its rules, and the task. Of a deleted group there is no version.
+/// The task of a group that this node owns, and the version of its rules. A deleted group has no version.
 struct Task {
     version: Option<u64>,
     handle: AbortOnDropHandle<()>,
 }
 
-/// Tells cheaply whether groups, or who evaluates them, have changed.
+/// A cheap summary that changes when groups or their owners change.
 #[derive(PartialEq, Eq)]
 struct Revision {
-    epoch: u64,
+    epoch: Epoch,
     groups: usize,
     newest_group: u64,
     states: usize,
@@ -80,13 +79,13 @@ impl Revision {
     fn of(meta: &MetaState) -> Revision {
         let versions = meta.kv.list(RULES).map(|(_, entry)| entry.version);
         let (groups, newest_group) = versions.fold((0, 0), |(count, newest), version| (count + 1, version.max(newest)));
-        Revision { epoch: Workers::of(meta, EVALUATORS).epoch, groups, newest_group, states: meta.kv.list(STATES).count() }
+        Revision { epoch: Members::epoch(meta), groups, newest_group, states: meta.kv.list(STATES).count() }
     }
 }
 
 impl RuleDriver {
     pub fn new(parts: RuleParts, settings: &Settings) -> Arc<RuleDriver> {
-        let RuleParts { alertmanager, node, queries, writer, configured_labels, tell } = parts;
+        let RuleParts { alertmanager, node, queries, writer, configured_labels, send_alerts } = parts;
         let rules = &settings.rules;
         let defaults = GroupDefaults {
             interval_ms: rules.evaluation_interval.as_millis() as i64,
@@ -99,18 +98,19 @@ impl RuleDriver {
             queries,
             samples: SampleWriter::new(writer),
             barrier: SharedBarrier::default(),
-            states: StateWriter::new(Arc::clone(&node)),
+            states: BatchWriter::new(Arc::clone(&node)),
             node,
-            places: Semaphore::new(rules.concurrency * GROUPS_A_QUERY),
+            places: Semaphore::new(rules.concurrency * GROUPS_PER_QUERY),
             admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,
             own_labels: external_labels.map(|label| (label.name.to_string(), label.value.to_string())).collect(),
             external_url: settings.external_url(),
             metrics: Arc::clone(&metrics),
-            tell,
+            send_alerts,
         };
         Arc::new(RuleDriver {
+            publisher: Publisher::new(Arc::clone(&evaluator.node), "rules"),
             evaluator: Arc::new(evaluator),
             alertmanager,
             catalog: Arc::new(Catalog::new(defaults)),
@@ -119,7 +119,7 @@ impl RuleDriver {
         })
     }
 
-    /// How groups are read here.
+    /// The parsed groups.
     pub fn catalog(&self) -> &Catalog {
         &self.catalog
     }
@@ -136,71 +136,36 @@ impl RuleDriver {
         &self.evaluator.queries
     }
 
-    /// Works until told to stop.
+    /// Runs until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, sources: RuleSources, stop: CancellationToken) {
-        let keeping = evaluators::keep(Arc::clone(&self.evaluator.node), stop.clone());
-        let publishing = stop.run_until_cancelled(self.publish_at_start(&sources));
-        let looking = stop.run_until_cancelled(self.look_after_groups());
-        tokio::join!(keeping, publishing, looking);
+        let options = self.catalog.options();
+        let publishing = stop.run_until_cancelled(self.publisher.load_at_start(move || files::read(&sources, &options)));
+        let syncing = stop.run_until_cancelled(self.sync_groups());
+        tokio::join!(publishing, syncing);
     }
 
-    /// The cluster may be forming yet, or lack a majority.
-    async fn publish_at_start(&self, sources: &RuleSources) {
-        loop {
-            match self.read_and_publish(sources).await {
-                Err(StoreError::Unavailable(_)) => tokio::time::sleep(PUBLISH_RETRY).await,
-                result => return drop(self.record_reload(result)),
-            }
-        }
-    }
-
-    /// Reads the rule files again. What can be used of them is in force afterwards; the error has a line for all that cannot.
+    /// Reads the rule files again and publishes their valid parts. The error has one line for each invalid part.
     pub async fn reload(&self, sources: &RuleSources) -> Result<(), String> {
-        let result = self.read_and_publish(sources).await;
-        self.record_reload(result)
-    }
-
-    fn record_reload(&self, result: Result<(), StoreError>) -> Result<(), String> {
-        let result = result.map_err(|error| error.to_string());
-        if let Err(error) = &result {
-            tracing::error!(%error, "the rule files are not in force as written; what ran before goes on");
-        }
-        self.metrics.reload.ended(&result);
-        result
-    }
-
-    async fn read_and_publish(&self, sources: &RuleSources) -> Result<(), StoreError> {
         let (sources, options) = (sources.clone(), self.catalog.options());
-        let read = spawn_blocking(move || files::read(&sources, &options)).await;
-        let read = read.unwrap_or_else(|error| Err(error.to_string())).map_err(StoreError::Refused)?;
-        if files::publish(&self.evaluator.node, &read, PUBLISH_TIMEOUT).await? {
-            tracing::info!(files = read.files, rules = read.rules, "the rule files of this node are in force in the whole cluster");
-        }
-        if read.left_out.is_empty() { Ok(()) } else { Err(StoreError::Refused(read.left_out.join("\n"))) }
+        self.publisher.reload(move || files::read(&sources, &options)).await
     }
 
-    /// How many nodes answer, as the leader of the meta group has last listed them.
-    pub fn living_nodes(&self) -> usize {
-        Workers::of(&self.evaluator.node.meta(), EVALUATORS).nodes.len()
-    }
-
-    /// How the last reading of the rule files went.
     pub fn last_reload(&self) -> Reload {
-        self.metrics.reload.last()
+        self.publisher.last_reload()
     }
 
     pub fn write_metrics(&self, page: &mut Page) {
         self.metrics.write(page);
     }
 
-    async fn look_after_groups(&self) {
-        // A node that was away for a moment still owns its groups, and its clock may be wrong.
+    async fn sync_groups(&self) {
+        // A node that has restarted quickly still owns its groups, but its clock may be wrong.
         while !self.evaluator.node.knows_time() {
-            tokio::time::sleep(LOOK_INTERVAL / 4).await;
+            tokio::time::sleep(SYNC_INTERVAL / 4).await;
         }
-        // Nor does it know yet who got them while it was away.
-        while self.evaluator.node.meta_barrier(Instant::now() + LOOK_INTERVAL_MAX).await.is_err() {
-            tokio::time::sleep(LOOK_INTERVAL / 4).await;
+        // Its groups may also have moved while it was down.
+        while self.evaluator.node.meta_barrier(Instant::now() + SYNC_INTERVAL_MAX).await.is_err() {
+            tokio::time::sleep(SYNC_INTERVAL / 4).await;
         }
         let mut tasks: HashMap<String, Task> = HashMap::new();
         let mut changes = self.evaluator.node.watch_meta();
@@ -216,8 +181,8 @@ impl RuleDriver {
             if let Ok(mut views) = self.views.try_lock() {
                 views.forget_unused();
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            if let Ok(Err(_)) = tokio::time::timeout(LOOK_INTERVAL_MAX, changes.changed()).await {
+            tokio::time::sleep(SYNC_INTERVAL).await;
+            if let Ok(Err(_)) = tokio::time::timeout(SYNC_INTERVAL_MAX, changes.changed()).await {
                 return;
             }
         }
@@ -228,13 +193,13 @@ impl RuleDriver {
         spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default()
     }
 
-    /// Ends the tasks of groups that are not this node's any more, or that were changed, and starts those that are missing.
+    /// Stops the tasks of groups that have moved or changed, and starts the missing ones.
     fn assign(&self, meta: &MetaState, groups: &[Arc<RuleGroup>], tasks: &mut HashMap<String, Task>) {
-        let (evaluators, own) = (Workers::of(meta, EVALUATORS), Some(self.evaluator.node.id()));
-        let is_own = |path: &str| evaluators.owner(path.as_bytes()) == own;
+        let (members, own) = (Members::of(meta), Some(self.evaluator.node.id()));
+        let is_own = |path: &str| members.evaluator(path) == own;
         let all: HashMap<String, &Arc<RuleGroup>> = groups.iter().map(|group| (group.id.path(), group)).collect();
         let states = meta.kv.list(STATES).filter_map(|(key, _)| key.strip_prefix(STATES));
-        // By the store, for a group that this node cannot read is not deleted.
+        // Checked in the store, because a group that this node cannot parse is not deleted.
         let deleted = states.filter(|path| is_own(path) && meta.kv.get(&format!("{RULES}{path}")).is_none());
         let deleted: BTreeSet<&str> = deleted.collect();
         let owned: BTreeMap<&str, &Arc<RuleGroup>> =
@@ -256,13 +221,13 @@ impl RuleDriver {
         }
         for path in deleted {
             let Some(id) = RuleGroupId::of_path(path).filter(|_| !tasks.contains_key(path)) else { continue };
-            let work = owner::say_farewell(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id);
+            let work = owner::clean_up_deleted(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id);
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
             tasks.insert(path.to_owned(), Task { version: None, handle });
         }
     }
 
-    /// The groups that are wanted with their states, as everything acknowledged before has made them, in the order of files and names.
+    /// A linearizable read of the selected groups and their states, sorted by file and name.
     pub async fn view(&self, timeout: Duration, is_wanted: fn(&RuleGroup) -> bool) -> Result<Vec<GroupView>, String> {
         let node = &self.evaluator.node;
         node.meta_barrier(Instant::now() + timeout).await.map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! One evaluation of one group: the query of each rule, what becomes of its alerts, and its samples, one rule after the other.
+//! One evaluation of a rule group. Its rules run in order: query, update the alerts, write the samples.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,9 +17,9 @@ use super::memory::{Allowance, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
-use super::state_writer::StateWriter;
-use super::{ConfiguredLabels, Tell};
+use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
+use crate::coordination::store::BatchWriter;
 use crate::fairness::{Client, FairBudget};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::write_report::WriteFailure;
@@ -28,64 +28,64 @@ use crate::query::failure::QueryFailure;
 use crate::query::runner::{Query, Runner, Times};
 use crate::system::blocking::spawn_blocking;
 
-/// Groups under way for each query that may run: most of the time they wait for disks and other nodes.
-pub const GROUPS_A_QUERY: usize = 16;
-/// While shards elect leaders, a rule tries again this often, for as long as follows.
+/// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
+pub const GROUPS_PER_QUERY: usize = 16;
+/// The interval and the time limit of retries while shards elect leaders.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
-/// A query may take as long as its group's interval, and this long in any case.
+/// The query timeout is the group's interval, but at least this.
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
-/// Results up to so many samples are worked off where they came; more could hold up the thread's other tasks.
+/// Results up to this size are processed on the async thread, larger ones on a blocking thread.
 const SAMPLES_IN_PLACE: usize = 200;
-/// Samples of a group's rules are written when they are so many, also before a later rule needs them.
+/// Buffered samples are flushed at this count, even if no later rule reads them.
 const UNWRITTEN_MAX: usize = 50_000;
 
-/// What evaluations work with; one a node.
+/// The resources that all evaluations of a node share.
 pub struct Evaluator {
     pub node: Arc<Node>,
     pub queries: Arc<Runner>,
-    pub samples: Arc<SampleWriter>,
-    /// For groups under way.
+    pub samples: SampleWriter,
+    /// Limits concurrent groups.
     pub places: Semaphore,
-    /// For the states of all groups.
+    /// Limits the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
-    pub states: Arc<StateWriter>,
-    /// For the queries among them; those of users have places of their own.
+    pub states: BatchWriter,
+    /// Limits concurrent rule queries, separately from users' queries.
     pub admission: Admission,
     pub configured_labels: ConfiguredLabels,
-    /// The external labels of Tern's own settings; they win.
+    /// External labels from Tern's settings. They override the configured ones.
     pub own_labels: Texts,
-    /// Without a slash at its end.
+    /// Without a trailing slash.
     pub external_url: String,
     pub metrics: Arc<RuleMetrics>,
-    pub tell: Tell,
+    pub send_alerts: SendAlerts,
 }
 
 /// Why a rule has no result.
-enum Fault {
-    /// Its own fault: it is shown, and the next slot begins anew.
+enum EvalError {
+    /// An error of the rule. It is reported, and the slot counts as evaluated.
     Rule(String),
-    /// No majority of a shard answers. The slot is not done.
+    /// A shard has no quorum. The slot must be evaluated again.
     Unavailable(String),
 }
 
-impl Fault {
+impl EvalError {
     fn text(self) -> String {
         match self {
-            Fault::Rule(text) | Fault::Unavailable(text) => text,
+            EvalError::Rule(text) | EvalError::Unavailable(text) => text,
         }
     }
 }
 
-/// What an evaluation of a group gave.
+/// The result of evaluating a group.
 #[derive(Default)]
 pub struct Outcome {
-    /// Whether the slot is done: nothing failed only because the cluster could not answer.
+    /// False if a rule failed because the cluster was unavailable.
     pub is_complete: bool,
-    /// Whether the state should reach the log at once: an alert changed, or what is shown of it, or a rule began to fail.
-    pub has_news: bool,
-    /// For the alert manager, once the state is in the log.
+    /// Whether to commit the state at once: an alert's state or value has changed, or a rule's health.
+    pub has_changes: bool,
+    /// To be sent after the state is committed.
     pub alerts: Vec<OutgoingAlert>,
     pub samples: usize,
     /// How long each rule took.
@@ -96,13 +96,13 @@ pub struct Outcome {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
     All,
-    /// For slots that are made up for.
+    /// For backfilling missed slots.
     Recording,
 }
 
 impl Evaluator {
-    /// Evaluates a slot. `state` goes from rule to rule, so that after a fault of the cluster the slot can be done again. The queries see all
-    /// that was acknowledged before `since`, which moves on when something is written.
+    /// Evaluates one slot. `state` is updated rule by rule, so an incomplete slot can be repeated. Queries see all writes acknowledged
+    /// before `since`, which advances when the group writes.
     pub async fn evaluate(
         self: &Arc<Self>,
         group: &Arc<RuleGroup>,
@@ -129,7 +129,7 @@ impl Evaluator {
             metrics.evaluations.add(1);
             metrics.failures.add(u64::from(state.rules.get(index).is_some_and(|rule| rule.error.is_some())));
             if !is_available {
-                // The others would fail alike, each after its time.
+                // The remaining rules would time out too.
                 outcome.is_complete = false;
                 return outcome;
             }
@@ -144,14 +144,14 @@ impl Evaluator {
         outcome
     }
 
-    /// What the alert manager is to be told when the cluster cannot answer: firing alerts go on.
+    /// Returns the firing alerts to resend while the cluster is unavailable, so that they do not resolve.
     pub fn remind(&self, group: &RuleGroup, state: &mut GroupState, slot_ms: i64) -> Vec<OutgoingAlert> {
         let external_labels = self.external_labels();
         let slot = self.slot(group, &external_labels, slot_ms, false);
         group.group.rules.iter().zip(&mut state.rules).flat_map(|(rule, state)| rule.remind(state, &slot)).collect()
     }
 
-    /// False when the cluster cannot answer.
+    /// Returns false if the cluster is unavailable.
     async fn evaluate_rule(
         self: &Arc<Self>,
         group: &Arc<RuleGroup>,
@@ -164,9 +164,9 @@ impl Evaluator {
         let rule = &group.group.rules[index];
         let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
         let time_ms = slot_ms - group.group.query_offset_ms;
-        let result = self.query(Asked::of(rule), (time_ms, since), timeout).await;
-        let is_available = !matches!(result, Err(Fault::Unavailable(_)));
-        let result = result.map_err(Fault::text);
+        let result = self.query(RuleQuery::of(rule), (time_ms, since), timeout).await;
+        let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
+        let result = result.map_err(EvalError::text);
         let is_settling = state.is_settling(slot_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
@@ -176,13 +176,13 @@ impl Evaluator {
         }
         outcome.samples += step.samples.len();
         unwritten.add(index, rule, std::mem::take(&mut step.samples));
-        outcome.has_news |= step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
+        outcome.has_changes |= step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
         outcome.alerts.append(&mut step.alerts);
         state.put_rule(index, step.state);
         is_available
     }
 
-    /// Writes what rules gave, in one request. False when the cluster does not take it; the slot is not done then.
+    /// Writes the buffered samples in one request. Returns false if the cluster is unavailable.
     async fn write_rules(&self, unwritten: &mut Unwritten, state: &mut GroupState, outcome: &mut Outcome, since: &mut Instant) -> bool {
         let Unwritten { rules, .. } = std::mem::take(unwritten);
         if rules.is_empty() {
@@ -192,22 +192,22 @@ impl Evaluator {
         let written = self.write(all, None).await;
         *since = Instant::now();
         let Err(fault) = written else { return true };
-        outcome.has_news = true;
-        // One by one it is known whose samples they are. Writing the others again is harmless.
+        outcome.has_changes = true;
+        // Separate writes show which rule is at fault. Writing the others again is harmless.
         for (index, name, samples) in rules {
             let error = match &fault {
-                Fault::Unavailable(error) => Some(error.clone()),
-                Fault::Rule(_) => self.write(samples, Some(&name)).await.err().map(Fault::text),
+                EvalError::Unavailable(error) => Some(error.clone()),
+                EvalError::Rule(_) => self.write(samples, Some(&name)).await.err().map(EvalError::text),
             };
             if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {
                 rule.error = error;
             }
         }
-        outcome.is_complete = matches!(fault, Fault::Rule(_));
+        outcome.is_complete = matches!(fault, EvalError::Rule(_));
         outcome.is_complete
     }
 
-    /// Works off the result, and hands the allowance back. Templates may take long and ask queries of their own, so they get a thread.
+    /// Processes a query result and returns the allowance. Templates can be slow and run queries, so they get a blocking thread.
     async fn step(
         self: &Arc<Self>,
         (group, index): (&Arc<RuleGroup>, usize),
@@ -263,8 +263,8 @@ impl Evaluator {
         Slot { is_settling, alert_labels, ..Slot::of(&group.group, slot_ms, external_labels, &self.external_url) }
     }
 
-    /// Learns which series recording rules have written at the newest slot that was done, since the log does not hold them. Where the
-    /// cluster does not answer they stay unknown, and those that are gone end by themselves after the lookback.
+    /// Recomputes which series the recording rules wrote in the last evaluated slot, because the stored state omits them. If that fails,
+    /// series that have disappeared get no stale markers and end after the lookback delta.
     pub async fn recall_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) {
         let Some(done_ms) = state.done_ms else { return };
         let (query_ms, since) = (done_ms - group.query_offset_ms, Instant::now());
@@ -273,8 +273,8 @@ impl Evaluator {
             if !rule.has_forgotten_series(state) {
                 continue;
             }
-            let result = self.query(Asked::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN).await;
-            let result = result.map_err(Fault::text);
+            let result = self.query(RuleQuery::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN).await;
+            let result = result.map_err(EvalError::text);
             let allowance = memory.allow(QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
             rule.recall_series(
@@ -291,18 +291,18 @@ impl Evaluator {
     async fn query_text(&self, text: &str, time_ms: i64) -> Result<Value, String> {
         let expression = self.queries.parse(text).map_err(|failure| failure.to_string())?;
         let answer = self
-            .query(Asked { text, expression: &expression, count_first_value: false }, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN)
+            .query(RuleQuery { text, expression: &expression, count_first_value: false }, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN)
             .await;
-        answer.map_err(Fault::text)
+        answer.map_err(EvalError::text)
     }
 
-    /// The value at a time, over all that was acknowledged before `since`.
+    /// Runs an instant query that sees all writes acknowledged before `since`.
     async fn query(
         &self,
-        Asked { text, expression, count_first_value }: Asked<'_>,
+        RuleQuery { text, expression, count_first_value }: RuleQuery<'_>,
         (time_ms, mut since): (i64, Instant),
         timeout: Duration,
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, EvalError> {
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
             let query = Query {
@@ -322,11 +322,11 @@ impl Evaluator {
                 Ok(value) => return Ok(value),
                 Err(QueryFailure::Unavailable(_)) if Instant::now() < give_up => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
-                    // What was shared has failed.
+                    // Do not reuse the barrier that has failed.
                     since = Instant::now();
                 }
-                Err(failure @ QueryFailure::Unavailable(_)) => return Err(Fault::Unavailable(failure.to_string())),
-                Err(failure) => return Err(Fault::Rule(failure.to_string())),
+                Err(failure @ QueryFailure::Unavailable(_)) => return Err(EvalError::Unavailable(failure.to_string())),
+                Err(failure) => return Err(EvalError::Rule(failure.to_string())),
             }
         }
     }
@@ -337,8 +337,8 @@ impl Evaluator {
         Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
     }
 
-    /// Writes samples of rules; they are there for the next query. With the name of their rule, what is refused is recorded.
-    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>) -> Result<(), Fault> {
+    /// Writes samples, so that the next query sees them. If `rule` is given, rejected samples are recorded under its name.
+    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>) -> Result<(), EvalError> {
         if samples.is_empty() {
             return Ok(());
         }
@@ -352,37 +352,37 @@ impl Evaluator {
             };
             match written {
                 Ok(None) => return Ok(()),
-                Ok(Some(refused)) => return Err(Fault::Rule(refused)),
+                Ok(Some(refused)) => return Err(EvalError::Rule(refused)),
                 Err(WriteFailure::Unavailable(_)) if Instant::now() < give_up => tokio::time::sleep(RETRY_INTERVAL).await,
-                Err(failure @ WriteFailure::Unavailable(_)) => return Err(Fault::Unavailable(failure.to_string())),
-                Err(failure) => return Err(Fault::Rule(failure.to_string())),
+                Err(failure @ WriteFailure::Unavailable(_)) => return Err(EvalError::Unavailable(failure.to_string())),
+                Err(failure) => return Err(EvalError::Rule(failure.to_string())),
             }
         }
     }
 
-    /// Ends series at a time.
+    /// Writes stale markers.
     pub async fn end_series(&self, samples: Vec<Sample>) -> Result<(), String> {
-        self.write(samples, None).await.map_err(Fault::text)
+        self.write(samples, None).await.map_err(EvalError::text)
     }
 }
 
 /// The query of a rule or of a template.
-struct Asked<'a> {
+struct RuleQuery<'a> {
     text: &'a str,
     expression: &'a Arc<Expr>,
     count_first_value: bool,
 }
 
-impl Asked<'_> {
-    fn of(rule: &Rule) -> Asked<'_> {
-        Asked { text: &rule.definition.expr, expression: &rule.expr, count_first_value: rule.definition.count_first_value }
+impl RuleQuery<'_> {
+    fn of(rule: &Rule) -> RuleQuery<'_> {
+        RuleQuery { text: &rule.definition.expr, expression: &rule.expr, count_first_value: rule.definition.count_first_value }
     }
 }
 
-/// Samples of rules that no query has asked for yet: most rules of a group do not read each other, and one write is cheaper than many.
+/// Buffered samples. Most rules of a group do not read each other's results, and one write is cheaper than many.
 #[derive(Default)]
 struct Unwritten {
-    /// With the positions and names of their rules.
+    /// The index, name and samples of each rule.
     rules: Vec<(usize, String, Vec<Sample>)>,
     names: Vec<String>,
 }
@@ -413,7 +413,7 @@ impl Unwritten {
     }
 }
 
-/// The values of pending and firing alerts, bit by bit.
+/// The bit patterns of the values of pending and firing alerts.
 fn shown_values(state: &RuleState) -> Vec<u64> {
     state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
 }

@@ -1,56 +1,47 @@
-//! Rule files: found by patterns, checked, and published for the whole cluster as far as they can be used.
+//! Finds and validates rule files. Their valid parts are published by [`crate::coordination::publish`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use alerting::rules::{Part, ReadOptions, read_group, read_usable};
-use raft::Node;
-use raft::meta::kv::{Expect, KvChange, KvCondition};
+use raft::meta::kv::{Kv, KvChange};
 use scraping::prometheus_config::{Config, Disk, Files};
-use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
-use xxhash_rust::xxh3::xxh3_128;
 
-use super::store::{self, FILES, RULES, RuleGroupId, Source, StoreError};
+use super::keys::{self, RULES, RuleGroupId, Source};
+use crate::coordination::publish::ConfigFiles;
 
-/// One transaction holds at most so many bytes and groups. More are published in several; only the last of them ends it.
-const TRANSACTION_BYTES: usize = 1 << 20;
-const TRANSACTION_GROUPS: usize = 1000;
-/// Nodes that start together publish at the same time, and all but one have to begin again.
-const ATTEMPTS: usize = 20;
-/// More files than these are a pattern that says too much.
+/// A pattern that matches more files is probably a mistake.
 const FILES_MAX: usize = 10_000;
 
-/// Where the rule files of a node are named.
+/// The settings that name a node's rule files.
 #[derive(Clone, Debug, Default)]
 pub struct RuleSources {
-    /// Patterns of Tern's own settings.
+    /// `rules.files`.
     pub patterns: Vec<String>,
-    /// Prometheus' configuration file with its `rule_files`.
+    /// The Prometheus configuration file, for its `rule_files`.
     pub prometheus_config: Option<PathBuf>,
 }
 
-/// What groups follow that do not say it themselves. None: the settings of the node that evaluates them.
+/// Defaults for groups that do not set these. `None`: the settings of the evaluating node apply.
 #[derive(Clone, Copy, Default)]
 struct Defaults {
     interval_ms: Option<i64>,
     query_offset_ms: Option<i64>,
 }
 
-/// All groups of the files, checked: texts by their keys.
+/// The validated groups of all files, as YAML by key.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FileGroups {
     pub groups: BTreeMap<String, String>,
     pub files: usize,
     pub rules: usize,
-    /// Patterns were given, and there is no file. Perhaps their folder is not mounted yet.
+    /// Patterns were given but match no file. Their directory may not be mounted yet.
     pub is_missing: bool,
-    /// One line for each part that cannot be used, with file and line.
+    /// One line for each invalid part, with file and line number.
     pub left_out: Vec<String>,
-    /// Those parts by their files. What is in force of them stays.
+    /// The invalid parts by file. Their last valid versions stay in force.
     parts_left_out: BTreeMap<String, Vec<Part>>,
-    /// A mistake in Prometheus' configuration that may hide files or change the intervals of groups.
+    /// An error in the Prometheus configuration that may hide files or change evaluation intervals.
     shared_mistake: Option<String>,
 }
 
@@ -60,7 +51,7 @@ impl FileGroups {
         self.parts_left_out.entry(path.to_owned()).or_default().push(part);
     }
 
-    /// The groups, completed by the last good versions of what is left out.
+    /// The groups, plus the last valid versions of the invalid parts.
     fn with_kept(&self, stored: &BTreeMap<&str, &[u8]>) -> BTreeMap<String, String> {
         let options = ReadOptions { parser: promql::ParserOptions::experimental(), ..ReadOptions::default() };
         let mut groups = self.groups.clone();
@@ -71,7 +62,7 @@ impl FileGroups {
                 None => parts.iter().any(|part| part.may_be_group(&id.name)).then(|| before.to_owned()),
                 Some((Ok(mut group), Ok(before))) => {
                     group.keep_rules(&before, parts);
-                    serde_yaml_ng::to_string(&group).ok().filter(|text| store::check_size(text).is_ok())
+                    serde_yaml_ng::to_string(&group).ok().filter(|text| keys::check_size(text).is_ok())
                 }
                 Some(_) => None,
             };
@@ -81,7 +72,7 @@ impl FileGroups {
     }
 }
 
-/// Reads all files that are named. Errs only when it is not known which files these are.
+/// Reads all rule files. Fails only if the list of files cannot be determined.
 pub fn read(sources: &RuleSources, options: &ReadOptions) -> Result<FileGroups, String> {
     let mut read = FileGroups::default();
     let (mut files, has_patterns) = files_of_prometheus(sources, &mut read)?;
@@ -94,7 +85,7 @@ pub fn read(sources: &RuleSources, options: &ReadOptions) -> Result<FileGroups, 
     Ok(read)
 }
 
-/// Those of `rule_files`, whose groups follow the section `global` beside it, and whether there are any patterns.
+/// Returns the files of `rule_files` with the defaults from `global`, and whether there are any patterns.
 fn files_of_prometheus(sources: &RuleSources, read: &mut FileGroups) -> Result<(BTreeMap<String, Defaults>, bool), String> {
     let Some(path) = &sources.prometheus_config else { return Ok((BTreeMap::new(), false)) };
     let path = std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?;
@@ -151,7 +142,7 @@ fn read_one(path: &str, defaults: Defaults, options: &ReadOptions, into: &mut Fi
         group.query_offset_ms = group.query_offset_ms.or(defaults.query_offset_ms);
         let id = RuleGroupId { source: Source::File, namespace: path.to_owned(), name: group.name.clone() };
         let text = serde_yaml_ng::to_string(group).map_err(|error| error.to_string());
-        match text.and_then(|text| id.check().and_then(|()| store::check_size(&text)).map(|()| text)) {
+        match text.and_then(|text| id.check().and_then(|()| keys::check_size(&text)).map(|()| text)) {
             Ok(text) => {
                 into.rules += group.rules.len();
                 into.groups.insert(id.rules_key(), text);
@@ -161,103 +152,32 @@ fn read_one(path: &str, defaults: Defaults, options: &ReadOptions, into: &mut Fi
     }
 }
 
-/// What each node published last.
-#[derive(Default, Serialize, Deserialize)]
-struct Published {
-    digests: BTreeMap<u64, String>,
-}
+impl ConfigFiles for FileGroups {
+    fn content(&self) -> Result<Vec<u8>, String> {
+        let texts = self.groups.iter().flat_map(|(key, text)| [key, "\0", text, "\0"]).chain(self.left_out.iter().map(String::as_str));
+        Ok(texts.collect::<String>().into_bytes())
+    }
 
-/// Makes these the groups of files in the whole cluster, unless this node has published the very same before: then somebody else
-/// may have newer ones, which an old node that restarts must not take back. Answers whether it did.
-///
-/// Files that are not there are no order to forget the rules of all nodes, and their alerts.
-pub async fn publish(node: &Node, read: &FileGroups, timeout: Duration) -> Result<bool, StoreError> {
-    let deadline = Instant::now() + timeout;
-    let mut attempt = 0;
-    loop {
-        node.meta_barrier(deadline).await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        attempt += 1;
-        match publish_once(node, read, deadline).await {
-            Err(StoreError::Conflict(_)) if attempt < ATTEMPTS => {}
-            done => return done,
+    fn changes(&self, kv: &Kv) -> Result<Vec<KvChange>, String> {
+        let prefix = format!("{RULES}file/");
+        let stored: BTreeMap<&str, &[u8]> = kv.list(&prefix).map(|(key, entry)| (key, entry.value.as_slice())).collect();
+        if self.is_missing && !stored.is_empty() {
+            let cure = "to have none, leave rules.files empty or name a file with `groups: []`";
+            return Err(format!("no file matches rules.files, so the rules before stay in force; {cure}"));
         }
-    }
-}
-
-async fn publish_once(node: &Node, read: &FileGroups, deadline: Instant) -> Result<bool, StoreError> {
-    let meta = node.meta();
-    if !meta.is_bootstrapped() {
-        return Err(StoreError::Unavailable("the cluster is still forming".to_owned()));
-    }
-    let entry = meta.kv.get(FILES);
-    let mut version = entry.map(|entry| entry.version);
-    let mut published: Published = entry.and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default();
-    let digest = digest(read);
-    if published.digests.get(&node.id()).map_or("", String::as_str) == digest {
-        return Ok(false);
-    }
-    let prefix = format!("{RULES}file/");
-    let stored: BTreeMap<&str, &[u8]> = meta.kv.list(&prefix).map(|(key, entry)| (key, entry.value.as_slice())).collect();
-    if read.is_missing && !stored.is_empty() {
-        let cure = "to have none, leave rules.files empty or name a file with `groups: []`";
-        return Err(StoreError::Refused(format!("no file matches rules.files, so the rules before stay in force; {cure}")));
-    }
-    let groups = read.with_kept(&stored);
-    let alters_stored = || stored.iter().any(|(key, text)| groups.get(*key).map(String::as_bytes) != Some(*text));
-    if let Some(mistake) = read.shared_mistake.as_ref().filter(|_| alters_stored()) {
-        return Err(StoreError::Refused(format!("{mistake}; rules may depend on this setting, so those before stay in force")));
-    }
-    let changed = groups.iter().filter(|(key, text)| stored.get(key.as_str()) != Some(&text.as_bytes()));
-    let puts = changed.map(|(key, text)| KvChange::Put { key: key.clone(), value: text.clone().into_bytes() });
-    let gone = stored.keys().filter(|key| !groups.contains_key(**key)).map(|key| KvChange::Delete { key: (*key).to_owned() });
-    let mut transactions = split(puts.chain(gone));
-    let last = transactions.pop().unwrap_or_default();
-    let record = |published: &Published| {
-        let value = serde_json::to_vec(published).map_err(|error| StoreError::Refused(error.to_string()))?;
-        Ok(KvChange::Put { key: FILES.to_owned(), value })
-    };
-    // Every transaction writes the record too, so two nodes that publish at once notice each other.
-    for mut changes in transactions {
-        changes.push(record(&published)?);
-        version = Some(store::write(node, vec![unchanged(version)], changes, deadline).await?);
-    }
-    published.digests.insert(node.id(), digest);
-    let mut changes = last;
-    changes.push(record(&published)?);
-    store::write(node, vec![unchanged(version)], changes, deadline).await?;
-    Ok(true)
-}
-
-fn unchanged(version: Option<u64>) -> KvCondition {
-    KvCondition { key: FILES.to_owned(), expect: version.map_or(Expect::Absent, Expect::Version) }
-}
-
-/// Of no groups and no mistakes: empty.
-fn digest(read: &FileGroups) -> String {
-    if read.groups.is_empty() && read.left_out.is_empty() {
-        return String::new();
-    }
-    let texts = read.groups.iter().flat_map(|(key, text)| [key, "\0", text, "\0"]).chain(read.left_out.iter().map(String::as_str));
-    format!("{:032x}", xxh3_128(texts.collect::<String>().as_bytes()))
-}
-
-fn split(changes: impl Iterator<Item = KvChange>) -> Vec<Vec<KvChange>> {
-    let (mut parts, mut bytes): (Vec<Vec<KvChange>>, usize) = (Vec::new(), 0);
-    for change in changes {
-        let size = match &change {
-            KvChange::Put { key, value } => key.len() + value.len(),
-            KvChange::Delete { key } => key.len(),
-        };
-        bytes += size;
-        match parts.last_mut().filter(|part| bytes <= TRANSACTION_BYTES && part.len() < TRANSACTION_GROUPS) {
-            Some(part) => part.push(change),
-            None => {
-                parts.push(vec![change]);
-                bytes = size;
-            }
+        let groups = self.with_kept(&stored);
+        let alters_stored = || stored.iter().any(|(key, text)| groups.get(*key).map(String::as_bytes) != Some(*text));
+        if let Some(mistake) = self.shared_mistake.as_ref().filter(|_| alters_stored()) {
+            return Err(format!("{mistake}; rules may depend on this setting, so those before stay in force"));
         }
+        let puts = groups.iter().map(|(key, text)| KvChange::Put { key: key.clone(), value: text.clone().into_bytes() });
+        let deletes = stored.keys().filter(|key| !groups.contains_key(**key)).map(|key| KvChange::Delete { key: (*key).to_owned() });
+        Ok(puts.chain(deletes).collect())
     }
-    parts
+
+    fn problems(&self) -> &[String] {
+        &self.left_out
+    }
 }
 
 #[cfg(test)]
@@ -319,14 +239,5 @@ mod tests {
         let read = read(&sources, &ReadOptions::default()).expect("valid");
         let texts: Vec<_> = read.groups.values().map(String::as_str).collect();
         assert!(texts.len() == 2 && texts[0].contains("interval: 20s") && texts[1].contains("interval: 10s"), "{texts:?}");
-    }
-
-    #[test]
-    fn large_sets_are_published_in_parts() {
-        let put = |bytes| KvChange::Put { key: "k".to_owned(), value: vec![0; bytes] };
-        let sizes = |changes: Vec<KvChange>| split(changes.into_iter()).iter().map(Vec::len).collect::<Vec<_>>();
-        assert_eq!(sizes(vec![put(600_000), put(400_000), put(600_000), put(1_048_576), put(5)]), [2, 1, 1, 1]);
-        assert_eq!(sizes((0..2500).map(|_| put(1)).collect()), [1000, 1000, 500]);
-        assert_eq!(sizes(Vec::new()), [0; 0]);
     }
 }

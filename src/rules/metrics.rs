@@ -1,4 +1,4 @@
-//! What this node counts about rules, by the names that Prometheus' dashboards and mixins use.
+//! Metrics of rule evaluation, under the names that Prometheus uses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +8,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::catalog::RuleGroup;
-use crate::clock;
 use crate::self_metrics::{Counter, DurationHistogram, Page};
 
-/// One a node.
 #[derive(Default)]
 pub struct RuleMetrics {
     /// The groups that this node owns, by `FILE;GROUP`.
     groups: Mutex<BTreeMap<String, Arc<GroupMetrics>>>,
     pub evaluation: DurationHistogram,
-    pub reload: ReloadMetrics,
 }
 
 #[derive(Default)]
@@ -47,35 +44,8 @@ impl GroupMetrics {
     }
 }
 
-/// How the last reading of the rule files went.
-#[derive(Default)]
-pub struct ReloadMetrics {
-    last: Mutex<Reload>,
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct Reload {
-    /// What could not be used of the files, a line for each part.
-    pub error: Option<String>,
-    pub succeeded_ms: Option<i64>,
-}
-
-impl ReloadMetrics {
-    pub fn ended(&self, result: &Result<(), String>) {
-        let mut last = self.last.lock();
-        last.error = result.clone().err();
-        if result.is_ok() {
-            last.succeeded_ms = Some(clock::now_ms());
-        }
-    }
-
-    pub fn last(&self) -> Reload {
-        self.last.lock().clone()
-    }
-}
-
 impl RuleMetrics {
-    /// The figures of a group that this node owns from now on; they go on where they were.
+    /// Returns the metrics of a group that this node owns. Existing counters are kept.
     pub fn group(&self, group: &RuleGroup) -> Arc<GroupMetrics> {
         let metrics = Arc::clone(self.groups.lock().entry(name(group)).or_default());
         metrics.rules.store(group.group.rules.len() as u64, Ordering::Relaxed);
@@ -83,7 +53,7 @@ impl RuleMetrics {
         metrics
     }
 
-    /// Forgets the groups of others.
+    /// Drops the metrics of groups that this node no longer owns.
     pub fn keep_only<'a>(&self, owned: impl Iterator<Item = &'a RuleGroup>) {
         let owned: std::collections::BTreeSet<String> = owned.map(name).collect();
         self.groups.lock().retain(|name, _| owned.contains(name));

@@ -1,7 +1,7 @@
-//! What the owner of a group does, slot by slot: evaluate, commit the state, tell the alert manager.
+//! The loop of a group's owner. For each slot: evaluate, commit the state, send the alerts.
 //!
-//! Nobody is told what could be lost: an alert's change is in the log before a message leaves. When this node dies in between, the next
-//! owner tells it. Everything else about the state is written once a minute, for an older mark only means that some slots are done again.
+//! An alert's change is committed before it is sent. If the node dies in between, the next owner sends it. An unchanged state is committed
+//! only once a minute; after a failover, the slots since then are evaluated again.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,32 +12,33 @@ use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, GroupState, OutgoingAl
 use promql::labels::{Labels, METRIC_NAME};
 use promql::sample::{STALE_MARKER, SampleValue};
 use promql::value::Sample;
-use raft::meta::kv::{Expect, KvChange, KvCondition};
+use raft::meta::kv::KvChange;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, Outcome, Rules};
+use super::keys::{RuleGroupId, STATES};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::state::StoredState;
-use super::store::{self, RuleGroupId, STATES, StoreError};
 use crate::clock;
+use crate::coordination::members::{MEMBERS, Members};
+use crate::coordination::ownership::Epoch;
+use crate::coordination::store::StoreError;
 use crate::system::blocking::spawn_blocking;
-use crate::workers::Workers;
 
-/// A state without news is written when the one in the log is this old.
+/// How often an unchanged state is committed.
 const WRITE_INTERVAL_MS: i64 = 60_000;
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The alert manager has so long to take alerts; then they are sent again at the next slot.
-const TELL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Missed slots are made up for in order for this long. Then the newest slot comes first, for somebody may wait for its alerts.
-const MAKE_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A slot is evaluated soon after it. One that is older is made up for.
+/// The timeout for sending alerts. After it, they are sent again at the next slot.
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Missed slots are backfilled in order for this long. Then the newest slot goes first, so that its alerts are not delayed.
+const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A slot older than this counts as backfilled.
 const RECENT: Duration = Duration::from_secs(2);
-/// The clock may be set, so nobody sleeps for longer without looking at it.
+/// The clock can be stepped, so it is checked at least this often.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
 
-/// This node is not the owner, or somebody else has written the state.
-struct Lost;
+/// This node no longer owns the group, or another node has written its state.
+struct NotOwner;
 
 struct Owner {
     evaluator: Arc<Evaluator>,
@@ -45,43 +46,42 @@ struct Owner {
     metrics: Arc<GroupMetrics>,
     stored: StoredState,
     memory: GroupMemory,
-    /// The state's key as it was written or read last.
-    version: Option<u64>,
+    /// The version of the state that was last read or written.
+    epoch: Epoch,
     written_ms: Option<i64>,
-    /// The log lacks something that somebody must be told.
-    has_unwritten_news: bool,
-    /// Whether slots may have passed that nobody evaluated.
-    was_away: bool,
-    /// Slots of recorded series that are still to be made up for, oldest first.
-    owed: VecDeque<i64>,
-    /// When this group wrote last: its queries must see that.
+    /// A change to an alert is not committed yet.
+    has_uncommitted_changes: bool,
+    /// Whether slots may have been missed.
+    may_have_missed_slots: bool,
+    /// Slots of recording rules that are still to be backfilled, oldest first.
+    to_backfill: VecDeque<i64>,
+    /// The time of this group's last write, which its queries must see.
     wrote: Instant,
 }
 
-/// Evaluates a group until it is somebody else's, or the task is dropped.
+/// Evaluates a group until it moves to another node or the task is dropped.
 pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>) {
     let mut memory = GroupMemory::new(&evaluator.memory);
-    let (stored, version) = take_over(&evaluator, &catalog, &group, &mut memory).await;
+    let (stored, epoch) = take_over(&evaluator, &catalog, &group, &mut memory).await;
     let mut owner = Owner {
         evaluator,
         group,
         metrics,
         stored,
         memory,
-        version,
+        epoch,
         written_ms: None,
-        has_unwritten_news: false,
-        was_away: true,
-        owed: VecDeque::new(),
+        has_uncommitted_changes: false,
+        may_have_missed_slots: true,
+        to_backfill: VecDeque::new(),
         wrote: Instant::now(),
     };
-    while owner.turn().await.is_ok() {}
+    while owner.next_iteration().await.is_ok() {}
 }
 
-/// The state that the log has. This node knows that it owns the group from an entry of the same log, so it has all that was written
-/// before.
-async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Option<u64>) {
-    let (mut stored, version) = read(evaluator, &group.id);
+/// Loads the committed state. The list of members that made this node the owner is in the same log, so all earlier writes are visible.
+async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Epoch) {
+    let (mut stored, epoch) = read(evaluator, &group.id);
     if stored.definition.is_empty() || stored.definition == group.text {
         evaluator.recall_series(&group.group, &mut stored.state, memory).await;
     } else {
@@ -98,26 +98,23 @@ async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, 
     }
     stored.definition.clone_from(&group.text);
     stored.node = evaluator.node.id();
-    (stored, version)
+    (stored, epoch)
 }
 
-fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Option<u64>) {
+fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
     let meta = evaluator.node.meta();
-    let Some(entry) = meta.kv.get(&state_key(id)) else { return (StoredState::default(), None) };
+    let epoch = Epoch::of(&meta.kv, &format!("{STATES}{}", id.path()));
+    let Some(entry) = meta.kv.get(epoch.key()) else { return (StoredState::default(), epoch) };
     let stored = StoredState::decode(&entry.value).unwrap_or_else(|error| {
         tracing::error!(group = id.name, %error, "the state of a rule group cannot be read; its alerts begin anew");
         StoredState::default()
     });
-    (stored, Some(entry.version))
-}
-
-fn state_key(id: &RuleGroupId) -> String {
-    format!("{STATES}{}", id.path())
+    (stored, epoch)
 }
 
 impl Owner {
-    /// Waits for the next slot, or does it.
-    async fn turn(&mut self) -> Result<(), Lost> {
+    /// Waits for the next slot, or evaluates it.
+    async fn next_iteration(&mut self) -> Result<(), NotOwner> {
         let slots = self.group.group.slots();
         let now_ms = clock::now_ms();
         if self.stored.state.follow_clock_back(&slots, now_ms) {
@@ -125,42 +122,42 @@ impl Owner {
             self.written_ms = None;
         }
         let due = match self.stored.state.done_ms {
-            Some(done_ms) if !self.was_away => slots.due_after(done_ms, now_ms),
+            Some(done_ms) if !self.may_have_missed_slots => slots.due_after(done_ms, now_ms),
             done_ms => slots.due_after_absence(done_ms, now_ms),
         };
-        let begin_ms = together_ms(due.newest.unwrap_or_else(|| slots.next(now_ms)), self.group.group.interval_ms);
+        let begin_ms = aligned_start_ms(due.newest.unwrap_or_else(|| slots.next(now_ms)), self.group.group.interval_ms);
         let Some(slot_ms) = due.newest.filter(|_| begin_ms <= now_ms) else {
             let wait = Duration::from_millis((begin_ms - now_ms).unsigned_abs());
             tokio::time::sleep(wait.min(SLEEP_MAX)).await;
             return Ok(());
         };
         let evaluator = Arc::clone(&self.evaluator);
-        let Ok(place) = evaluator.places.acquire().await else { return Err(Lost) };
-        if self.was_away {
+        let Ok(place) = evaluator.places.acquire().await else { return Err(NotOwner) };
+        if self.may_have_missed_slots {
             self.stored.state.end_absence(slot_ms, self.group.group.interval_ms);
         }
-        if !self.make_up_first(due).await {
+        if !self.backfill(due).await {
             let alerts = self.evaluator.remind(&self.group, &mut self.stored.state, slot_ms);
-            return self.commit_and_tell(slot_ms, Outcome { alerts, ..Outcome::default() }).await;
+            return self.commit_and_send(slot_ms, Outcome { alerts, ..Outcome::default() }).await;
         }
         let start = Instant::now();
         let mut outcome = self.evaluate(slot_ms, Rules::All).await;
-        self.was_away = !outcome.is_complete;
-        if self.was_away {
+        self.may_have_missed_slots = !outcome.is_complete;
+        if self.may_have_missed_slots {
             outcome.alerts.extend(self.evaluator.remind(&self.group, &mut self.stored.state, slot_ms));
         }
         self.metrics.iterated(slot_ms, start.elapsed(), outcome.samples);
         self.stored.seconds = start.elapsed().as_secs_f64();
         self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
-        self.commit_and_tell(slot_ms, outcome).await?;
-        self.make_up_rest().await;
+        self.commit_and_send(slot_ms, outcome).await?;
+        self.continue_backfill().await;
         drop(place);
         Ok(())
     }
 
     async fn evaluate(&mut self, slot_ms: i64, rules: Rules) -> Outcome {
         let ago = Duration::from_millis((clock::now_ms() - slot_ms).unsigned_abs());
-        // Slots that are made up for read all that is there now.
+        // Backfilled slots read all data that exists now.
         let due = Instant::now().checked_sub(ago).filter(|_| ago < RECENT).unwrap_or_else(Instant::now);
         let mut since = due.max(self.wrote);
         let outcome = self
@@ -171,43 +168,43 @@ impl Owner {
         outcome
     }
 
-    /// Recorded series get the values that nobody wrote. False when the cluster cannot answer.
-    async fn make_up_first(&mut self, due: Due) -> bool {
+    /// Backfills the recording rules of missed slots. Returns false if the cluster is unavailable.
+    async fn backfill(&mut self, due: Due) -> bool {
         self.metrics.iterations_missed.add(due.missed);
         let start = Instant::now();
         let mut missing: VecDeque<i64> = due.records.into();
-        while start.elapsed() < MAKE_UP_TIMEOUT
+        while start.elapsed() < BACKFILL_TIMEOUT
             && let Some(slot_ms) = missing.pop_front()
         {
             if !self.evaluate(slot_ms, Rules::Recording).await.is_complete {
                 return false;
             }
         }
-        self.owed.extend(missing);
+        self.to_backfill.extend(missing);
         true
     }
 
-    /// What is left of them, while the next slot is not due. What the newest slot has ended stays so: these know of no series before.
-    async fn make_up_rest(&mut self) {
+    /// Continues the backfill until the next slot is due. It starts from an empty state, so it writes no stale markers.
+    async fn continue_backfill(&mut self) {
         let next_ms = self.group.group.slots().next(clock::now_ms());
         while clock::now_ms() < next_ms
-            && let Some(slot_ms) = self.owed.pop_front()
+            && let Some(slot_ms) = self.to_backfill.pop_front()
         {
             let nothing = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
             self.evaluator.evaluate(&self.group, nothing, (slot_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
         }
     }
 
-    async fn commit_and_tell(&mut self, slot_ms: i64, outcome: Outcome) -> Result<(), Lost> {
+    async fn commit_and_send(&mut self, slot_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
         let is_old = self.written_ms.is_none_or(|written_ms| slot_ms - written_ms >= WRITE_INTERVAL_MS);
-        if outcome.has_news || self.has_unwritten_news || is_old {
-            self.has_unwritten_news = true;
+        if outcome.has_changes || self.has_uncommitted_changes || is_old {
+            self.has_uncommitted_changes = true;
             match self.commit().await {
                 Ok(()) => {
-                    self.has_unwritten_news = false;
+                    self.has_uncommitted_changes = false;
                     self.written_ms = Some(slot_ms);
                 }
-                Err(StoreError::Conflict(_)) => return Err(Lost),
+                Err(StoreError::Conflict(_)) => return Err(NotOwner),
                 Err(StoreError::Unavailable(error)) => {
                     tracing::warn!(
                         group = self.group.id.name,
@@ -217,42 +214,40 @@ impl Owner {
                     self.stored.forget_sent();
                     return Ok(());
                 }
-                // Too many alerts for one value. Whoever is woken late is worse off than whoever is woken twice.
+                // The state is too large for the store. The alerts are sent anyway: a duplicate is better than a missed one.
                 Err(StoreError::Refused(error)) => {
                     tracing::error!(group = self.group.id.name, error, "the state of a rule group cannot be kept; give its rules a limit");
                 }
             }
         }
-        self.tell(slot_ms, outcome.alerts).await;
+        self.send_alerts(slot_ms, outcome.alerts).await;
         Ok(())
     }
 
     async fn commit(&mut self) -> Result<(), StoreError> {
-        let node = Arc::clone(&self.evaluator.node);
-        let evaluators = Workers::of(&node.meta(), store::EVALUATORS);
-        if evaluators.owner(self.group.id.path().as_bytes()) != Some(node.id()) {
-            return Err(StoreError::Conflict(store::EVALUATORS.to_owned()));
+        let meta = self.evaluator.node.meta();
+        if Members::of(&meta).evaluator(&self.group.id.path()) != Some(self.evaluator.node.id()) {
+            return Err(StoreError::Conflict(MEMBERS.to_owned()));
         }
         let stored = std::mem::take(&mut self.stored);
         let work = spawn_blocking(move || (stored.encode(), stored)).await;
-        // The state went with the thread that failed; the log has it.
+        // The state is lost with the thread that panicked. The task restarts from the store.
         let (value, stored) = work.map_err(|error| StoreError::Conflict(error.to_string()))?;
         self.stored = stored;
         let value = value.map_err(|error| StoreError::Refused(error.to_string()))?;
-        let key = state_key(&self.group.id);
-        let expect = self.version.map_or(Expect::Absent, Expect::Version);
-        let conditions = vec![evaluators.condition(store::EVALUATORS), KvCondition { key: key.clone(), expect }];
-        self.version = Some(self.evaluator.states.write(conditions, key, value).await?);
+        let conditions = vec![Members::epoch(&meta).condition(), self.epoch.condition()];
+        let version = self.evaluator.states.write(conditions, KvChange::Put { key: self.epoch.key().to_owned(), value }).await?;
+        self.epoch.set_version(version);
         Ok(())
     }
 
-    async fn tell(&mut self, slot_ms: i64, alerts: Vec<OutgoingAlert>) {
+    async fn send_alerts(&mut self, slot_ms: i64, alerts: Vec<OutgoingAlert>) {
         if alerts.is_empty() {
             return;
         }
         let alerts = alerts.into_iter().map(|alert| posted(alert, slot_ms)).collect();
-        let told = tokio::time::timeout(TELL_TIMEOUT, (self.evaluator.tell)(alerts)).await;
-        if let Err(error) = told.unwrap_or_else(|_| Err(format!("no answer within {TELL_TIMEOUT:?}"))) {
+        let sent = tokio::time::timeout(SEND_TIMEOUT, (self.evaluator.send_alerts)(alerts)).await;
+        if let Err(error) = sent.unwrap_or_else(|_| Err(format!("no answer within {SEND_TIMEOUT:?}"))) {
             tracing::warn!(
                 group = self.group.id.name,
                 error,
@@ -263,9 +258,9 @@ impl Owner {
     }
 }
 
-/// When the groups of a slot's neighbourhood begin, so that they share barriers and writes: a little after the slot, at most a sixteenth of the
-/// interval. The slot stays the time of all queries and samples.
-fn together_ms(slot_ms: i64, interval_ms: i64) -> i64 {
+/// Rounds a start time up, by at most 1/16 of the interval, so that groups with nearby slots share barriers and writes. Queries and samples
+/// keep the slot's timestamp.
+fn aligned_start_ms(slot_ms: i64, interval_ms: i64) -> i64 {
     let steps = [1000, 500, 250, 100, 50];
     let step = steps.into_iter().find(|step| step * 16 <= interval_ms).unwrap_or(1);
     slot_ms + (-slot_ms).rem_euclid(step)
@@ -282,10 +277,10 @@ fn posted(alert: OutgoingAlert, slot_ms: i64) -> PostedAlert {
     }
 }
 
-/// What is left to do for a group that was deleted: after two intervals its series end and its alerts are over, unless a rule of the same
-/// name has them now (a group was renamed, or a rule moved). Then its state goes.
-pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId) {
-    let (mut stored, version) = read(&evaluator, &id);
+/// Cleans up after a deleted group. After two intervals its series get stale markers and its alerts are resolved, unless a rule of the same
+/// name still exists (a renamed group, a moved rule). Then its state is deleted.
+pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId) {
+    let (mut stored, epoch) = read(&evaluator, &id);
     match catalog.group_of_state(&id, &stored.definition) {
         Ok(group) => {
             let mut memory = GroupMemory::new(&evaluator.memory);
@@ -299,23 +294,19 @@ pub async fn say_farewell(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: 
             if let Err(error) = evaluator.end_series(markers.collect()).await {
                 tracing::warn!(group = id.name, error, "end the series of a deleted rule group");
             }
-            let over = over(&stored.state, &alive, &evaluator.own_labels, now_ms);
-            if !over.is_empty() && (evaluator.tell)(over).await.is_err() {
+            let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, now_ms);
+            if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
                 tracing::warn!(group = id.name, "the alert manager was not told that the alerts of a deleted rule group are over");
             }
         }
         Err(error) => tracing::warn!(group = id.name, error, "a deleted rule group cannot be read; its series end by themselves"),
     }
-    let Some(version) = version else { return };
-    let key = state_key(&id);
-    let conditions = vec![KvCondition { key: key.clone(), expect: Expect::Version(version) }];
-    let deadline = tokio::time::Instant::now() + FAREWELL_TIMEOUT;
-    if let Err(error) = store::write(&evaluator.node, conditions, vec![KvChange::Delete { key }], deadline).await {
+    if let Err(error) = epoch.write(&evaluator.node, vec![KvChange::Delete { key: epoch.key().to_owned() }]).await {
         tracing::debug!(group = id.name, %error, "forget a deleted rule group");
     }
 }
 
-/// The names of all rules that are in force.
+/// The names of all current rules.
 async fn names_of_all(evaluator: &Evaluator, catalog: &Arc<Catalog>) -> BTreeSet<String> {
     let (meta, catalog) = (evaluator.node.meta(), Arc::clone(catalog));
     let groups = spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default();
@@ -326,8 +317,8 @@ fn is_alive(series: &Labels, names: &BTreeSet<String>) -> bool {
     names.contains(series.get(METRIC_NAME)) || names.contains(series.get(ALERT_NAME))
 }
 
-/// The ends of the alerts that fired last.
-fn over(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, now_ms: i64) -> Vec<PostedAlert> {
+/// Resolves the firing alerts of rules that no longer exist.
+fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, now_ms: i64) -> Vec<PostedAlert> {
     let alerts = state.rules.iter().flat_map(|rule| &rule.alerts);
     let gone = alerts.filter(|alert| alert.state == AlertState::Firing && !is_alive(&alert.labels, alive));
     let end = |alert: &Alert| {
@@ -350,9 +341,9 @@ mod tests {
 
     #[test]
     fn neighbours_begin_together_and_none_before_its_slot() {
-        assert_eq!([10_001, 10_999, 11_000].map(|slot_ms| together_ms(slot_ms, 60_000)), [11_000; 3]);
-        assert_eq!(together_ms(10_001, 15_000), 10_500);
-        assert_eq!(together_ms(10_001, 1_000), 10_050);
-        assert_eq!(together_ms(10_001, 10), 10_001);
+        assert_eq!([10_001, 10_999, 11_000].map(|slot_ms| aligned_start_ms(slot_ms, 60_000)), [11_000; 3]);
+        assert_eq!(aligned_start_ms(10_001, 15_000), 10_500);
+        assert_eq!(aligned_start_ms(10_001, 1_000), 10_050);
+        assert_eq!(aligned_start_ms(10_001, 10), 10_001);
     }
 }

@@ -1,4 +1,4 @@
-//! How all targets fare and what they say about their metrics: what only their nodes know, gathered from all of them.
+//! The health and metadata of all targets, collected from the nodes that scrape them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -8,55 +8,55 @@ use proto::scrape as wire;
 use raft::NodeId;
 use tonic::{Response, Status};
 
+use super::scrape_loop::target_loop::Outcome;
 use super::scraper::Scraper;
 use super::sharing::leader::{ScrapePeer, peer};
 use super::sharing::own_targets::TargetId;
-use super::target::target_loop::Outcome;
-use crate::workers::Workers;
+use crate::coordination::members::Members;
 
-/// Who has not answered by then is shown as silent.
+/// A node that takes longer is reported as not responding.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How a target fares, as far as its node tells.
+/// The health of a target, as reported by its node.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Fate {
+pub enum TargetHealth {
     /// Not scraped yet.
     Unknown,
-    /// Its node does not answer.
-    Silent,
+    /// Its node does not respond.
+    NodeUnavailable,
     Scraped(Outcome),
 }
 
-/// How all targets fare.
-pub struct Fates {
-    scrapers: Workers,
+/// The health of all targets.
+pub struct ClusterHealth {
+    members: Members,
     outcomes: HashMap<TargetId, Outcome>,
     silent: BTreeSet<NodeId>,
 }
 
-impl Fates {
-    /// Of one target: the node that scrapes it, and how that went.
-    pub fn of(&self, job: &str, hash: u64) -> (Option<NodeId>, Fate) {
-        let owner = self.scrapers.owner(&hash.to_le_bytes());
+impl ClusterHealth {
+    /// Returns the node that scrapes a target, and the target's health.
+    pub fn of(&self, job: &str, hash: u64) -> (Option<NodeId>, TargetHealth) {
+        let owner = self.members.scraper(hash);
         let outcome = self.outcomes.get(&(job.to_owned(), hash));
         let is_silent = owner.is_some_and(|owner| self.silent.contains(&owner));
-        let fate = match outcome {
-            Some(outcome) => Fate::Scraped(outcome.clone()),
-            None if is_silent => Fate::Silent,
-            None => Fate::Unknown,
+        let state = match outcome {
+            Some(outcome) => TargetHealth::Scraped(outcome.clone()),
+            None if is_silent => TargetHealth::NodeUnavailable,
+            None => TargetHealth::Unknown,
         };
-        (owner, fate)
+        (owner, state)
     }
 }
 
 impl Scraper {
-    /// Asks all other nodes at once.
-    pub async fn fates(&self) -> Fates {
-        let mut fates = Fates { scrapers: self.scrapers(), outcomes: self.own_health(), silent: BTreeSet::new() };
+    /// Queries all other nodes concurrently.
+    pub async fn cluster_health(&self) -> ClusterHealth {
+        let mut cluster_health = ClusterHealth { members: self.members(), outcomes: self.own_health(), silent: BTreeSet::new() };
         let answers = self.ask_others(|mut client| async move { client.health(wire::HealthRequest {}).await }).await;
         for (node, answer) in answers {
             let Some(answer) = answer else {
-                fates.silent.insert(node);
+                cluster_health.silent.insert(node);
                 continue;
             };
             for health in answer.targets {
@@ -67,17 +67,17 @@ impl Scraper {
                     began_ms: health.scraped_ms,
                     duration: Duration::try_from_secs_f64(health.duration_seconds).unwrap_or_default(),
                 };
-                // A target that has just moved was scraped by two nodes; the later one counts.
-                let known = fates.outcomes.entry((id.job, id.hash)).or_insert_with(|| outcome.clone());
+                // A target that has just moved is reported by two nodes. The later scrape counts.
+                let known = cluster_health.outcomes.entry((id.job, id.hash)).or_insert_with(|| outcome.clone());
                 if known.began_ms < outcome.began_ms {
                     *known = outcome;
                 }
             }
         }
-        fates
+        cluster_health
     }
 
-    /// What targets say about their metrics; of all if none is named.
+    /// Returns the metric metadata of the requested targets, or of all if none is named.
     pub async fn metadata(&self, request: wire::MetadataRequest) -> Vec<wire::TargetMetadata> {
         let mut found = self.own_metadata(&request);
         let answers = self.ask_others(|mut client| {
@@ -95,8 +95,8 @@ impl Scraper {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (own, scrapers) = (self.node().id(), self.scrapers());
-        let others = scrapers.nodes.iter().copied().filter(|node| *node != own);
+        let (own, members) = (self.node().id(), self.members());
+        let others = members.scrapers.iter().copied().filter(|node| *node != own);
         let asked = others.map(|node| {
             let answer = peer(self.node(), node).map(&question);
             async move {

@@ -1,4 +1,4 @@
-//! A node's part in scraping, from its configuration to its targets.
+//! The scrape manager of a node: follows the configuration and keeps a loop running for each of its targets.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,197 +10,135 @@ use proto::scrape as wire;
 use raft::Node;
 use scraping::prometheus_config::Config;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::configuration::document::{Document, unused_sections};
-use super::configuration::publishing::{Sources, publish};
-use super::discovery::{Provider, Search};
-use super::metrics::{PoolFigures, ScrapeMetrics};
-use super::sharing::knowledge::Knowledge;
+use super::configuration::files::{CONFIG, ScrapeFiles};
+use super::discovery::{Discoverer, Provider};
+use super::metrics::{PoolStats, ScrapeMetrics};
+use super::scrape_loop::outbox::Outbox;
+use super::scrape_loop::reachability::Reachability;
+use super::scrape_loop::target_loop::{LoopContext, Outcome};
+use super::sharing::cluster_targets::ClusterTargets;
 use super::sharing::leader;
 use super::sharing::own_targets::{OwnTargets, TargetId};
 use super::sharing::pools::{self, Pools};
 use super::sharing::target_list::ListVersion;
-use super::store::{CONFIG, SCRAPERS};
-use super::target::outbox::Outbox;
-use super::target::second_opinion::SecondOpinion;
-use super::target::target_loop::{Outcome, Surroundings};
-use crate::clock;
 use crate::config::ScrapeSettings;
+use crate::coordination::contact::Contact;
+use crate::coordination::members::{self, Members};
+use crate::coordination::ownership::{Epoch, while_leader};
+use crate::coordination::publish::{Publisher, Reload};
 use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
-use crate::meta_store::StoreError;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
-use crate::workers::Workers;
 
-/// How often a node that has just started looks whether it knows the cluster's time.
+/// How often a starting node checks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Between two attempts to publish the configuration while the cluster forms.
-const PUBLISH_PAUSE: Duration = Duration::from_secs(1);
-const READY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// One a node.
+/// The scrape manager. Each node has one.
 pub struct Scraper {
     node: Arc<Node>,
-    sources: Sources,
-    reload_error: Mutex<Option<String>>,
-    knowledge: Arc<Knowledge>,
-    metrics: Arc<ScrapeMetrics>,
-    outbox: Arc<Outbox>,
-    discovery_bytes_max: usize,
+    settings: ScrapeSettings,
+    publisher: Publisher,
+    cluster_targets: ClusterTargets,
+    context: Arc<LoopContext>,
     pools: ArcSwap<Pools>,
     own: Mutex<OwnTargets>,
-    opinion: Arc<SecondOpinion>,
-    /// Version of the configuration that is in force here,
+    /// The version of the active configuration.
     in_force: Mutex<u64>,
-    /// and of the one that was read last.
-    configured: Mutex<u64>,
-    /// The configuration itself, for those who use other parts of it, with the version that was read last.
+    /// The version that was read last, even if it was invalid, and the active configuration.
     configuration: watch::Sender<(u64, Arc<Config>)>,
 }
 
-/// A node that stops waits so long for others to take its targets over.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(1200);
+/// How long a stopping node tries to write its last scrapes.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 
-/// What the targets of this node follow from.
-#[derive(Clone, Copy, PartialEq)]
+/// The versions of everything that determines this node's targets.
+#[derive(PartialEq)]
 struct Inputs {
-    configured: u64,
+    configuration: u64,
     list: ListVersion,
-    scrapers: u64,
+    members: Epoch,
 }
 
 impl Scraper {
     pub fn new(node: Arc<Node>, writer: Arc<Writer>, settings: &ScrapeSettings) -> Arc<Scraper> {
-        let (metrics, knowledge) = (Arc::<ScrapeMetrics>::default(), Arc::<Knowledge>::default());
+        let metrics = Arc::<ScrapeMetrics>::default();
         let budget = FairBudget::new(settings.bytes_in_flight_max, "scraping.bytes_in_flight_max");
         let outbox = Arc::new(Outbox::new(writer, Arc::clone(&budget), Arc::clone(&metrics)));
-        let opinion = Arc::new(SecondOpinion::new(Arc::clone(&node), Arc::clone(&knowledge.contact), budget));
-        let around = Surroundings {
-            outbox: Arc::clone(&outbox),
-            opinion: Arc::clone(&opinion),
-            contact: Arc::clone(&knowledge.contact),
-            metrics: Arc::clone(&metrics),
-        };
+        let reachability = Arc::new(Reachability::new(Arc::clone(&node), budget));
+        let context = Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics });
         Arc::new(Scraper {
+            publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,
-            sources: Sources { file: settings.prometheus_config.clone(), targets: settings.targets.clone() },
-            reload_error: Mutex::default(),
-            knowledge,
-            metrics,
-            outbox,
-            discovery_bytes_max: settings.discovery_bytes_max,
+            settings: settings.clone(),
+            cluster_targets: ClusterTargets::default(),
             pools: ArcSwap::default(),
-            own: Mutex::new(OwnTargets::new(Arc::new(around))),
-            opinion,
-            configured: Mutex::new(0),
+            own: Mutex::new(OwnTargets::new(Arc::clone(&context))),
+            context,
             configuration: watch::Sender::default(),
             in_force: Mutex::default(),
         })
     }
 
-    /// Scrapes until told to stop. Nothing is written about targets that others go on with.
+    /// Scrapes until `stop` is cancelled and other nodes have taken over. Writes no stale markers for the targets that it hands over.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        // The leader's last deed is to give this node's targets to others.
-        let end = CancellationToken::new();
-        let leading = leader::run(
-            Arc::clone(&self.node),
-            Arc::clone(&self.knowledge),
-            Arc::clone(&self.metrics),
-            self.discovery_bytes_max,
-            end.clone(),
-        );
-        let leading = tokio::spawn(leading);
-        let publishing = tokio::spawn(Arc::clone(&self).publish_at_start(stop.clone()));
-        let mut meta = self.node.watch_meta();
-        let mut known = None;
-        let mut leaving_until = Instant::now();
-        loop {
-            self.follow_configuration().await;
-            // The meta state changes all the time.
-            let inputs = self.inputs();
-            // A node that starts with a wrong clock would date its first scrapes by it.
-            if known != Some(inputs) && self.node.knows_time() {
-                self.assign().await;
-                known = Some(inputs);
-            }
-            let is_leaving = self.knowledge.is_leaving();
-            if is_leaving && !self.scrapers().nodes.contains(&self.node.id()) {
-                break;
-            }
-            tokio::select! {
-                () = stop.cancelled(), if !is_leaving => {
-                    self.knowledge.leave();
-                    leaving_until = Instant::now() + HAND_OVER_TIMEOUT;
-                    if !self.node.has_others() {
-                        break;
-                    }
-                }
-                () = tokio::time::sleep_until(leaving_until), if is_leaving => break,
-                () = tokio::time::sleep(TIME_POLL_INTERVAL), if known.is_none() => {}
-                () = self.knowledge.changed.notified() => {}
-                changed = meta.changed() => if changed.is_err() { break },
-            }
+        let (node, settings) = (&*self.node, self.settings.clone());
+        let discover = || leader::run(node, &self.cluster_targets, &self.context.metrics, self.settings.discovery_bytes_max);
+        let publishing = self.publisher.load_at_start(move || ScrapeFiles::read(&settings));
+        let working =
+            async { tokio::join!(publishing, while_leader(node, discover), self.context.contact.follow(node), self.sync_targets()) };
+        let leaving = async {
+            stop.cancelled().await;
+            members::leave(node).await;
+        };
+        tokio::select! {
+            _ = working => {}
+            () = leaving => {}
         }
         self.own.lock().end_all();
-        let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, self.outbox.flush()).await;
-        end.cancel();
-        publishing.abort();
-        let _ = tokio::join!(leading, publishing);
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.context.outbox.flush()).await;
     }
 
-    /// Reads this node's files again and publishes what can be used of them. The error has a line for all that cannot.
-    pub async fn reload(&self) -> Result<(), String> {
-        let result = self.read_and_publish().await;
-        self.record_reload(result)
-    }
-
-    async fn read_and_publish(&self) -> Result<(), StoreError> {
-        let (document, left_out) = self.sources.read().await.map_err(StoreError::Refused)?;
-        publish(&self.node, &document).await?;
-        if left_out.is_empty() { Ok(()) } else { Err(StoreError::Refused(left_out.join("\n"))) }
-    }
-
-    fn record_reload(&self, result: Result<(), StoreError>) -> Result<(), String> {
-        let result = result.map_err(|error| error.to_string());
-        if let Err(error) = &result {
-            tracing::error!(error, "the Prometheus configuration is not in force as written; what ran before goes on");
-        }
-        self.metrics.reloaded(clock::now_ms(), result.is_ok());
-        *self.reload_error.lock() = result.clone().err();
-        result
-    }
-
-    /// What was wrong with this node's files when it last read them.
-    pub fn reload_error(&self) -> Option<String> {
-        self.reload_error.lock().clone()
-    }
-
-    async fn publish_at_start(self: Arc<Self>, stop: CancellationToken) {
-        // Before that there is no store.
-        while !self.node.is_ready() {
-            if stop.run_until_cancelled(tokio::time::sleep(READY_INTERVAL)).await.is_none() {
-                return;
-            }
-        }
+    /// Reassigns the targets whenever one of the [`Inputs`] changes.
+    async fn sync_targets(&self) {
+        let mut meta = self.node.watch_meta();
+        let mut known = None;
         loop {
-            match self.read_and_publish().await {
-                result @ (Ok(()) | Err(StoreError::Refused(_))) => return drop(self.record_reload(result)),
-                Err(error) => tracing::debug!(%error, "publish the configuration of scraping"),
+            self.follow_configuration().await;
+            let configuration = self.configuration.borrow().0;
+            let inputs =
+                Some(Inputs { configuration, list: self.cluster_targets.list().version, members: Members::epoch(&self.node.meta()) });
+            // Until the cluster's time is known, a wrong clock would give the first scrapes wrong timestamps.
+            if known != inputs && self.node.knows_time() {
+                self.assign().await;
+                known = inputs;
             }
-            if stop.run_until_cancelled(tokio::time::sleep(PUBLISH_PAUSE)).await.is_none() {
-                return;
+            tokio::select! {
+                () = tokio::time::sleep(TIME_POLL_INTERVAL), if known.is_none() => {}
+                () = self.cluster_targets.changed.notified() => {}
+                changed = meta.changed() => if changed.is_err() { return },
             }
         }
     }
 
-    /// Takes over the configuration that the cluster has agreed on, if it is a new one.
+    /// Reads this node's files again and publishes their valid parts. The error has one line for each invalid part.
+    pub async fn reload(&self) -> Result<(), String> {
+        let settings = self.settings.clone();
+        self.publisher.reload(move || ScrapeFiles::read(&settings)).await
+    }
+
+    pub fn last_reload(&self) -> Reload {
+        self.publisher.last_reload()
+    }
+
+    /// Applies the cluster's configuration if it has changed.
     async fn follow_configuration(&self) {
         let meta = self.node.meta();
         let Some(entry) = meta.kv.get(CONFIG).cloned() else { return };
-        if std::mem::replace(&mut *self.configured.lock(), entry.version) == entry.version {
+        if self.configuration.borrow().0 == entry.version {
             return;
         }
         let version = entry.version;
@@ -219,24 +157,24 @@ impl Scraper {
         }
         config.warnings.iter().for_each(|warning| tracing::warn!(warning, "Prometheus configuration"));
         tracing::info!(jobs = config.scrape_configs.len(), "a configuration of scraping is in force");
-        self.knowledge.set_jobs(pools::jobs(&config, &self.knowledge.jobs()));
+        self.cluster_targets.set_jobs(pools::jobs(&config, &self.cluster_targets.jobs()));
         self.configuration.send_replace((version, Arc::new(config)));
         *self.in_force.lock() = version;
     }
 
-    /// Whether the configuration that `meta` holds is the one in force here.
+    /// Whether the configuration in `meta` is the active one on this node.
     pub fn is_in_force(&self, meta: &raft::MetaState) -> bool {
         meta.kv.get(CONFIG).is_some_and(|entry| entry.version == *self.in_force.lock())
     }
 
-    /// The configuration that is in force here; an empty one before there is any.
+    /// Watches the active configuration, which is empty at first.
     pub fn watch_configuration(&self) -> watch::Receiver<(u64, Arc<Config>)> {
         let mut watching = self.configuration.subscribe();
         watching.mark_changed();
         watching
     }
 
-    /// The same, once this node has read what the store holds now.
+    /// Waits until this node has read the stored configuration, and returns the active one.
     pub async fn newest_configuration(&self) -> Arc<Config> {
         let version = self.node.meta().kv.get(CONFIG).map_or(0, |entry| entry.version);
         let mut watching = self.configuration.subscribe();
@@ -245,33 +183,28 @@ impl Scraper {
         newest.map_or_else(|_| Arc::default(), |newest| Arc::clone(&newest.1))
     }
 
-    /// Looks for something else than targets by the same means.
-    pub fn search(&self, provider: Provider) -> Search {
-        Search::begin(provider, Arc::clone(&self.metrics), self.discovery_bytes_max)
+    /// Starts service discovery for something other than targets, such as Alertmanagers.
+    pub fn search(&self, provider: Provider) -> Discoverer {
+        Discoverer::begin(provider, Arc::clone(&self.context.metrics), self.settings.discovery_bytes_max)
     }
 
-    fn inputs(&self) -> Inputs {
-        let scrapers = self.scrapers().epoch;
-        Inputs { configured: *self.configured.lock(), list: self.knowledge.list().version, scrapers }
-    }
-
-    /// Computes all targets, and scrapes those that are this node's.
+    /// Computes all targets, and starts or stops the loops of this node.
     async fn assign(&self) {
-        let (jobs, list, before) = (self.knowledge.jobs(), self.knowledge.list(), self.pools.load_full());
+        let (jobs, list, before) = (self.cluster_targets.jobs(), self.cluster_targets.list(), self.pools.load_full());
         let begin = std::time::Instant::now();
         let computing = spawn_blocking(move || pools::compute(&jobs, &list.found, &before));
         let Ok((pools, computed)) = computing.await else { return };
         if computed > 0 {
-            self.metrics.pools_computed.add(computed as u64);
-            self.metrics.pools_computing.observe_since(begin);
+            self.context.metrics.pools_computed.add(computed as u64);
+            self.context.metrics.pools_computing.observe_since(begin);
         }
         let pools = Arc::new(pools);
         self.pools.store(Arc::clone(&pools));
-        self.own.lock().adjust(&pools, &self.scrapers(), self.node.id());
+        self.own.lock().adjust(&pools, &self.members(), self.node.id());
     }
 
-    pub fn knowledge(&self) -> &Knowledge {
-        &self.knowledge
+    pub fn cluster_targets(&self) -> &ClusterTargets {
+        &self.cluster_targets
     }
 
     /// All jobs with their targets in the whole cluster.
@@ -279,32 +212,31 @@ impl Scraper {
         self.pools.load_full()
     }
 
-    /// The nodes that scrape.
-    pub fn scrapers(&self) -> Workers {
-        Workers::of(&self.node.meta(), SCRAPERS)
+    pub fn members(&self) -> Members {
+        Members::of(&self.node.meta())
     }
 
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// Whether a target of the cluster answers this node.
+    /// Whether this node can reach a target.
     pub async fn reaches(&self, target: &wire::TargetId) -> bool {
         let pools = self.pools();
         let Some(pool) = pools.get(&target.job) else { return false };
         match pool.active.iter().find(|active| active.hash == target.hash) {
-            Some(active) => self.opinion.reaches(&pool.job, active).await,
+            Some(active) => self.context.reachability.reaches(&pool.job, active).await,
             None => false,
         }
     }
 
-    /// How the targets fare that this node scrapes.
+    /// The last scrape of each of this node's targets.
     pub fn own_health(&self) -> HashMap<TargetId, Outcome> {
         let own = self.own.lock();
         own.iter().filter_map(|(id, target)| Some((id.clone(), target.outcome()?))).collect()
     }
 
-    /// What this node's targets say about their metrics.
+    /// The metric metadata of this node's targets.
     pub fn own_metadata(&self, request: &wire::MetadataRequest) -> Vec<wire::TargetMetadata> {
         let wanted: BTreeSet<TargetId> = request.targets.iter().map(|target| (target.job.clone(), target.hash)).collect();
         let targets: Vec<_> = {
@@ -336,15 +268,10 @@ impl Scraper {
         found
     }
 
-    /// See [`ScrapeMetrics::last_reload`].
-    pub fn last_reload(&self) -> (bool, i64) {
-        self.metrics.last_reload()
-    }
-
     pub fn write_metrics(&self, page: &mut Page) {
         let pools = self.pools();
         let own = self.own.lock();
-        let figures = pools.iter().map(|(job, pool)| PoolFigures {
+        let figures = pools.iter().map(|(job, pool)| PoolStats {
             job: job.clone(),
             targets: pool.active.len(),
             discovered: pool.discovered_count(),
@@ -352,6 +279,6 @@ impl Scraper {
         });
         let figures: Vec<_> = figures.collect();
         drop(own);
-        self.metrics.write(page, &figures, self.outbox.budget().used());
+        self.context.metrics.write(page, &figures, self.context.outbox.budget().used());
     }
 }

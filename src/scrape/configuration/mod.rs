@@ -1,7 +1,7 @@
-//! The configuration of scraping: read from a node's files, the same on all nodes.
+//! The scrape configuration: read from one node's files and replicated to all.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
 pub mod document;
-pub mod publishing;
+pub mod files;
 pub mod check;

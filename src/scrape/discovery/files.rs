@@ -1,5 +1,5 @@
-//! `file_sd_configs`: lists of targets in files. They are looked at every two seconds: watches would miss links that are swapped, as
-//! Kubernetes does with mounted files, and changes on network disks.
+//! `file_sd_configs`: targets listed in files. The files are polled every two seconds, because inotify misses swapped symlinks (as in
+//! Kubernetes volumes) and changes on network file systems.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -12,12 +12,12 @@ use scraping::prometheus_config::service_discovery::FileSd;
 use scraping::prometheus_config::{Disk, Files};
 use scraping::target_group::TargetGroup;
 
-use super::finding::Finding;
+use super::results::DiscoveryResults;
 use crate::system::blocking::spawn_blocking;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A file as it was read last.
+/// The last read of a file.
 struct KnownFile {
     stamp: (i64, i64, u64, u64),
     read_at: Instant,
@@ -25,26 +25,26 @@ struct KnownFile {
 }
 
 /// Runs until it is aborted.
-pub async fn follow(config: FileSd, finding: &Finding) {
+pub async fn follow(config: FileSd, results: &DiscoveryResults) {
     let mut known = BTreeMap::new();
     loop {
-        let (config, room) = (config.clone(), finding.room);
+        let (config, room) = (config.clone(), results.room);
         let looking = spawn_blocking(move || {
             let errors = look(&config, room, &mut known);
             (known, errors)
         });
         let Ok((looked, errors)) = looking.await else { return };
         known = looked;
-        errors.iter().for_each(|error| finding.failed(error));
+        errors.iter().for_each(|error| results.failed(error));
         // Files that were never readable must not look like an empty list.
         if errors.is_empty() || !known.is_empty() {
-            finding.found(known.values().flat_map(|file: &KnownFile| file.groups.clone()).collect());
+            results.found(known.values().flat_map(|file: &KnownFile| file.groups.clone()).collect());
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
-/// Reads what has changed. A file that cannot be read keeps its targets.
+/// Reads the files that have changed. An unreadable file keeps its previous targets.
 fn look(config: &FileSd, room: Room, known: &mut BTreeMap<PathBuf, KnownFile>) -> Vec<String> {
     let (mut errors, mut there) = (Vec::new(), Vec::new());
     for pattern in &config.files {

@@ -1,10 +1,9 @@
-//! All targets: found by one node, known to all, each scraped by one.
+//! Distributes the targets: one node discovers them, all nodes know them, and one node scrapes each.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
-pub mod sightings;
 pub mod target_list;
 pub mod pools;
-pub mod knowledge;
+pub mod cluster_targets;
 pub mod leader;
 pub mod own_targets;

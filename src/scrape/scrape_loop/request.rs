@@ -1,4 +1,4 @@
-//! One request to a target, and its answer within all limits.
+//! The HTTP request of a scrape, with its time and size limits.
 
 use std::io::Read;
 use std::time::Duration;
@@ -16,31 +16,31 @@ use crate::fairness::{Lease, NoRoom};
 use crate::web_client::WebClient;
 use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
 
-/// See [`Packed::is_small`].
+/// See [`RawResponse::is_small`].
 const SMALL_BYTES: usize = 8 << 10;
-/// What is read of an answer that is only quoted, and the part of the timeout that this may take.
+/// How much of an error response is read for the message, and the fraction of the timeout that this may take.
 const QUOTED_BYTES: usize = 8 << 10;
 const QUOTING_SHARE: u32 = 10;
 
-/// A job with what its requests need.
+/// A scrape configuration and its HTTP client.
 pub struct Job {
     pub config: ScrapeConfig,
     client: WebClient,
     accept: String,
 }
 
-/// An answer with status 200, as it came.
-pub struct Packed {
+/// A response with status 200, possibly still compressed.
+pub struct RawResponse {
     format: Format,
     is_gzip: bool,
     is_private: bool,
-    /// The credentials of the request, which a page may repeat.
+    /// The credentials of the request, which the response may echo.
     pub secrets: Vec<String>,
     body: Bytes,
 }
 
-impl Packed {
-    /// Whether it is read in a moment. What gzip unpacks to is not known before.
+impl RawResponse {
+    /// Whether it is quick to parse. The size of a compressed body is not known in advance.
     pub fn is_small(&self) -> bool {
         !self.is_gzip && self.body.len() <= SMALL_BYTES
     }
@@ -51,27 +51,27 @@ impl Packed {
     }
 }
 
-/// Why there is nothing to read.
+/// Why a scrape has no body to parse.
 #[derive(Debug)]
-pub enum NoAnswer {
-    /// The target's fault, or that of the way to it.
+pub enum ScrapeError {
+    /// The target or the network has failed.
     Failed(Failure),
-    /// This node has no room for it.
+    /// This node has no memory for the response.
     NoRoom(NoRoom),
 }
 
-impl From<DecodeError> for NoAnswer {
-    fn from(error: DecodeError) -> NoAnswer {
-        NoAnswer::Failed(match error {
+impl From<DecodeError> for ScrapeError {
+    fn from(error: DecodeError) -> ScrapeError {
+        ScrapeError::Failed(match error {
             DecodeError::TooLarge { limit_bytes, .. } => Failure::BodyTooLarge { limit: limit_bytes as u64 + 1 },
             error => Failure::Refused(error.to_string()),
         })
     }
 }
 
-impl From<Failure> for NoAnswer {
-    fn from(failure: Failure) -> NoAnswer {
-        NoAnswer::Failed(failure)
+impl From<Failure> for ScrapeError {
+    fn from(failure: Failure) -> ScrapeError {
+        ScrapeError::Failed(failure)
     }
 }
 
@@ -80,14 +80,14 @@ impl Job {
         Job { client: WebClient::new(&config.http_config), accept: config.accept_header(), config }
     }
 
-    /// Asks a target. Everything that is read is counted in `held`.
-    pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<Packed, NoAnswer> {
+    /// Requests the target's metrics. The response is accounted in `held`.
+    pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
         let asking = tokio::time::timeout(target.timeout, self.exchange(target, held));
         let timed_out = |_| Failure::Request(format!("the target did not answer within {}", in_words(target.timeout)));
         asking.await.map_err(timed_out)?
     }
 
-    async fn exchange(&self, target: &Target, held: &mut Lease) -> Result<Packed, NoAnswer> {
+    async fn exchange(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
         let mut headers = HeaderMap::new();
         let accept = HeaderValue::from_str(&self.accept).map_err(|error| Failure::Request(error.to_string()))?;
         headers.insert(ACCEPT, accept);
@@ -109,34 +109,34 @@ impl Job {
             Err(failure) => return Err(with_beginning(failure, response, target.timeout / QUOTING_SHARE).await.into()),
         };
         match read_counted(response, if is_gzip { usize::MAX } else { self.unpacked_max() }, held).await {
-            Ok(body) => Ok(Packed { format, is_gzip, is_private, secrets, body }),
+            Ok(body) => Ok(RawResponse { format, is_gzip, is_private, secrets, body }),
             Err(ReadFailure::TooLarge(_)) => Err(Failure::BodyTooLarge { limit: self.config.body_size_limit.0 }.into()),
-            Err(ReadFailure::NoRoom(error)) => Err(NoAnswer::NoRoom(error)),
+            Err(ReadFailure::NoRoom(error)) => Err(ScrapeError::NoRoom(error)),
             Err(ReadFailure::Broken(cause)) => Err(Failure::Request(cause).into()),
         }
     }
 
-    /// The body as the target wrote it, counted in `held` while it grows. Takes a moment for large ones.
-    pub fn unpack(&self, packed: Packed, held: &mut Lease) -> Result<(Format, Bytes), NoAnswer> {
+    /// Decompresses the body and accounts it in `held`. Slow for large bodies.
+    pub fn unpack(&self, packed: RawResponse, held: &mut Lease) -> Result<(Format, Bytes), ScrapeError> {
         if !packed.is_gzip {
             return Ok((packed.format, packed.body));
         }
-        let body = compression::gunzip_counted(&packed.body, self.unpacked_max(), |bytes| held.grow(bytes).map_err(NoAnswer::NoRoom))?;
+        let body = compression::gunzip_counted(&packed.body, self.unpacked_max(), |bytes| held.grow(bytes).map_err(ScrapeError::NoRoom))?;
         Ok((packed.format, body))
     }
 
-    /// Reaching `body_size_limit` fails already.
+    /// A body of exactly `body_size_limit` bytes is too large, as in Prometheus.
     fn unpacked_max(&self) -> usize {
         usize::try_from(self.config.body_size_limit.0).ok().and_then(|limit| limit.checked_sub(1)).unwrap_or(usize::MAX)
     }
 }
 
-/// Adds what the target has said, if that comes within `patience`.
-async fn with_beginning(failure: Failure, mut response: Response, patience: Duration) -> Failure {
-    let Ok(Ok(mut body)) = tokio::time::timeout(patience, read_beginning(&mut response, QUOTED_BYTES)).await else { return failure };
+/// Adds the start of the response body to the failure, if it arrives within `timeout`.
+async fn with_beginning(failure: Failure, mut response: Response, timeout: Duration) -> Failure {
+    let Ok(Ok(mut body)) = tokio::time::timeout(timeout, read_beginning(&mut response, QUOTED_BYTES)).await else { return failure };
     if response.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip") {
         let packed = std::mem::take(&mut body);
-        // It may be cut off; what was unpacked until then will do.
+        // The body may be truncated. What was decompressed is enough.
         let _ = flate2::read::GzDecoder::new(&packed[..]).take(QUOTED_BYTES as u64).read_to_end(&mut body);
     }
     let beginning = quote(&response, &body);
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
     use crate::fairness::FairBudget;
 
-    /// Asks a server that answers once with this body, packed; `settings` are those of the job.
+    /// Scrapes a server that responds once with this body, compressed. `settings` are those of the job.
     async fn ask(settings: &str, body: &str) -> Result<String, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
@@ -185,8 +185,8 @@ mod tests {
         let answer = job.ask(&target, &mut held).await.and_then(|packed| job.unpack(packed, &mut held));
         match answer {
             Ok((_, body)) => Ok(String::from_utf8_lossy(&body).into_owned()),
-            Err(NoAnswer::Failed(failure)) => Err(failure.to_string()),
-            Err(NoAnswer::NoRoom(error)) => Err(error.to_string()),
+            Err(ScrapeError::Failed(failure)) => Err(failure.to_string()),
+            Err(ScrapeError::NoRoom(error)) => Err(error.to_string()),
         }
     }
 

@@ -1,4 +1,4 @@
-//! One target: it is asked, its answer is read, and what follows is written.
+//! Scrapes one target: sends the request, parses the response, and writes the samples.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
@@ -6,8 +6,7 @@ pub mod keys;
 pub mod staging;
 mod left_out;
 pub mod outbox;
-pub mod contact;
 pub mod request;
-pub mod second_opinion;
+pub mod reachability;
 pub mod failure_log;
 pub mod target_loop;

@@ -1,0 +1,16 @@
+//! What the nodes of a cluster agree on, built on the meta group's key-value store. Rules, scraping, the alert manager, remote write and the
+//! push gateway use it.
+//!
+//! - [`store`]: versioned keys and transactions.
+//! - [`ownership`]: which node does a piece of work, and under which epoch.
+//! - [`publish`]: a node's files become the cluster's configuration.
+//! - [`members`]: which nodes are alive. [`contact`] is the same from the view of a single node.
+//!
+//! Modules stand bottom-up: each imports only those above it.
+
+pub mod batcher;
+pub mod store;
+pub mod ownership;
+pub mod publish;
+pub mod members;
+pub mod contact;

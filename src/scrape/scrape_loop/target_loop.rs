@@ -1,0 +1,423 @@
+//! Scrapes one target on its schedule, for as long as this node owns it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use scraping::labels::Labels;
+use scraping::scrape_target::{Answer, Batch, Failure, Report, Scrape, ScrapeState, Target};
+use storage::Metadata;
+use tokio::sync::{oneshot, watch};
+
+use super::failure_log;
+use super::keys::SeriesKeys;
+use super::left_out;
+use super::outbox::{Outbox, PendingScrape};
+use super::reachability::{Reachability, is_unreachable};
+use super::request::{Job, RawResponse, ScrapeError};
+use super::staging;
+use crate::clock;
+use crate::coordination::contact::Contact;
+use crate::fairness::{Client, Lease, NoRoom, Share};
+use crate::ingest::origin::{Origin, Protocol};
+use crate::scrape::metrics::ScrapeMetrics;
+use crate::system::blocking::spawn_blocking;
+use formats::columns::SampleColumns;
+
+/// Metadata is written again after this many scrapes, in case a shard had no room for it.
+const METADATA_EVERY: u32 = 240;
+
+/// The number of scrapes whose stale markers are kept while this node has no contact with the leader.
+const WITHHELD_MAX: usize = 4;
+
+/// A new owner also does a scrape that was due this recently, because the previous owner may have stopped just before it.
+const HAND_OVER_MS: i64 = 1000;
+
+/// What all loops of a node share.
+pub struct LoopContext {
+    pub outbox: Arc<Outbox>,
+    pub reachability: Arc<Reachability>,
+    pub contact: Contact,
+    pub metrics: Arc<ScrapeMetrics>,
+}
+
+/// What a loop should do. A closed channel means that the target has moved or the node is stopping: the loop ends without stale markers.
+#[derive(Clone)]
+pub enum Command {
+    Scrape(Arc<Assignment>),
+    /// The target has disappeared from service discovery.
+    Gone,
+}
+
+pub struct Assignment {
+    pub job: Arc<Job>,
+    pub target: Arc<Target>,
+    /// The job's number of targets, if it exceeds `target_limit`. Then no request is made.
+    pub over_limit: Option<usize>,
+}
+
+/// The result of the last scrape.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Outcome {
+    /// `None` after a success.
+    pub failure: Option<String>,
+    /// Describes samples of recent scrapes that were rejected.
+    pub warning: Option<String>,
+    pub began_ms: i64,
+    pub duration: Duration,
+}
+
+/// The scrape loop of one target.
+pub struct TargetLoop {
+    context: Arc<LoopContext>,
+    origin: Arc<Origin>,
+    /// How long a rejection is shown as a warning. The last scrape may not be written yet.
+    warns_for: Duration,
+    /// This target's share of the memory for scrapes.
+    share: Arc<Share>,
+    outcome: Mutex<Option<Outcome>>,
+    cache: Mutex<ScrapeCache>,
+    /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
+    /// the series.
+    withheld: Mutex<Vec<Vec<SampleColumns>>>,
+    /// Resolves when the stale markers of the last failed scrape are written. After newer samples they would be rejected.
+    markers_written: Mutex<Option<oneshot::Receiver<()>>>,
+}
+
+/// What is kept from one scrape to the next.
+struct ScrapeCache {
+    state: ScrapeState<u32>,
+    keys: SeriesKeys,
+    /// The job whose relabeling rules `state` has cached.
+    job: Arc<Job>,
+    metadata_sent: u64,
+    scrapes_since: u32,
+}
+
+/// A parsed scrape.
+struct ParsedScrape {
+    report: Report,
+    pending: PendingScrape,
+    /// Set if the scrape failed for lack of memory.
+    no_room: Option<NoRoom>,
+}
+
+impl TargetLoop {
+    pub fn new(context: Arc<LoopContext>, first: &Assignment) -> TargetLoop {
+        let cache = ScrapeCache {
+            state: ScrapeState::new(rand::random()),
+            keys: SeriesKeys::new(&first.target.labels),
+            job: Arc::clone(&first.job),
+            metadata_sent: 0,
+            scrapes_since: 0,
+        };
+        let name = format!("{} of job {}", first.target.url, first.job.config.job_name);
+        TargetLoop {
+            origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
+            warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
+            share: context.outbox.budget().share(),
+            context,
+            outcome: Mutex::default(),
+            cache: Mutex::new(cache),
+            withheld: Mutex::default(),
+            markers_written: Mutex::default(),
+        }
+    }
+
+    /// `None` before the first scrape.
+    pub fn outcome(&self) -> Option<Outcome> {
+        Some(Outcome { warning: self.origin.last_refusal(self.warns_for), ..self.outcome.lock().clone()? })
+    }
+
+    /// The target's metadata for the metric families that `is_wanted` selects.
+    pub fn metadata(&self, is_wanted: impl Fn(&Metadata) -> bool) -> Vec<Metadata> {
+        self.cache.lock().state.metadata().iter().filter(|family| is_wanted(family)).cloned().collect()
+    }
+
+    /// Runs until the target has moved, or has been gone for a while.
+    pub async fn run(self: Arc<Self>, mut commands: watch::Receiver<Command>) {
+        let mut last: Option<(i64, Instant)> = None;
+        let mut target: Option<Arc<Target>> = None;
+        loop {
+            let command = commands.borrow_and_update().clone();
+            let Command::Scrape(assignment) = command else {
+                let Some(target) = &target else { return };
+                if self.wait_for_end(target, &mut commands).await {
+                    return;
+                }
+                continue;
+            };
+            target = Some(Arc::clone(&assignment.target));
+            let planned_ms = next_scrape_time(&assignment.target, last.map(|(planned_ms, _)| planned_ms), clock::now_ms());
+            tokio::select! {
+                () = sleep_until(planned_ms) => {}
+                changed = commands.changed() => match changed {
+                    Ok(()) => continue,
+                    Err(_) => return,
+                },
+            }
+            let began = Instant::now();
+            if clock::now_ms() - planned_ms >= interval_ms(&assignment.target) {
+                // The process was paused. Only the latest missed scrape is done.
+                last = Some((planned_ms, began));
+                continue;
+            }
+            if let Some((_, before)) = last {
+                self.context.metrics.began_after(assignment.target.interval, began - before);
+            }
+            let is_first = last.replace((planned_ms, began)).is_none();
+            self.scrape(&assignment, planned_ms, is_first, began, &commands).await;
+        }
+    }
+
+    async fn scrape(
+        self: &Arc<Self>,
+        assignment: &Arc<Assignment>,
+        planned_ms: i64,
+        is_first: bool,
+        began: Instant,
+        commands: &watch::Receiver<Command>,
+    ) {
+        let LoopContext { outbox, reachability, contact, metrics, .. } = &*self.context;
+        let began_ms = clock::now_ms();
+        let late = Duration::from_millis(u64::try_from(began_ms - planned_ms).unwrap_or(0));
+        let had_contact = contact.is_fresh_since(began.checked_sub(late).unwrap_or(began));
+        // Otherwise another node may do the same scrape, and both must use the same timestamp.
+        let is_alone = had_contact && !is_first;
+        if !is_alone && late > assignment.target.timeout {
+            // It is too late for that timestamp, and another node has probably done the scrape.
+            return;
+        }
+        let may_be_repeated = began_ms - planned_ms < hand_over_ms(&assignment.target);
+        let time_ms = match is_alone && !may_be_repeated {
+            true => assignment.target.sample_time_ms(planned_ms, began_ms),
+            false => planned_ms,
+        };
+        let mut held = self.share.lease();
+        let answer = match assignment.over_limit {
+            Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
+            None => reachability.ask(&assignment.job, &assignment.target, &mut held).await,
+        };
+        let had_no_response = is_unreachable(&answer);
+        let mut parsed = match self.parse_off_thread_if_large(assignment, time_ms, began, answer, held).await {
+            Ok(parsed) => parsed,
+            Err(cause) => return outbox.lose(&self.origin, 0, &cause),
+        };
+        let failure = parsed.report.failure.as_ref().map(ToString::to_string);
+        metrics.scraped(&parsed.report);
+        if let Some(failure) = &failure {
+            failure_log::write(&assignment.job.config, &assignment.target.url, failure, began_ms);
+        }
+        let has_failed = failure.is_some();
+        *self.outcome.lock() = Some(Outcome { failure, warning: None, began_ms, duration: began.elapsed() });
+        self.keep_order(&mut parsed.pending, has_failed, assignment.target.interval).await;
+        if let Some(no_room) = parsed.no_room {
+            metrics.scrapes_lost.add(1);
+            // If other targets or buffered samples have filled the memory, this target is not at fault.
+            let is_at_fault = no_room.is_large() && !outbox.is_backed_up();
+            return self.submit(parsed, true, had_contact && is_at_fault, commands);
+        }
+        if !had_no_response {
+            return self.submit(parsed, has_failed, had_contact, commands);
+        }
+        // The next scrape does not wait for the peers' answers.
+        let (this, assignment, commands) = (Arc::clone(self), Arc::clone(assignment), commands.clone());
+        tokio::spawn(async move {
+            let is_at_fault = this.context.reachability.is_at_fault(&assignment.job, &assignment.target, began).await;
+            this.submit(parsed, true, had_contact && is_at_fault, &commands);
+        });
+    }
+
+    /// Waits up to half an interval for the previous scrape's stale markers, and makes the next scrape wait for those of this one.
+    async fn keep_order(&self, pending: &mut PendingScrape, has_failed: bool, interval: Duration) {
+        let (written, next) = (has_failed && !pending.markers.is_empty()).then(oneshot::channel).unzip();
+        pending.written = written;
+        let before = std::mem::replace(&mut *self.markers_written.lock(), next);
+        if let Some(before) = before.filter(|_| !has_failed) {
+            let _ = tokio::time::timeout(interval / 2, before).await;
+        }
+    }
+
+    /// Writes a scrape. `up == 0` and stale markers are withheld unless this node is sure of them and still owns the target.
+    fn submit(&self, parsed: ParsedScrape, has_failed: bool, is_sure: bool, commands: &watch::Receiver<Command>) {
+        let LoopContext { outbox, contact, metrics, .. } = &*self.context;
+        let may_report_failure = is_sure && contact.is_fresh() && is_own(commands);
+        let mut pending = parsed.pending;
+        if may_report_failure {
+            pending.markers.splice(..0, std::mem::take(&mut *self.withheld.lock()).into_iter().flatten());
+            return if has_failed { outbox.send_now(pending) } else { outbox.send(pending) };
+        }
+        let markers = std::mem::take(&mut pending.markers);
+        if has_failed {
+            metrics.failures_withheld.add(1);
+        } else {
+            outbox.send(pending);
+        }
+        let mut withheld = self.withheld.lock();
+        if !markers.is_empty() && withheld.len() < WITHHELD_MAX {
+            withheld.push(markers);
+        }
+    }
+
+    /// Parses large responses on a blocking thread. An error is internal to this node.
+    async fn parse_off_thread_if_large(
+        self: &Arc<Self>,
+        assignment: &Arc<Assignment>,
+        time_ms: i64,
+        began: Instant,
+        answer: Result<RawResponse, ScrapeError>,
+        held: Lease,
+    ) -> Result<ParsedScrape, String> {
+        if answer.as_ref().ok().is_none_or(RawResponse::is_small) {
+            return self.parse(assignment, time_ms, began, answer, held);
+        }
+        let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));
+        let reading = spawn_blocking(move || target_loop.parse(&assignment, time_ms, began, answer, held));
+        reading.await.map_err(|error| error.to_string())?
+    }
+
+    /// Parses the response and stages its samples.
+    fn parse(
+        &self,
+        assignment: &Assignment,
+        time_ms: i64,
+        began: Instant,
+        answer: Result<RawResponse, ScrapeError>,
+        mut held: Lease,
+    ) -> Result<ParsedScrape, String> {
+        let Assignment { job, target, .. } = assignment;
+        let is_private = answer.as_ref().is_ok_and(RawResponse::is_private);
+        let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
+        let unpacked = answer.and_then(|packed| job.unpack(packed, &mut held));
+        let mut no_room = if let Err(ScrapeError::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
+        let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(no_room.insert(refusal)));
+        let answer = match &unpacked {
+            Ok((format, body)) => Ok(Answer { format: *format, body, reserve: &mut reserve }),
+            Err(ScrapeError::Failed(failure)) => Err(failure.clone()),
+            Err(ScrapeError::NoRoom(refusal)) => Err(Failure::Refused(too_large(refusal))),
+        };
+        let mut cache = self.cache.lock();
+        let ScrapeCache { state, keys, job: known_job, metadata_sent, scrapes_since } = &mut *cache;
+        if !Arc::ptr_eq(known_job, job) {
+            state.rules_changed();
+            *known_job = Arc::clone(job);
+        }
+        // The storage accepts out-of-order samples within the whole retention.
+        let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed(), out_of_order_window: Duration::MAX };
+        let mut batch = Batch::default();
+        let mut report = state.apply(&scrape, answer, &mut |labels: &Labels| keys.add(&target.labels, labels), &mut batch);
+        let has_secret = |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| String::from_utf8_lossy(body).contains(secret));
+        if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
+            report.failure = report.failure.map(Failure::without_quotes);
+        }
+        left_out::record(self.context.outbox.refusals(), &self.origin, &report, &batch, keys);
+        if report.failure.is_some() {
+            // The failure is shown instead, until a scrape succeeds.
+            self.origin.forget_refusal();
+        }
+        *scrapes_since += 1;
+        let is_metadata_current = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
+        let metadata = if is_metadata_current { &[][..] } else { state.metadata() };
+        let samples = staging::samples(&batch, keys, metadata).map_err(|error| error.to_string())?;
+        let markers = staging::stale_markers(&batch, keys).map_err(|error| error.to_string())?;
+        if !is_metadata_current {
+            (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
+        }
+        keys.tidy(state);
+        let pending =
+            PendingScrape { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };
+        Ok(ParsedScrape { report, pending, no_room })
+    }
+
+    /// Waits two intervals and a tenth for a target that has disappeared, as Prometheus does. Then it writes stale markers at the time of
+    /// the first missed scrape. Returns false if the target has come back.
+    async fn wait_for_end(&self, target: &Target, commands: &mut watch::Receiver<Command>) -> bool {
+        let interval_ms = interval_ms(target);
+        let first_ms = target.next_scrape_ms(clock::now_ms());
+        let mut end_ms = first_ms.saturating_add(interval_ms).saturating_add(interval_ms / 10);
+        loop {
+            tokio::select! {
+                () = sleep_until(end_ms) => {}
+                changed = commands.changed() => return changed.is_err(),
+            }
+            if self.context.contact.is_fresh() {
+                break;
+            }
+            // Without contact with the leader, this node's list of targets may be outdated.
+            end_ms = clock::now_ms() + 1000;
+        }
+        let mut cache = self.cache.lock();
+        let ScrapeCache { state, keys, .. } = &mut *cache;
+        let mut batch = Batch::default();
+        state.end(first_ms, &mut batch);
+        match staging::stale_markers(&batch, keys) {
+            Ok(markers) => {
+                let (origin, held) = (Arc::clone(&self.origin), self.share.lease());
+                self.context.outbox.send(PendingScrape { origin, has_timestamps: false, samples: Vec::new(), markers, held, written: None })
+            }
+            Err(error) => self.context.outbox.lose(&self.origin, 0, &error.to_string()),
+        }
+        true
+    }
+}
+
+fn too_large(refusal: &NoRoom) -> String {
+    format!("{refusal}; let the target expose less, drop series with metric_relabel_configs, or raise the setting")
+}
+
+/// Whether this node still owns the target.
+fn is_own(commands: &watch::Receiver<Command>) -> bool {
+    commands.has_changed().is_ok() && matches!(&*commands.borrow(), Command::Scrape(_))
+}
+
+/// The next scheduled time. The latest missed scrape is due at once; for a new loop, only if it was missed just now.
+fn next_scrape_time(target: &Target, last_ms: Option<i64>, now_ms: i64) -> i64 {
+    let coming_ms = target.next_scrape_ms(now_ms);
+    let interval_ms = interval_ms(target);
+    match last_ms {
+        Some(last_ms) if last_ms < coming_ms - interval_ms => coming_ms - interval_ms,
+        None if now_ms - (coming_ms - interval_ms) < hand_over_ms(target) => coming_ms - interval_ms,
+        // If the timer fired early, the last scheduled time is still ahead.
+        Some(last_ms) if last_ms == coming_ms => coming_ms + interval_ms,
+        _ => coming_ms,
+    }
+}
+
+/// For this long after a scheduled time, a new owner repeats the scrape. Both scrapes must then have the same timestamp.
+fn hand_over_ms(target: &Target) -> i64 {
+    HAND_OVER_MS.min(interval_ms(target) / 5)
+}
+
+fn interval_ms(target: &Target) -> i64 {
+    i64::try_from(target.interval.as_millis()).unwrap_or(i64::MAX)
+}
+
+async fn sleep_until(time_ms: i64) {
+    let pause = u64::try_from(time_ms.saturating_sub(clock::now_ms())).unwrap_or(0);
+    tokio::time::sleep(Duration::from_millis(pause)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use scraping::prometheus_config::setting::Context;
+    use scraping::prometheus_config::{Global, ScrapeConfig};
+    use scraping::scrape_target::targets_of;
+    use scraping::target_group::TargetGroup;
+
+    #[test]
+    fn one_missed_moment_is_made_up_for() {
+        let config = yaml::parse("{job_name: j, scrape_interval: 10s}").expect("valid YAML");
+        let job = ScrapeConfig::read_effective(&config, &Global::default(), &Context::default()).expect("a valid job");
+        let groups = [TargetGroup { targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() }];
+        let target = targets_of(&job, &groups).active.remove(0);
+        let first = target.next_scrape_ms(1_000_000);
+        assert_eq!(next_scrape_time(&target, None, first - 10), first);
+        assert_eq!(next_scrape_time(&target, None, first + 900), first, "the owner before may have missed it");
+        assert_eq!(next_scrape_time(&target, None, first + 1100), first + 10_000);
+        assert_eq!(next_scrape_time(&target, Some(first), first + 50), first + 10_000);
+        assert_eq!(next_scrape_time(&target, Some(first), first - 1), first + 10_000, "the timer was early");
+        assert_eq!(next_scrape_time(&target, Some(first), first + 10_500), first + 10_000, "the scrape took longer than planned");
+        assert_eq!(next_scrape_time(&target, Some(first), first + 35_000), first + 30_000);
+    }
+}
