@@ -1,4 +1,4 @@
-//! The name of a batch, by which its repetitions are known, see [`crate::state_machine::applied_batches`].
+//! The id of a batch, by which a retried batch is recognised; see [`crate::state_machine::applied_batches`].
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -7,17 +7,17 @@ use crate::types::NodeId;
 const COUNT_BYTES: usize = 4;
 const BATCH_ID_BYTES: usize = 24;
 
-/// The name of one batch for one group.
+/// Identifies one batch within one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId {
     pub node: NodeId,
-    /// Counts the starts of the node.
+    /// Counts the starts of the sending node.
     pub start: u64,
-    /// Counts the batches for the group since then.
+    /// Counts the batches sent to the group since that start.
     pub sequence: u64,
 }
 
-/// Names of an entry's batches as bytes: their number, then 24 bytes each, all little endian.
+/// Encodes the ids of an entry's batches: their number, then 24 bytes each, all little endian.
 pub fn encode(batch_ids: &[BatchId]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(COUNT_BYTES + batch_ids.len() * BATCH_ID_BYTES);
     bytes.put_u32_le(batch_ids.len() as u32);
@@ -29,14 +29,14 @@ pub fn encode(batch_ids: &[BatchId]) -> Bytes {
     bytes.freeze()
 }
 
-/// How many bytes at the beginning are names; `None` when they are cut off or there are none.
+/// The length in bytes of the encoded ids at the beginning; `None` when they are truncated or there are none.
 pub fn encoded_length(bytes: &[u8]) -> Option<usize> {
     let count = u32::from_le_bytes(bytes.get(..COUNT_BYTES)?.try_into().ok()?) as usize;
     let length = count.checked_mul(BATCH_ID_BYTES)?.checked_add(COUNT_BYTES)?;
     (count > 0 && length <= bytes.len()).then_some(length)
 }
 
-/// The names, of bytes that [`encoded_length`] accepts.
+/// Decodes the ids from bytes that [`encoded_length`] accepts.
 pub fn decode(bytes: &[u8]) -> impl Iterator<Item = BatchId> {
     let names = bytes.get(COUNT_BYTES..).unwrap_or_default();
     names.chunks_exact(BATCH_ID_BYTES).map(|name| {

@@ -1,4 +1,4 @@
-//! Between the wire and Raft: each function translates one message, and refuses one that misses what it must have.
+//! Conversions between protobuf messages and Raft's types. A message that lacks a required field is refused.
 
 use std::collections::BTreeSet;
 
@@ -166,7 +166,7 @@ pub fn append_answer_from_proto(answer: wire::AppendAnswer) -> Result<StreamAppe
     })
 }
 
-/// Whether a vote is asked for or only whether it would be given.
+/// Vote or pre-vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VoteKind {
     Vote,

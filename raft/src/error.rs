@@ -1,8 +1,8 @@
-//! What can go wrong when a node is asked for something, and what the caller should do about it.
+//! The errors of this crate, and how a caller should handle each.
 
 use crate::types::NodeId;
 
-/// A write was not acknowledged. It may still have been applied, or be applied later, once, unless the variant says otherwise.
+/// A write was not acknowledged. Unless the variant says otherwise, it may have been applied or may still be, at most once.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The shard has no leader, or its leader has no majority. Answer 503 with Retry-After.
@@ -11,7 +11,7 @@ pub enum WriteError {
     /// The deadline passed before the answer came. Answer 503 with Retry-After.
     #[error("{what} did not answer before the deadline")]
     Timeout { what: String },
-    /// Too many bytes are waiting already; nothing was done. Answer 429 or 503 with Retry-After.
+    /// Too many bytes are queued; nothing was written. Answer 429 or 503 with Retry-After.
     #[error("too many bytes in flight")]
     Overloaded,
     /// The shard does not exist (yet). Answer 503 with Retry-After.
@@ -20,22 +20,22 @@ pub enum WriteError {
     /// The write was applied, but this node cannot read the leader's answer. Answer 503 with Retry-After.
     #[error("the answer of {what} cannot be read")]
     UnreadableAnswer { what: String },
-    /// The leader cannot read the batch or command; nothing was done, and repeating it is of no use. Answer 400.
+    /// The leader cannot decode the batch or command; nothing was written, and a retry will fail too. Answer 400.
     #[error("refused: {reason}")]
     Refused { reason: String },
-    /// The write was repeated inside the cluster so late that nobody remembers whether it was applied before, and so it was not
-    /// applied again. Answer 503 with Retry-After.
+    /// An internal retry came so late that the group no longer knows whether the write was applied before, so it was not applied again.
+    /// Answer 503 with Retry-After.
     #[error("the outcome of a write to {what} is not known any more")]
     Forgotten { what: String },
     /// The leader's disk is nearly full, and no other node could take over; nothing was done. Answer 503 with Retry-After.
     #[error("the disk of the leader of {what} is nearly full")]
     DiskFull { what: String },
-    /// This node is stopping; another one takes the write.
+    /// This node is stopping; retry on another one.
     #[error("this node is shutting down")]
     ShuttingDown,
 }
 
-/// A strong read cannot be served. Answer 503; a caller content with `eventual` reads the local replica.
+/// A strong read cannot be served. Answer 503; an `eventual` read can still use the local replica.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No leader confirmed its leadership in time.
@@ -52,7 +52,7 @@ pub enum ReadError {
     ShuttingDown,
 }
 
-/// The meta group is no shard: where one is expected, it stands as `u32::MAX`.
+/// In fields that hold a shard id, `u32::MAX` stands for the meta group.
 fn named(shard: u32) -> String {
     match shard {
         u32::MAX => "the meta group".to_owned(),
@@ -63,7 +63,7 @@ fn named(shard: u32) -> String {
 /// The node cannot start, or an operation on the cluster cannot be carried out.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// Disk or its content. The process must not go on.
+    /// A disk error or damaged data. The process must exit.
     #[error("{context}: {source}")]
     Storage {
         context: &'static str,
@@ -84,10 +84,10 @@ pub enum NodeError {
     /// The data directory was written by another node or another cluster.
     #[error("the data directory belongs to {found}, this node is {expected}")]
     ForeignDirectory { found: String, expected: String },
-    /// The operation makes no sense in the present state of the cluster; the text says why.
+    /// The operation is not possible in the present state of the cluster; the text says why.
     #[error("{0}")]
     Refused(String),
-    /// The image of a replica is damaged or incomplete, its log is not: the image comes from another node.
+    /// A replica's image is damaged or incomplete but its log is intact: the image must be fetched from another node.
     #[error("the image of group {group} cannot be trusted: {reason}")]
     ImageLost { group: u64, reason: String },
     /// Raft of one group stopped.
@@ -99,7 +99,7 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    /// A fault of a replica's image.
+    /// An error in a replica's image.
     pub fn image(group: u64, action: &'static str, error: storage::StorageError) -> Self {
         match error.is_damage() {
             true => Self::ImageLost { group, reason: format!("{action}: {error}") },
@@ -107,12 +107,12 @@ impl NodeError {
         }
     }
 
-    /// A fault of the disk, with what was being done.
+    /// A disk error, with the action that failed.
     pub fn storage(context: &'static str, source: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self::Storage { context, source: Box::new(source) }
     }
 
-    /// A fault of the network, with what was being done.
+    /// A network error, with the action that failed.
     pub fn network(context: impl Into<String>, source: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self::Network { context: context.into(), source: Box::new(source) }
     }

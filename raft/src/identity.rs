@@ -1,7 +1,7 @@
-//! Who this data directory is, kept in the log instance under a group of its own.
+//! The identity of a data directory, kept in the log database under a reserved group id.
 //!
-//! The identity is written before the node answers anybody. A node id with an empty directory where the cluster knows
-//! another one is a wiped disk: it may have voted and forgotten it, so it must not come back under the old id.
+//! The identity is persisted before the node answers any request. If the cluster knows a node id under another directory, the disk was
+//! wiped: the node may have forgotten a vote, so it must not come back under the old id.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,17 +16,17 @@ use storage::LogDb;
 use crate::log::log_writer::LogWriter;
 use crate::types::{GroupId, NodeId};
 
-/// Facts about the node itself are filed under this group, which no Raft group uses.
+/// The reserved group id under which the node's own records are stored.
 const NODE_FACTS: GroupId = GroupId::MAX;
 const KEY_IDENTITY: &str = "identity";
 const KEY_ADDRESSES: &str = "addresses";
 const KEY_FOUNDERS: &str = "founders";
 const KEY_STARTS: &str = "starts";
 
-/// Whether the cluster is known to mean this directory by the node's id.
+/// Whether the cluster is known to associate the node's id with this directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Directory {
-    /// New, or every start so far ended before that was known.
+    /// New, or every start so far ended before the cluster confirmed it.
     Fresh,
     Admitted,
 }
@@ -74,8 +74,8 @@ pub async fn save_founders(writer: &LogWriter, founders: &wire::Founders) -> io:
     write(writer, KEY_FOUNDERS, founders).await
 }
 
-/// Counts the starts of this directory, or goes beyond `known` when others have heard of a later start (this directory is an
-/// older copy of itself). Durable before it is answered: batches are named by it, and no two starts may share names.
+/// Increments the start number, to a value above `known` if others have seen a later start (the directory was restored from an older copy).
+/// Durable on return: batch ids contain the number, and no two starts may share ids.
 pub async fn count_start(writer: &LogWriter, known: u64) -> io::Result<u64> {
     let counted: wire::Starts = read(writer.db(), KEY_STARTS)?.unwrap_or_default();
     let start = counted.starts.max(known) + 1;
@@ -83,22 +83,22 @@ pub async fn count_start(writer: &LogWriter, known: u64) -> io::Result<u64> {
     Ok(start)
 }
 
-/// What is kept beside the log's directory, as text, for the day on which the log cannot be read any more.
+/// The identity and the peers' addresses, kept as text outside the log for when the log can no longer be read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Card {
     pub cluster_id: String,
     pub node_id: NodeId,
     pub directory_id: u64,
-    /// The id in the configuration, where it is another one.
+    /// The id in the configuration, if it differs.
     pub configured_node_id: NodeId,
-    /// gRPC addresses of all living members, this node among them.
+    /// gRPC addresses of all members that were not removed, including this node.
     pub nodes: BTreeMap<NodeId, String>,
 }
 
 const CARD_FILE: &str = "identity";
 
 impl Card {
-    /// The card in a node's folder; none when there is none or it is damaged. A file that cannot be read is an error: it may be sound.
+    /// Reads the card in a node's folder; `None` if it is missing or damaged. A read error is an error: the file may be intact.
     pub fn read(folder: &Path) -> io::Result<Option<Self>> {
         let bytes = match std::fs::read(folder.join(CARD_FILE)) {
             Ok(bytes) => bytes,
@@ -113,7 +113,7 @@ impl Card {
         (checksum == format!("{:08x}", crc32c::crc32c(json.as_bytes()))).then(|| serde_json::from_str(json).ok())?
     }
 
-    /// Writes the card unless it is there; durable on return.
+    /// Writes the card if it has changed; durable on return.
     pub fn write(&self, folder: &Path) -> io::Result<()> {
         if Self::read(folder)?.as_ref() == Some(self) {
             return Ok(());
@@ -123,7 +123,7 @@ impl Card {
         storage::write_durably(&folder.join(CARD_FILE), text.as_bytes()).map_err(io::Error::other)
     }
 
-    /// Whether there is nobody else in the cluster.
+    /// Whether this node is the only member.
     pub fn is_alone(&self) -> bool {
         self.nodes.keys().all(|node| *node == self.node_id)
     }

@@ -1,4 +1,4 @@
-//! Tern's agreement: many Raft groups on one node. The only crate that knows openraft.
+//! Replication: many Raft groups on one node. The only crate that depends on openraft.
 //!
 //! A write, from the gateway: [`Node::write`] → `requests/proposals` → `requests/leaders` knows who leads (this node, or another one through
 //! `requests/forward`) → `groups/proposer` joins what waits into one entry → Raft → `log/log_store` → `log/log_writer`, one fsync for all
@@ -6,12 +6,15 @@
 //! A read: [`Node::barrier`] → `requests/read_barrier` shares one round among all who wait → `requests/confirmation` asks the peers who
 //! leads → the caller reads [`Node::replica`].
 //!
-//! Beside that, `cluster/replicas` keeps the open groups what the meta group (`meta`) says, `cluster/controller` changes the cluster while
-//! this node leads the meta group, and `maintenance/sealing` moves memory to disk and purges the log.
+//! In the background, `cluster/replicas` opens the groups that the meta state (`meta`) assigns to this node, `cluster/controller` changes
+//! the cluster while this node leads the meta group, and `maintenance/sealing` writes heads to disk and purges the log.
 //!
-//! What this crate does not do: it never looks into a batch, keeps no samples, and knows no HTTP.
+//! This crate checks that a batch is well formed but does not interpret its samples, stores no samples, and knows no HTTP.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Terms: the *meta group* is group 0, and its leader the *meta leader*. To *seal* is to write a shard's head to disk. The result is the
+//! shard's *image*, which is also its Raft snapshot. The *marker*, stored with the log, says which entry the image reaches.
+//!
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod meta;
 pub mod settings;

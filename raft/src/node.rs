@@ -47,8 +47,8 @@ use crate::transport::incoming;
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers, StampCheck};
 use crate::types::{Applied, GroupId, LogLine, META_GROUP, NodeId, Proposed, ShardId, Written, group_of};
 
-/// Calls that peers have given up and this node has not looked at yet. Peers give up many while this node hangs; with h2's bound of 20 it would close
-/// their connections when it wakes.
+/// Streams that peers have reset and this node has not accepted yet. Peers reset many while this node hangs; with h2's default of 20 it
+/// would close their connections when it resumes.
 const RESET_STREAMS_MAX: usize = 10_000;
 
 /// A running node.
@@ -187,8 +187,8 @@ impl Node {
         self.context.local()
     }
 
-    /// Replicates a batch for a shard; the answer says what became of it. It is durable on a majority and applied on the
-    /// leader when this returns.
+    /// Replicates a batch for a shard and returns the outcome of applying it. On return it is durable on a majority and applied on the
+    /// leader.
     pub async fn write(&self, shard: ShardId, payload: Bytes, deadline: Instant) -> Result<Written, WriteError> {
         let Applied { proposed, entry } = self.context.proposals.propose(group_of(shard), payload, deadline).await?;
         match proposed {
@@ -217,7 +217,7 @@ impl Node {
     }
 
     /// The local replica of a shard, if there is one.
-    /// None as well while the replica cannot follow its leader for want of room: others answer sooner.
+    /// Also `None` while a full disk keeps the replica from following its leader, so that other nodes serve the read.
     pub fn replica(&self, shard: ShardId) -> Option<Arc<Shard>> {
         self.context.groups.get(group_of(shard)).filter(|group| !group.is_behind())?;
         self.context.common.engine.shard(shard)
@@ -229,7 +229,7 @@ impl Node {
         self.replica(shard)
     }
 
-    /// Some applied entries of a shard that follow the entry `after` without a gap; none where this node's log does not have them.
+    /// The next applied entries of a shard after the index `after`, without gaps; empty if the local log does not have them.
     pub fn applied_entries(&self, shard: ShardId, after: u64) -> std::io::Result<Vec<AppliedEntry>> {
         self.context.groups.get(group_of(shard)).map_or(Ok(Vec::new()), |group| applied_entries(&group, after))
     }
@@ -244,7 +244,7 @@ impl Node {
         data_copy::write(&self.context, folder).await
     }
 
-    /// Keeps a shard's log, up to a limit, behind the entries that its readers have reached, by their names.
+    /// Keeps the log entries of a shard that its consumers still need, up to a limit. `readers` has the position of each by name.
     pub fn keep_log_for(&self, shard: ShardId, readers: BTreeMap<String, u64>) {
         if let Some(group) = self.context.groups.get(group_of(shard)) {
             group.log_readers.set(readers);
@@ -256,7 +256,7 @@ impl Node {
         self.context.groups.is_healing(group_of(shard)) || self.context.common.engine.is_damaged(shard)
     }
 
-    /// What can be read of the local replica of a shard, also while it is damaged and takes no part: for readers who take what there is.
+    /// The local replica of a shard even if it is damaged and closed; for reads that accept incomplete data.
     pub fn remains(&self, shard: ShardId) -> Option<Arc<Shard>> {
         self.context.common.engine.shard(shard).map(|shard| shard.remains())
     }
@@ -275,17 +275,18 @@ impl Node {
         self.context.meta.clone()
     }
 
-    /// The present time, in milliseconds since 1970: this node's clock, unless a majority of the nodes says that it is wrong.
+    /// The present time, in milliseconds since 1970: this node's clock, or the majority's time if this clock is wrong.
     pub fn now_ms(&self) -> i64 {
         self.context.time.now_ms()
     }
 
-    /// Whether [`Node::now_ms`] can be relied upon: shortly after the start this node's clock is all that it knows.
+    /// Whether [`Node::now_ms`] is reliable: shortly after its start a node has only its own clock.
     pub fn knows_time(&self) -> bool {
         self.context.time.is_exact()
     }
 
-    /// The earliest that it may be now: a clock that is ahead hides no samples, see `crate::cluster::cluster_time::ClusterTime::earliest_now_ms`.
+    /// A lower bound of the present time, so that a clock that is ahead hides no samples; see
+    /// `crate::cluster::cluster_time::ClusterTime::earliest_now_ms`.
     pub fn earliest_now_ms(&self) -> i64 {
         self.context.time.earliest_now_ms(AgreedTime::of(&self.meta()))
     }
@@ -305,7 +306,7 @@ impl Node {
         self.context.groups.get(META_GROUP).is_some_and(|meta| meta.leads())
     }
 
-    /// Whether this node hears from a majority of the cluster: directly as the leader of the meta group, or from that leader.
+    /// Whether this node is in contact with a quorum: directly as the meta leader, or through that leader.
     pub fn hears_majority(&self) -> bool {
         self.context.groups.get(META_GROUP).is_some_and(|meta| meta.leader_within(self.context.leader_patience()).is_some())
     }
@@ -340,34 +341,34 @@ impl Node {
         self.context.groups.get(group)?.durable.index()
     }
 
-    /// Tells how much room the disk has; ample until it is told.
+    /// Sets the free disk space. Until the first call it counts as ample.
     pub fn set_space(&self, space: Space, room: Room) {
         self.context.common.space.set(space, room);
     }
 
-    /// How much room the disk has.
+    /// The level of free disk space.
     pub fn space(&self) -> Space {
         self.context.common.space.get()
     }
 
-    /// What operators may ask of this node; it knows the way to the leader.
+    /// The administration API of this node, which forwards requests to the leader.
     pub fn admin(&self) -> impl Admin {
         AdminService { context: Arc::clone(&self.context) }
     }
 
-    /// What the disk holds of a group's log in this range of indexes, or of the first part of it. Nothing if it may still hold entries that
-    /// were replaced; that is waited for a little, so call it where a thread may block. `None`: no replica here.
+    /// The entries of a group's log on disk in this range of indexes, or the first of them. Empty if the disk may still hold entries that
+    /// were overwritten; the call blocks briefly to wait for that. `None` without a local replica.
     pub fn log_listing(&self, group: GroupId, range: std::ops::Range<u64>) -> Option<std::io::Result<Vec<LogLine>>> {
         Some(status::log_listing(self.context.groups.get(group)?.as_ref(), range))
     }
 
-    /// Whether the disk has been handed everything that a group's log holds: else it may still have entries that were replaced.
+    /// Whether a group's whole log has been handed to the disk. If not, the disk may still have entries that were overwritten.
     pub fn log_is_written(&self, group: GroupId) -> bool {
         self.context.groups.get(group).is_some_and(|group| group.log.is_written())
     }
 
-    /// The last entry of a group that this node knows to be committed. While a snapshot is installed, the log may still hold another
-    /// entry at that index, which never was.
+    /// The last entry of a group that this node knows to be committed. While a snapshot is installed, the log may still hold another,
+    /// uncommitted entry at that index.
     pub fn last_committed(&self, group: GroupId) -> Option<wire::LogId> {
         status::last_committed(self.context.groups.get(group)?.as_ref())
     }
@@ -382,13 +383,13 @@ impl Node {
         sealing::seal_all(&self.context).await
     }
 
-    /// Whether the node knows its place, holds the groups that it should hold, and each of them has a leader and has
-    /// caught up with what this node knew before it restarted.
+    /// Whether the node is a member, has opened all groups assigned to it, and each of them has a leader and has caught up with its state
+    /// before the restart.
     pub fn is_ready(&self) -> bool {
         self.context.is_ready()
     }
 
-    /// Hands leadership over, stops all groups and the server. What was acknowledged is safe without this.
+    /// Transfers leaderships, then stops all groups and the server. Acknowledged writes are safe without this.
     pub async fn shutdown(&self) {
         self.context.ready.store(false, std::sync::atomic::Ordering::Release);
         self.hand_over().await;
@@ -427,7 +428,7 @@ impl Drop for Node {
     }
 }
 
-/// A log that is shorter than what was synced has forgotten what this node promised: it must not vote.
+/// A log that is shorter than what was synced has lost votes or acknowledged entries, so the node must not vote.
 fn refuse_shortened(log_db: &LogDb) -> Result<(), NodeError> {
     let shortened = log_db.check_high_water().map_err(|e| NodeError::storage("check log", e))?;
     match shortened.first() {

@@ -9,12 +9,12 @@ use tls::NodeTls;
 use crate::settings::Settings;
 use crate::types::NodeId;
 
-/// How a node takes part.
+/// How a node becomes a member.
 #[derive(Debug, Clone)]
 pub enum Bootstrap {
     /// A founder, or a node alone: its id and the gRPC addresses of all founders (itself may be among them).
     Founder { id: NodeId, peers: BTreeMap<NodeId, String> },
-    /// Comes to a cluster that exists: the ids and gRPC addresses of some of its nodes. The id is given by the cluster.
+    /// Joins an existing cluster, given the ids and gRPC addresses of some of its members. The cluster assigns the id.
     Join { members: BTreeMap<NodeId, String> },
 }
 
@@ -28,6 +28,6 @@ pub struct NodeConfig {
     pub grpc_address: String,
     pub http_address: String,
     pub settings: Settings,
-    /// None: nodes speak in the clear.
+    /// `None`: traffic between nodes is not encrypted.
     pub tls: Option<Arc<NodeTls>>,
 }

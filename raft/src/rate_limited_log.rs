@@ -1,4 +1,4 @@
-//! Messages that would repeat many times a second, such as those about a peer that cannot be trusted, are logged once in a while.
+//! Rate-limits log messages that would repeat many times a second, such as those about an untrusted peer.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub struct RateLimitedLog {
 }
 
 impl RateLimitedLog {
-    /// Whether the message may be logged now; if so, it may not be for ten seconds.
+    /// Whether the message may be logged now. After true it returns false for ten seconds.
     pub fn is_due(&self) -> bool {
         let mut last = self.last.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= INTERVAL);

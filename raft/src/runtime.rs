@@ -1,9 +1,9 @@
 //! Where the tasks of a node run, and how they reach disks and other nodes.
 //!
-//! Usually a process is one node: tasks go to tokio, disk work goes to threads that may block, connections to the network.
-//! A simulation runs several nodes on one thread, under one clock that it owns. Each of them is a [`Host`], which its tasks
-//! inherit from the one that started them; so the simulation can end all tasks of one node at once, as a loss of power does,
-//! or hold them, as a stopped process is held.
+//! In production a process is one node: tasks run on tokio, disk work on blocking threads, and connections use the network. A simulation
+//! runs several nodes on one thread under a simulated clock (ARCHITECTURE.md, decision 21). Each of them is a [`Host`], which a task
+//! inherits from the task that spawned it. So the simulation can end all tasks of one node at once, like a power failure, or pause them,
+//! like SIGSTOP.
 //!
 //! Everything of this crate starts tasks through this module, and so does openraft ([`NodeRuntime`]).
 
@@ -27,21 +27,21 @@ use tower::util::BoxCloneSyncService;
 
 /// The services of a node, as its peers call them.
 pub type Served = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
-/// The way to the services of another node.
+/// A connection to the services of another node.
 pub type Dialled = BoxCloneSyncService<Request<Body>, Response<Body>, StdError>;
 
 /// One node of a simulation, as far as its tasks can see it.
 pub trait Host: Send + Sync {
-    /// Whether tasks of the node run now. If not, they are woken when they may.
+    /// Whether the node's tasks may run now. If not, they are woken when they may.
     fn poll_running(&self, context: &mut Context<'_>) -> Poll<()>;
 
-    /// A task of the node was started. It must end when the node does.
+    /// Registers a task that must end when the node does.
     fn adopt(&self, task: AbortHandle);
 
     /// How long the next piece of disk work takes.
     fn disk_delay(&self, work: DiskWork) -> Duration;
 
-    /// A way to the node that listens at this address when it is called.
+    /// A connection to whichever node listens at this address at the time of a call.
     fn dial(&self, address: &str) -> Dialled;
 
     /// Serves calls at this address until the node ends.
@@ -113,7 +113,7 @@ fn hosted<F: Future + Send + 'static>(host: &Arc<dyn Host>, future: F) -> Hosted
     Hosted { host: Arc::clone(host), future: Box::pin(future) }
 }
 
-/// Does work that may block, on a thread for that.
+/// Runs work on a blocking thread.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     match host() {
         None => tokio::task::spawn_blocking(work).await,
@@ -124,7 +124,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     }
 }
 
-/// What this node's clock shows, in milliseconds since 1970. Never decide by it what may be deleted: it may be wrong.
+/// This node's wall clock, in milliseconds since 1970. It may be wrong, so never use it to decide what to delete.
 pub fn clock_ms() -> i64 {
     match host() {
         None => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64),
@@ -132,7 +132,7 @@ pub fn clock_ms() -> i64 {
     }
 }
 
-/// Ends the process: what it would say from now on cannot be trusted.
+/// Ends the process, because its further answers could not be trusted.
 pub fn end_process(reason: &str) {
     match host() {
         None => std::process::abort(),
@@ -156,7 +156,7 @@ impl<F: Future> Future for Hosted<F> {
     }
 }
 
-/// Makes a host the present one until it is dropped.
+/// Makes a host the current one until it is dropped.
 struct Present {
     before: Option<Arc<dyn Host>>,
 }
@@ -173,14 +173,14 @@ impl Drop for Present {
     }
 }
 
-/// How far apart the moments are at which the groups' clocks tick; see [`NodeRuntime::sleep_until`].
+/// The interval between the shared ticks of all groups; see [`NodeRuntime::sleep_until`].
 static TICK_MICROS: AtomicU64 = AtomicU64::new(1);
 
 /// Shorter than any tick.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
-/// To be called before groups are opened. A heartbeat waits for the next tick, so four of them in its interval keep two heartbeats within
-/// an election timeout.
+/// Call before groups are opened. A heartbeat waits for the next tick; with four ticks per interval, two heartbeats still fit into an
+/// election timeout.
 pub fn set_heartbeat(interval: Duration) {
     TICK_MICROS.store(interval.as_micros() as u64 / 4, Ordering::Relaxed);
 }
@@ -219,8 +219,8 @@ impl AsyncRuntime for NodeRuntime {
         TokioRuntime::sleep(duration)
     }
 
-    /// Openraft's clocks, one a group, tick with this. They share their moments, so that an idle node wakes up less often, and heartbeats
-    /// to one peer leave together. Short waits are kept as they are: openraft collects what the log has synced for a microsecond.
+    /// openraft's timers, one per group, sleep with this. Deadlines are rounded up to shared ticks, so that an idle node wakes less often
+    /// and heartbeats to one peer are sent together. Short waits are not rounded: openraft uses them to collect the log's sync results.
     fn sleep_until(deadline: TokioInstant) -> Self::Sleep {
         static FIRST: OnceLock<TokioInstant> = OnceLock::new();
         if deadline.saturating_duration_since(TokioInstant::now()) < SHORT_WAIT {

@@ -33,10 +33,10 @@ use crate::{convert, identity};
 
 /// Answers of one forwarding stream that wait to be sent.
 const ANSWERS_MAX: usize = 4096;
-/// Heartbeats of one peer that are worked on at a time, and how long each may take.
+/// Heartbeats of one peer that are handled concurrently, and the timeout of each.
 const HEARTBEATS_AT_ONCE: usize = 1024;
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same of read barriers.
+/// The same for read barriers.
 const VIEWS_AT_ONCE: usize = 1024;
 const VIEWS_TIMEOUT: Duration = Duration::from_secs(1);
 /// An operator's command may wait for a leader this long.
@@ -45,13 +45,13 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// A reader asks for the groups it holds; a node holds far fewer.
 const GROUPS_ASKED_MAX: usize = 10_000;
 
-/// Bytes of one append request that a follower takes when its disk is all but full: deletions, changes of members.
+/// The largest append request that a follower accepts when its disk is almost full: enough for deletions and membership changes.
 const APPEND_BYTES_CRITICAL_MAX: usize = 16 << 10;
 
 type Reply<T> = Result<Response<T>, Status>;
 type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// What peers may ask.
+/// The service for peers.
 pub struct RaftService {
     pub context: Arc<NodeContext>,
     pub directory_id: u64,
@@ -59,7 +59,7 @@ pub struct RaftService {
     pub founders: Option<wire::Founders>,
 }
 
-/// What operators may ask.
+/// The service for operators.
 pub struct AdminService {
     pub context: Arc<NodeContext>,
 }
@@ -118,7 +118,7 @@ impl RaftPeer for RaftService {
     async fn append(&self, request: Request<Streaming<wire::AppendRequest>>) -> Reply<Self::AppendStream> {
         let context = Arc::clone(&self.context);
         let requests = request.into_inner();
-        // The answer begins before the first request is there: the caller waits for it before it sends.
+        // The response must begin before the first request arrives: the caller waits for it before it sends.
         let answers = async_stream::try_stream! {
             let mut requests = requests;
             let Some(first) = requests.next().await else { return };
@@ -146,7 +146,7 @@ impl RaftPeer for RaftService {
             async move {
                 let wire::HeartbeatRequest { id, append } = request?;
                 let append = append.ok_or_else(|| invalid("a heartbeat without its group".to_owned()))?;
-                // A group that hangs must not use up the places of the others.
+                // A group that hangs must not use up the slots of the others.
                 let answer = tokio::time::timeout(HEARTBEAT_TIMEOUT, hear_heartbeat(&context, append)).await;
                 Ok(match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the group does not answer"))) {
                     Ok(append) => wire::HeartbeatAnswer { id, append: Some(append), ..Default::default() },
@@ -165,7 +165,7 @@ impl RaftPeer for RaftService {
         let raft = group.raft.clone();
         let pre_vote = request.pre_vote;
         let request = convert::vote_request_from_proto(request).map_err(invalid)?;
-        // Who counts this node among the voters without knowing that it left and came back must not win by its empty log.
+        // A candidate that does not know that this node left and rejoined must not get its vote just because the log is empty now.
         if group.log.forgotten() > request.last_log_id {
             return Err(Status::failed_precondition("this node had a newer log of the group before it left"));
         }
@@ -251,7 +251,7 @@ impl RaftPeer for RaftService {
             async move {
                 let request = request?;
                 let id = request.id;
-                // A group that hangs must not use up the places of other readers, who have given this one up by then.
+                // A group that hangs must not use up the slots of other readers, which have stopped waiting for it by then.
                 let answer = tokio::time::timeout(VIEWS_TIMEOUT, views(&context, request)).await;
                 answer.unwrap_or_else(|_| Ok(wire::ViewsAnswer { groups: Vec::new(), id }))
             }
@@ -301,8 +301,7 @@ impl RaftPeer for RaftService {
 
 type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 
-/// The requests of a stream for one group as Raft wants them; the stream ends at the first that is none, and the reason is
-/// told.
+/// Converts the requests of one group's stream for Raft. The stream ends at the first invalid request, and the reason is reported.
 fn checked(
     group: Arc<Group>,
     space: Arc<SpaceGauge>,
@@ -353,7 +352,7 @@ fn check_room(group: &Group, space: Space, request: &wire::AppendRequest) -> Res
 }
 
 impl AdminService {
-    /// Only who knows what was in a node's directory may have the node replaced without an operator.
+    /// Replacing a node without an operator requires the id of its data directory.
     fn check_replaced(&self, replaced: &wire::Replaced) -> Result<(), Status> {
         let state = self.context.state();
         if state.cluster_id != replaced.cluster_id {

@@ -5,16 +5,16 @@ use std::time::Duration;
 /// How a node's groups behave. One value serves all groups of a node.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// A leader says it is alive this often.
+    /// How often a leader sends heartbeats.
     pub heartbeat_interval: Duration,
     /// A follower that hears nothing waits for the leader's lease (the maximum) and a random time between these two,
     /// then asks for votes. Detection of a dead leader therefore takes 0.9 to 1.2 s with the defaults.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
 
-    /// Batches for one shard that arrive while so many of its entries are under way wait for company,
+    /// Batches for one shard that arrive while this many of its entries are in flight wait to be joined with others,
     pub merge_from_entries: usize,
-    /// for so long,
+    /// for at most this long,
     pub merge_linger: Duration,
     /// or until they are this large together.
     pub merge_bytes_max: usize,
@@ -25,7 +25,7 @@ pub struct Settings {
     /// A read barrier gives up after this time even when its caller would wait longer: without a majority a strong read
     /// should fail soon.
     pub barrier_timeout: Duration,
-    /// Writes and strong reads are given up when no leader has shown itself for this long. Longer than an election takes.
+    /// Writes and strong reads fail when there has been no sign of a leader for this long. Longer than an election takes.
     pub quorum_wait: Duration,
     /// A write without an answer looks for the leader again this often.
     pub retry_interval: Duration,
@@ -45,12 +45,12 @@ pub struct Settings {
     pub seal_log_bytes: u64,
     /// or after this time.
     pub seal_interval: Duration,
-    /// A replica that had more entries than this to replay when it was opened is sealed soon after: the time above counts from the
-    /// start, and a node that restarts often would never seal.
+    /// A replica that had to replay more entries than this when it was opened is sealed soon after: the interval above counts from the
+    /// start, so a node that restarts often would never seal.
     pub seal_replayed_entries: u64,
-    /// How often these are looked at.
+    /// How often these conditions are checked.
     pub seal_check_interval: Duration,
-    /// Sealed log kept for followers that lag: as long as they find their place in it they need no snapshot.
+    /// Log that is kept after a seal, so that followers that lag can catch up without a snapshot.
     pub log_retain_bytes: u64,
     /// The meta group writes its image after this many entries, once they weigh half as much as its store.
     pub meta_seal_entries: u64,
@@ -59,29 +59,29 @@ pub struct Settings {
     pub incoming_connections_max: usize,
     /// Establishing a connection to a peer.
     pub connect_timeout: Duration,
-    /// A stream whose request stays unanswered this long is closed and opened anew.
+    /// A stream whose request stays unanswered this long is closed and reopened.
     pub stream_idle_timeout: Duration,
-    /// A snapshot transfer without progress for this long is given up. Installing takes part in it.
+    /// A snapshot transfer without progress for this long is cancelled. Installing counts as part of the transfer.
     pub snapshot_idle_timeout: Duration,
 
-    /// The meta leader compares what is with what should be this often.
+    /// How often the meta leader compares the actual state of the cluster with the wanted one.
     pub reconcile_interval: Duration,
     /// Leadership is balanced over nodes after the cluster was calm for this long. None: never.
     pub balance_interval: Option<Duration>,
-    /// The replicas of a node that has been silent for this long move to others, if there are any without one. None: never.
+    /// The replicas of a node that has been down for this long move to nodes without one, if there are any. None: never.
     pub replace_after: Option<Duration>,
     /// A node compares the replicas of one shard that it leads this often. None: never.
     pub consistency_check_interval: Option<Duration>,
-    /// Shutdown waits this long for other nodes to take over leadership.
+    /// Shutdown waits this long for other nodes to take over its leaderships.
     pub hand_over_timeout: Duration,
-    /// Shards created when the cluster is, for each founder. None: one, and at least three in all.
+    /// Shards for each founder of a new cluster. None: one, and at least three in all.
     pub shards_per_node: Option<u32>,
     /// Replicas of every shard (fewer when there are fewer nodes).
     pub replicas: u32,
 }
 
 impl Settings {
-    /// A leader that shows nothing for this long is no leader any more.
+    /// A leader that has not been heard from for this long no longer counts as the leader.
     pub fn leader_patience(&self) -> Duration {
         2 * self.election_timeout_max
     }

@@ -1,15 +1,15 @@
-//! How much room this node's disk has, as the server tells, and what follows from it.
+//! The free space on this node's disk, as measured by the server, and what the node does when it runs low.
 //!
-//! A database must never meet a full disk: what it could not write it may never take up again. So a node stops early. While
-//! room is *low*, it proposes nothing that grows, takes no snapshots, and hands its leaderships to others (`pressure`). While it
-//! is *critical*, it also takes no large appends from leaders: they count it as away, and go on with the others. Votes,
-//! heartbeats, changes of members and deletions are small and always possible.
+//! RocksDB may not recover from a full disk, so a node stops writing early (ARCHITECTURE.md, decision 9). While space is *low*, it proposes
+//! nothing that needs space, accepts no snapshots, and transfers its leaderships (`pressure`). While it is *critical*, it also refuses
+//! large appends, so that leaders treat it as down and continue with the other replicas. Votes, heartbeats, membership changes and
+//! deletions are small and always possible.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use parking_lot::Mutex;
 
-/// Room on the disk.
+/// The level of free disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Space {
     Ample,
@@ -17,7 +17,7 @@ pub enum Space {
     Critical,
 }
 
-/// Room of a file system, in bytes.
+/// The space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Room {
     pub free: u64,
@@ -40,7 +40,7 @@ impl SpaceGauge {
         }
     }
 
-    /// None until it was told.
+    /// `None` until it is first set.
     pub fn room(&self) -> Option<Room> {
         *self.room.lock()
     }

@@ -38,7 +38,7 @@ impl fmt::Debug for Payload {
     }
 }
 
-/// What a proposal came to.
+/// The outcome of a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proposed {
     /// A shard applied the batch.
@@ -67,7 +67,7 @@ impl From<&LogId> for EntryAt {
     }
 }
 
-/// What a proposal came to, and which entry says so: that of the proposal, or of a later copy of it.
+/// The outcome of a proposal and the entry that produced it: the proposal's own, or that of a retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
     pub proposed: Proposed,
@@ -81,14 +81,14 @@ pub struct Written {
     pub entry: EntryAt,
 }
 
-/// A batch was not applied, and whether an earlier copy of it was is not remembered any more.
+/// A batch was not applied, and it is no longer known whether an earlier copy was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Forgotten {
     /// The newest start of the sender that the group knows of.
     pub start: u64,
 }
 
-/// One entry of a group's log on disk, as judges compare it.
+/// One entry of a group's log on disk, for checkers that compare logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLine {
     pub index: u64,
@@ -128,7 +128,7 @@ pub type Membership = openraft::Membership<NodeId, ()>;
 pub type StoredMembership = openraft::StoredMembership<LeaderId, NodeId, ()>;
 pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, NodeId, ()>;
 
-/// How far a durable image goes, and what belongs to exactly that point of the log.
+/// The last entry in a durable image, and the state at exactly that entry.
 #[derive(Debug, Clone, Default)]
 pub struct Marker {
     /// The last entry and the membership.

@@ -39,7 +39,7 @@ fn one_node_alone_serves_and_comes_back() {
     });
 }
 
-/// Else a node that restarts more often than it seals would have ever more to replay.
+/// Otherwise a node that restarts more often than it seals would have ever more to replay.
 #[test]
 fn what_took_long_to_replay_is_sealed_soon_after() {
     support::run(async {
@@ -74,7 +74,7 @@ fn the_cluster_survives_the_loss_of_each_node() {
     });
 }
 
-/// Whenever they begin: also in the moment in which the old leader is given up and the next one has not shown itself.
+/// That includes writes that begin after the old leader counts as lost and before the next one is known.
 #[test]
 fn writes_wait_for_the_next_leader() {
     support::run(async {
@@ -146,8 +146,8 @@ fn a_new_node_replaces_a_dead_one() {
     });
 }
 
-/// The task that keeps the groups open runs all the time here; it must not open again what the stopping node has closed,
-/// because nobody would close that. (`halt` waits until every handle of the files is gone.)
+/// The task that opens groups runs all the time here. It must not reopen what the stopping node has closed, because that would never be
+/// closed again. (`halt` waits until every handle of the files is gone.)
 #[test]
 fn a_stopping_node_opens_no_group_again() {
     support::run(async {
@@ -206,7 +206,7 @@ fn without_a_majority_writes_and_strong_reads_fail() {
     });
 }
 
-/// Calls node 1 as somebody with this certificate, saying to come from `from` and to mean `to`, in this cluster.
+/// Calls node 1 with this certificate, with a stamp that names `from`, `to` and this cluster.
 async fn call(tls: &Arc<NodeTls>, address: String, (from, to, cluster): (u64, u64, &str)) -> Result<(), tonic::Status> {
     let dial = Arc::clone(tls);
     let connector = tower::service_fn(move |_| {
@@ -238,7 +238,7 @@ fn with_tls_a_call_counts_only_from_the_node_that_the_certificate_names() {
         assert!(elsewhere.code() == Code::FailedPrecondition && elsewhere.message().contains("for node 7"), "{elsewhere}");
         let foreign = refusal((2, 1, "another")).await;
         assert!(foreign.code() == Code::FailedPrecondition && foreign.message().contains("of cluster another"), "{foreign}");
-        // Whoever dials node 1 and reaches node 2 hangs up.
+        // A caller that dials node 1 and reaches node 2 closes the connection.
         let reached = call(&two, cluster.address(2).to_string(), (2, 1, &id)).await.unwrap_err();
         assert_eq!(reached.code(), Code::Unavailable, "{reached}");
         cluster.stop().await;

@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use crate::types::GroupId;
 
-/// A mismatch stays in the status for this long, also when it was healed at once.
+/// A mismatch stays in the status for this long, even if it was repaired at once.
 const SHOWN: Duration = Duration::from_secs(3600);
 
-/// See the module's documentation.
+/// Results of the consistency checks since this node started.
 #[derive(Default)]
 pub struct CheckResults {
     /// Checks that this node led and in which two replicas or more answered.

@@ -1,8 +1,9 @@
 //! The time that the cluster agrees on, as this node knows it.
 //!
-//! The leader of the meta group asks all members for their clocks twice a second, and tells them what the majority's show. In between, and
-//! while nobody leads, that time goes on by this node's monotonic clock. So a wall clock that is wrong, jumps or runs at another speed moves
-//! nothing by more than [`TOLERANCE_MS`].
+//! Twice a second the meta leader asks all members for their clocks and sends them the time of the majority. In between, and while there is
+//! no leader, that time advances by this node's monotonic clock. A wall clock that is wrong, jumps or drifts therefore shifts the node's
+//! time by at most [`TOLERANCE_MS`] (ARCHITECTURE.md, decision 10). The tolerance is small because rules move between nodes: a new owner
+//! whose time is a minute behind would evaluate them in the past and resolve alerts too early.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,17 +14,17 @@ use tokio::time::Instant;
 use crate::meta::agreed_time::{AgreedTime, STEP_MS};
 use crate::runtime;
 
-/// A clock that differs from the cluster's time by less than this is taken as it is: messages take their time, and good clocks differ too.
+/// A clock within this distance of the cluster's time is used as it is: messages have latency, and synchronised clocks differ too.
 const TOLERANCE_MS: i64 = 500;
-/// What was heard longer ago says nothing about a clock that may have been set since.
+/// Older readings are ignored: the clock may have been set since.
 const HEARD_AGE_MAX: Duration = Duration::from_millis(10 * STEP_MS as u64);
-/// A message may be late, as when this process stood still, and never early. So of the last few the latest time counts.
+/// A message can be delayed (when this process was paused, say) but is never early, so the latest time of the last few is used.
 const TOLD_MAX: usize = 4;
 
 /// A node that has heard no time for so long since its start goes by its own clock.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What this node has heard of the cluster's time since it started.
+/// The readings of the cluster's time that this node has received since it started.
 pub struct ClusterTime {
     begun: Instant,
     heard: Mutex<Heard>,
@@ -31,13 +32,13 @@ pub struct ClusterTime {
 
 #[derive(Default)]
 struct Heard {
-    /// What the cluster has written down last. A node that was away hears that up to a step late.
+    /// The time last committed to the meta group. A node that was down may receive it up to one step late.
     written: Option<Reading>,
-    /// What the leader of the meta group has told, oldest first.
+    /// The times received from the meta leader, oldest first.
     told: VecDeque<Reading>,
 }
 
-/// What clocks showed at a moment.
+/// A time, and the moment at which it was read.
 #[derive(Clone, Copy)]
 struct Reading {
     clock_ms: i64,
@@ -45,7 +46,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// What they show now; `None` when they were read too long ago.
+    /// The reading advanced to now; `None` when it is too old.
     fn now_ms(self) -> Option<i64> {
         let age = self.at.elapsed();
         (age <= HEARD_AGE_MAX).then(|| self.clock_ms.saturating_add(age.as_millis() as i64))
@@ -53,7 +54,7 @@ impl Reading {
 }
 
 impl ClusterTime {
-    /// Nothing is known yet.
+    /// Starts without any reading.
     pub fn begin() -> Self {
         Self { begun: Instant::now(), heard: Mutex::default() }
     }
@@ -64,44 +65,44 @@ impl ClusterTime {
         heard.written.is_some() || !heard.told.is_empty() || self.begun.elapsed() > PATIENCE
     }
 
-    /// Whether [`ClusterTime::now_ms`] is exact: the written time may be a step old.
+    /// Whether [`ClusterTime::now_ms`] is exact; the committed time alone may be one step old.
     pub fn is_exact(&self) -> bool {
         !self.heard.lock().told.is_empty() || self.begun.elapsed() > PATIENCE
     }
 
-    /// Milliseconds since 1970: this node's clock, unless a majority of the nodes says that it is wrong. Then theirs.
+    /// Milliseconds since 1970: this node's clock, or the majority's time if this clock is wrong.
     pub fn now_ms(&self) -> i64 {
         let own_ms = runtime::clock_ms();
         let Some((earliest_ms, latest_ms)) = self.bounds_ms() else { return own_ms };
         own_ms.clamp(earliest_ms.saturating_sub(TOLERANCE_MS), latest_ms.saturating_add(TOLERANCE_MS))
     }
 
-    /// The earliest that it may be now: what decides which samples are too old to be read and taken. In two cases that is what the cluster has
-    /// `written` down. After its start, and without a majority, a node has not heard the time, and its clock may be ahead. And all clocks may
-    /// have jumped ahead together; then nothing is deleted for a day, and nothing may be hidden or refused either.
+    /// A lower bound of the present time, which decides which samples are too old to be read or written. In two cases it is the committed
+    /// time, `written`. First, a node that has just started or has no quorum does not know the cluster's time, and its clock may be ahead.
+    /// Second, all clocks may have jumped ahead together; then nothing is deleted for a day, so nothing may be hidden or rejected either.
     pub fn earliest_now_ms(&self, written: Option<AgreedTime>) -> i64 {
         let now_ms = self.now_ms();
         match written {
             Some(written) if self.bounds_ms().is_none() => written.expiry_ms().min(now_ms),
-            // A jump is told before it is written down.
+            // The leader announces a jump before it is committed.
             Some(written) => written.expiry_ms_at(now_ms),
             None => now_ms,
         }
     }
 
-    /// How far this node's clock is ahead of the majority's, in milliseconds; `None` when nothing was heard of theirs for long.
+    /// How far this node's clock is ahead of the majority's, in milliseconds; `None` without a recent reading.
     pub fn clock_ahead_ms(&self) -> Option<i64> {
         let (earliest_ms, latest_ms) = self.bounds_ms()?;
         let own_ms = runtime::clock_ms();
         Some(own_ms - own_ms.clamp(earliest_ms, latest_ms))
     }
 
-    /// What the majority's clocks show now, as the leader of the meta group has told it; `None` when it has told nothing for long.
+    /// The majority's present time according to the meta leader; `None` without a recent message from it.
     pub fn told_ms(&self) -> Option<i64> {
         self.heard.lock().told.iter().filter_map(|reading| reading.now_ms()).max()
     }
 
-    /// Between which times the majority's clocks are now.
+    /// Lower and upper bound of the majority's present time.
     fn bounds_ms(&self) -> Option<(i64, i64)> {
         if let Some(told_ms) = self.told_ms() {
             return Some((told_ms, told_ms));
@@ -110,12 +111,12 @@ impl ClusterTime {
         Some((written_ms, written_ms.saturating_add(STEP_MS)))
     }
 
-    /// To be called with a time that the cluster has just written down.
+    /// Records a time that the meta group has just committed.
     pub fn hear(&self, time: AgreedTime) {
         self.heard.lock().written = Some(Reading { clock_ms: time.now_ms, at: Instant::now() });
     }
 
-    /// To be called with what the majority's clocks show at this moment, in milliseconds since 1970.
+    /// Records the majority's present time as sent by the meta leader, in milliseconds since 1970.
     pub fn be_told(&self, clock_ms: i64) {
         let mut heard = self.heard.lock();
         heard.told.push_back(Reading { clock_ms, at: Instant::now() });

@@ -20,7 +20,7 @@ use crate::requests::read_barrier::ReadBarriers;
 use crate::runtime;
 use crate::types::NodeId;
 
-/// See the module's first line.
+/// The state that all tasks of a node share.
 pub struct NodeContext {
     pub common: Common,
     pub meta: watch::Receiver<Arc<MetaState>>,
@@ -74,7 +74,7 @@ impl NodeContext {
         Arc::clone(&self.meta.borrow())
     }
 
-    /// A leader that shows nothing for this long is no leader any more.
+    /// A leader that has not been heard from for this long no longer counts as the leader.
     pub fn leader_patience(&self) -> Duration {
         self.common.settings.leader_patience()
     }

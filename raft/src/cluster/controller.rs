@@ -1,7 +1,7 @@
-//! The leader of the meta group at work: it looks at the cluster, asks [`next_actions`] what is to be done, and does it.
+//! The control loop of the meta leader: it observes the cluster, asks [`next_actions`] what to do, and does it.
 //!
-//! All knowledge is in the meta group's log and all deeds may be repeated, so nothing is remembered here but how long
-//! nodes have been silent. Another leader takes over by starting its own loop.
+//! All state is in the meta group's log and every action is idempotent, so the loop only remembers how long nodes have been unreachable. A
+//! new leader takes over by starting its own loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,20 +25,20 @@ use crate::types::{GroupId, META_GROUP, NodeId};
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 const DEED_TIMEOUT: Duration = Duration::from_secs(10);
 const FOUNDING_INTERVAL: Duration = Duration::from_millis(50);
-/// A node that has answered without a gap for so long is live,
+/// A node that has answered continuously for this long is live.
 const LIVE_AFTER: Duration = Duration::from_secs(5);
-/// and one that was silent for so long is down: nothing is waited for that it should do. [`crate::Settings::replace_after`] says when others
-/// take its replicas.
+/// A node that has not answered for this long is down, and no step waits for it. [`crate::Settings::replace_after`] says when its replicas
+/// move to other nodes.
 const DOWN_AFTER: Duration = Duration::from_secs(60);
 
 /// The loop of one node; idle unless it leads the meta group.
 pub struct Controller {
     pub context: Arc<NodeContext>,
-    /// Who may be founders, when the cluster is not founded yet.
+    /// The ids of the founding members, while the cluster is not bootstrapped yet.
     pub founders: BTreeSet<NodeId>,
     pub founders_written: Option<wire::Founders>,
     pub sights: BTreeMap<NodeId, Sight>,
-    /// When leadership was last looked at for balance.
+    /// When leaderships were last checked for balance.
     pub balanced_at: Instant,
 }
 
@@ -59,7 +59,7 @@ impl Controller {
         }
     }
 
-    /// A cluster that is being founded is waited for, and a time that nobody knows yet.
+    /// The interval is shorter while the cluster is being bootstrapped or has no agreed time yet.
     fn interval(&self) -> Duration {
         let usual = self.context.common.settings.reconcile_interval;
         let is_founding = self.founders_written.is_some() && !founding::are_directories_filed(&self.context.state());
@@ -71,7 +71,7 @@ impl Controller {
 
     /// One round as the leader.
     async fn lead(&mut self) {
-        // A fresh leader may not have applied what its log holds, and a deposed one does not know that it is.
+        // A new leader may not have applied its whole log, and a deposed one does not know that it was deposed.
         if self.context.barriers.pass(META_GROUP, Instant::now() + BARRIER_TIMEOUT).await.is_err() {
             return;
         }
@@ -105,7 +105,7 @@ impl Controller {
         }
     }
 
-    /// Notes the time that a majority's clocks show, and writes it down now and then. The others are told with the next question.
+    /// Computes the majority's time and commits it periodically. The other nodes receive it with the next status request.
     async fn write_time(&self, state: &MetaState, statuses: &BTreeMap<NodeId, wire::NodeStatus>) {
         let members = state.members.values().filter(|member| !member.is_removed()).count();
         let clocks = statuses.values().filter_map(|status| status.clock_ms).collect();
@@ -128,7 +128,7 @@ impl Controller {
             } else {
                 sight.answering_since = None;
             }
-            // A full node answers, but nothing may be built on it.
+            // A node with a full disk answers, but must not be given replicas or leaderships.
             let health = match statuses.get(&node).is_some_and(|status| status.disk_full) {
                 true => Health::Suspect,
                 false => sight.health(now, self.context.common.settings.replace_after),
@@ -137,7 +137,7 @@ impl Controller {
         }
         for (&node, status) in statuses {
             for group in status.groups.iter().filter(|group| group.leader == Some(node) && group.role == "leader") {
-                // After a change of leader two may think they lead: the higher term is right.
+                // After a leader change two nodes may claim to lead: the higher term wins.
                 let newer = observed.groups.get(&group.group).is_none_or(|seen: &ObservedGroup| {
                     seen.leader.and_then(|leader| term_of(statuses, leader, group.group)) < Some(group.term)
                 });
@@ -149,7 +149,7 @@ impl Controller {
         observed
     }
 
-    /// Leadership moves for balance only now and then; what a change of members needs is always due.
+    /// Leaderships are balanced only periodically; the steps of a membership change are always planned.
     fn plan(&mut self, state: &MetaState, observed: &Observed) -> Vec<Action> {
         let balance = self.context.common.settings.balance_interval;
         if balance.is_none_or(|interval| self.balanced_at.elapsed() < interval) {
@@ -193,7 +193,7 @@ impl Controller {
     }
 }
 
-/// Has a group's leader change its members or hand over.
+/// Asks a group's leader to change its membership or transfer its leadership.
 pub async fn change_group(
     context: &NodeContext,
     leader: NodeId,

@@ -1,8 +1,10 @@
 //! Copies of a running node's data directory, made of hard links, and the first start from one.
 //!
-//! A copy has forgotten what the node promised after it was made: votes, and the names of its batches. Other copies may remember. So a
-//! restored node skips terms and start numbers far beyond any that were used in between, as `etcdutl snapshot restore --bump-revision` does
-//! with revisions. What the restored cluster commits then outranks what only a newer copy has.
+//! A copy lacks the votes and batch ids that the node issued after it was made, and other copies may have them. So a restored node raises
+//! its terms and its start number far beyond any that were used in between, as `etcdutl snapshot restore --bump-revision` does with
+//! revisions. Entries that the restored cluster commits then take precedence over those that only a newer copy has.
+//!
+//! This is why backups hold samples instead of such copies (ARCHITECTURE.md, decision 20).
 
 use std::io;
 use std::path::Path;
@@ -26,7 +28,7 @@ const BUMP: u64 = 1_000_000;
 const COPY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 const ATTEMPTS: usize = 20;
 
-/// Writes a copy into an empty folder. Errors when the disk does, or when seals leave no moment for it.
+/// Writes a copy into an empty folder. Fails on a disk error, or when every attempt overlaps with a seal.
 pub async fn write(context: &NodeContext, folder: &Path) -> io::Result<()> {
     let (engine, writer) = (&context.common.engine, &context.common.writer);
     let stamps = || engine.shards().iter().map(|shard| shard.stamp()).collect::<Vec<_>>();

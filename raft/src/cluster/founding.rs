@@ -1,13 +1,13 @@
-//! The first start of a cluster from a static list of peers, safe to interrupt anywhere.
+//! Bootstraps a cluster from a static list of peers (the *founders*). It may be interrupted at any point.
 //!
-//! 1. Every founder writes its identity before it answers anybody.
-//! 2. A founder with a fresh directory asks all others. Once one of them says that the cluster knows another directory
-//!    under its id, it stops: its disk was wiped, and it may have forgotten a vote. Once one says it knows this
-//!    directory, or all say that there is no cluster yet, it goes on.
-//! 3. The founder with the lowest id writes down the directories of all founders, then starts the meta group with all of
-//!    them as voters. Nobody else ever does.
-//! 4. The leader of the meta group proposes the bootstrap command (only the first one counts), and files the directories
-//!    under [`DIRECTORIES_KEY`], so that every node can give the verdict of step 2 for ever.
+//! 1. Every founder persists its identity before it answers any request.
+//! 2. A founder with a new data directory asks all others. If one says that the cluster knows another directory under this id, the node
+//!    stops: its disk was wiped, and it may have forgotten a vote. If one knows this directory, or all say that there is no cluster yet, it
+//!    continues.
+//! 3. The founder with the lowest id, and no other, persists the directory ids of all founders and starts the meta group with all of them
+//!    as voters.
+//! 4. The meta leader proposes the bootstrap command (only the first one counts) and stores the directory ids under [`DIRECTORIES_KEY`], so
+//!    that from then on every node can answer the question of step 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use crate::transport::network::peer_client;
 use crate::transport::peers::Lane;
 use crate::types::{META_GROUP, NodeId};
 
-/// Where the founders' directories are filed: JSON, node id → token.
+/// The key of the founders' directory ids: JSON, node id → token.
 pub const DIRECTORIES_KEY: &str = "tern/directories";
 
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
@@ -39,12 +39,12 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A directory that asks a cluster for a node id.
+/// A data directory that asks a cluster for a node id.
 pub struct Applicant<'a> {
     pub grpc: &'a str,
     pub http: &'a str,
     pub directory_id: u64,
-    /// The node whose place it is to take.
+    /// The node that it replaces.
     pub replaces: Option<wire::Replaced>,
 }
 
@@ -79,7 +79,7 @@ pub async fn join(
     }
 }
 
-/// What this node brings to the founding.
+/// This node's part in the bootstrap.
 pub struct Founding {
     /// All founders, this node among them.
     pub founders: BTreeSet<NodeId>,
@@ -92,7 +92,7 @@ impl Founding {
         self.founders.iter().copied().filter(move |&node| node != local)
     }
 
-    /// Step 2. Passes at once when it passed before; the caller writes down that it did.
+    /// Step 2. Returns at once if it passed before; the caller persists that it did.
     pub async fn check_directory(&self, context: &NodeContext, directory: Directory) -> Result<(), NodeError> {
         if directory == Directory::Admitted {
             return Ok(());
@@ -165,7 +165,7 @@ pub async fn initialize(group: &Group, voters: &BTreeSet<NodeId>) -> Result<(), 
     }
 }
 
-/// Step 4, for the leader of the meta group: the command that founds the cluster, while it is not founded.
+/// Step 4, for the meta leader: the bootstrap command, if the cluster is not bootstrapped yet.
 pub fn bootstrap_command(context: &NodeContext, founders: &BTreeSet<NodeId>) -> MetaCommand {
     let members =
         founders.iter().map(|&id| NewMember { id, grpc: context.common.peers.address(id).unwrap_or_default(), http: String::new() });
@@ -183,7 +183,7 @@ pub fn are_directories_filed(state: &MetaState) -> bool {
     state.kv.get(DIRECTORIES_KEY).is_some()
 }
 
-/// Step 4, for the node that has the directories: the command that files them, until it is done.
+/// Step 4, for the node that has the directory ids: the command that stores them, if they are not stored yet.
 pub fn directories_command(state: &MetaState, founders: &wire::Founders) -> Option<MetaCommand> {
     if are_directories_filed(state) {
         return None;

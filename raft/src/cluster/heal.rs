@@ -1,16 +1,16 @@
-//! A replica whose image on disk is damaged or incomplete, while its log and its vote are sound, gets another image.
+//! Repairs a replica whose image on disk is damaged or incomplete while its log and its vote are intact.
 //!
-//! It is not the same as a new replica: it keeps what it promised. And it keeps what it has until there is something better:
+//! Unlike a new replica it keeps its vote and log, and it keeps its data until a complete image has arrived (ARCHITECTURE.md, decision 8):
 //!
-//! 1. A group that is open stays open: it votes, replicates and answers what can be read. Its log is not purged meanwhile.
-//! 2. An image that reaches at least to where the log begins is received from another replica, beside the present content. Only a
-//!    replica that does not doubt its own image answers. When none does, nothing is changed here, and everybody is asked again.
-//! 3. The group is closed, the marker of the received image is written, and the image takes the place of the old content in one durable step,
-//!    as every installed snapshot does.
-//! 4. The received image holds committed entries only. Where the log has other entries at its end, these were never committed, nor what
-//!    follows them: they go. Then the group is opened; the log behind the image is applied.
+//! 1. An open group stays open: it votes, replicates and serves what can be read. Its log is not purged meanwhile.
+//! 2. Another replica (the *donor*) sends an image that reaches at least to the beginning of the local log; it is stored beside the present
+//!    data. Only a replica without known damage sends one. If none does, nothing changes and all are asked again.
+//! 3. The group is closed, the marker of the received image is written, and the image replaces the old data in one durable step, like any
+//!    installed snapshot.
+//! 4. The received image holds only committed entries. If the log has a different entry where the image ends, that entry and all later ones
+//!    were never committed and are truncated. Then the group is opened and the log after the image is applied.
 //!
-//! A log that was never purged needs no image: everything is applied anew.
+//! A log that was never purged needs no image: it is replayed from the beginning.
 //!
 //! A replica whose committed entries the leader lacks has *diverged* (`Group::check_leader`). Its log is as wrong as its image, so it is closed
 //! at once, and both are replaced by an image of a leader that a majority confirms. This holds for the meta group too.
@@ -36,13 +36,13 @@ use crate::transport::peers::Lane;
 use crate::transport::transfer::{self, Head};
 use crate::types::{GroupId, Marker, NodeId, shard_of};
 
-/// A donor that has to seal first may take so long.
+/// How long a donor may take when it has to seal first.
 const SEAL_PATIENCE: Duration = Duration::from_secs(120);
 const SEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// For a leader to confirm that it leads.
+/// How long a leader may take to confirm its leadership.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is wrong with a replica.
@@ -54,7 +54,7 @@ pub enum Fault {
     Diverged { leader: NodeId },
 }
 
-/// Heals a group, however often it takes; ends early only when the node closes.
+/// Repairs a group, retrying until it succeeds or the node closes.
 pub async fn run(context: Arc<NodeContext>, group: GroupId, fault: Fault, reason: String) {
     let node = context.local();
     if let Fault::Diverged { .. } = fault {
@@ -105,8 +105,8 @@ async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, leader: NodeI
     context.groups.open(id).await.map(drop)
 }
 
-/// The leader that a majority confirms without this node, and its commit index. An image up to there holds all that this replica's log
-/// may be counted for.
+/// The leader that a majority confirms without this node, and its commit index. An image up to that index contains every entry that may
+/// have been committed with this replica's acknowledgement.
 async fn confirmed_leader(context: &NodeContext, group: GroupId, last_leader: NodeId) -> Result<(NodeId, u64), NodeError> {
     for node in std::iter::once(last_leader).chain(donors(context, group)) {
         let request = wire::ReadIndexRequest { group, deadline_ms: READ_INDEX_TIMEOUT.as_millis() as u32 };
@@ -131,7 +131,7 @@ pub fn donors(context: &NodeContext, group: GroupId) -> Vec<NodeId> {
     replicas.into_iter().filter(|node| *node != context.local()).collect()
 }
 
-/// The groups of which no other node that answers has a whole replica, up to where this node's log begins.
+/// The groups for which no reachable node has an undamaged replica that reaches to the beginning of this node's log.
 pub async fn without_donor(context: &NodeContext, groups: impl Iterator<Item = GroupId>) -> BTreeSet<GroupId> {
     let mut answers = status::of_members(context).await;
     answers.remove(&context.local());
@@ -152,7 +152,7 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId) -> Result<(), NodeError> 
             LogStore::open(id, context.common.writer.clone(), &context.common.settings).map_err(|e| NodeError::storage("open log", e))?
         }
     };
-    // Applying its own log again might lead to the same difference, so the image must reach beyond it.
+    // Replaying the local log might reproduce the difference, so the image must reach beyond the entry of the mismatch.
     let outvoted_at = context.check_results.lock().outvoted.get(&id).copied();
     if outvoted_at.is_some() {
         keep_copy(context).await?;
@@ -181,10 +181,11 @@ struct Received {
     image: Image,
 }
 
-/// Puts a received image in the place of the shard's content. The group is closed.
+/// Replaces the shard's data with a received image. The group must be closed.
 ///
-/// The marker comes first, with the stamp of the new image: the present content may go further than the received one, and a marker that says
-/// so must never stand behind that. After a crash between the two the present content is too old for its marker, so it is healed again.
+/// The marker is written first, with the stamp of the new image: the present data may reach further than the received image, and its marker
+/// must never be paired with that image. After a crash between the two steps the present data does not match the marker, so the repair
+/// starts again.
 async fn install(context: &NodeContext, group: GroupId, log: &LogStore, received: Received) -> Result<(), NodeError> {
     let Received { marker, image: Image::ReceivedShard(import) } = received else {
         return Err(NodeError::Refused("the image is not a shard's".into()));
@@ -232,7 +233,7 @@ async fn receive(context: &Arc<NodeContext>, donor: NodeId, group: GroupId, at_l
     Ok(Received { marker: head.marker, image: data.image })
 }
 
-/// For a donor: an image that contains the entries up to `at_least`. A replica that doubts its own image gives none.
+/// On a donor: an image that contains the entries up to `at_least`. A replica with known damage returns none.
 pub async fn image_of(context: &NodeContext, group: &Group, at_least: u64) -> Result<Snapshot, String> {
     if let Some(reason) = shard_of(group.id).and_then(|shard| context.common.engine.damaged_shards().remove(&shard)) {
         return Err(format!("this replica is damaged as well: {reason}"));
@@ -243,7 +244,7 @@ pub async fn image_of(context: &NodeContext, group: &Group, at_least: u64) -> Re
         return Ok(snapshot);
     }
     let begun = tokio::time::Instant::now();
-    // Again and again: the entry may not be applied yet, and Raft ignores the request while it makes another image.
+    // Retried: the entry may not be applied yet, and Raft ignores the request while it builds another snapshot.
     while group.durable.index() < Some(at_least) && begun.elapsed() < SEAL_PATIENCE {
         if group.applied() >= Some(at_least) {
             group.raft.trigger().snapshot().await.map_err(|e| e.to_string())?;

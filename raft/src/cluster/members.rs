@@ -44,7 +44,7 @@ async fn carry_out(group: &Group, request: wire::ChangeGroupRequest, leader_pati
     }
 }
 
-/// openraft hands over to whomever it is told, and waits for ever for one that cannot take over.
+/// openraft does not check the target of a leadership transfer, and waits for ever for one that cannot take over.
 fn check_heir(group: &wire::GroupStatus, heir: NodeId) -> Result<(), String> {
     if group.role != "leader" {
         return Err("this node does not lead the group".into());

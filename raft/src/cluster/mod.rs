@@ -1,4 +1,4 @@
-//! This node as a part of the cluster: how it is founded and joins, what its replicas should be, and how a damaged one is mended.
+//! This node's part in the cluster: bootstrap, joining, membership changes, and the repair of damaged replicas.
 //!
 //! [`controller`] changes the cluster while this node leads the meta group, and [`replicas`] follows what was decided.
 

@@ -1,14 +1,14 @@
-//! A node whose log is damaged takes part again, under a new id, by itself.
+//! A node whose log is damaged rejoins the cluster automatically, under a new id.
 //!
-//! The log holds what the node promised: votes, and entries that others count as safe here. Without it the node must not speak
-//! under its old id again. What it may do:
+//! The log holds the node's votes and the entries that it acknowledged. Without them it must never use its old id again
+//! (ARCHITECTURE.md, decision 8). Instead it takes these steps:
 //!
-//! 1. Draw the number of a new directory and write it down, so that asking again asks for the same.
-//! 2. Ask any other node for an id, naming the cluster, the old id and the number of the old directory, which only that
-//!    directory knew. The meta group admits the new id and drains the old one in its favour; both need a majority without this
-//!    node, and each shard changes its members only where a majority is left. Until then nothing here is touched.
-//! 3. Put log and state aside. Nothing that was put aside is ever removed by the node: it might be the last copy of something.
-//! 4. Begin an empty log with the new identity. The rest is what every new node goes through.
+//! 1. Generate the id of a new directory and persist it, so that a retry makes the same request.
+//! 2. Ask any other node for a node id, naming the cluster, the old node id and the old directory's id, which only that directory knew. The
+//!    meta group admits the new id and drains the old one in its favour. Both need a majority without this node, and a shard changes its
+//!    members only where a majority is left. Until then no local file is touched.
+//! 3. Move log and state aside. The node never deletes what it moved aside: it might be the last copy of some data.
+//! 4. Start an empty log with the new identity, and continue like any new node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -29,13 +29,13 @@ use crate::rate_limited_log::RateLimitedLog;
 use crate::transport::dial;
 use crate::types::{GroupId, NodeId, shard_of};
 
-/// Holds the number of the new directory while a replacement is under way.
+/// Holds the id of the new directory while a replacement is in progress.
 const TOKEN_FILE: &str = "replacement";
 /// Folders with this prefix hold what was put aside.
 const ASIDE_PREFIX: &str = "damaged-";
 pub(super) const LOG: &str = "log";
 pub(super) const STATE: &str = "state";
-/// Between two questions for who has a sound replica.
+/// The pause between two searches for an undamaged replica.
 const DONOR_INTERVAL: Duration = Duration::from_secs(1);
 const DONOR_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -44,7 +44,7 @@ pub fn is_pending(folder: &Path) -> std::io::Result<bool> {
     folder.join(TOKEN_FILE).try_exists()
 }
 
-/// Why the node in this folder cannot go on, if its log opens but is not the one that it had. An error of reading says nothing about that.
+/// Why the node in this folder cannot continue, if its log opens but is not the one that it had. A read error is returned as an error.
 pub fn lost_identity(folder: &Path, log: &LogDb) -> std::io::Result<Option<String>> {
     let Some(card) = Card::read(folder)? else { return Ok(None) };
     Ok(match identity::load(log)? {
@@ -53,7 +53,7 @@ pub fn lost_identity(folder: &Path, log: &LogDb) -> std::io::Result<Option<Strin
     })
 }
 
-/// Replaces the node of a folder that others reach at these addresses, see the module's story. Waits for a majority as long as it takes.
+/// Gives the node in this folder a new id, by the steps at the head of this file. Waits for a majority without a timeout.
 pub async fn replace(
     folder: &Path,
     (grpc, http): (&str, &str),
@@ -64,7 +64,7 @@ pub async fn replace(
     let card = card_of(folder, reason)?;
     let token = token(folder)?;
     if card.directory_id == token {
-        // All was done but for the last step.
+        // Only the last step was left.
         return std::fs::remove_file(folder.join(TOKEN_FILE)).map_err(|e| NodeError::storage("end a replacement", e));
     }
     tracing::error!(node = card.node_id, reason, "the log is damaged; this node asks the others to go on under a new id");
@@ -79,8 +79,8 @@ pub async fn replace(
     Ok(())
 }
 
-/// Puts a state aside that cannot be opened, so that its shards come from other nodes. Waits, as long as it takes, until for each of them
-/// another node says that it has a sound replica: until then what lies here may be the only copy, and is not touched.
+/// Moves a state database that cannot be opened aside, so that its shards are fetched from other nodes. First waits, without a timeout,
+/// until another node reports an undamaged replica of each shard: until then the local data may be the only copy.
 pub async fn set_state_aside(
     folder: &Path,
     log: &LogDb,
@@ -113,7 +113,7 @@ fn purged_groups(log: &LogDb) -> Result<BTreeMap<GroupId, u64>, storage::Storage
     purged.filter_map(Result::transpose).collect()
 }
 
-/// The groups that no other node has whole, up to where this node's log begins.
+/// The groups for which no other node has an undamaged replica that reaches to the beginning of this node's log.
 async fn without_donor(
     card: &Card,
     needed: &BTreeMap<GroupId, u64>,
@@ -132,7 +132,7 @@ async fn without_donor(
     needed.iter().filter(|entry| is_missing(*entry)).map(|(&group, _)| group).collect()
 }
 
-/// What is known of this node and of others that can help.
+/// This node's identity and the addresses of the other nodes.
 fn card_of(folder: &Path, reason: &str) -> Result<Card, NodeError> {
     let place = folder.display();
     let card = Card::read(folder).map_err(|e| NodeError::storage("read the file identity", e))?;

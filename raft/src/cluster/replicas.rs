@@ -1,4 +1,4 @@
-//! Keeping the open groups of this node what the meta group's state says they should be, and opening anew what died.
+//! Opens and closes this node's groups as the meta state assigns them, and reopens groups that have stopped.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -28,12 +28,12 @@ use crate::types::{GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of};
 const INITIALIZE_PATIENCE: Duration = Duration::from_secs(3);
 /// A group without a leader for this long makes the node unready.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
-/// A group that keeps dying is opened anew not more often than this.
+/// A group that keeps stopping is reopened at most this often.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node waits for the meta group to answer when it announces itself.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What this node tells the cluster about itself.
+/// The addresses that this node announces to the cluster.
 pub struct Announcement {
     pub grpc: String,
     pub http: String,
@@ -46,15 +46,15 @@ pub struct Keeper {
     pub stopped: mpsc::UnboundedReceiver<Stopped>,
     /// This node knows the founders' directories, which every member must know.
     pub has_directories: bool,
-    /// When a pristine group was first seen.
+    /// When a group without a vote or a log was first seen.
     pub pristine_since: HashMap<GroupId, Instant>,
     pub complaints: RateLimitedLog,
-    /// Shards that this node gave up before it stopped have been looked for.
+    /// Whether the leftovers of shards that this node gave up before its restart have been removed.
     pub is_tidied: bool,
 }
 
 impl Keeper {
-    /// Opens, before anything else, what this node held when it stopped.
+    /// Opens the groups that this node held when it stopped. Runs before anything else.
     pub async fn open_known(context: &NodeContext) -> Result<(), NodeError> {
         let wanted = context.state().groups_of(context.local());
         let stored: Vec<_> = wanted.iter().filter_map(|group| shard_of(*group)).collect();
@@ -65,7 +65,7 @@ impl Keeper {
         let shards = wanted.into_iter().filter(|group| *group != META_GROUP);
         let opening = shards.map(|group| async move {
             match context.groups.open(group).await {
-                // Healed later, when others can be asked.
+                // Repaired later, when other nodes can be asked.
                 Err(NodeError::ImageLost { .. }) if !heal::donors(context, group).is_empty() => Ok(()),
                 Err(NodeError::ImageLost { reason, .. }) => Err(NodeError::Refused(format!(
                     "the data of group {group} are damaged ({reason}), and no other node has them; restore a backup of the data directory"
@@ -129,8 +129,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Begins to heal what was found damaged since. A database that is damaged as a whole is opened anew by the next start, once other nodes
-    /// have everything that this one should have. Until then it serves what it can read.
+    /// Starts to repair newly found damage. A database that is damaged as a whole is recreated at the next start, once other nodes have all
+    /// shards of this one. Until then the node serves what it can read.
     async fn look_for_damage(&self, wanted: &BTreeSet<GroupId>) {
         let engine = &self.context.common.engine;
         if let Some(reason) = engine.damage() {
@@ -151,7 +151,7 @@ impl Keeper {
     }
 
     fn heal(&self, group: GroupId, fault: Fault, reason: String) {
-        // Alone, it goes on with what can be read, and says of the rest that it cannot.
+        // Without another replica it serves what can be read, and returns errors for the rest.
         if heal::donors(&self.context, group).is_empty() || !self.context.groups.begin_healing(group) {
             return;
         }
@@ -162,8 +162,8 @@ impl Keeper {
         });
     }
 
-    /// Ready needs a leader for every group, the cluster's time (a wrong clock would refuse good samples), and that the others know what
-    /// only this node knew when the cluster was founded. A ready node stays so through an election: another node would be no better.
+    /// A node is ready when every group has a leader, it knows the cluster's time (a wrong clock would reject valid samples), and the
+    /// founders' directory ids are replicated. A ready node stays ready during an election, since any other node has to wait for it too.
     fn judge_readiness(&self, wanted: &BTreeSet<GroupId>) {
         let was_ready = self.context.is_ready();
         let patience = match was_ready {
@@ -212,14 +212,14 @@ impl Keeper {
             card.write(folder)
         });
         let Err(error) = written else { return };
-        // The one that is there stays, and it is tried again at the next look.
+        // The old file stays, and the next round tries again.
         if self.complaints.is_due() {
             tracing::error!(%error, "the file identity, by which this node is known when its log is damaged, could not be brought up to date");
         }
     }
 
-    /// Starts a group that nobody has started yet. Only those that the group was founded with may: a replica that comes
-    /// later is brought in by the group's leader.
+    /// Initialises a group that no replica has initialised yet. Only the group's initial replicas may do so: later ones are added by its
+    /// leader.
     async fn start_group(&mut self, state: &MetaState, group: GroupId) -> Result<(), NodeError> {
         let Some(placement) = state.placement(group).filter(|placement| is_founding(placement)) else { return Ok(()) };
         if !placement.replicas.contains(&self.context.local()) {
@@ -233,7 +233,7 @@ impl Keeper {
         initialize(&open, &placement.replicas).await
     }
 
-    /// The local state is not older than what this node acted upon before it restarted.
+    /// Whether the local meta state is at least as new as the one that this node acted on before it restarted.
     fn meta_is_current(&self) -> bool {
         self.is_served(META_GROUP, self.context.leader_patience())
     }
@@ -273,14 +273,14 @@ impl Keeper {
     /// Removes everything of a shard whose group is closed.
     async fn remove_data(&self, shard: ShardId, log: &LogStore) -> Result<(), NodeError> {
         tracing::info!(shard, "this node no longer holds the shard; its data is removed");
-        // The log first: without it, what is left of the data is never looked at.
+        // The log first: without it, leftover data is never read.
         log.wipe().await.map_err(|e| NodeError::storage("wipe log", e))?;
         let engine = Arc::clone(&self.context.common.engine);
         let dropped = runtime::blocking(move || engine.drop_shard(shard)).await;
         dropped.map_err(|e| NodeError::storage("drop shard", e))?.map_err(|e| NodeError::storage("drop shard", e))
     }
 
-    /// Says where this node can be reached now, if the cluster thinks otherwise.
+    /// Announces this node's addresses if the meta state has other ones.
     async fn announce(&self, state: &MetaState) {
         let local = self.context.local();
         let Announcement { grpc, http } = &self.announcement;
@@ -297,14 +297,14 @@ impl Keeper {
         }
     }
 
-    /// A group's Raft ended by itself. With a broken disk nothing this node says can be trusted: it ends. After a panic the
-    /// group is read from the disk again.
+    /// Handles a group whose Raft stopped by itself. After a disk failure the process exits, because its answers can no longer be trusted.
+    /// After a panic the group is reopened from disk.
     async fn revive(&self, stopped: Stopped) {
         let group = stopped.group;
         match stopped.reason {
             StopReason::Storage(reason) => {
                 let engine = &self.context.common.engine;
-                // Found and filed while it was read: see `look_for_damage`.
+                // The damage was recorded when it was read; see `look_for_damage`.
                 if engine.damage().is_some() || shard_of(group).is_some_and(|shard| engine.is_damaged(shard)) {
                     return;
                 }
@@ -335,7 +335,7 @@ impl Keeper {
     }
 }
 
-/// Another start finds the note and begins with an empty state.
+/// The next start finds the note and begins with an empty state.
 fn end_with_damage(engine: &Engine, reason: &str) {
     tracing::error!(reason, "the state database is damaged; the process ends, and its next start fetches the shards from other nodes");
     if let Err(error) = engine.condemn(reason) {
@@ -349,7 +349,7 @@ fn is_founding(placement: &Placement) -> bool {
     placement.moving.is_none() && placement.learners.is_empty()
 }
 
-/// The replica that starts the group, spread over the nodes, and so its first leader.
+/// The replica that initialises the group and becomes its first leader. These are spread over the nodes.
 fn first_replica(placement: &Placement, group: GroupId) -> Option<NodeId> {
     let count = placement.replicas.len().max(1);
     placement.replicas.iter().nth(group as usize % count).copied()

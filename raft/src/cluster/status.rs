@@ -1,4 +1,4 @@
-//! What a node says about itself: for operators, for its own metrics, and for the leader of the meta group.
+//! A node's status: for operators, for its own metrics, and for the meta leader.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ use crate::transport::network::peer_client;
 use crate::transport::peers::Lane;
 use crate::types::{GroupId, LogLine, META_GROUP, NodeId, group_of};
 
-/// How often, and with what pause, the log is looked at before nothing is listed.
+/// How often, and with what pause, the log is checked before an empty listing is returned.
 const LOG_LOOKS: u32 = 20;
 const LOG_PAUSE: Duration = Duration::from_millis(10);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -56,9 +56,9 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
     }
 }
 
-/// One group. Its leader is named only if it showed within `leader_patience` that it leads.
+/// The status of one group. It names a leader only if that was heard from within `leader_patience`.
 pub fn group_status(group: &Group, leader_patience: Duration) -> wire::GroupStatus {
-    // Cloned at once: Raft cannot go on while the value is borrowed.
+    // Cloned at once: Raft is blocked while the value is borrowed.
     let metrics = group.raft.metrics().borrow_watched().clone();
     let last_index = metrics.last_log_index.unwrap_or(0);
     let matched = metrics.replication.iter().flatten();
@@ -103,8 +103,8 @@ pub fn log_listing(group: &Group, range: Range<u64>) -> io::Result<Vec<LogLine>>
     Ok(Vec::new())
 }
 
-/// Whether the disk has the last committed entry itself. Others commit entries before this node has written them over those that they replace,
-/// and a snapshot commits all that it covers before the log is purged.
+/// Whether the log on disk has the last committed entry. It may still hold a conflicting one: a majority can commit an entry before this
+/// node has written it, and a snapshot commits all that it covers before the log is purged.
 fn holds_committed(group: &Group) -> io::Result<bool> {
     let Some(committed) = last_committed(group).filter(|_| group.log.is_written()) else { return Ok(false) };
     let found = group.log.listing(committed.index..committed.index + 1)?;
@@ -121,7 +121,7 @@ fn role_name(role: ServerState) -> &'static str {
     }
 }
 
-/// What each member says that answers at once, this node included. Their clocks are those of the moment in which this returns.
+/// The status of each member that answers promptly, including this node. Their clocks are adjusted to the moment at which this returns.
 pub async fn of_members(context: &NodeContext) -> BTreeMap<NodeId, wire::NodeStatus> {
     let state = context.state();
     let leads_meta = context.groups.get(META_GROUP).is_some_and(|meta| meta.leads());
@@ -138,7 +138,7 @@ pub async fn of_members(context: &NodeContext) -> BTreeMap<NodeId, wire::NodeSta
         let asked = Instant::now();
         let question = wire::StatusRequest { cluster_time_ms: context.time.told_ms().filter(|_| leads_meta), is_probe: leads_meta };
         let mut status = tokio::time::timeout(ASK_TIMEOUT, client.peer_status(question)).await.ok()?.ok()?.into_inner();
-        // An answer that waited for this process to go on does not say when it was given.
+        // If this process was paused meanwhile, it is unknown when the answer was given.
         let took = asked.elapsed();
         status.clock_ms = status.clock_ms.filter(|_| took <= ASK_TIMEOUT);
         Some((asked + took / 2, status))
@@ -163,12 +163,12 @@ fn damaged_groups(context: &NodeContext) -> Vec<GroupId> {
     }
 }
 
-/// Whether a node says that it holds a group with everything up to an entry, and knows of no damage.
+/// Whether a node reports an undamaged replica of a group that has all entries up to this one.
 pub fn has_whole(status: &wire::NodeStatus, group: GroupId, upto: u64) -> bool {
     !status.damaged_groups.contains(&group) && status.groups.iter().any(|it| it.group == group && it.applied_index >= upto)
 }
 
-/// The voter that has most of the log.
+/// The voter with the longest log.
 pub fn heir(group: &wire::GroupStatus, local: NodeId) -> Option<NodeId> {
     let others = group.lags.iter().filter(|lag| lag.node_id != local && group.voters.contains(&lag.node_id));
     others.min_by_key(|lag| lag.entries).map(|lag| lag.node_id)

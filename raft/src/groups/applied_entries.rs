@@ -1,4 +1,4 @@
-//! The log of a shard as those read it who hand its content on.
+//! Reads the applied entries of a shard's log, for consumers such as `remote_write`.
 
 use std::io;
 
@@ -10,14 +10,14 @@ use crate::types::EntryPayload;
 /// An applied entry of a shard.
 pub struct AppliedEntry {
     pub index: u64,
-    /// Joined, as `storage::batch::parts` takes them; `None` for entries of Raft itself.
+    /// The entry's batches, joined as `storage::batch::parts` expects them; `None` for Raft's own entries.
     pub batches: Option<Bytes>,
 }
 
-/// The applied entries that follow the entry `after`, without a gap, as many as are read at once. None when the log is purged there.
+/// The next applied entries after the index `after`, without gaps, up to the size of one read. Empty when they have been purged.
 pub fn applied_entries(group: &Group, after: u64) -> io::Result<Vec<AppliedEntry>> {
     let entries = group.log.entries(after + 1..group.applied().unwrap_or(0) + 1)?;
-    // After reading: a purge may have come at any moment.
+    // Checked after reading, because a purge can happen at any moment.
     if group.log.purged_index() > Some(after) {
         return Ok(Vec::new());
     }

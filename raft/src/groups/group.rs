@@ -1,4 +1,4 @@
-//! One open Raft group of this node: its log, its replica, and what others may know about it.
+//! One open Raft group on this node: its log, its state machine, and its view of the leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,10 +30,10 @@ use crate::types::{EntryAt, GroupId, LogId, META_GROUP, Marker, NodeId, TypeConf
 /// Raft with our state machine.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// Entries between a learner and the leader at which it counts as caught up.
+/// A learner at most this many entries behind the leader counts as caught up.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
-/// What every group of a node shares.
+/// The resources that all groups of a node share.
 #[derive(Clone)]
 pub struct Common {
     pub node: NodeId,
@@ -58,13 +58,13 @@ pub struct Stopped {
 pub enum StopReason {
     /// Disk or a poisoned replica: the process must end.
     Storage(String),
-    /// The log of this leader lacks entries that are committed here: the replica is fetched anew.
+    /// The log of this leader lacks entries that are committed here: the replica must be fetched again.
     Diverged { leader: NodeId, reason: String },
-    /// A panic in Raft's own task: the group is opened anew.
+    /// A panic in Raft's own task: the group is reopened.
     Panic,
 }
 
-/// Who leads, as this replica sees it.
+/// The leader, as this replica sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct View {
     pub leader: Option<NodeId>,
@@ -83,9 +83,9 @@ pub struct Group {
     node: NodeId,
     recovered: Arc<AtomicBool>,
     image_lock: ImageLock,
-    /// When a leader last showed itself: another node by sending something, this one by being answered by a majority.
+    /// The last sign of a leader: a request from it or, if this node leads, an answer from a majority.
     heard: Mutex<Instant>,
-    /// Whether entries were refused for want of room: what is applied here may be old.
+    /// Whether entries were refused because the disk is full, so that the replica may be stale.
     behind: AtomicBool,
     has_diverged: AtomicBool,
     /// The term of the vote when the group was opened.
@@ -96,8 +96,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// Opens the group from what is on disk and starts it. Everything committed that this node knows of is applied when it
-    /// returns; what it does not know of comes with the first message of the leader.
+    /// Opens the group from disk and starts it. On return, all entries that this node knows to be committed are applied; the rest follows
+    /// the leader's first message.
     pub async fn open(id: GroupId, common: &Common) -> Result<Arc<Self>, NodeError> {
         let log = LogStore::open(id, common.writer.clone(), &common.settings).map_err(|e| NodeError::storage("open log", e))?;
         let opened_at = log.last_index();
@@ -138,20 +138,20 @@ impl Group {
         }))
     }
 
-    /// Who leads now, as far as this replica knows.
+    /// The current leader, as far as this replica knows.
     pub fn view(&self) -> View {
         self.view.borrow().0
     }
 
-    /// To be called when another node's request as the group's leader arrives.
+    /// Records that a request from the group's leader has arrived.
     pub fn hear(&self) {
         *self.heard.lock() = Instant::now();
     }
 
-    /// To be called with the entries that a leader's request names, before Raft sees it. Raft relies on every leader having all committed
-    /// entries, and does not check. That is not so after nodes were restored from copies of different ages.
+    /// Checks the entries that a leader's request refers to, before Raft sees the request. Raft assumes that every leader has all committed
+    /// entries, which is not true after nodes were restored from copies of different ages.
     ///
-    /// Errors when the replica has diverged; it takes no further request then, and is fetched anew.
+    /// Fails when the replica has diverged; it then accepts no further request and is fetched again.
     pub fn check_leader(&self, leader: &Vote, named: impl IntoIterator<Item = LogId>) -> Result<(), String> {
         let durable = self.durable.last();
         let (vote, committed) = self.log.vote_and_committed();
@@ -175,7 +175,7 @@ impl Group {
             && self.applied.borrow().is_some_and(|it| it.term >= self.opened_in_term)
     }
 
-    /// Whether entries from the leader were refused, and none taken since.
+    /// Whether entries from the leader were refused and none have been accepted since.
     pub fn is_behind(&self) -> bool {
         self.behind.load(Ordering::Relaxed)
     }
@@ -184,17 +184,16 @@ impl Group {
         self.behind.store(behind, Ordering::Relaxed);
     }
 
-    /// The leader, if it showed within this time that it leads: as the leader, that a majority answers it; else, that it
-    /// sends. (A replica that is cut off keeps the last leader it knew in [`Self::view`], because pre-vote keeps it from
-    /// starting an election that it cannot win.)
+    /// The leader, if there was a sign of it within this time: a request from it or, if this node leads, an answer from a majority.
+    /// ([`Self::view`] is not enough: a partitioned replica keeps the last leader it knew, because pre-vote keeps it from starting an
+    /// election that it cannot win.)
     pub fn leader_within(&self, patience: Duration) -> Option<NodeId> {
         let leader = self.view().leader?;
         let age = if leader == self.node { self.quorum_age()? } else { self.heard.lock().elapsed() };
         (age <= patience).then_some(leader)
     }
 
-    /// How long no leader has shown itself here. The one before an election counts as well: while the next is being elected, a majority is
-    /// not missing.
+    /// The time since the last sign of any leader. The previous leader counts too, so that an election is not taken for a lost quorum.
     pub fn silence(&self) -> Duration {
         if self.view().leader == Some(self.node) {
             self.quorum_age();
@@ -202,7 +201,7 @@ impl Group {
         self.heard.lock().elapsed()
     }
 
-    /// How long ago a majority answered this node as the leader; remembered for the time after its leadership.
+    /// How long ago a majority last answered this node as the leader. Still available after it has lost the leadership.
     fn quorum_age(&self) -> Option<Duration> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -218,8 +217,8 @@ impl Group {
         self.view.borrow().1.elapsed()
     }
 
-    /// Whether everything is applied that this replica may have shown before it was opened: a leader's commit covered the
-    /// whole log once, and was applied.
+    /// Whether the replica has caught up with everything that it may have served before it was opened: the log that it had then is
+    /// committed and applied.
     pub fn is_recovered(&self) -> bool {
         self.recovered.load(Ordering::Acquire)
     }
@@ -227,13 +226,13 @@ impl Group {
     /// Follows changes of leadership from now on.
     pub fn watch_view(&self) -> watch::Receiver<(View, Instant)> {
         let mut view = self.view.clone();
-        // A clone remembers what its original has seen, which is nothing: without this, who waits for a change would be told
-        // of every earlier one, and ask a leader that is not there again and again without a pause.
+        // A cloned receiver has seen only what its original has seen, which is nothing. Without this, a caller that waits for a change
+        // would wake at once for an old one, and retry a missing leader in a busy loop.
         view.mark_unchanged();
         view
     }
 
-    /// Who votes, in the membership that is in force here.
+    /// The voters of the membership in effect on this replica.
     pub fn voters(&self) -> Vec<NodeId> {
         self.raft.metrics().borrow_watched().membership_config.voter_ids().collect()
     }
@@ -243,8 +242,8 @@ impl Group {
         view.role == ServerState::Leader && view.leader == Some(self.node)
     }
 
-    /// Whether this node leads as the only voter, and has applied an entry of this leadership. Then nobody else can have acknowledged
-    /// anything since it began, and what this node acknowledged it had applied before.
+    /// Whether this node leads as the only voter and has applied an entry of its term. Then every acknowledged write is applied locally,
+    /// and a read needs no barrier.
     pub fn leads_alone(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -273,7 +272,7 @@ impl Group {
     }
 }
 
-/// Terms never fall within a log, and an index has one entry.
+/// Whether both ids can be in the same log: terms never decrease, and an index has one entry.
 fn fit_one_log(left: &LogId, right: &LogId) -> bool {
     let by_leader = left.committed_leader_id().cmp(right.committed_leader_id());
     by_leader.is_eq() || by_leader == left.index().cmp(&right.index())
@@ -312,18 +311,18 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
         heartbeat_min_interval: Some(milliseconds(settings.heartbeat_interval)),
         election_timeout_min: milliseconds(settings.election_timeout_min),
         election_timeout_max: milliseconds(settings.election_timeout_max),
-        // The transfer has its own watch over progress; this one only bounds it for openraft.
+        // The transfer detects stalls by itself; this is only an upper bound for openraft.
         install_snapshot_timeout: milliseconds(settings.snapshot_idle_timeout) * 60,
         max_payload_entries: 4096,
         max_append_entries: Some(4096),
         // Followers fsync while this node does.
         broadcast_submitted_on_append: Some(true),
         replication_lag_threshold: CAUGHT_UP_ENTRIES,
-        // Sealing decides when there is a new image, and purging what may go (`sealing.rs`).
+        // `sealing.rs` decides when to build a snapshot and when to purge.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
-        // What was applied is in memory: a restarted leader must be elected again, not assume it still leads.
+        // Applied state is only in memory, so a restarted leader must be elected again.
         enable_leader_restore: Some(false),
         backoff: "100ms 200ms ...500ms".into(),
         ..Default::default()
@@ -331,9 +330,9 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
     config.validate().map_err(|error| NodeError::Refused(format!("settings of Raft: {error}")))
 }
 
-/// Turns true, for good, when the replica has caught up with what its log held when it was opened. What is left of that
-/// part of the log (another leader may have cut it) must be committed and applied. (openraft's own `wait_for_recovery` waits
-/// for the *whole* log, which a follower under load may not see committed for minutes.)
+/// Becomes true, and stays so, when the replica has committed and applied the log that it had when it was opened, or the part of it that a
+/// new leader did not truncate. (openraft's own `wait_for_recovery` waits for the *whole* log, which a follower under load may not see
+/// committed for minutes.)
 fn watch_recovery(raft: Raft, opened_at: Option<u64>) -> Arc<AtomicBool> {
     let recovered = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&recovered);
@@ -351,7 +350,7 @@ fn watch_recovery(raft: Raft, opened_at: Option<u64>) -> Arc<AtomicBool> {
     recovered
 }
 
-/// Copies Raft's metrics into a value that may be looked at without holding Raft up, and reports the end of Raft.
+/// Copies Raft's metrics into a value that can be read without blocking Raft, and reports when Raft stops.
 fn watch_view(group: GroupId, raft: Raft, stopped: mpsc::UnboundedSender<Stopped>) -> watch::Receiver<(View, Instant)> {
     let mut metrics = raft.server_metrics();
     let read = |metrics: &openraft::metrics::RaftServerMetrics<TypeConfig>| View {

@@ -1,4 +1,4 @@
-//! The Raft groups that are open on this node, and what joins waiting batches into entries of theirs.
+//! The Raft groups that are open on this node, and the proposers that join waiting batches into log entries.
 
 pub mod group;
 pub mod applied_entries;

@@ -12,7 +12,7 @@ use crate::groups::group::{Common, Group};
 use crate::groups::proposer::{Proposal, Proposers, Rejected};
 use crate::types::{Applied, GroupId, META_GROUP};
 
-/// See the module's first line.
+/// The open groups by id.
 pub struct OpenGroups {
     common: Common,
     closing: CancellationToken,
@@ -25,7 +25,7 @@ pub struct OpenGroups {
 }
 
 impl OpenGroups {
-    /// None is open yet. Once `closing` is cancelled, none is opened any more.
+    /// Starts without groups. Once `closing` is cancelled, no group is opened any more.
     pub fn new(common: Common, closing: CancellationToken) -> Self {
         let proposers = Proposers::new(Arc::clone(&common.settings));
         let (groups, healing, changes) = Default::default();
@@ -63,8 +63,8 @@ impl OpenGroups {
         Err(NodeError::ShuttingDown)
     }
 
-    /// Adds an opened group, unless the node is closing. Whoever closes the groups first says so and then takes the same
-    /// lock, and so finds every group that was added.
+    /// Adds an opened group, unless the node is closing. Shutdown sets that flag before it takes the same lock, so it finds every group
+    /// that was added.
     fn add(&self, group: &Arc<Group>) -> bool {
         let mut groups = self.groups.write();
         let may_enter = !self.closing.is_cancelled();
@@ -96,17 +96,18 @@ impl OpenGroups {
         self.proposers.propose(group, proposal).await
     }
 
-    /// Whether the image of a group is being replaced. Its log must not be purged meanwhile: the new image joins it where it begins now.
+    /// Whether a group's image is being replaced. Its log must not be purged meanwhile: the new image only reaches to the log's present
+    /// start.
     pub fn is_healing(&self, group: GroupId) -> bool {
         self.healing.lock().contains(&group)
     }
 
-    /// Notes that the image of a group is being replaced; false when that was known.
+    /// Records that a group's image is being replaced; false if that was recorded already.
     pub fn begin_healing(&self, group: GroupId) -> bool {
         self.healing.lock().insert(group)
     }
 
-    /// The image of a group was replaced.
+    /// Records that a group's image has been replaced.
     pub fn end_healing(&self, group: GroupId) {
         self.healing.lock().remove(&group);
     }

@@ -1,8 +1,8 @@
 //! From waiting batches to log entries, on the node that leads.
 //!
-//! Batches for one shard that wait at the same time become one entry: an entry costs a round trip and a share of an fsync
-//! whatever its size. A batch goes at once while few entries are under way: the disk and the processors then work on several. When there are
-//! many, it lingers for company until there are few again, for 10 ms at most and up to 1 MiB. Commands of the meta group are never joined.
+//! Batches for one shard that wait at the same time become one entry, since an entry costs a round trip and a share of an fsync whatever
+//! its size. While few entries are in flight a batch is proposed at once, so that disk and CPU work in parallel. Otherwise it waits for
+//! more batches: until few are in flight again, for at most 10 ms, or up to 1 MiB. Commands of the meta group are never joined.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::runtime;
 use crate::settings::Settings;
 use crate::types::{Answer, Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, PartAnswer, Payload, TypeConfig};
 
-/// Proposals that may wait for a group's proposer; the budget of bytes binds long before.
+/// Proposals that may queue for one group; the limit on bytes is reached long before.
 const WAITING_MAX: usize = 16 * 1024;
 
-/// A batch or a command, and its name, which is the same however often it is proposed.
+/// A batch or a command with its id, which stays the same across retries.
 #[derive(Debug, Clone)]
 pub struct Proposal {
     pub batch_id: BatchId,
@@ -37,13 +37,13 @@ pub struct Proposal {
 pub enum Rejected {
     /// Nothing was appended; ask this node instead, if one is named.
     NotLeader(Option<NodeId>),
-    /// Appended perhaps, applied perhaps: repeat it.
+    /// It may or may not have been appended or applied: retry.
     Unknown,
     /// This node does not have the group.
     NoGroup,
-    /// Not applied; whether an earlier copy was is not remembered any more.
+    /// Not applied, and it is no longer known whether an earlier copy was.
     Forgotten(Forgotten),
-    /// The leader's disk is nearly full; nothing was appended. It hands over soon.
+    /// The leader's disk is nearly full; nothing was appended. It will transfer its leadership soon.
     DiskFull,
     /// The payload cannot be read.
     Refused(String),
@@ -67,7 +67,7 @@ impl Proposers {
         Self { settings, queues: Mutex::default() }
     }
 
-    /// Takes over proposing for a group that was opened (again).
+    /// Starts the proposer of a group that was opened or reopened.
     pub fn attach(&self, group: Arc<Group>) {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
         let id = group.id;
@@ -82,7 +82,7 @@ impl Proposers {
         runtime::spawn(proposer.run());
     }
 
-    /// Its proposer ends when what waits is proposed.
+    /// Stops a group's proposer once its queue is empty.
     pub fn detach(&self, group: GroupId) {
         self.queues.lock().remove(&group);
     }
@@ -98,7 +98,7 @@ impl Proposers {
 
 struct Proposer {
     group: Arc<Group>,
-    /// Limits entries under way.
+    /// Limits the entries in flight.
     entries: Arc<Semaphore>,
     in_flight: watch::Sender<usize>,
     settings: Arc<Settings>,
@@ -127,7 +127,7 @@ impl Proposer {
         }
     }
 
-    /// The batches that go together.
+    /// Collects the batches for one entry.
     async fn gather(&mut self, first: WaitingProposal) -> Vec<WaitingProposal> {
         let mut bytes = first.proposal.payload.len();
         let mut proposals = vec![first];
@@ -181,7 +181,7 @@ fn answer_all(waiting: Vec<WaitingProposal>, result: Result<ClientWriteResult<Ty
 
 fn answer_each(waiting: Vec<WaitingProposal>, answers: Vec<PartAnswer>, entry: EntryAt) {
     assert!(entry.index > 0, "invariant: batches are acknowledged without a committed entry");
-    // A caller that gave up is not there to hear.
+    // The caller may have stopped waiting.
     for (waiting, answer) in waiting.into_iter().zip(answers) {
         let answer = answer.map(|proposed| Applied { proposed, entry });
         let _ = waiting.answer.send(answer.map_err(Rejected::Forgotten));

@@ -1,18 +1,18 @@
-//! Those who read a group's log behind the replicas, to hand its content on: the log is kept for them.
+//! The positions of the consumers of a group's log, such as `remote_write`. Entries that they still need are not purged.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// How far each of them has come.
+/// The position of each consumer.
 #[derive(Default)]
 pub struct LogReaders {
-    /// By name: the last entry that the reader needs no more.
+    /// By name: the last entry that the consumer no longer needs.
     positions: Mutex<BTreeMap<String, u64>>,
 }
 
 impl LogReaders {
-    /// Puts all readers in the place of those that were known.
+    /// Replaces all positions.
     pub fn set(&self, positions: BTreeMap<String, u64>) {
         *self.positions.lock() = positions;
     }

@@ -111,13 +111,13 @@ impl LogStore {
         })
     }
 
-    /// Bytes appended since the log was opened: how much a restart would have to replay, told by differences.
+    /// Bytes appended since the log was opened. The difference of two readings says how much a restart would have to replay.
     pub fn appended_bytes(&self) -> u64 {
         self.shared.state.lock().appended_bytes
     }
 
-    /// Forgets the log but not what it promised: a node that comes back to the group must not vote twice in a term, nor for somebody whose log
-    /// is older than the one that it had. Durable on return; the handle is of no use afterwards.
+    /// Deletes the log but keeps the vote and the last log id: a node that rejoins the group must not vote twice in a term, nor for a
+    /// candidate whose log is older than the one it had. Durable on return; the handle must not be used afterwards.
     pub async fn wipe(&self) -> io::Result<()> {
         let (vote, last) = {
             let state = self.shared.state.lock();
@@ -130,7 +130,8 @@ impl LogStore {
         self.shared.writer.barrier().await
     }
 
-    /// Forgets the log but not the vote, and goes on behind an image. `image` is the key and value that record it. As [`Self::wipe`] otherwise.
+    /// Deletes the log but keeps the vote, and continues after an image. `image` is the key and value that record it. Otherwise like
+    /// [`Self::wipe`].
     pub async fn reset(&self, image: (&'static str, Bytes), last: LogId) -> io::Result<()> {
         let vote = self.vote_and_committed().0.map(|vote| (KEY_VOTE, Bytes::from(convert::vote_to_proto(&vote).encode_to_vec())));
         let purged = (KEY_PURGED, Bytes::from(convert::log_id_to_proto(&last).encode_to_vec()));
@@ -146,7 +147,7 @@ impl LogStore {
         (state.vote, state.committed)
     }
 
-    /// What the disk holds of these entries, or of the first of them: for judges that compare logs.
+    /// The entries of this range as they are on disk, or the first of them; for checkers that compare logs.
     pub fn listing(&self, range: Range<u64>) -> io::Result<Vec<LogLine>> {
         let bytes_max = usize::try_from(self.shared.read_bytes_max).unwrap_or(usize::MAX);
         let stored = self.shared.writer.db().read_entries(self.shared.group, range, bytes_max).map_err(io::Error::other)?;
@@ -157,7 +158,7 @@ impl LogStore {
         stored.into_iter().map(line).collect()
     }
 
-    /// Entries of a range, or the first of them: at least one, if there is one.
+    /// The entries of a range, or the first of them; at least one, unless there is none.
     pub fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         self.read(range.start, range.end, self.shared.read_bytes_max)
     }
@@ -177,7 +178,7 @@ impl LogStore {
         self.shared.state.lock().purged.map(|purged| purged.index())
     }
 
-    /// Whether an entry under this id's index is another one. Of entries that are not there nothing is known.
+    /// Whether the log has a different entry at this id's index. False if it has no entry there.
     pub fn contradicts(&self, id: &LogId) -> io::Result<bool> {
         let entries = self.read(id.index(), id.index() + 1, u64::MAX)?;
         Ok(entries.first().is_some_and(|entry| entry.log_id.index() == id.index() && entry.log_id != *id))
@@ -209,7 +210,7 @@ impl LogStore {
             let from_database = start..tail_start;
             let recent: Vec<Entry> = match from_database.is_empty() {
                 true => state.recent(start, end, bytes_max),
-                // The database part alone may fill the answer: the rest comes with the next read, unless all is wanted.
+                // The part from the database may fill the limit; unless everything is wanted, the rest comes with the next read.
                 false if bytes_max < u64::MAX => Vec::new(),
                 false => state.recent(tail_start, end, bytes_max),
             };
@@ -232,7 +233,7 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// An entry is missing: fine when the log was purged or cut meanwhile, damage otherwise.
+    /// An entry is missing: expected if the log was purged or truncated meanwhile, otherwise damage.
     fn hole_or_purged(&self, index: u64) -> io::Result<Vec<Entry>> {
         let state = self.shared.state.lock();
         let purged = state.purged.is_some_and(|purged| index <= purged.index());
@@ -266,7 +267,7 @@ impl State {
             .collect()
     }
 
-    /// Forgets the oldest entries that the database holds, down to the budget.
+    /// Evicts the oldest entries that are in the database, until the tail is within its limit.
     fn trim(&mut self, written: u64, bytes_max: usize) {
         while self.tail_bytes > bytes_max
             && let Some(oldest) = self.tail.front()
@@ -429,7 +430,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         state.last = state.last.max(Some(upto));
         state.first = upto.index() + 1;
         state.drop_tail_through(upto.index());
-        // The mark goes first; both are in the same batch or in this order.
+        // The purge mark is written first, in the same batch or an earlier one.
         self.submit_meta(KEY_PURGED, convert::log_id_to_proto(&upto).encode_to_vec(), Completion::None);
         shared.writer.submit(Request::Purge { group: shared.group, upto: upto.index() });
         Ok(())

@@ -1,4 +1,4 @@
-//! The one thread of a node that writes the Raft log.
+//! The one thread of a node that writes the Raft log, which is also the write-ahead log (ARCHITECTURE.md, decision 1).
 //!
 //! Everything that must survive a crash (entries, votes, purge marks, applied markers) of every group goes through one
 //! queue. The thread takes what is there, writes it as one batch, fsyncs once, and then tells each caller in the order of
@@ -23,11 +23,11 @@ use crate::log::record::LogRecord;
 use crate::runtime::{self, DiskWork, Host};
 use crate::types::{GroupId, TypeConfig};
 
-/// Whom to tell when a request is durable.
+/// Who is notified when a request is durable.
 pub enum Completion {
-    /// Raft's own callback for appended entries.
+    /// Raft's callback for appended entries.
     Raft(IOFlushed<TypeConfig>),
-    /// Somebody awaits it.
+    /// A task that awaits it.
     Waiter(oneshot::Sender<()>),
     /// Nobody: the write needs no fsync of its own.
     None,
@@ -41,7 +41,7 @@ pub enum Request {
     Truncate { group: GroupId, from: u64 },
     /// Remove the entries up to and including this index: a durable image contains them.
     Purge { group: GroupId, upto: u64 },
-    /// Remove everything of a group that left this node, except these facts. All in one batch.
+    /// Remove all records of a group that left this node except these, in one batch.
     Drop { group: GroupId, kept: Vec<(&'static str, Bytes)> },
     /// Set a small value of the group.
     Meta { group: GroupId, key: &'static str, value: Bytes, completion: Completion },
@@ -49,18 +49,18 @@ pub enum Request {
     Barrier { completion: Completion },
 }
 
-/// What happens when the disk fails: the process aborts; tests look on instead.
+/// Called when the disk fails. The process aborts; tests record the failure instead.
 pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Handle of the writer thread; cheap to clone. With the last handle the thread ends too, and lets go of the database,
-/// before that handle is gone: a process that leaves must not run destructors beside it.
+/// Handle of the writer thread; cheap to clone. Dropping the last handle waits until the thread has ended and released the database, so
+/// that an exiting process does not run destructors while the thread still works.
 #[derive(Clone)]
 pub struct LogWriter {
     thread: Arc<WriterThread>,
 }
 
 struct WriterThread {
-    /// None only while it is dropped: without it the thread comes to its end.
+    /// `None` only during drop: closing the queue ends the thread.
     queue: Option<mpsc::UnboundedSender<Request>>,
     handle: Option<thread::JoinHandle<()>>,
     db: Arc<LogDb>,
@@ -99,7 +99,7 @@ impl LogWriter {
         &self.thread.db
     }
 
-    /// Hands in one request. The thread outlives every handle unless the disk failed, and then the process ends.
+    /// Queues one request. The thread outlives every handle unless the disk failed, and then the process exits.
     pub fn submit(&self, request: Request) {
         let sent = self.thread.queue.as_ref().map(|queue| queue.send(request));
         if !matches!(sent, Some(Ok(()))) {
@@ -164,7 +164,7 @@ impl Worker {
         Ok(())
     }
 
-    /// The same with simulated time, which passes while the disk syncs.
+    /// The same loop for the simulation, in which time passes while the disk syncs.
     async fn run_as_task(mut self, host: Arc<dyn Host>, on_fatal: OnFatal) {
         while let Some(first) = self.requests.recv().await {
             let mut round = self.gather(first);
@@ -178,7 +178,7 @@ impl Worker {
         }
     }
 
-    /// What has queued up, as one round.
+    /// Collects the queued requests into one round.
     fn gather(&mut self, first: Request) -> SyncRound {
         let mut round = SyncRound::default();
         round.add(first);

@@ -24,7 +24,7 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// A record in the parts that are stored one behind the other, so that the payload is not copied.
+/// A record as parts that are concatenated on disk, so that the payload is not copied.
 pub struct LogRecord {
     pub index: u64,
     pub term: u64,

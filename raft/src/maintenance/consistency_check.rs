@@ -1,8 +1,11 @@
-//! Replicas prove to each other that they are equal, as in etcd's corruption check.
+//! Checks periodically that the replicas of a shard are equal, like etcd's corruption check (ARCHITECTURE.md, decision 7).
 //!
-//! At each interval a node takes one of the shards that it leads, and writes an entry that names a range of series. Every replica answers with
-//! a [`Digest`] of these series as of that entry. A replica that differs from a majority is told so and fetches the shard anew; without a
-//! majority the difference is only reported. The next check goes on with the next series, as many as can be read within [`BUDGET_MS`].
+//! At each interval a node takes one of the shards that it leads, and writes an entry that names a range of series. Every replica returns a
+//! [`Digest`] of these series as of that entry. A replica that differs from a majority fetches the shard again; without a majority the
+//! difference is only reported. The next check continues with the next series, as many as can be read within [`BUDGET_MS`].
+//!
+//! A running hash of applied entries would miss errors in sealing, compaction and snapshots, and reading a whole shard takes hours. The
+//! price is that a single wrong sample in a large shard may take days to be found.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +25,10 @@ use crate::transport::network::peer_client;
 use crate::transport::peers::Lane;
 use crate::types::{EntryAt, GroupId, META_GROUP, NodeId, shard_of};
 
-/// For one digest. A node with three-way replication computes three for each interval: at one minute, 0.5 % of a core.
+/// The time for one digest. With three replicas a node computes three each interval: 0.5 % of a core at an interval of one minute.
 const BUDGET_MS: u64 = 100;
 const SERIES_AT_FIRST: u32 = 64;
-/// Writes wait while the head samples of these are copied.
+/// Series in one check; writes wait while their head samples are copied.
 const SERIES_MAX: u32 = 8192;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -56,7 +59,7 @@ pub async fn run(context: Arc<NodeContext>) {
 async fn check(context: &NodeContext, group: &Group, cursors: &mut BTreeMap<GroupId, Cursor>) -> Option<()> {
     let shard = context.common.engine.shard(shard_of(group.id)?)?;
     let numbered = shard.series_numbered();
-    // Anywhere at first, else nodes that restart often would check the same series again and again.
+    // Start at a random series, or nodes that restart often would always check the same ones.
     let anywhere = || Cursor { first: rand::random_range(0..=numbered.saturating_sub(SERIES_AT_FIRST)), count: SERIES_AT_FIRST };
     let cursor = cursors.entry(group.id).or_insert_with(anywhere);
     let series = cursor.first..cursor.first.saturating_add(cursor.count);
@@ -73,7 +76,7 @@ async fn check(context: &NodeContext, group: &Group, cursors: &mut BTreeMap<Grou
     context.check_results.lock().checks += 1;
 
     let found = compare(&digests, voters.len());
-    // A replica that is fetched anew is checked again for the same series.
+    // A replica that is fetched again is checked again on the same series.
     if found.as_ref().is_none_or(|(outvoted, _)| outvoted.is_none()) {
         cursor.first = if series.end < numbered { series.end } else { 0 };
     }
@@ -96,7 +99,7 @@ async fn ask(context: &NodeContext, node: NodeId, request: wire::DigestRequest) 
     Some(timeout(TIMEOUT, client.digest(request)).await.ok()?.ok()?.into_inner())
 }
 
-/// A difference in words, with the node that differs from a majority of equal replicas if there is one. `None` when all are equal.
+/// Describes a difference, and names the node that differs from a majority if there is one. `None` when all digests are equal.
 fn compare(digests: &[(NodeId, Digest)], voters: usize) -> Option<(Option<NodeId>, String)> {
     let mut undecided = None;
     for (node, digest) in digests {
@@ -113,7 +116,7 @@ fn compare(digests: &[(NodeId, Digest)], voters: usize) -> Option<(Option<NodeId
     undecided.map(|description| (None, description))
 }
 
-/// This node's answer; `None` when its replica lags, is damaged, or has not applied that entry itself.
+/// This node's digest; `None` when its replica lags, is damaged, or has not applied that entry itself.
 pub async fn local_digest(context: &NodeContext, request: wire::DigestRequest) -> Option<wire::DigestAnswer> {
     let wire::DigestRequest { group, index, now_ms } = request;
     timeout(TIMEOUT, context.groups.get(group)?.wait_applied(EntryAt { term: 0, index })).await.ok()?;
@@ -124,7 +127,7 @@ pub async fn local_digest(context: &NodeContext, request: wire::DigestRequest) -
     Some(convert::digest_to_proto(digest, begun.elapsed().as_millis() as u64))
 }
 
-/// This node's replica differs from the majority. From now on others answer for it, until it is healed.
+/// Records that this node's replica differs from the majority. Other nodes serve its reads until it is repaired.
 pub fn accept_mismatch(context: &NodeContext, mismatch: &wire::Mismatch) {
     let Some(shard) = context.groups.get(mismatch.group).and_then(|group| shard_of(group.id)) else { return };
     let mut results = context.check_results.lock();

@@ -1,4 +1,4 @@
-//! Samples that are older than the retention go, by the time that the cluster agrees on.
+//! Deletes samples that are older than the retention, by the time that the cluster agrees on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub async fn run(context: Arc<NodeContext>) {
             known = Some(time);
             context.time.hear(time);
             expire(&context, time).await;
-            // It may take minutes, and the cluster's time goes on.
+            // Deleting may take minutes, and the cluster's time must be followed meanwhile.
             if removing.as_ref().is_none_or(JoinHandle::is_finished) {
                 let context = Arc::clone(&context);
                 removing = Some(runtime::spawn(async move {
@@ -44,8 +44,8 @@ pub async fn run(context: Arc<NodeContext>) {
     }
 }
 
-/// The time that the present leader has written down, if it has. A node that was away applies what it missed, times long past, one after the
-/// other: only behind a read barrier stands the last.
+/// The time that the present leader has committed, if any. A node that was down applies the old times that it missed one by one, so the
+/// latest is only certain after a read barrier.
 pub(super) async fn present_time(context: &Arc<NodeContext>) -> Option<AgreedTime> {
     let term = context.groups.get(META_GROUP)?.view().term;
     AgreedTime::of(&context.state()).filter(|time| time.term == term)?;

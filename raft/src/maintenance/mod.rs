@@ -1,5 +1,5 @@
-//! What a node does again and again beside its requests: it moves memory to disk, drops or rolls up what is old, compares
-//! replicas, and gives leaderships away when its disk fills up.
+//! A node's background work: it seals heads, deletes or rolls up old samples, compares replicas, and transfers its leaderships when its
+//! disk fills up.
 
 pub mod sealing;
 mod series_removal;

@@ -1,4 +1,4 @@
-//! A node whose disk is nearly full hands its leaderships over: a leader must write whatever is written to its group.
+//! A node whose disk is nearly full transfers its leaderships, because a leader has to store every entry of its group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::space::Space;
 use crate::types::NodeId;
 
 const INTERVAL: Duration = Duration::from_millis(250);
-/// A hand-over is given so long before another heir is looked for.
+/// How long a transfer may take before another target is tried.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until the node closes.
@@ -29,13 +29,13 @@ pub async fn run(context: Arc<NodeContext>) {
     }
 }
 
-/// Other nodes that answer and have room.
+/// The other nodes that are reachable and have free disk space.
 async fn roomy_nodes(context: &NodeContext) -> BTreeSet<NodeId> {
     let answers = status::of_members(context).await;
     answers.into_iter().filter(|(node, status)| *node != context.local() && !status.disk_full).map(|(node, _)| node).collect()
 }
 
-/// To the voter with room that has most of the log; to nobody when none has nearly all of it.
+/// Transfers the leadership to the voter with free space that has the longest log; does nothing if none has nearly caught up.
 async fn hand_over(context: &NodeContext, group: &Group, roomy: &BTreeSet<NodeId>) {
     let status = status::group_status(group, context.leader_patience());
     let lags: BTreeMap<NodeId, u64> = status.lags.iter().map(|lag| (lag.node_id, lag.entries)).collect();

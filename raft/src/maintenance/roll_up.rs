@@ -19,7 +19,7 @@ use crate::types::group_of;
 const INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A day is rolled up when all of it has been older than the retention for so long: what was let in just before is applied by then.
+/// A day is rolled up once all of it has been past the retention for this long, so that the last writes accepted for it are applied.
 const SETTLED_MS: i64 = 3_600_000;
 
 /// Runs until the node closes.
@@ -52,7 +52,7 @@ async fn propose_old_days(context: &Arc<NodeContext>, shard: &Shard) -> Option<(
         Some(shard.raw_days_before(first_kept)).filter(|days| !days.is_empty())
     };
     let own_ms = context.common.engine.roll_up_after_ms()?;
-    // Nearly always there are none, and nobody has to be asked.
+    // Usually there are none, and no peer has to be asked.
     old_days(AgreedTime::of(&context.state())?.expiry_ms(), own_ms)?;
     let now_ms = expiry::present_time(context).await?.expiry_ms();
     let (statuses, voters) = (status::of_members(context).await, group.voters());

@@ -1,4 +1,4 @@
-//! When a replica's memory goes to disk, and when its log is no longer needed.
+//! Decides when a replica's head is written to disk (*sealed*), and when its log is purged.
 //!
 //! One task of the node looks at all groups now and then and seals them one after the other, so that one node never
 //! writes two images at once. The log is purged behind an image, but not right behind it: a follower that was away for a
@@ -20,26 +20,26 @@ use crate::settings::Settings;
 use crate::space::Space;
 use crate::types::{GroupId, META_GROUP, shard_of};
 
-/// A seal that takes longer is looked at again later; it goes on meanwhile.
+/// How long to wait for a seal. One that takes longer continues, and is checked again later.
 const SEAL_PATIENCE: Duration = Duration::from_secs(300);
-/// So much log is kept for those who read it to hand it on.
+/// At most this much log is kept for consumers such as `remote_write`.
 const READERS_BYTES_MAX: u64 = 2 << 30;
 const SEAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How often somebody looks whether purged entries take much of the disk.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is remembered of a group between looks.
+/// A group's state between two checks.
 struct History {
     sealed_at: Instant,
-    /// Entries of the log behind the image when the group was first looked at: what its opening had to replay.
+    /// Entries after the image when the group was first checked, which it had to replay when it was opened.
     replayed: u64,
-    /// Bytes the log had taken in at the last seal.
+    /// The log's appended bytes at the last seal.
     sealed_bytes: u64,
-    /// Images made, oldest first, whose log is still there: their last entry, and bytes the log had taken in by then.
+    /// The images whose log is not purged yet, oldest first: their last entry, and the log's appended bytes at that time.
     images: VecDeque<(u64, u64)>,
 }
 
-/// Seals every group now and purges its log as a seal in due time would.
+/// Seals every group now and purges its log as after a scheduled seal.
 pub async fn seal_all(context: &NodeContext) -> Result<(), NodeError> {
     for group in context.groups.all() {
         if group.applied() > group.durable.index() {
@@ -60,7 +60,7 @@ pub async fn run(context: Arc<NodeContext>) {
         for group in context.groups.all() {
             let history = histories.entry(group.id).or_insert_with(|| History::begin(&group));
             if group.log.appended_bytes() < history.sealed_bytes {
-                // A group that was opened anew counts its bytes from nothing.
+                // A reopened group counts its bytes from zero.
                 *history = History::begin(&group);
             }
             if is_due(&context, &group, history)
@@ -149,15 +149,15 @@ async fn seal(context: &NodeContext, group: &Group, history: &mut History) -> Re
     Ok(())
 }
 
-/// The newest image behind which the log may go, when `retain` bytes of it are to stay. What is left of `images` are those that come later.
-/// `limit` is the oldest snapshot on its way to another node: were the log behind it gone when it arrives, it would have been sent in vain.
+/// The newest image up to which the log may be purged if `retain` bytes are to stay. Only later ones are left in `images`. `limit` is the
+/// oldest snapshot being sent: its receiver needs the log after it, or else another snapshot.
 fn take_purgeable(images: &mut VecDeque<(u64, u64)>, appended: u64, retain: u64, limit: Option<u64>) -> Option<u64> {
     let may_go = |(index, bytes): &(u64, u64)| appended.saturating_sub(*bytes) >= retain && limit.is_none_or(|limit| *index <= limit);
     let count = images.iter().take_while(|image| may_go(image)).count();
     images.drain(..count).next_back().map(|(index, _)| index)
 }
 
-/// Purges behind the newest image that leaves enough log for followers that lag.
+/// Purges up to the newest image that leaves enough log for followers that lag.
 async fn purge(context: &NodeContext, group: &Group, history: &mut History) {
     if context.groups.is_healing(group.id) {
         return;
@@ -167,11 +167,11 @@ async fn purge(context: &NodeContext, group: &Group, history: &mut History) {
     let snapshots = group.snapshots.purge_limit();
     let limit = snapshots.into_iter().chain(group.log_readers.purge_limit()).min();
     let purgeable = take_purgeable(&mut history.images, appended, retain, limit);
-    // Who reads the log to hand it on may be away for hours, but not for ever.
+    // A consumer of the log may lag by hours, but not without limit.
     let for_readers = if context.common.space.get() == Space::Ample { READERS_BYTES_MAX } else { 0 };
     let forced = take_purgeable(&mut history.images, appended, retain.max(for_readers), snapshots);
     let Some(upto) = forced.or(purgeable) else { return };
-    // A group that was opened with another image may have less than the one before.
+    // A group that was reopened with another image may reach less far than before.
     let Some(upto) = group.durable.index().map(|durable| upto.min(durable)) else { return };
     if let Some(shard) = shard_of(group.id).and_then(|shard| context.common.engine.shard(shard)) {
         shard.purge_journal(upto);
@@ -181,7 +181,7 @@ async fn purge(context: &NodeContext, group: &Group, history: &mut History) {
     }
 }
 
-/// Frees what purged entries take on disk. Raft purges some time after it was asked to, so this is done now and then.
+/// Frees the disk space of purged entries. Raft purges some time after it was asked to, so this runs periodically.
 async fn reclaim(context: Arc<NodeContext>) {
     let (db, space) = (Arc::clone(context.common.writer.db()), &context.common.space);
     let free_bytes = space.room().map_or(u64::MAX, |room| room.free);

@@ -1,5 +1,8 @@
-//! Series of which no sample is left, of any age, leave the index: on all replicas at the same place of the log. How, and why it takes two entries, is
-//! told in `storage/src/shard/series_removal.rs`.
+//! Removes series without any samples from the index, at the same log position on all replicas. `storage/src/shard/series_removal.rs`
+//! explains why that takes two entries.
+//!
+//! Only a leader with the longest retention in the cluster proposes it: a series that is empty on this node could still have rollups on a
+//! node that keeps them longer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +18,13 @@ use crate::meta::{Member, MemberState, MetaCommand};
 use crate::runtime;
 use crate::types::{META_GROUP, group_of};
 
-/// Series that go at a time; the index is locked for some 10 ms.
+/// Series removed at a time; the index is locked for about 10 ms.
 const SERIES_AT_ONCE: usize = 20_000;
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Below it every node writes down how old its samples become, in milliseconds.
+/// The key prefix under which every node stores its longest retention, in milliseconds.
 const HISTORY: &str = "tern/history/";
 
-/// Removes them from the shards that this node leads, and gives the memory of what was removed before back.
+/// Removes empty series from the shards that this node leads, and frees the memory of those removed earlier.
 pub async fn run(context: &Arc<NodeContext>) {
     let engine = &context.common.engine;
     let keeps_longest = keeps_longest(context).await;
@@ -32,7 +35,7 @@ pub async fn run(context: &Arc<NodeContext>) {
             match remove(context, id).await {
                 Ok(0) => {}
                 Ok(series) => tracing::info!(shard = id, series, "removed series without samples"),
-                // It is tried again by whoever leads in a minute.
+                // The leader tries again in a minute.
                 Err(error) => tracing::debug!(shard = id, %error, "remove series without samples"),
             }
         }
@@ -41,7 +44,7 @@ pub async fn run(context: &Arc<NodeContext>) {
     }
 }
 
-/// Whether no node keeps anything for longer than this one: a series that is empty here could have something there. All must have said so.
+/// Whether every node has published its retention and none is longer than this node's.
 async fn keeps_longest(context: &Arc<NodeContext>) -> bool {
     let (state, own_ms) = (context.state(), context.common.engine.history_ms());
     let said = |node| {
@@ -57,7 +60,7 @@ async fn keeps_longest(context: &Arc<NodeContext>) -> bool {
             tracing::debug!(%error, "write down for how long this node keeps samples");
         }
     }
-    // Who is joining has nothing yet.
+    // A joining node has no data yet.
     let holds = |member: &&Member| !matches!(member.state, MemberState::Joining | MemberState::Removed);
     let mut others = state.members.values().filter(holds).filter(|member| member.id != context.local());
     others.all(|member| said(member.id).is_some_and(|(_, other_ms)| other_ms <= own_ms))
@@ -70,7 +73,7 @@ async fn remove(context: &Arc<NodeContext>, shard: ShardId) -> Result<usize, Nod
         if candidates.is_empty() {
             return Ok(removed);
         }
-        // One announcement a millisecond and node: nobody else has this token.
+        // Unique, since a node makes at most one announcement a millisecond.
         let token = (runtime::clock_ms() as u64) << 16 | (context.local() & 0xffff);
         propose(context, shard, &SeriesRemoval::Announce { token, series: candidates.clone() }).await?;
         let series = without_samples(context, shard, Some(candidates)).await?;
@@ -82,7 +85,7 @@ async fn remove(context: &Arc<NodeContext>, shard: ShardId) -> Result<usize, Nod
     }
 }
 
-/// As of everything that is in the log by now.
+/// The series without samples, as of everything that is in the log now.
 async fn without_samples(context: &Arc<NodeContext>, shard: ShardId, among: Option<Vec<u32>>) -> Result<Vec<u32>, NodeError> {
     let passed = context.barriers.pass(group_of(shard), Instant::now() + PATIENCE).await;
     passed.map_err(|error| NodeError::Refused(error.to_string()))?;

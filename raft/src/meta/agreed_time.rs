@@ -1,24 +1,24 @@
-//! The time that the cluster agrees on. What cannot be taken back follows it, never one node's clock: samples that expire.
+//! The time that the cluster agrees on. Samples expire by it and never by one node's clock (ARCHITECTURE.md, decision 10).
 //!
-//! The leader of the meta group asks all members for their clocks and writes down what a majority has reached. A jump of more than
-//! [`JUMP_MS`] counts only when the clocks have gone on from there for as long ([`AgreedTime::expiry_ms`]): a cluster whose clocks are
-//! all set a month ahead by mistake keeps its data for a day, in which somebody notices.
+//! The meta leader asks all members for their clocks and commits the time that a majority has reached. A jump of more than [`JUMP_MS`] is
+//! trusted only after the clocks have run for that long again ([`AgreedTime::expiry_ms`]): a cluster whose clocks are all set a month ahead
+//! by mistake keeps its data for a day, which leaves time to notice.
 //!
-//! A cluster that is switched on for some hours now and then would never believe its clocks that way. So a jump at a start is believed after
-//! [`USUAL_PAUSE_MS`] when the session before began with a similar one, which nobody corrected.
+//! A cluster that runs only for some hours now and then would never trust its clocks that way. So a jump at a start is trusted after
+//! [`USUAL_PAUSE_MS`] if the previous run began with a similar jump that nobody corrected.
 
 use super::command::MetaCommand;
 use super::kv::Expect;
 use super::state::MetaState;
 use serde::{Deserialize, Serialize};
 
-/// Where it stands in the key-value store.
+/// Its key in the key-value store.
 const KEY: &str = "tern/time";
-/// A step of more than this is a jump, and a jump is believed after this time.
+/// A step of more than this is a jump, and a jump is trusted after this time.
 pub const JUMP_MS: i64 = 24 * 3_600_000;
-/// A jump that is at most twice as long as the previous one is believed after this time.
+/// A jump that is at most twice as long as the previous one is trusted after this time.
 const USUAL_PAUSE_MS: i64 = 1_800_000;
-/// It is written down again when it has gone on by this much.
+/// The time is committed again when it has advanced by this much.
 pub const STEP_MS: i64 = 60_000;
 
 /// All in milliseconds since 1970.
@@ -26,13 +26,13 @@ pub const STEP_MS: i64 = 60_000;
 pub struct AgreedTime {
     /// What a majority's clocks had reached when they were last asked. It may go back.
     pub now_ms: i64,
-    /// The term of the leader that asked. One of an earlier term may be of days ago, when the whole cluster was stopped.
+    /// The term of the leader that asked. A time from an earlier term may be days old, if the whole cluster was stopped.
     pub term: u64,
-    /// The last time that was reached without a jump, or that is believed by now.
+    /// The last time that was reached without a jump, or that is trusted by now.
     trusted_ms: i64,
-    /// The first time after the jump that is not believed yet.
+    /// The first time after a jump that is not trusted yet.
     jumped_to_ms: Option<i64>,
-    /// The last jump ahead, if it came with a new term, until the clocks have gone on for a day or were set back.
+    /// The last jump ahead that came with a new term; cleared when the clocks have run for a day or were set back.
     pause: Option<Pause>,
 }
 
@@ -46,12 +46,12 @@ struct Pause {
 }
 
 impl AgreedTime {
-    /// What the cluster has written down, if it has.
+    /// The committed time, if there is one.
     pub fn of(state: &MetaState) -> Option<Self> {
         serde_json::from_slice(&state.kv.get(KEY)?.value).ok()
     }
 
-    /// The first time ever is believed.
+    /// The very first time is trusted.
     fn first(now_ms: i64, term: u64) -> Self {
         Self { now_ms, term, trusted_ms: now_ms, jumped_to_ms: None, pause: None }
     }
@@ -78,7 +78,7 @@ impl AgreedTime {
         (length_ms > 0).then_some(Pause { length_ms, end_ms, is_usual })
     }
 
-    /// [`Self::expiry_ms`] as it will be when a majority's clocks at `now_ms` are written down.
+    /// What [`Self::expiry_ms`] will be once `now_ms` is committed.
     pub fn expiry_ms_at(self, now_ms: i64) -> i64 {
         self.after(now_ms, self.term).expiry_ms()
     }
@@ -89,8 +89,8 @@ impl AgreedTime {
     }
 }
 
-/// The latest time that a majority of the members' clocks has reached; `None` when fewer than a majority answered. Who does not answer counts
-/// with `before_ms`, the time that the cluster went by until now: else one wrong clock of two that answer would decide.
+/// The latest time that a majority of the members' clocks has reached; `None` when fewer than a majority answered. A member that did not
+/// answer counts as `before_ms`, the cluster's time so far; otherwise one wrong clock among two answers would decide.
 pub fn majority_time(mut clocks_ms: Vec<i64>, members: usize, before_ms: Option<i64>) -> Option<i64> {
     if clocks_ms.len() <= members / 2 {
         return None;
@@ -101,8 +101,7 @@ pub fn majority_time(mut clocks_ms: Vec<i64>, members: usize, before_ms: Option<
     clocks_ms.get(members / 2).copied()
 }
 
-/// The command by which the leader of `term` writes down the present time: at the beginning of its term, and when the time has gone on by
-/// [`STEP_MS`].
+/// The command with which the leader of `term` commits the present time: at the start of its term, and then every [`STEP_MS`].
 pub fn next_command(state: &MetaState, now_ms: i64, term: u64) -> Option<MetaCommand> {
     let known = AgreedTime::of(state);
     let is_due = known.is_none_or(|known| known.term != term || now_ms.abs_diff(known.now_ms) >= STEP_MS as u64);

@@ -1,7 +1,7 @@
 //! Applying a command: the only place where the meta state changes.
 //!
-//! `apply` cannot fail: a command that makes no sense in the state it meets is refused, on every replica alike, and
-//! changes nothing. It checks everything itself, because between the proposal and its turn other commands came first.
+//! `apply` cannot fail: a command that is invalid in the present state is refused on every replica alike, and changes nothing. It checks
+//! everything itself, because other commands may have been applied since this one was proposed.
 
 use super::command::{MetaAnswer, MetaCommand, NewMember};
 use super::ids::{GroupId, META_GROUP, NodeId};
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::sync::Arc;
 
-/// Upper bound of the replication factor: more copies only cost.
+/// Upper bound of the replication factor.
 pub const REPLICATION_FACTOR_MAX: u32 = 7;
 /// Member ids ever given, tombstones included.
 pub const MEMBERS_MAX: usize = 10_000;
@@ -182,7 +182,7 @@ impl MetaState {
         }
     }
 
-    /// A shard may leave any node. The meta group leaves a node last, because through it the node hears what to do.
+    /// A shard may leave any node. The meta group leaves a node last, because the node gets its assignments through it.
     fn check_departure(&self, group: GroupId, node: NodeId) -> Result<(), MetaAnswer> {
         let draining = self.member(node).is_some_and(|member| member.state == MemberState::Draining);
         ensure(group != META_GROUP || draining, || format!("node {node} must be drained first"))?;

@@ -1,7 +1,7 @@
-//! Spreading leaderships: which one to hand over next.
+//! Balances leaderships: decides which one to transfer next.
 //!
-//! The leader of a shard does most of its work (merging, proposing, sending), so every live node should lead about the
-//! same number of shards. Elections scatter leaders anyhow, a restarted node comes back leading nothing.
+//! The leader of a shard does most of its work (merging, proposing, sending), so every live node should lead about the same number of
+//! shards. Elections place leaders at random, and a restarted node leads nothing.
 //!
 //! It never flaps: only a difference of two or more is a reason to act, each hand-over makes the spread smaller, a new
 //! leader stays for [`LEADER_AGE_MS_MIN`], and nothing happens while some shard has no leader or is moving its replicas.
@@ -22,7 +22,7 @@ pub struct Transfer {
     pub to: NodeId,
 }
 
-/// The next hand-over, if one is due. Ask again after it has happened.
+/// The next transfer, if one is needed. Call again after it has happened.
 pub fn next_transfer(state: &MetaState, observed: &Observed) -> Option<Transfer> {
     let shards: Vec<_> = state.placements().filter(|(group, _)| *group != META_GROUP).collect();
     let calm = shards.iter().all(|(group, _)| observed.led(*group).is_some_and(|(_, view)| !view.changing));
@@ -42,7 +42,7 @@ pub fn next_transfer(state: &MetaState, observed: &Observed) -> Option<Transfer>
     leave_draining(state, &led, &takers).or_else(|| even_out(&led, &takers))
 }
 
-/// A group, who leads it, and to whom that could be handed now.
+/// A group, its leader, and the nodes that could take over now.
 struct Led {
     group: GroupId,
     leader: NodeId,
@@ -64,7 +64,7 @@ fn loads(led: &[Led], takers: &BTreeSet<NodeId>) -> BTreeMap<NodeId, usize> {
     loads
 }
 
-/// A node that is to leave leads nothing as soon as others can.
+/// A draining node gives up its leaderships as soon as others can take them.
 fn leave_draining(state: &MetaState, led: &[Led], takers: &BTreeSet<NodeId>) -> Option<Transfer> {
     let loads = loads(led, takers);
     let stuck = led.iter().find(|group| !is_active(state, group.leader) && !group.heirs.is_empty())?;

@@ -14,7 +14,7 @@ pub struct NewMember {
     pub http: String,
 }
 
-/// A command. Whatever is random or timed (cluster id, hash key, tokens) was decided by the proposer and stands in it.
+/// A command. Random and time-dependent values (cluster id, hash key, tokens) are chosen by the proposer and are part of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaCommand {
     /// Founds the cluster. The first one in the log wins; later ones (every founder may propose one) are answered
@@ -29,10 +29,10 @@ pub enum MetaCommand {
         shards: u32,
         replication_factor: u32,
     },
-    /// A new process asks for an id. Asking again with the same token gives the same id. Its address may be that of a
-    /// dead member, whose place it comes to take: every message between nodes names the id it is meant for.
+    /// A new process asks for an id. A retry with the same token gets the same id. It may reuse the address of a dead member, since every
+    /// message between nodes names the id that it is meant for.
     Admit { token: String, grpc: String, http: String },
-    /// A member says where it can be reached now and the newest format version that it reads; it does so at every start.
+    /// A member announces its addresses and the newest format version that it reads, at every start.
     Announce { node: NodeId, grpc: String, http: String, format: u32 },
     /// Removes a node, step by step: what it holds is moved away first, to `replacement` if one is named.
     Drain { node: NodeId, replacement: Option<NodeId> },
@@ -40,9 +40,9 @@ pub enum MetaCommand {
     Remove { node: NodeId },
     /// Opens a move of one group at [`MoveStage::AddLearners`].
     StartMove { group: GroupId, replicas: BTreeSet<NodeId>, learners: BTreeSet<NodeId> },
-    /// The deeds of stage `from` are done. Anything but the current stage is refused, so a late leader does no harm.
+    /// Stage `from` is complete. Any stage but the current one is refused, so a deposed leader does no harm.
     AdvanceMove { group: GroupId, from: MoveStage },
-    /// Gives a move up that has not reached [`MoveStage::ChangeVoters`].
+    /// Cancels a move that has not reached [`MoveStage::ChangeVoters`].
     WithdrawMove { group: GroupId },
     /// A transaction of the key-value store.
     Write { conditions: Vec<KvCondition>, changes: Vec<KvChange> },
@@ -52,7 +52,7 @@ pub enum MetaCommand {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaAnswer {
     Done,
-    /// The joining process is this node from now on.
+    /// The id of the joining node.
     Admitted {
         node: NodeId,
     },
@@ -65,7 +65,7 @@ pub enum MetaAnswer {
         key: String,
         version: Option<u64>,
     },
-    /// The command makes no sense in this state; the reason is for people.
+    /// The command is invalid in this state; the reason is meant for people.
     Refused {
         reason: String,
     },
@@ -82,13 +82,13 @@ impl MetaAnswer {
 }
 
 impl MetaCommand {
-    /// Puts one key, whatever it held.
+    /// Puts one key unconditionally.
     pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
         let changes = vec![KvChange::Put { key: key.into(), value: value.into() }];
         Self::Write { conditions: Vec::new(), changes }
     }
 
-    /// Puts one key if it is what the writer thinks it is.
+    /// Puts one key if the condition on it holds (compare-and-swap).
     pub fn put_if(key: impl Into<String>, expect: super::kv::Expect, value: impl Into<Vec<u8>>) -> Self {
         let key = key.into();
         let conditions = vec![KvCondition { key: key.clone(), expect }];

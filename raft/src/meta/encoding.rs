@@ -104,7 +104,7 @@ pub(super) mod key_bytes {
     }
 }
 
-/// Any bytes: text as a string behind `=`, anything else as hexadecimal digits behind `#`.
+/// Any bytes: text as a string after `=`, anything else as hexadecimal digits after `#`.
 pub(super) mod octets {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 

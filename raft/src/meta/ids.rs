@@ -2,8 +2,8 @@
 
 pub use storage::ShardId;
 
-/// Names one process with one data directory, for ever: allocated from the meta log, never used again after removal,
-/// because a node that forgot its votes and came back under its old id could elect two leaders in one term.
+/// Identifies one node with one data directory. Ids are allocated through the meta log and never reused, because a node that forgot its
+/// votes and came back under its old id could elect two leaders in one term.
 pub type NodeId = u64;
 
 /// A Raft group: 0 is the meta group, shard `s` is group `s + 1`.

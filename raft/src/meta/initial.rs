@@ -9,15 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const REPLICATION_FACTOR_DEFAULT: u32 = 3;
 pub const SHARDS_MAX: u32 = 4096;
-/// A cluster of one node may grow to three, and its shards stay as many.
+/// A cluster of one node may grow to three, and the number of shards cannot change (ARCHITECTURE.md, decision 3).
 const SHARDS_MIN: u32 = 3;
 
-/// How many shards a cluster gets that is founded by so many nodes; `per_node` is what its operator wishes.
+/// The number of shards of a new cluster with this many founders; `per_node` is the configured value.
 pub fn shards_for(founders: u32, per_node: Option<u32>) -> u32 {
     per_node.map_or(founders.max(SHARDS_MIN), |shards| shards * founders)
 }
 
-/// How many replicas a shard gets when `nodes` may hold one: as many as wished, but an odd number.
+/// The number of replicas of a shard when `nodes` can hold one: up to the replication factor, and always odd.
 pub fn replicas_possible(replication_factor: u32, nodes: usize) -> usize {
     let possible = (replication_factor as usize).min(nodes);
     if possible == 0 { 0 } else { possible - (possible + 1) % 2 }

@@ -1,10 +1,9 @@
 //! A small versioned key-value store inside the meta state: rules, alert state, silences, configuration.
 //!
-//! Writes are little transactions: all conditions hold, or nothing is changed. A version is the revision of the meta
-//! state at which the key was last written: it only grows, also over a delete and a new creation of the same key, so a
-//! writer that holds an old version can never win by accident.
+//! Writes are transactions, as in etcd: all conditions hold, or nothing changes. A key's version is the revision of the meta state at which
+//! it was last written. It only grows, even when the key is deleted and created again, so a writer with an old version always fails.
 //!
-//! Keys are paths, `rules/group-7`, so that one listing of a prefix gives all of a kind.
+//! Keys are paths, such as `rules/group-7`, so that listing a prefix returns all keys of one kind.
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
@@ -53,9 +52,9 @@ pub enum KvChange {
 /// Why a transaction changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KvRefusal {
-    /// A condition does not hold. Read again and decide anew.
+    /// A condition does not hold. Read again and retry.
     Conflict { key: String, version: Option<u64> },
-    /// A limit would be passed.
+    /// A limit would be exceeded.
     TooLarge(String),
 }
 
@@ -67,7 +66,7 @@ pub struct Kv {
     bytes: usize,
 }
 
-/// Without the shape of the tree, which differs between equal stores.
+/// Omits the shape of the tree, which can differ between equal stores.
 impl std::fmt::Debug for Kv {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_map().entries(self.entries.iter()).finish()
@@ -130,8 +129,8 @@ impl Kv {
         Ok(())
     }
 
-    /// What replaces something as large is possible in a full store too, else nobody could go on with what is there. A key that is put
-    /// twice counts twice, so the store never passes its bound.
+    /// A full store still accepts a value that is no larger than the one it replaces, so that existing keys can be updated. A key that is
+    /// put twice counts twice, so the store never exceeds its limit.
     fn check_growth(&self, changes: &[KvChange]) -> Result<(), KvRefusal> {
         let growth: usize = changes
             .iter()

@@ -1,4 +1,4 @@
-//! A node of the cluster and where it stands in its life.
+//! A member of the cluster and its lifecycle.
 
 use super::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ pub enum MemberState {
     Joining,
     /// Takes replicas and leaderships.
     Active,
-    /// Is to leave: gets nothing new, what it holds is moved away.
+    /// Is being removed: gets nothing new, and its replicas are moved away.
     Draining,
     /// A tombstone: holds nothing, will never come back. Kept so that the id is known to be dead.
     Removed,
@@ -25,7 +25,7 @@ pub struct Member {
     /// `host:port` of its HTTP listener, as users reach it.
     pub http: String,
     pub state: MemberState,
-    /// What the joining process calls itself until it has an id: a retried join gets the same id. Empty for founders.
+    /// The token of the join request, so that a retried join gets the same id. Empty for founders.
     pub token: String,
     /// While draining: the node that should take over its replicas (`replace_node`).
     pub replacement: Option<NodeId>,

@@ -6,20 +6,20 @@
 //!
 //! How a change of the cluster is made (a join, a removal, a replacement, a replica moved for balance):
 //!
-//! 1. An administrator's wish becomes a command: [`MetaCommand::Admit`] or [`MetaCommand::Drain`].
-//!    `apply` records the wish; nothing has moved yet.
-//! 2. The leader of group 0 looks at what the groups really are ([`observed::Observed`]) and asks [`plan::next_actions`].
-//!    The answer is either a command to propose (open a move of one group, record that a stage is over) or a deed for a
-//!    group's leader (add a learner, change the voters, hand over leadership).
+//! 1. An operator's request becomes a command: [`MetaCommand::Admit`] or [`MetaCommand::Drain`]. `apply` only records it; nothing has moved
+//!    yet.
+//! 2. The leader of group 0 observes the actual state of the groups ([`observed::Observed`]) and calls [`plan::next_actions`]. The result
+//!    is either a command to propose (start a move of one group, record that a stage is complete) or an action for a group's leader (add a
+//!    learner, change the voters, transfer leadership).
 //! 3. It carries them out and asks again, until there is nothing left to do.
 //!
-//! The log holds every stage ([`placement::MoveStage`]); the deeds are idempotent. When the leader of group 0 dies
-//! anywhere in between, the next one asks the same question and goes on from there.
+//! The log holds every stage ([`placement::MoveStage`]), and the actions are idempotent. If the leader of group 0 dies at any point, the
+//! next one plans again and continues.
 //!
-//! What this room does not do: it does not talk to openraft and holds no timers (`crate` does both), and it does not
-//! split shards: their number is fixed when the cluster is founded.
+//! This module does not call openraft and has no timers (the rest of the crate does). It does not split shards: their number is fixed when
+//! the cluster is bootstrapped.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod ids;
 pub mod kv;

@@ -1,7 +1,7 @@
-//! What the leader of the meta group sees of the world when it plans: which nodes answer, what the groups really are.
+//! What the meta leader observes before it plans: which nodes are reachable, and the actual membership of each group.
 //!
-//! Read the state first and observe afterwards: then an observation is never older than the plan it is held against.
-//! And pass a read barrier of group 0 before carrying out a plan, so that a deposed leader stops.
+//! Read the meta state first and observe afterwards, so that an observation is never older than the state it is compared with. Pass a read
+//! barrier of group 0 before carrying out a plan, so that a deposed leader stops.
 
 use super::ids::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How far a replica may lag and still count as caught up.
 pub const CATCH_UP_ENTRIES_MAX: u64 = 64;
 
-/// Whether a node answers. Who observes chooses the times: a node is `Live` when it has answered without a gap for some
-/// seconds, `Down` when it has been silent for a minute or so. Between the two nothing is decided about it. `Away` is a node that has been
-/// down for so long that others take its replicas.
+/// Whether a node is reachable. The controller chooses the times: a node is `Live` when it has answered continuously for some seconds, and
+/// `Down` when it has not answered for about a minute. In between, nothing is decided about it. It is `Away` once it has been down long
+/// enough for its replicas to be moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
     Live,
@@ -45,7 +45,7 @@ impl ObservedGroup {
     }
 }
 
-/// Everything observed in one round. What is missing was not heard of.
+/// Everything observed in one round. Nodes and groups that did not answer are absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observed {
     pub health: BTreeMap<NodeId, Health>,
@@ -69,7 +69,7 @@ impl Observed {
         self.health(node) == Health::Away
     }
 
-    /// A group that can be worked on: it has a leader.
+    /// The leader and the state of a group, if it has a leader.
     pub fn led(&self, group: GroupId) -> Option<(NodeId, &ObservedGroup)> {
         let view = self.groups.get(&group)?;
         Some((view.leader?, view))

@@ -1,4 +1,4 @@
-//! Where one group's replicas are, and the recipe by which they move.
+//! The nodes that hold one group's replicas, and the stages by which replicas move.
 
 use super::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -26,8 +26,8 @@ pub struct Move {
     pub stage: MoveStage,
 }
 
-/// The recipe of a move. Each stage says what the leader of the meta group does in it, and when it is over; only then
-/// is [`super::MetaCommand::AdvanceMove`] proposed. All deeds may be repeated.
+/// The stages of a move. Each says what the meta leader does and when the stage is complete; only then is
+/// [`super::MetaCommand::AdvanceMove`] proposed. All actions are idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveStage {
     /// The new members are in the log: each of them opens an empty replica when it applies that. Meanwhile the group's
@@ -40,8 +40,8 @@ pub enum MoveStage {
     /// voters through a joint membership, and removes learners that are to leave. Over when the committed membership
     /// is exactly the wanted one. Until here the old replicas have all data; from here the new ones have.
     ChangeVoters,
-    /// The move is given up, because a new member died or is itself to leave before it had a vote: the leader removes
-    /// the learners it had added. Over when the membership is what it was before the move.
+    /// The move is cancelled because a new member died or was drained before it became a voter: the leader removes the learners that it
+    /// added. Over when the membership is what it was before the move.
     Withdraw,
     // After the last stage the map says what the membership is. A node that the map does not list for a group any more
     // closes its replica and wipes its data, but keeps the group's vote: it could be added again.
@@ -73,7 +73,7 @@ impl Placement {
         }
     }
 
-    /// Who joins the group by the move under way.
+    /// The nodes that the move in progress adds to the group.
     pub fn arriving(&self) -> BTreeSet<NodeId> {
         let Some(change) = &self.moving else { return BTreeSet::new() };
         change.members().difference(&self.members()).copied().collect()

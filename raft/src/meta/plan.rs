@@ -1,4 +1,4 @@
-//! What the leader of the meta group does next: the one question its controller asks, over and over.
+//! Plans the meta leader's next actions from the meta state and what the controller has observed.
 
 use super::balance::{Transfer, next_transfer};
 use super::command::MetaCommand;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// Groups that move at once: each costs the transfer of a whole shard.
 pub const MOVES_MAX: usize = 2;
 
-/// Something to do now. All may be repeated, and none may be skipped for ever; a failure is no more than "ask again".
+/// An action to take now. All are idempotent; one that fails is planned again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Write this into the meta log.
@@ -28,9 +28,9 @@ pub enum Action {
     TransferLeader(Transfer),
 }
 
-/// What to do now, by what is written and what is seen. Nothing, if all is as it should be or can only be waited for.
+/// The actions to take now. Empty if the cluster is as it should be, or if there is nothing to do but wait.
 ///
-/// These are [`necessary_actions`] and one hand-over for balance.
+/// These are [`necessary_actions`] and one leadership transfer for balance.
 pub fn next_actions(state: &MetaState, observed: &Observed) -> Vec<Action> {
     let mut actions = necessary_actions(state, observed);
     let transferring = actions.iter().any(|action| matches!(action, Action::TransferLeader(_)));
@@ -40,7 +40,7 @@ pub fn next_actions(state: &MetaState, observed: &Observed) -> Vec<Action> {
     actions
 }
 
-/// What changes of members need, hand-overs by leaders that leave included; no balance of leaders.
+/// The actions that membership changes need, including transfers from leaders that leave; no balancing.
 pub fn necessary_actions(state: &MetaState, observed: &Observed) -> Vec<Action> {
     if !state.is_bootstrapped() {
         return Vec::new();
@@ -58,7 +58,7 @@ fn finished_drains(state: &MetaState) -> impl Iterator<Item = NodeId> {
     state.nodes_in(MemberState::Draining).into_iter().filter(|&node| state.groups_of(node).is_empty())
 }
 
-/// The next deed for one group.
+/// The next action for one group.
 fn step(state: &MetaState, observed: &Observed, group: GroupId, placement: &Placement) -> Vec<Action> {
     let Some((_, view)) = observed.led(group).filter(|(_, view)| !view.voters.is_empty()) else { return Vec::new() };
     let Some(change) = &placement.moving else {
@@ -91,14 +91,14 @@ fn step(state: &MetaState, observed: &Observed, group: GroupId, placement: &Plac
     }
 }
 
-/// A new member that will not come: dead, or itself to leave.
+/// Whether a new member will never arrive: it is down or draining.
 fn is_lost(state: &MetaState, observed: &Observed, node: NodeId) -> bool {
     let comes = |state| matches!(state, MemberState::Joining | MemberState::Active);
     observed.is_down(node) || !state.member(node).is_some_and(|member| comes(member.state))
 }
 
-/// What is left to do until the membership is the wanted one; `None` when it is. In a move as planned this is a change of
-/// voters and no more; but a deposed leader of the meta group may have acted late, so everything is looked at again.
+/// The next action towards the wanted membership; `None` when it is reached. Normally this is only a change of voters, but a deposed meta
+/// leader may have acted late, so everything is checked again.
 fn approach(observed: &Observed, group: GroupId, wanted: &Wanted, view: &ObservedGroup) -> Option<Vec<Action>> {
     let change = || vec![Action::ChangeVoters { group, voters: wanted.replicas.clone() }];
     if view.changing {
@@ -113,7 +113,7 @@ fn approach(observed: &Observed, group: GroupId, wanted: &Wanted, view: &Observe
     if view.voters == *wanted.replicas {
         return remove_strangers(group, view, &wanted.members).map(|remove| vec![remove]);
     }
-    // One that died since is not waited for if the others are enough: the move could not end, and no other begin.
+    // Do not wait for a node that has died if the others suffice: the move could never end, and no other could start.
     let is_passed_over = |node| observed.is_down(node) && observed.has_quorum(wanted.replicas);
     if !wanted.replicas.difference(&view.voters).all(|&node| view.has_caught_up(node) || is_passed_over(node)) {
         return Some(Vec::new());

@@ -1,4 +1,4 @@
-//! The part of the meta state that routing needs, small and flat: who has which shard, and where.
+//! The part of the meta state that routing needs: the nodes of each shard, and their addresses.
 
 use super::ids::{NodeId, ShardId};
 use super::member::Member;
@@ -11,7 +11,7 @@ pub struct ShardMap {
     pub revision: u64,
     /// The voters of each shard, in order of their ids. Any of them serves reads; one of them leads.
     pub shards: Vec<Vec<NodeId>>,
-    /// Living members.
+    /// The members that were not removed.
     pub members: BTreeMap<NodeId, Member>,
 }
 

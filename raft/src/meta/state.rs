@@ -1,4 +1,4 @@
-//! The state that the meta group replicates, and the questions one can ask it.
+//! The state that the meta group replicates, and queries on it.
 
 use super::ids::{GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of_group};
 use super::kv::Kv;
@@ -23,7 +23,7 @@ pub struct MetaState {
     pub cluster_id: String,
     #[serde(with = "super::encoding::key_bytes")]
     pub hash_key: [u8; 16],
-    /// The wish; see [`super::initial::replicas_possible`] for what it gives.
+    /// The configured value; [`super::initial::replicas_possible`] gives the effective one.
     pub replication_factor: u32,
     pub next_node_id: NodeId,
     pub members: BTreeMap<NodeId, Member>,

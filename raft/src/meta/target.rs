@@ -1,9 +1,8 @@
 //! Which group's members should be changed next, and to what.
 //!
-//! In order of urgency: the meta group takes in joined nodes and lets go of empty ones; shards leave nodes that are to
-//! leave; shards with too few replicas get more; replicas of a node that is away for long move to one that answers; shards with
-//! too many replicas give some up; and when all is well and every node answers, replicas are spread evenly. Each answer makes
-//! the cluster strictly better in this order, so it ends.
+//! In order of priority: the meta group adds joined nodes and drops drained ones; shards leave draining nodes; shards with too few replicas
+//! get more; replicas of a node that has been down for long move to a live one; shards with too many replicas drop some; and when every
+//! node is live, replicas are spread evenly. Each move strictly improves the cluster in this order, so the process ends.
 //!
 //! Nothing is ever placed on a node that does not answer, and no change is begun whose result could not commit with the
 //! nodes that answer now.
@@ -18,7 +17,7 @@ use super::state::MetaState;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// More voters would make every write of the meta group slower and no failure likelier survived.
+/// More voters would slow every write of the meta group down and hardly add availability.
 pub const META_VOTERS_MAX: u32 = 5;
 
 type Nodes = BTreeSet<NodeId>;
@@ -63,8 +62,8 @@ impl Target<'_> {
         (changed && self.observed.has_quorum(&voters)).then_some((META_GROUP, voters, learners))
     }
 
-    /// A voter that leaves stays until the node that replaces it can take its vote, or another one: who hears that a node is removed may rely
-    /// on as many voters as before.
+    /// A draining voter stays until its replacement, or another node, can take its vote: once a node is reported as removed, the operator
+    /// relies on as many voters as before.
     fn awaits_replacement(&self, leaving: NodeId) -> bool {
         let placement = &self.state.meta;
         let wished = self.state.member(leaving).and_then(|member| member.replacement).filter(|_| placement.replicas.contains(&leaving));
@@ -82,8 +81,7 @@ impl Target<'_> {
         staying.map(|member| member.id).filter(move |node| !present.contains(node))
     }
 
-    /// Gives learners a vote until the voters are as many as there should be, but never leaves them at an even number
-    /// that it made itself.
+    /// Promotes learners until there are enough voters, but never makes their number even.
     fn promote(&self, voters: &mut Nodes, learners: &mut Nodes) {
         let staying = voters.iter().chain(learners.iter()).filter(|&&node| !self.is_draining(node)).count();
         let wanted = replicas_possible(META_VOTERS_MAX, staying);
@@ -95,8 +93,8 @@ impl Target<'_> {
         }
     }
 
-    /// A voter that is away for long changes places with a learner that answers. Of an even number of voters it may go without one: that survives
-    /// one failure more.
+    /// A voter that has been down for long swaps roles with a live learner. If the number of voters is even it is demoted without one,
+    /// which lets the group survive one more failure.
     fn relieve(&self, voters: &mut Nodes, learners: &mut Nodes) {
         let able = |node: &&NodeId| self.observed.is_live(**node) && !self.is_draining(**node);
         let away: Vec<NodeId> = voters.iter().copied().filter(|&node| self.observed.is_away(node) && !self.is_draining(node)).collect();
@@ -127,7 +125,7 @@ impl Target<'_> {
             .or_else(|| find(&|placement| self.shrink(placement)))
     }
 
-    /// Without the nodes that are to leave; with a substitute for each as far as there are any.
+    /// The replicas without draining nodes, each replaced by another node if one is available.
     fn evict(&self, placement: &Placement) -> Option<Nodes> {
         let leaving: Nodes = placement.replicas.iter().copied().filter(|&node| self.is_draining(node)).collect();
         let mut replicas: Nodes = placement.replicas.difference(&leaving).copied().collect();
@@ -158,7 +156,7 @@ impl Target<'_> {
         }
     }
 
-    /// A node worth waiting for: on its way in, and not known to be dead.
+    /// Whether a node is worth waiting for: it is joining and not known to be down.
     fn may_come(&self, node: NodeId) -> bool {
         let state = self.state.member(node).map(|member| member.state);
         matches!(state, Some(MemberState::Joining | MemberState::Active)) && !self.observed.is_down(node)
@@ -171,8 +169,8 @@ impl Target<'_> {
         Some(placement.replicas.iter().copied().chain(candidates.into_iter().take(arrivals)).collect())
     }
 
-    /// One replica on a node that is away for long makes room for one on a node that answers: without such a node the copies would only become
-    /// fewer. When most nodes are silent, nothing moves: then the network is more likely to be at fault, and those that are left have enough to do.
+    /// Moves one replica from a node that has been down for long to a live node, if there is one. Nothing moves while most nodes are
+    /// unreachable: then the network is more likely at fault, and copying shards would only add load.
     fn replace(&self, placement: &Placement) -> Option<Nodes> {
         let away = *placement.replicas.iter().find(|node| self.observed.is_away(**node))?;
         let substitute = *self.least_loaded(&placement.replicas, 1).first().filter(|_| self.most_answer())?;
@@ -185,7 +183,7 @@ impl Target<'_> {
         self.observed.has_quorum(&living)
     }
 
-    /// Gives up replicas beyond the replication factor: on dead nodes first, then where most are.
+    /// Drops replicas beyond the replication factor: first on nodes that are down, then on those with the most replicas.
     fn shrink(&self, placement: &Placement) -> Option<Nodes> {
         let surplus = placement.replicas.len().checked_sub(self.state.replication_factor as usize)?;
         let mut nodes: Vec<NodeId> = placement.replicas.iter().copied().collect();
@@ -193,7 +191,8 @@ impl Target<'_> {
         Some(nodes.into_iter().skip(surplus).collect())
     }
 
-    /// One replica from the node with most to the node with fewest, if they differ by two or more and all is calm.
+    /// Moves one replica from the node with the most to the node with the fewest, if they differ by two or more and nothing else is
+    /// changing.
     fn spread(&self) -> Option<(GroupId, Nodes, Nodes)> {
         let members = || self.state.members.values().filter(|member| !member.is_removed());
         let calm = members().all(|member| member.is_active() && self.observed.is_live(member.id))
@@ -213,7 +212,7 @@ impl Target<'_> {
         Some((group_of(shard), replicas, Nodes::new()))
     }
 
-    /// The group stands still, has a leader, and is what the map says.
+    /// Whether the group has a leader, no change in progress, and the membership that the map says.
     fn is_ready(&self, group: GroupId, placement: &Placement) -> bool {
         let led = self.observed.led(group);
         placement.moving.is_none() && led.is_some_and(|(_, view)| !view.changing && view.voters == placement.replicas)
@@ -234,7 +233,7 @@ impl Target<'_> {
 
 enum Substitute {
     Found(NodeId),
-    /// There is one, but not now.
+    /// There is a substitute, but it is not available yet.
     Wait,
     /// There is none: the shard goes on with one replica fewer.
     None,

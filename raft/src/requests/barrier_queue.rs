@@ -1,7 +1,7 @@
-//! Read barriers, shared. All callers that wait at the same time ride on one *round*, whatever groups they ask for: it costs one
-//! request to each peer, which says for all groups at once who leads and how it voted (`confirmation`). A caller that the
-//! round cannot serve soon (a leader is being elected, a peer hangs) goes on in the queue of its group, where the group's
-//! leader is asked again and again. A caller never rides on anything that began before it asked.
+//! Batches read barriers. All callers that wait at the same time share one *round*, whatever groups they read. It costs one request to each
+//! peer, which returns its vote and the leader for all groups (`confirmation`). A caller that the round cannot serve soon (a leader is
+//! being elected, a peer hangs) moves to the queue of its group, where the leader is asked until it answers. A caller never joins a round
+//! that began before its call.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::types::{EntryAt, GroupId};
 
-/// Who waits for what.
+/// The waiting callers.
 #[derive(Default)]
 pub struct BarrierQueues {
     round: Mutex<WaitingReader>,
@@ -20,12 +20,12 @@ pub struct BarrierQueues {
 
 #[derive(Default)]
 struct WaitingReader {
-    /// A task serves this queue; who comes now waits until it looks again.
+    /// A task serves this queue; new callers wait for its next round.
     served: bool,
     callers: Vec<Waiter>,
 }
 
-/// One who wants to read a group.
+/// A caller that wants to read a group.
 pub struct Waiter {
     pub group: GroupId,
     pub deadline: Instant,
@@ -39,20 +39,20 @@ pub struct BarrierRound {
 
 /// What a caller has to do besides waiting.
 pub enum Ticket {
-    /// Somebody else confirms.
+    /// Another task runs the round.
     Wait(oneshot::Receiver<EntryAt>),
     /// Serve [`BarrierQueues::next_round`] in a task of its own, then wait.
     Lead(oneshot::Receiver<EntryAt>),
 }
 
 impl WaitingReader {
-    /// True: the caller of this has to start serving the queue.
+    /// Returns true if the caller has to start serving the queue.
     fn add(&mut self, callers: impl IntoIterator<Item = Waiter>) -> bool {
         self.callers.extend(callers);
         !std::mem::replace(&mut self.served, true)
     }
 
-    /// None ends the serving task's work.
+    /// The next round; on `None` the serving task must end.
     fn take(&mut self) -> Option<BarrierRound> {
         let callers = std::mem::take(&mut self.callers);
         self.served = !callers.is_empty();
@@ -70,7 +70,7 @@ impl BarrierQueues {
         }
     }
 
-    /// The callers to confirm for now; none ends the leading task's work.
+    /// The callers of the next round; on `None` the serving task must end.
     pub fn next_round(&self) -> Option<BarrierRound> {
         self.round.lock().take()
     }
@@ -80,7 +80,7 @@ impl BarrierQueues {
         self.groups.lock().entry(group).or_default().add(callers)
     }
 
-    /// The queued callers of one group; none ends the serving task's work.
+    /// The queued callers of one group; on `None` the serving task must end.
     pub fn next_of_group(&self, group: GroupId) -> Option<BarrierRound> {
         self.groups.lock().get_mut(&group)?.take()
     }
@@ -109,7 +109,7 @@ impl BarrierRound {
         }
     }
 
-    /// Those who were not served, by group.
+    /// The callers that were not served, by group.
     pub fn into_groups(self) -> BTreeMap<GroupId, Vec<Waiter>> {
         let mut groups: BTreeMap<GroupId, Vec<Waiter>> = BTreeMap::new();
         for caller in self.callers {

@@ -1,4 +1,4 @@
-//! Whether a leader still leads, judged from outside: ReadIndex (Ongaro's thesis, 6.4) without a heartbeat.
+//! Confirms a leader from the reader's side: ReadIndex (Ongaro's thesis, 6.4) without a heartbeat (ARCHITECTURE.md, decision 6).
 //!
 //! A reader collects *views*, all taken after it began: a node's vote in a group and, from a leader, the index that it has
 //! committed in its own term and who has a vote. The leader of vote V is confirmed when, in each of its voter sets, a majority
@@ -28,14 +28,14 @@ use crate::transport::network::peer_client;
 use crate::transport::peers::{Lane, Peers};
 use crate::types::{EntryAt, GroupId, LeaderId, NodeId};
 
-/// A healthy peer answers far sooner, even on a busy machine. Who is left then is served group by group.
+/// A healthy peer answers much sooner, even under load. Callers that still wait then are served group by group.
 const ROUND_PATIENCE: Duration = Duration::from_millis(50);
-/// A peer works on a question until all groups have answered, also when nobody waits any more. With so many of them others go their own way.
+/// A peer works on a request until all groups have answered, even if no caller waits. Beyond this many, further ones are separate calls.
 const UNANSWERED_MAX: usize = 64;
-/// Who looks for the leader of a group that is elsewhere waits this long for a majority of its members.
+/// How long a search for the leader of a group without a local replica waits for a majority of its members.
 const SEARCH_PATIENCE: Duration = Duration::from_millis(500);
 
-/// What one node says about one group.
+/// One node's view of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteView {
     /// For whom it voted last.
@@ -83,8 +83,8 @@ pub async fn serve(common: &Common, groups: &[Arc<Group>], mut round: BarrierRou
     round
 }
 
-/// The leader of a group that this node has no replica of. All members are asked at once, and a majority is enough: one that
-/// hangs holds nobody up.
+/// Finds the leader of a group without a local replica. All members are asked at once and a majority suffices, so one that hangs causes no
+/// delay.
 pub async fn find_leader(peers: &Arc<Peers>, members: BTreeSet<NodeId>, group: GroupId) -> Option<NodeId> {
     let mut answers: FuturesUnordered<_> = members.into_iter().map(|peer| ask_views(peers, peer, vec![group])).collect();
     let mut views = BTreeMap::new();
@@ -113,7 +113,7 @@ async fn own_views(local: NodeId, groups: &[Arc<Group>]) -> Vec<(GroupId, VoteVi
     views.into_iter().flatten().collect()
 }
 
-/// A peer that does not answer says nothing.
+/// Returns no views if the peer does not answer.
 async fn ask_views(peers: &Arc<Peers>, peer: NodeId, groups: Vec<GroupId>) -> (NodeId, Vec<(GroupId, VoteView)>) {
     let channel = Arc::clone(peers);
     let stream = peers
@@ -127,7 +127,7 @@ async fn ask_views(peers: &Arc<Peers>, peer: NodeId, groups: Vec<GroupId>) -> (N
     (peer, answer.map_or_else(|_| Vec::new(), |answer| answer.groups.into_iter().map(view_from_proto).collect()))
 }
 
-/// By a call of its own, which the peer gives up with its caller.
+/// Asks in a separate call, which the peer cancels when its caller is gone.
 async fn ask_once(peers: &Peers, peer: NodeId, groups: Vec<GroupId>) -> Result<wire::ViewsAnswer, Status> {
     let answer = peer_client(peers, peer, Lane::Control)?.views(wire::ViewsRequest { groups, id: 0 }).await;
     answer.map(Response::into_inner)
@@ -135,7 +135,7 @@ async fn ask_once(peers: &Peers, peer: NodeId, groups: Vec<GroupId>) -> Result<w
 
 /// This node's own view of a group it holds; `None` when Raft of the group has ended.
 pub async fn view_of(group: &Group, local: NodeId) -> Option<VoteView> {
-    // `with_raft_state` logs an error when who asked has gone, which happens whenever others were quicker.
+    // `with_raft_state` logs an error when its caller is gone, which happens whenever other nodes answer first.
     let (answer, view) = oneshot::channel();
     let read = group.raft.external_request(move |state| {
         let vote = state.vote_ref();
@@ -149,7 +149,7 @@ pub async fn view_of(group: &Group, local: NodeId) -> Option<VoteView> {
     view.await.ok()
 }
 
-/// A leader that a majority stands by.
+/// A leader that a majority has confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirmed {
     pub leader: NodeId,
@@ -182,7 +182,7 @@ pub fn view_to_proto(group: GroupId, view: &VoteView) -> wire::GroupView {
 
 pub fn view_from_proto(view: wire::GroupView) -> (GroupId, VoteView) {
     let voters = |set: wire::VoterSet| set.voters.into_iter().collect();
-    // A claim without voters would be confirmed by nobody's vote.
+    // A claim without voters would count as confirmed without a single vote.
     let claim = view.claim.filter(|claim| !claim.configs.is_empty() && claim.configs.iter().all(|set| !set.voters.is_empty()));
     let claim = claim.map(|claim| Claim { index: claim.index, voters: claim.configs.into_iter().map(voters).collect() });
     (view.group, VoteView { vote: LeaderId { term: view.term, node_id: view.node_id }, claim })

@@ -1,9 +1,11 @@
-//! Who leads a group, and how long nobody has.
+//! Finds the leader of a group, and detects a lost quorum.
 //!
-//! A replica on this node knows the leader of its group. The leaders of other groups are remembered here. When none is
-//! known, or the known one has not answered for a moment, all members are asked at once who leads; the answer counts when a
-//! majority stands by the leader ([`crate::requests::confirmation`]). So a member that hangs delays one write by [`SEARCH_INTERVAL`]
-//! and the others not at all.
+//! A local replica knows the leader of its group; the leaders of other groups are cached here. When none is known, or the known one has not
+//! answered for a moment, all members are asked at once, and the leader that a majority confirms is used
+//! ([`crate::requests::confirmation`]). So a member that hangs delays one write by [`SEARCH_INTERVAL`] and later ones not at all.
+//!
+//! Without a quorum, writes and strong reads fail after [`crate::Settings::quorum_wait`] instead of at their deadline, so that a client
+//! behind a load balancer has time left to try another node.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,17 +19,17 @@ use crate::groups::open_groups::OpenGroups;
 use crate::requests::confirmation;
 use crate::types::{GroupId, NodeId};
 
-/// A leader that has not answered for this long is doubted, and the members are asked who leads. What they said counts for as long.
+/// When a leader has not answered for this long, the members are asked who leads. Their answer is cached for the same time.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
-/// A group in which two searches so far apart found no leader may have had one in between.
+/// If two searches that found no leader are further apart than this, there may have been one in between.
 const SEARCH_GAP_MAX: Duration = Duration::from_secs(1);
 
-/// A caller that waits for a majority looks for a leader so many times in [`crate::Settings::quorum_wait`].
+/// How many times within [`crate::Settings::quorum_wait`] a waiting caller checks for a leader.
 const QUORUM_CHECKS: u32 = 32;
-/// ... and first after so many of these pauses: a node that stood still itself has heard its leader by then.
+/// The first checks are skipped, so that a node that was paused itself has time to hear from its leader.
 const QUORUM_CHECKS_SKIPPED: u32 = 2;
 
-/// See the module's story.
+/// The known leaders of all groups.
 pub struct Leaders {
     common: Common,
     open_groups: Arc<OpenGroups>,
@@ -38,7 +40,7 @@ pub struct Leaders {
 #[derive(Default)]
 struct RemoteGroup {
     memory: Mutex<Memory>,
-    /// Held while the members are asked: whoever comes meanwhile uses the answer.
+    /// Held during a search; concurrent callers use its result.
     searching: tokio::sync::Mutex<()>,
 }
 
@@ -107,14 +109,14 @@ impl Leaders {
                 None => self.open_groups.watch().changed().await.is_ok(),
             }
         };
-        // A closed group's watch ends at once: that is no change to act upon.
+        // The watch of a closed group ends at once, which is not a change of leadership.
         if let Ok(false) = tokio::time::timeout_at(until, change).await {
             tokio::time::sleep_until(until).await;
         }
     }
 
-    /// Returns when no leader of the group has shown itself for [`crate::Settings::quorum_wait`]. That time may lie before the call:
-    /// were everybody to wait for as long again, places would run out, and those in the queue would wait for many times as long.
+    /// Returns when there has been no sign of a leader for [`crate::Settings::quorum_wait`]. That time may have begun before the call: if
+    /// every caller waited for all of it, those queued behind them would wait many times as long.
     pub async fn quorum_missing(&self, group: GroupId) {
         let patience = self.common.settings.quorum_wait;
         tokio::time::sleep(patience / QUORUM_CHECKS * QUORUM_CHECKS_SKIPPED).await;

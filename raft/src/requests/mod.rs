@@ -1,4 +1,4 @@
-//! What this node's users ask of a group, wherever its leader is: writes are proposed there, and reads wait for a read barrier.
+//! Requests to a group, wherever its leader is: writes are proposed there, and reads wait for a read barrier.
 
 pub mod forward;
 pub mod barrier_queue;

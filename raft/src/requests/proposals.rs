@@ -27,7 +27,7 @@ use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Sha
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
 
-/// See the module's first line.
+/// Routes proposals to leaders and retries them.
 pub struct Proposals {
     common: Common,
     open_groups: Arc<OpenGroups>,
@@ -49,7 +49,7 @@ impl Proposals {
 
     /// Proposes on this node, without looking elsewhere.
     pub async fn propose_here(&self, group: GroupId, proposal: Proposal) -> Result<Applied, Rejected> {
-        // What cannot be read must not enter the log, where every replica would have to cope with it for ever.
+        // A malformed payload must not enter the log, where every replica would have to handle it.
         let grows = match group {
             META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| false).map_err(|error| error.to_string()),
             _ => BatchReader::parse(&proposal.payload).map(|batch| grows(&batch)).map_err(|error| error.to_string()),
@@ -60,7 +60,7 @@ impl Proposals {
         self.open_groups.propose(group, proposal).await
     }
 
-    /// Proposes wherever the group's leader is, looking for it until the deadline, or until there is none for too long.
+    /// Proposes on the group's leader, retrying until the deadline or until the quorum counts as lost.
     pub async fn propose(&self, group: GroupId, payload: Bytes, deadline: Instant) -> Result<Applied, WriteError> {
         tokio::select! {
             proposed = self.propose_until(group, payload, deadline) => proposed,
@@ -110,8 +110,8 @@ impl Proposals {
         }
     }
 
-    /// A group that knows a later start of this node than this one refuses everything from it: the directory is an older copy of
-    /// itself. It goes on under a start that nobody has heard of.
+    /// A group that has seen a later start of this node refuses all its batches: the directory was restored from an older copy. The node
+    /// continues under a new, higher start number.
     async fn outgrow(&self, forgotten: Forgotten) {
         if forgotten.start <= self.batch_ids.start.load(Ordering::Acquire) {
             return;
@@ -140,7 +140,7 @@ impl Proposals {
         answer
     }
 
-    /// Proposes a command to a shard, and answers its entry.
+    /// Proposes a command to a shard and returns its entry.
     pub async fn command(&self, shard: ShardId, command: &Command, deadline: Instant) -> Result<EntryAt, WriteError> {
         let mut batch = BatchBuilder::new(ConflictPolicy::Reject);
         batch.set_command(command);

@@ -1,7 +1,7 @@
 //! Read barriers: when one is passed, the local replica has applied everything that was acknowledged before.
 //!
-//! Whoever waits for one rides on a round that all share ([`crate::requests::barrier_queue`], [`crate::requests::confirmation`]). What a round cannot
-//! confirm soon is confirmed by the group's leader, by ReadIndex.
+//! Concurrent callers share one round ([`crate::requests::barrier_queue`], [`crate::requests::confirmation`]). Groups that a round cannot
+//! confirm soon fall back to ReadIndex on their leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::types::{EntryAt, GroupId, shard_of};
 /// A leader that does not confirm a read within this time is asked again.
 const READ_INDEX_ATTEMPT: Duration = Duration::from_millis(700);
 
-/// See the module's story.
+/// The read barriers of all groups on this node.
 pub struct ReadBarriers {
     common: Common,
     open_groups: Arc<OpenGroups>,
@@ -85,7 +85,7 @@ impl ReadBarriers {
         }
     }
 
-    /// For those that no round could serve: the group's leader is asked until one answers or nobody waits any more.
+    /// Serves the callers that no round could serve: asks the group's leader until one answers or no caller waits any more.
     async fn run_group(self: Arc<Self>, group: GroupId) {
         while let Some(mut round) = self.queues.next_of_group(group) {
             let deadline = round.deadline();
@@ -120,14 +120,14 @@ impl ReadBarriers {
         answer.confirmed.then_some(EntryAt { term: answer.term, index: answer.index })
     }
 
-    /// As the leader: confirms leadership with a majority and says up to where a reader must have applied.
+    /// On the leader: confirms leadership with a majority and returns the entry that a reader must have applied.
     pub async fn read_index(&self, group: GroupId) -> Option<EntryAt> {
         let local = self.open_groups.get(group)?;
         let linearizer = local.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
         Some(EntryAt { term: linearizer.read_log_id().committed_leader_id().term, index: linearizer.read_log_id().index() })
     }
 
-    /// What this node says about groups when a peer reads.
+    /// This node's views of these groups, for a peer's read barrier.
     pub async fn views(&self, groups: &[GroupId]) -> Vec<wire::GroupView> {
         let local = self.common.node;
         let held = groups.iter().filter_map(|group| self.open_groups.get(*group));

@@ -1,16 +1,15 @@
-//! Which batches a group has applied, so that one that is sent again is not applied twice.
+//! Recognises a retried write, so that it is not applied twice (ARCHITECTURE.md, decision 5).
 //!
-//! A node that does not learn what became of a batch (the leader died, a stream broke) sends it again, and both copies may
-//! end up in the log. With last-write-wins the second would undo what was written between the two, and a repeated deletion
-//! would take away what was written after the first. So every batch has a name, [`BatchId`]: the node that sends it, which
-//! start of that node, and a number. Entries carry the names beside the batches, and every replica remembers, in log order,
-//! what it answered to the last [`ANSWERS_MAX`] batches of each node.
+//! A node that gets no answer for a batch (the leader died, a stream broke) sends it again, and both copies may end up in the log. With
+//! last-write-wins the second would undo what was written between the two, and a repeated deletion would delete what was written after the
+//! first. So every batch has a [`BatchId`]: the sending node, its start number, and a sequence number. Entries carry the ids beside the
+//! batches, and every replica remembers, in log order, its answers to the last [`ANSWERS_MAX`] batches of each node.
 //!
-//! A name that may have been applied but is not remembered any more is refused ([`Forgotten`]), never applied: batches up to
-//! the oldest remembered one, and those of an earlier start of the node. So forgetting costs an answer, never correctness.
+//! A batch that may have been applied but is no longer remembered is refused ([`Forgotten`]), never applied: one that is older than the
+//! oldest remembered one, or from an earlier start of the node. So forgetting can fail a write, but never applies it twice.
 //!
-//! The memory is part of the replicated state: it is a function of the log alone, and its durable form lies in the marker,
-//! because it must be exactly as old as the point from which the log is replayed.
+//! This table is part of the replicated state and depends only on the log. It is persisted in the marker, because it must match exactly the
+//! point from which the log is replayed.
 
 use std::collections::BTreeMap;
 
@@ -24,14 +23,14 @@ use crate::convert;
 use crate::meta::apply::MEMBERS_MAX;
 use crate::types::{Forgotten, NodeId, PartAnswer, Payload, Proposed};
 
-/// Answers remembered of one node. A batch is repeated within seconds, and a node has about a hundred under way.
+/// Answers remembered for one node. A batch is retried within seconds, and a node has about a hundred in flight.
 const ANSWERS_MAX: usize = 1024;
-/// Nodes of which answers are remembered; of those silent the longest only how far they had come.
+/// Nodes whose answers are remembered. For those that have been idle the longest, only the last sequence number is kept.
 const ROWS_WITH_ANSWERS_MAX: usize = 64;
 /// Nodes remembered at all: as many as a cluster may ever have.
 const ROWS_MAX: usize = MEMBERS_MAX;
 
-/// What a group remembers of all nodes.
+/// The applied batches of all nodes, for one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AppliedBatches {
     rows: BTreeMap<NodeId, Row>,
@@ -39,9 +38,9 @@ pub struct AppliedBatches {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Row {
-    /// The newest start that was heard of.
+    /// The node's highest start number so far.
     start: u64,
-    /// Of that start, numbers up to here are forgotten.
+    /// The answers to sequence numbers up to this one, within that start, are no longer remembered.
     floor: u64,
     /// Index of the last entry with a batch of this node.
     used: u64,
@@ -53,15 +52,15 @@ struct Row {
 enum Verdict {
     /// It was not applied before.
     Apply,
-    /// It was, and this was the answer.
+    /// It was applied before, with this answer.
     Known(PartAnswer),
-    /// The batch at this place of the same entry is the same.
+    /// It is a copy of the batch at this position in the same entry.
     SameAs(usize),
 }
 
 impl AppliedBatches {
-    /// Applies one entry of a shard, a join of batches: `apply` is given the join with those emptied that were applied before, so that the
-    /// shard knows of each batch in the log what became of it.
+    /// Applies one entry of a shard, which is a join of batches. `apply` gets the join with the already applied batches emptied, so that
+    /// positions stay the same and the shard knows the outcome of each batch in the log.
     pub fn apply_batches<E>(
         &mut self,
         index: u64,
@@ -75,7 +74,7 @@ impl AppliedBatches {
             let answers = names.into_iter().zip(outcomes).map(|(name, outcome)| self.remember(name, index, Proposed::Written(outcome)));
             return Ok(answers.collect());
         }
-        // The proposer makes joins, and with as many parts as there are names; of anything else nothing is applied.
+        // The proposer only makes joins with one part for each id; any other entry is not applied.
         let parts: Vec<&[u8]> = batch::parts(&payload.body).map(Iterator::collect).unwrap_or_default();
         let fresh = parts.iter().zip(&verdicts).map(|(part, verdict)| if matches!(verdict, Verdict::Apply) { *part } else { &[] });
         let mut outcomes = apply(&batch::join(&fresh.map(Bytes::copy_from_slice).collect::<Vec<_>>()))?.into_iter();
@@ -121,7 +120,7 @@ impl AppliedBatches {
                 (false, None) => Verdict::Apply,
             });
         }
-        // An older start's batch beside a newer one's: the order in the entry decides, as it would in two entries.
+        // For batches of an older and a newer start in one entry, their order decides, as it would in two entries.
         self.forget_older_starts(names, &mut verdicts);
         verdicts
     }
@@ -137,7 +136,7 @@ impl AppliedBatches {
         }
     }
 
-    /// The answer to a batch that must not be applied.
+    /// The answer for a batch that must not be applied; `None` for a new one.
     fn judge(&self, name: BatchId) -> Option<PartAnswer> {
         let row = self.rows.get(&name.node)?;
         let forgotten = Err(Forgotten { start: row.start });
@@ -172,7 +171,7 @@ impl AppliedBatches {
         Ok(answer)
     }
 
-    /// Makes room for a node of which nothing was remembered: those silent the longest are forgotten first.
+    /// Makes room for a new node by evicting those that have been idle the longest.
     fn limit_rows(&mut self, newcomer: NodeId) {
         let silent = |rows: &BTreeMap<NodeId, Row>, wanted: &dyn Fn(&Row) -> bool| {
             let others = rows.iter().filter(|(node, row)| **node != newcomer && wanted(row));
@@ -193,7 +192,7 @@ impl AppliedBatches {
         }
     }
 
-    /// The durable form.
+    /// Encodes the table for the marker.
     pub fn encode(&self) -> Bytes {
         let rows = self.rows.iter().map(|(&node_id, row)| wire::CallerRow {
             node_id,
@@ -205,7 +204,7 @@ impl AppliedBatches {
         Bytes::from(wire::AppliedBatches { rows: rows.collect() }.encode_to_vec())
     }
 
-    /// Reads a durable form. Its checksum is that of the record it lies in.
+    /// Decodes the table. The record that contains it has the checksum.
     pub fn decode(bytes: Bytes) -> Result<Self, prost::DecodeError> {
         let memory = wire::AppliedBatches::decode(bytes)?;
         let rows = memory.rows.into_iter().map(|row| {

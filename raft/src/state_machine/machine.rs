@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::meta::{EncodingError, MetaAnswer, MetaCommand, MetaState};
 use crate::types::{LogId, Marker};
 
-/// The replicated thing itself.
+/// The replicated state.
 pub enum Machine {
     Shard(Arc<Shard>),
     /// Boxed: the state of a cluster is many times as large as a handle to a shard.
@@ -55,8 +55,8 @@ impl MetaMachine {
     }
 }
 
-/// Held while a durable image changes: by a seal, by the installing of a snapshot, and by whoever closes the group. The
-/// value tells the first two that the group was closed, and that its marker is no longer theirs to write.
+/// Held while a durable image changes: by a seal, by a snapshot install, and while the group is closed. The value tells the first two that
+/// the group has been closed and they must not write its marker.
 pub type ImageLock = Arc<tokio::sync::Mutex<ImageState>>;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub enum ImageState {
     Closed,
 }
 
-/// How far the image on disk goes; shared by the state machine, snapshot building and those who decide about purging.
+/// The last entry of the image on disk; shared by the state machine, snapshot building and log purging.
 #[derive(Default)]
 pub struct DurableImage {
     marker: Mutex<Marker>,
@@ -77,7 +77,7 @@ impl DurableImage {
         Self { marker: Mutex::new(marker) }
     }
 
-    /// The last entry in the image, and what was so at that point.
+    /// The marker of the image: its last entry, and the state at that entry.
     pub fn marker(&self) -> Marker {
         self.marker.lock().clone()
     }

@@ -30,7 +30,7 @@ use crate::types::{Answer, Entry, EntryAt, EntryPayload, GroupId, LogId, Marker,
 const RUN_ENTRIES_MAX: usize = 256;
 /// Their payload bytes.
 const RUN_BYTES_MAX: usize = 4 << 20;
-/// A run below this is applied on the spot; a larger one, or one that reads the disk, would hold up the heartbeats of other groups.
+/// A smaller run is applied inline. A larger one, or one that reads the disk, would delay the heartbeats of other groups.
 const INLINE_BYTES_MAX: usize = 8 << 10;
 
 /// The state machine of one group.
@@ -103,7 +103,7 @@ impl StateMachine {
                 let mut applied_batches = std::mem::take(&mut self.applied_batches);
                 let is_quick = run.bytes <= INLINE_BYTES_MAX && !shard.take_looked_up();
                 let apply = move || apply_to_shard(&shard, &mut applied_batches, run).map(|()| applied_batches);
-                // After an error the memory is gone with it: Raft stops the group.
+                // After an error the table is lost, and Raft stops the group.
                 self.applied_batches = match is_quick {
                     true => apply().map_err(io::Error::other)?,
                     false => blocking(apply).await?,

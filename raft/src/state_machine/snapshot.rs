@@ -1,4 +1,4 @@
-//! The durable image as Raft's snapshot: making one, sending it, receiving it.
+//! The durable image as Raft's snapshot: building, sending and receiving it.
 //!
 //! Making one is sealing. Between two applies the head is frozen at entry D; then, beside further applies:
 //!
@@ -31,9 +31,9 @@ pub const KEY_META_IMAGE: &str = "image";
 
 pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// A handle on an image: to read it, or as received and not yet visible.
+/// A handle on an image: a local one to be read, or a received one that is not installed yet.
 ///
-/// Beside it stands which batches had been applied at exactly the point that the snapshot's own metadata name.
+/// It includes the table of applied batches as of the entry that the snapshot's metadata names.
 pub struct SnapshotData {
     pub image: Image,
     /// An encoded [`crate::state_machine::applied_batches::AppliedBatches`].
@@ -68,7 +68,7 @@ pub struct SnapshotBuilder {
     pub _lock: tokio::sync::OwnedMutexGuard<ImageState>,
 }
 
-/// How far a seal has come; only for the log.
+/// The progress of a seal, for log messages.
 #[derive(Debug, Clone, Copy)]
 enum Stage {
     Persist,

@@ -1,6 +1,6 @@
-//! Calls to other nodes over one long-lived stream a peer, which those of all groups share; answers come in any order.
+//! Multiplexes the calls of all groups to a peer over one long-lived stream; answers come in any order.
 //!
-//! A call of its own takes several packets and wakes several tasks at both ends, for its headers and its end. Here it is one message
+//! A separate gRPC call takes several packets and wakes several tasks at both ends, for its headers and trailers. Here it is one message
 //! each way.
 
 use std::collections::HashMap;
@@ -34,13 +34,13 @@ struct OpenStream<Q, A> {
     _task: AbortOnDropHandle<()>,
 }
 
-/// One of them.
+/// The stream to one peer.
 pub struct CallStream<Q, A> {
     /// Unbounded: callers bound what they ask for.
     requests: mpsc::UnboundedSender<Q>,
     waiting: Mutex<HashMap<u64, oneshot::Sender<A>>>,
     next_id: AtomicU64,
-    /// Calls that were sent, whether somebody still waits for their answer or not.
+    /// Calls that were sent and not answered, even if their caller has stopped waiting.
     unanswered: AtomicUsize,
     /// Why it ended.
     end: OnceLock<Status>,
@@ -53,7 +53,7 @@ impl<Q, A> Default for CallStreams<Q, A> {
 }
 
 impl<Q: Send + 'static, A: Numbered + Send + 'static> CallStreams<Q, A> {
-    /// The stream to a node at this address. `open` makes the call that it is.
+    /// The stream to a node at this address. `open` makes the gRPC call that opens it.
     pub fn to<F>(&self, node: NodeId, address: Option<String>, open: impl FnOnce(UnboundedReceiverStream<Q>) -> F) -> Arc<CallStream<Q, A>>
     where
         F: Future<Output = Result<Response<Streaming<A>>, Status>> + Send + 'static,
@@ -108,7 +108,7 @@ impl<Q, A: Numbered> CallStream<Q, A> {
         self.waiting.lock().insert(id, answer);
         let _forget = Forget { stream: self, id };
         self.unanswered.fetch_add(1, Ordering::Relaxed);
-        // Checked after the insertion: who breaks the stream clears what waits after saying so.
+        // Checked after the insertion: a stream that breaks is first marked as ended, and then its waiters are cleared.
         if self.requests.send(request(id)).is_err() || self.end.get().is_some() {
             return Err(self.reason());
         }

@@ -1,4 +1,4 @@
-//! Opens connections to peers: plain, or with TLS that proves who answers.
+//! Opens connections to peers: plain, or with TLS that authenticates the peer.
 
 use std::io;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use crate::runtime;
 use crate::transport::link::Link;
 use crate::types::NodeId;
 
-/// HTTP/2 lets this much be under way without an acknowledgement.
+/// The HTTP/2 flow control window.
 pub const WINDOW_BYTES: u32 = 8 << 20;
 /// An idle connection is probed this often and dropped when the answer takes as long.
 pub const KEEPALIVE: Duration = Duration::from_secs(2);
-/// A handshake takes two more rounds and some work of both ends.
+/// A TLS handshake takes two more round trips and some CPU time at both ends.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection to a node at an address: low latency, wide windows, a dead peer noticed. It is made when first used.
 pub fn link(address: &str, node: NodeId, tls: Option<&Arc<NodeTls>>, connect_timeout: Duration) -> Result<Link, Status> {

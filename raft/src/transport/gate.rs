@@ -1,8 +1,8 @@
-//! Stands before every service of a node: a call passes when it reached the node it was meant for, from a node of this
-//! cluster, over a connection that may speak for that node.
+//! Checks every gRPC call between nodes: it must be addressed to this node, come from a node of this cluster, and use a connection that is
+//! authenticated for that node (ARCHITECTURE.md, decision 16).
 //!
-//! Only a node that wants to join has no id yet; it may ask for one, and nothing else. Operators' commands travel inside a
-//! node (from its HTTP side), so from outside they need a node's certificate where there are certificates.
+//! Only a joining node has no id yet; it may ask for one, and nothing else. Operators' commands arrive over HTTP and are passed on inside
+//! the node, so with TLS a direct gRPC call needs a node's certificate.
 
 use std::collections::BTreeSet;
 use std::future::{Ready, ready};
@@ -20,7 +20,7 @@ use crate::transport::incoming::PeerCertificate;
 use crate::transport::peers::StampCheck;
 use crate::types::NodeId;
 
-/// What is asked before there is an id to be asked by.
+/// The only call that needs no node id.
 const JOIN: &str = "/tern.raft.v1.Admin/Join";
 const ADMIN: &str = "/tern.raft.v1.Admin/";
 

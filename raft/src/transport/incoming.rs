@@ -39,11 +39,11 @@ enum Transport {
     Secure(Box<TlsStream>),
 }
 
-/// The ids that the other end's certificate names; none without TLS. Stands among the extensions of each request.
+/// The node ids in the peer's certificate; `None` without TLS. Added to the extensions of each request.
 #[derive(Clone, Debug)]
 pub struct PeerCertificate(pub Option<Arc<BTreeSet<NodeId>>>);
 
-/// What a listener accepts, without delay for small packets, at most `connections_max` at a time. Further ones are closed at once.
+/// The connections of a listener, with `TCP_NODELAY`, at most `connections_max` at a time. Further ones are closed at once.
 pub fn connections(
     listener: TcpListener,
     tls: Option<Arc<NodeTls>>,
@@ -55,7 +55,7 @@ pub fn connections(
     let opened = TcpListenerStream::new(listener).map(move |stream| {
         let (tls, closing, complaints, places) = (tls.clone(), closing.clone(), Arc::clone(&complaints), Arc::clone(&places));
         async move {
-            // Who has no certificate takes no place: strangers could keep the other nodes out.
+            // A client without a certificate takes no slot, or strangers could lock the other nodes out.
             let (stream, certificate) = open(stream?, tls.as_deref(), &complaints).await?;
             let place = places.try_acquire_owned().map_err(|_| io::Error::other("too many connections of other nodes"))?;
             Ok(Connection { _place: place, stream, certificate, closing: Box::pin(closing.cancelled_owned()) })

@@ -185,7 +185,7 @@ struct AppendStream<S> {
     requests: Option<mpsc::Sender<wire::AppendRequest>>,
     answers: tonic::Streaming<wire::AppendAnswer>,
     unanswered: usize,
-    /// Since when the oldest unanswered request is the oldest.
+    /// When the oldest unanswered request became the oldest.
     waiting_since: Instant,
     idle_timeout: Duration,
     ended: bool,
@@ -258,8 +258,8 @@ impl NetStreamAppend<TypeConfig> for Network {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // Asked for before connecting: Raft waits in here after an error, and only here. A peer that refuses the
-            // connection would otherwise be tried in a tight loop.
+            // Awaited before connecting: after an error Raft backs off here, and only here. A peer that refuses the connection would
+            // otherwise be tried in a tight loop.
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(futures::stream::empty()) as BoxStream<'s, AppendResult>);
             };
@@ -337,7 +337,7 @@ impl NetBackoff<TypeConfig> for Network {
     }
 }
 
-/// A peer that is down, does not have the group or is another node will not be better at once: back off.
+/// Back off from a peer that is down, lacks the group or has another id: an immediate retry would fail too.
 fn call_error(status: Status) -> CallError {
     match status.code() {
         Code::Unavailable | Code::NotFound | Code::FailedPrecondition | Code::DeadlineExceeded | Code::ResourceExhausted => {

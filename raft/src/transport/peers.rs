@@ -47,7 +47,7 @@ pub enum Lane {
     Forwarding,
     /// Snapshots.
     Bulk,
-    /// Everything that others (queries) do over [`crate::Node::channel`].
+    /// All other services (queries) that use [`crate::Node::channel`].
     Application,
 }
 
@@ -64,7 +64,7 @@ pub struct Peers {
     open: Mutex<BTreeMap<NodeId, Peer>>,
     connect_timeout: Duration,
     tls: Option<Arc<NodeTls>>,
-    /// Those of all groups that this node leads.
+    /// Heartbeats of all groups that this node leads.
     pub heartbeats: CallStreams<wire::HeartbeatRequest, wire::HeartbeatAnswer>,
     /// Read barriers.
     pub views: CallStreams<wire::ViewsRequest, wire::ViewsAnswer>,
@@ -132,7 +132,7 @@ impl Peers {
         self.addresses.load().get(&node).cloned()
     }
 
-    /// Addresses of all nodes ever learnt.
+    /// The addresses of all nodes known so far.
     pub fn addresses(&self) -> Arc<BTreeMap<NodeId, String>> {
         self.addresses.load_full()
     }
@@ -191,8 +191,7 @@ impl Interceptor for Stamp {
     }
 }
 
-/// Refuses a call that was meant for another node, comes from another cluster, or claims to come from a node that its
-/// connection does not speak for.
+/// Refuses a call that was meant for another node, comes from another cluster, or claims a node id that its certificate does not name.
 #[derive(Clone)]
 pub struct StampCheck {
     peers: Arc<Peers>,
@@ -217,7 +216,7 @@ impl StampCheck {
     }
 }
 
-/// A stamp as it came; what is missing or malformed is none.
+/// A stamp as received; missing or malformed fields are `None`.
 #[derive(Clone, Copy)]
 struct Stamped<'a> {
     from: Option<NodeId>,

@@ -1,4 +1,4 @@
-//! A snapshot on its way: read frame by frame on threads that may block, sent under flow control, received alike.
+//! Transfers a snapshot: it is read frame by frame on blocking threads, sent under flow control, and received the same way.
 
 use std::io;
 use std::sync::Arc;
@@ -32,14 +32,14 @@ pub struct Outgoing {
     pub progress: Arc<AtomicU64>,
 }
 
-/// Snapshots of one group on their way to other nodes. Who receives one goes on with the log behind it, so that part is kept.
+/// The snapshots of one group that are being sent. Their receivers need the log after them, so it is not purged.
 #[derive(Default)]
 pub struct SnapshotsUnderWay {
     /// The last entry in each of them.
     last_entries: Mutex<Vec<u64>>,
 }
 
-/// One of them, until it is dropped.
+/// Registers one snapshot until it is dropped.
 pub struct UnderWay {
     snapshots: Arc<SnapshotsUnderWay>,
     last_entry: u64,
@@ -155,7 +155,7 @@ pub async fn stalled(progress: Arc<AtomicU64>, limit: Duration) -> Duration {
     }
 }
 
-/// What the head of a transfer says.
+/// The header of a transfer.
 pub struct Head {
     pub group: GroupId,
     pub vote: Vote,
@@ -206,7 +206,7 @@ pub async fn receive(
         let data = frame.map_err(io::Error::other)?.data;
         import = blocking(move || import.push(&data).map(|()| import)).await?;
     }
-    // Installing half an image fails, and Raft ends a node that cannot install what it was given.
+    // Installing an incomplete image fails, and Raft stops a node whose install fails.
     if !import.is_complete() {
         return Err(io::Error::other("the image ended before its last frame"));
     }

@@ -44,7 +44,7 @@ pub struct Cluster {
     port: u16,
     founders: NodeId,
     settings: Settings,
-    /// With one, nodes speak TLS.
+    /// With a CA, nodes use TLS.
     authority: Option<Authority>,
     directories: TempDir,
     nodes: BTreeMap<NodeId, Running>,
@@ -240,7 +240,7 @@ impl Cluster {
         }
     }
 
-    /// Seals every replica of every node and purges the logs behind.
+    /// Seals every replica of every node and purges the logs.
     pub async fn seal(&self) {
         for running in self.nodes.values() {
             running.node.seal_all().await.unwrap();
@@ -275,7 +275,7 @@ impl Cluster {
     }
 }
 
-/// A node that was refused may still be letting go of its files.
+/// A node that failed to start may still be releasing its files.
 async fn eventually<T>(mut open: impl FnMut() -> Result<T, storage::StorageError>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {

@@ -1,4 +1,4 @@
-//! The whole room against a plain model of real groups: random wishes, deaths, forgetful and late controllers.
+//! Tests the planner against a simple model of Raft groups, with random commands, crashes, and controllers that lose or delay actions.
 //!
 //! The model knows what Raft promises about membership (a change needs a majority of the old and of the new voters; a
 //! voter must have been a member) and panics at what must never happen: a voter that lacks data, a wiped voter.
@@ -253,7 +253,7 @@ impl World {
             }
             Event::Late => self.late = next_actions(&self.state, &self.observe()),
         }
-        // A deposed leader cannot write, but its deeds may still reach the groups.
+        // A deposed leader cannot write, but its actions may still reach the groups.
         for action in late.into_iter().filter(|action| !matches!(action, Action::Propose(_))) {
             self.carry_out(action);
         }
