@@ -23,13 +23,13 @@ use crate::state_db::keys::{
 };
 use crate::state_db::{EngineOptions, StateDb};
 
-/// See the module's story.
+/// The storage engine of a node: its shards and the database that they share.
 pub struct Engine {
     pub(crate) db: Arc<StateDb>,
     shards: Mutex<HashMap<ShardId, Arc<Shard>>>,
-    /// Contents that were replaced or closed, until their last reader is gone.
+    /// Shard contents that were replaced or closed, until their last reader is gone.
     replaced: Mutex<Vec<Arc<ShardState>>>,
-    /// Contents that are coming in: nothing refers to them yet, and they are no garbage.
+    /// Shard contents that are being received: nothing refers to them yet, but they must not be removed as garbage.
     arriving: Mutex<HashSet<Owner>>,
 }
 
@@ -62,13 +62,13 @@ impl Engine {
     fn over(db: StateDb) -> Arc<Self> {
         let engine = Self { db: Arc::new(db), shards: Mutex::default(), replaced: Mutex::default(), arriving: Mutex::default() };
         if let Err(error) = engine.remove_leftovers() {
-            // Whoever reads what is damaged says so. What is left over only takes room.
+            // Damage is reported by the first read that meets it, and leftovers only take space.
             tracing::warn!(%error, "remove what an earlier run of this node left");
         }
         Arc::new(engine)
     }
 
-    /// How old samples and rollups become at most, in milliseconds.
+    /// The longest retention of samples and rollups, in milliseconds.
     pub fn history_ms(&self) -> i64 {
         self.db.options.history_ms()
     }
@@ -105,7 +105,7 @@ impl Engine {
         Ok(shard)
     }
 
-    /// Opens shards that are stored, on so many threads, before they are asked for one by one. What cannot be opened says so then.
+    /// Opens stored shards in parallel on this many threads. A shard that fails reports its error when it is opened by itself later.
     pub fn open_together(&self, wanted: &[ShardId], threads: usize) {
         let mut shards = self.shards.lock();
         let is_stored = |id: &ShardId| {
@@ -139,13 +139,13 @@ impl Engine {
         shards
     }
 
-    /// All shards that something is stored for, whether they are open or not.
+    /// All shards with stored data, open or not.
     pub fn stored_shards(&self) -> Result<Vec<ShardId>> {
         catalog::shards(&self.db.rocks)
     }
 
-    /// Closes a shard and removes everything stored for it: what readers still hold, when they are done
-    /// (at a later `expire`, or when the shard is opened after a restart).
+    /// Closes a shard and removes its data. Data that readers still use is removed later: by `expire`, or when the shard is opened after a
+    /// restart.
     pub fn drop_shard(&self, id: ShardId) -> Result<()> {
         let mut shards = self.shards.lock();
         catalog::write_generation(&self.db.rocks, id, None)?;
@@ -161,7 +161,7 @@ impl Engine {
         Ok(SnapshotImport { writer: SnapshotWriter::new(self.db.clone(), owner), arrival })
     }
 
-    /// Puts an empty content in the place of a shard's, for a replica whose log holds everything from its first entry on.
+    /// Replaces a shard's content with an empty one, for a replica whose log is complete from its first entry.
     pub fn begin_anew(&self, id: ShardId) -> Result<Arc<Shard>> {
         let install = || {
             let owner = Owner { shard: id, generation: self.db.next_generation()? };
@@ -173,8 +173,8 @@ impl Engine {
     /// Drops what is older than its retention, as seen from `now_ms`: buckets of raw samples by their last millisecond, and rollups by
     /// their day. With rollups, raw samples stay until [`Self::roll_up`] has made some of them. Answers the tables dropped.
     ///
-    /// This cannot be taken back, so `now_ms` must be a time that the cluster agrees on, never one node's clock. An earlier time than
-    /// at the last call is fine: from then on sealing keeps what it kept before.
+    /// This cannot be undone, so `now_ms` must be the time that the cluster agrees on, never one node's clock. It may be earlier than at
+    /// the last call: seals then keep the samples that are within the retention again.
     pub fn expire(&self, now_ms: i64) -> Result<usize> {
         let first_bucket = bucket_of(now_ms.saturating_sub(self.history_ms()));
         let first_day = day_of_bucket(first_bucket);
@@ -223,7 +223,7 @@ impl Engine {
         Ok(days.len())
     }
 
-    /// Drops the families of days before this one that have no tables. Late samples may still come to the day before.
+    /// Drops the empty column families of days before this one. Late samples may still arrive for the previous day.
     fn drop_empty_families(&self, day: i64) -> Result<()> {
         let rocks = &self.db.rocks;
         for family in rocks.families(FAMILY_RAW_PREFIX)? {
@@ -234,8 +234,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes all files anew that hold samples which deletions hide; answers the samples written. Deletions that are not sealed yet
-    /// are sealed first. It ends early once `goes_on` answers false.
+    /// Rewrites all files that hold deleted samples, and returns the number of samples written. Deletions that are not sealed yet are
+    /// sealed first. Stops early once `goes_on` returns false.
     pub fn clean_tombstones(&self, goes_on: &dyn Fn() -> bool) -> Result<u64> {
         let mut samples = 0;
         for shard in self.shards() {
@@ -255,8 +255,8 @@ impl Engine {
         Ok(samples)
     }
 
-    /// Puts an image of everything sealed so far into `directory`, which must not exist. An engine opens from it as from its own.
-    /// On return, [`Shard::stamp`] counts every seal that is in it.
+    /// Writes a checkpoint of everything sealed so far into `directory`, which must not exist. An engine can be opened from it. On return,
+    /// [`Shard::stamp`] counts every seal that is in it.
     pub fn checkpoint(&self, directory: &Path) -> Result<()> {
         std::fs::create_dir_all(directory).map_err(|e| StorageError::file("create directory", directory, e))?;
         self.db.rocks.checkpoint(&directory.join("rocks"))?;
@@ -264,8 +264,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Why nothing in here can be trusted any more, if so. The engine must be opened anew in an empty directory, and its shards
-    /// come from other nodes.
+    /// Why the whole database cannot be trusted any more, if so. The engine must then be opened in an empty directory, and its shards
+    /// fetched from other nodes.
     pub fn damage(&self) -> Option<String> {
         self.db.damages.of_database()
     }
@@ -293,8 +293,8 @@ impl Engine {
         }
     }
 
-    /// Reads everything on disk and compares checksums; `pace` is told the bytes of each piece and may wait, or answer false to
-    /// end. What is damaged is told by [`Self::damage`] and [`Self::damaged_shards`]. Answers whether it came to the end.
+    /// Reads everything on disk and verifies checksums. `pace` gets the size of each piece and may sleep, or return false to stop.
+    /// [`Self::damage`] and [`Self::damaged_shards`] report what was found. Returns whether everything was read.
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<bool> {
         let mut goes_on = true;
         let mut pace = |bytes| {
@@ -335,8 +335,8 @@ impl Engine {
         })
     }
 
-    /// Points the shard at a content that is complete and durable, and answers it. This is the only way in which one content takes the
-    /// place of another; the old one is removed behind it. `installed` is called when there is no way back.
+    /// Points the shard at a complete, durable content and returns the shard. This is the only way in which a content is replaced; the old
+    /// one is removed afterwards. `installed` is called once the switch cannot be undone.
     fn install(&self, state: ShardState, installed: impl FnOnce()) -> Result<Arc<Shard>> {
         let owner = state.owner();
         let mut shards = self.shards.lock();
@@ -352,21 +352,21 @@ impl Engine {
             None => {
                 let shard = Arc::new(Shard::new(owner.shard, state));
                 shards.insert(owner.shard, shard.clone());
-                // A content that could not even be loaded has no handle. Where it cannot be read at all, the next start removes it.
+                // A content that could not be loaded has no handle. If it cannot be read at all, the next start removes it.
                 if let Err(error) = self.sweep(owner.shard, Some(owner.generation)) {
                     tracing::warn!(shard = owner.shard, %error, "remove the replaced content");
                 }
                 shard
             }
         };
-        // What was known to be damaged was the old content.
+        // The known damage was in the old content.
         self.db.damages.forget(owner.shard);
         drop(shards);
         self.remove_replaced()?;
         Ok(shard)
     }
 
-    /// Leaves a closed shard's content to its last readers.
+    /// Keeps a closed shard's content until its last reader is gone.
     fn retire(&self, shard: Option<Arc<Shard>>) -> Result<()> {
         if let Some(shard) = shard {
             let state = shard.state();
@@ -401,7 +401,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Removes, at the start, what no shard's record points at: a crash left a content that was coming in, or one that was replaced.
+    /// At the start, removes contents that no shard points at: a crash left one that was being received, or one that was replaced.
     fn remove_leftovers(&self) -> Result<()> {
         let rocks = &self.db.rocks;
         let mut owners: BTreeSet<Owner> = catalog::owners(rocks, None)?.into_iter().collect();
@@ -416,13 +416,13 @@ impl Engine {
     }
 }
 
-/// A shard's content on its way in. Dropped before `finish`, it leaves everything as it was.
+/// A shard's content that is being received. Dropping it before `finish` changes nothing.
 pub struct SnapshotImport {
     writer: SnapshotWriter,
     arrival: Arrival,
 }
 
-/// Keeps a content that is coming in from being taken for garbage.
+/// Keeps a content that is being received from being removed as garbage.
 struct Arrival {
     engine: Arc<Engine>,
     owner: Owner,
@@ -447,7 +447,7 @@ impl SnapshotImport {
         self.writer.stamp()
     }
 
-    /// Whether the last frame has come, and with it everything before.
+    /// Whether all frames have arrived.
     pub fn is_complete(&self) -> bool {
         self.writer.is_complete()
     }

@@ -1,13 +1,12 @@
-//! Everything that can go wrong in this crate, in one enum.
+//! Errors of decoding and validation. Failures of the disk are in `fault.rs`.
 //!
-//! A variant says when it happens and what the caller should do about it. Decoders of bytes that come
-//! from the network or the disk never panic: whatever they are fed, they answer with one of these.
+//! Each variant says when it happens and what the caller should do. Decoders of bytes from the network or the disk never panic: for any
+//! input they return one of these.
 
-/// The error of this crate.
+/// Bytes or labels that are not valid.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Bytes are shorter, longer or otherwise not what their format allows, or their checksum differs.
-    /// On the disk: this replica must be fenced. From the network: refuse the message.
+    /// The bytes do not match their format or their checksum. From the disk: stop using this replica. From the network: refuse the message.
     #[error("corrupt {what}: {detail}")]
     Corrupt {
         /// The format being read, for example `chunk` or `batch`.
@@ -31,7 +30,7 @@ pub enum Error {
     Labels(#[from] LabelError),
 }
 
-/// The result of this crate.
+/// The result of decoding or validating.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a label set is refused. Each message names the label and says what to change.

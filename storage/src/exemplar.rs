@@ -1,4 +1,4 @@
-//! Exemplars and metadata: what stands beside the samples of a series and of a metric.
+//! The types of exemplars and of metric metadata.
 
 /// Characters that names and values of an exemplar's labels may have together, as OpenMetrics says.
 pub const LABEL_CHARS_MAX: usize = 128;
@@ -9,7 +9,7 @@ pub const UNIT_BYTES_MAX: usize = 256;
 /// Bytes of a metric's name that are kept.
 pub const METRIC_BYTES_MAX: usize = 1024;
 
-/// One observation that stands for many, usually with the id of a trace.
+/// One example of the observations behind a sample, usually with a trace id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exemplar {
     /// Unix milliseconds.
@@ -21,14 +21,14 @@ pub struct Exemplar {
 }
 
 impl Exemplar {
-    /// Adds a label; one without a value is no label.
+    /// Adds a label, unless its value is empty.
     pub fn push_label(&mut self, name: &str, value: &str) {
         if !value.is_empty() {
             self.labels.push((name.to_owned(), value.to_owned()));
         }
     }
 
-    /// Brings the labels into their order.
+    /// Sorts the labels by name.
     pub fn sort_labels(&mut self) {
         self.labels.sort_unstable();
     }
@@ -44,7 +44,7 @@ impl Exemplar {
 /// The type of a metric, by the names that OpenMetrics and Prometheus' API use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MetricType {
-    /// Nobody said.
+    /// No type was given.
     #[default]
     Unknown,
     /// Only rises, except at resets.
@@ -53,7 +53,7 @@ pub enum MetricType {
     Gauge,
     /// Classic or native histogram of a counter kind.
     Histogram,
-    /// Histogram of things that are now.
+    /// A histogram whose buckets can go up and down.
     GaugeHistogram,
     /// Quantiles.
     Summary,
@@ -67,7 +67,7 @@ impl MetricType {
     const ALL: [Self; 8] =
         [Self::Unknown, Self::Counter, Self::Gauge, Self::Histogram, Self::GaugeHistogram, Self::Summary, Self::Info, Self::StateSet];
 
-    /// By the number that remote write gives it; unknown when there is none such.
+    /// The type with this number in remote write; `Unknown` if there is none.
     pub fn from_number(number: u64) -> Self {
         usize::try_from(number).ok().and_then(|number| Self::ALL.get(number)).copied().unwrap_or_default()
     }
@@ -77,7 +77,7 @@ impl MetricType {
         self as u64
     }
 
-    /// By the name that `as_str` answers.
+    /// The inverse of `as_str`.
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|metric_type| metric_type.as_str() == text)
     }
@@ -97,21 +97,21 @@ impl MetricType {
     }
 }
 
-/// What is said about all series of one metric.
+/// The type, help text and unit of a metric.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Metadata {
     /// The metric (family) it is about.
     pub metric: String,
     /// See [`MetricType`].
     pub metric_type: MetricType,
-    /// One sentence for people.
+    /// The help text.
     pub help: String,
     /// `seconds`, `bytes`, …, or empty.
     pub unit: String,
 }
 
 impl Metadata {
-    /// With texts cut down to what is kept.
+    /// Truncates the texts to the lengths that are stored.
     pub fn shortened(mut self) -> Self {
         for (text, bytes_max) in [(&mut self.metric, METRIC_BYTES_MAX), (&mut self.help, HELP_BYTES_MAX), (&mut self.unit, UNIT_BYTES_MAX)]
         {

@@ -1,8 +1,7 @@
-//! Everything that can go wrong on one node's disk, in one enum.
+//! Errors of one node's disk and databases. Errors of decoding are in `error.rs`.
 //!
-//! A malformed *payload* is never an error here: every replica receives the same bytes, so it is an
-//! answer (see `PartOutcome`). What remains are faults of this node alone, and they differ only in
-//! what the caller must do next.
+//! A malformed *payload* is never an error here: every replica receives the same bytes, so it is part of the outcome (see `PartOutcome`).
+//! These errors concern this node alone, and differ in what the caller must do next.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +14,7 @@ pub enum StorageError {
     Database {
         /// What was being done, verb first.
         action: &'static str,
-        /// RocksDB's own words.
+        /// RocksDB's message.
         reason: String,
     },
     /// A plain file could not be read or written.
@@ -25,7 +24,7 @@ pub enum StorageError {
         action: &'static str,
         /// The file it was done to.
         path: PathBuf,
-        /// The operating system's answer.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// Bytes on this disk are not what was written. The shard (or the whole log) must be fenced and
@@ -53,9 +52,9 @@ pub enum StorageError {
 /// Shorthand used by the whole crate.
 pub type Result<T, E = StorageError> = std::result::Result<T, E>;
 
-/// What is corrupt when a file of the database itself is, and with it more than one shard.
+/// The `what` of damage in a file of the database itself, which affects more than one shard.
 pub(crate) const DATABASE: &str = "database";
-/// What is corrupt when a file is that holds chunks of one shard.
+/// The `what` of damage in a file with chunks of one shard.
 pub(crate) const TABLE_FILE: &str = "table file";
 
 impl StorageError {
@@ -74,7 +73,7 @@ impl StorageError {
         Self::File { action, path: path.to_path_buf(), source }
     }
 
-    /// Names a thing whose bytes are wrong.
+    /// Builds a `Corrupt` error.
     pub(crate) fn corrupt(what: &'static str, detail: impl std::fmt::Display) -> Self {
         Self::Corrupt { what, detail: detail.to_string() }
     }

@@ -1,4 +1,4 @@
-//! The one spelling of a series: canonical label bytes, their hash and their shard.
+//! The identity of a series: its canonical label bytes, their hash and their shard.
 //!
 //! Labels are sorted by name (byte order), every name is there once, labels with an empty value are
 //! dropped (in Prometheus's data model an empty label and no label are the same). Each label is written as

@@ -1,4 +1,4 @@
-//! Rollups: what is left of a series when its samples are too old or too many, a few aggregates per time bucket.
+//! Rollups: the aggregates per time bucket that replace a series' old samples (ARCHITECTURE.md, decision 14).
 //!
 //! A bucket of width `w` holds the samples in `(k*w, (k+1)*w]`. Range selectors are left-open too, so a window
 //! whose ends lie on bucket borders is exactly a union of buckets, and:
@@ -18,7 +18,7 @@
 //!           a column of values; then resets as integers
 //! ```
 //!
-//! Sum and increase of decimals are decimals but for rounding: their *steps* say how many doubles they are off.
+//! Sums and increases of decimals are decimals except for rounding: their *steps* are the error in units of the last place.
 
 use crate::chunk::{Aggregates, Encoder, Hint, STALE_MARKER_BITS, take_integers, take_times, take_values};
 use crate::encoding::decimal;
@@ -58,7 +58,7 @@ impl Resolution {
     }
 }
 
-/// A stretch of time that is rolled up: of the histograms there is one in each bucket.
+/// A rolled-up time range, in which one histogram per bucket is left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Thinned {
     /// Inclusive.
@@ -76,7 +76,7 @@ pub struct RollupBucket {
     pub first_ms: i64,
     /// The time of the last sample.
     pub last_ms: i64,
-    /// What its samples amount to.
+    /// The aggregates of its samples.
     pub aggregates: Aggregates,
 }
 
@@ -93,7 +93,7 @@ pub fn bucket_of(timestamp_ms: i64, width_ms: i64) -> i64 {
     timestamp_ms.wrapping_sub(1).div_euclid(width_ms)
 }
 
-/// Appends the buckets of samples in time order. Stale markers are no samples.
+/// Appends the buckets of samples in time order. Stale markers are ignored.
 pub fn fold(timestamps: &[i64], values: &[f64], width_ms: i64, buckets: &mut Vec<RollupBucket>) {
     let mut start = 0;
     while start < timestamps.len() {
@@ -181,7 +181,7 @@ fn plain_columns(aggregates: &Aggregates) -> [f64; 5] {
     [aggregates.sum, aggregates.min, aggregates.max, aggregates.first, aggregates.last]
 }
 
-/// Columns of integers in the decimal layout, and how many of them are values and no growth.
+/// The number of integer columns in the decimal layout, and how many of them hold values rather than growth.
 const COLUMNS: usize = 8;
 const VALUE_COLUMNS: usize = 6;
 
@@ -218,12 +218,12 @@ fn decimals(buckets: &[RollupBucket]) -> Option<(u8, Vec<Decimals>)> {
     Some((exponent, buckets.iter().map(of_bucket).collect::<Option<_>>()?))
 }
 
-/// What the sum of a bucket is near to.
+/// The predicted sum of a bucket.
 fn expected_sum(count: u64, first: i64, last: i64) -> i64 {
     (count as i64).wrapping_mul(first.wrapping_add(last)) / 2
 }
 
-/// The integer columns: each is small where the buckets of a series are as usual.
+/// The integer columns; for a typical series all their numbers are small.
 fn to_columns(buckets: &[RollupBucket], decimals: &[Decimals]) -> [Vec<i64>; COLUMNS] {
     let mut columns = [const { Vec::new() }; COLUMNS];
     let mut last_before = decimals[0].last;

@@ -1,4 +1,4 @@
-//! From a series' hash to its number: the table every gateway asks, for every sample.
+//! Maps a series' hash to its number. The write path looks series up here.
 //!
 //! Entries are 20 bytes in one open-addressing table, so a lookup costs one cache miss for the control
 //! bytes and one for the entry; asked in bulk, the misses of neighbouring lookups overlap. The whole
@@ -14,14 +14,14 @@ pub const UNKNOWN_SERIES: SeriesId = SeriesId::MAX;
 /// Hash in four words, then the number: packed, where a `(u128, u32)` would take 32 bytes.
 type Entry = [u32; 5];
 
-/// See the module's story.
+/// A hash table from series hash to series number.
 #[derive(Default)]
 pub(crate) struct SeriesMap {
     table: HashTable<Entry>,
 }
 
 impl SeriesMap {
-    /// An empty map with room for so many series.
+    /// An empty map with capacity for this many series.
     pub fn with_capacity(series: usize) -> Self {
         Self { table: HashTable::with_capacity(series) }
     }
@@ -64,10 +64,10 @@ impl SeriesMap {
     }
 }
 
-/// Parts of a table that are filled one after the other: each fits into the processor's cache.
+/// The table is filled in this many parts, each of which fits into the CPU cache.
 const PARTS: usize = 64;
 
-/// Collects series for a map of many: those that lie side by side in the table are put there together, so that few wait for memory.
+/// Builds a large map. Series that are neighbours in the table are inserted together, to avoid cache misses.
 pub(crate) struct SeriesMapLoader {
     parts: Vec<Vec<Entry>>,
     mask: u64,
@@ -75,7 +75,7 @@ pub(crate) struct SeriesMapLoader {
 }
 
 impl SeriesMapLoader {
-    /// For about so many series.
+    /// With capacity for about this many series.
     pub fn with_capacity(series: usize) -> Self {
         // Tables are seven eighths full at most, and their sizes powers of two.
         let places = (series as u64 * 8 / 7).next_power_of_two().max(PARTS as u64);

@@ -1,4 +1,4 @@
-//! Sets of series numbers; the one door to croaring.
+//! Sets of series numbers; the only module that uses croaring.
 //!
 //! `SeriesSet` is a Roaring bitmap. `Posting` is what the index keeps per label pair: most pairs of a
 //! high-cardinality label belong to one series or a handful, and a bitmap for each of them would cost
@@ -125,7 +125,7 @@ impl SeriesSet {
     }
 }
 
-/// Series that follow each other go into a bitmap as a range when they are so many.
+/// This many consecutive series are added to a bitmap as a range.
 const RUN_MIN: usize = 8;
 
 /// Inline postings grow up to this many series before they become a bitmap.

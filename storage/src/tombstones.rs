@@ -1,14 +1,14 @@
-//! What deletions hide: samples that frozen generations and tables still hold.
+//! Tombstones hide deleted samples that frozen generations and tables still hold.
 //!
-//! A deletion takes its samples out of the open generation at once. Those in frozen generations and in files are hidden by a
-//! tombstone, which covers everything under seal numbers up to its *bound*: the last number given when the deletion was applied.
-//! What is sealed later holds either samples that came after the deletion, or what sealing and compaction have let through: both
-//! leave out what is hidden. So numbers of seals differ between replicas, and what their readers see does not.
+//! A deletion removes its samples from the open generation at once. Those in frozen generations and in files are hidden by a tombstone,
+//! which covers all seal numbers up to its *bound*: the last number assigned when the deletion was applied. Later seals hold only samples
+//! that came after the deletion or survived it, since sealing and compaction drop hidden samples. So replicas may seal at different times
+//! and still return the same results.
 //!
 //! A deletion changes files only once a seal has made it part of the image ([`Tombstones::before`]). Until then a restart replays the entries
 //! before it, and these must find the samples that they found the first time.
 //!
-//! A tombstone is forgotten when nothing that it could hide is left.
+//! A tombstone is dropped when nothing that it could hide is left.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::series_set::SeriesSet;
 
 const FORMAT: &str = "tombstones";
 
-/// One deletion's reach.
+/// The series, time range and seals that one deletion covers.
 #[derive(Debug)]
 pub(crate) struct Tombstone {
     /// Rises from one to the next while the shard is open.
@@ -39,7 +39,7 @@ pub(crate) struct Tombstone {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tombstones {
     list: Vec<Arc<Tombstone>>,
-    /// The number last given, also to one that is forgotten.
+    /// The last number assigned, even if that tombstone was dropped.
     pub last: u64,
 }
 
@@ -55,7 +55,7 @@ impl Tombstones {
         self.list.iter().map(|tombstone| &**tombstone)
     }
 
-    /// Those of deletions that were applied before a seal began.
+    /// The tombstones of deletions that were applied before a seal began.
     pub fn before(&self, seal: u64) -> Self {
         let list: Vec<_> = self.list.iter().filter(|tombstone| tombstone.bound < seal).cloned().collect();
         Self { last: list.last().map_or(0, |tombstone| tombstone.number), list }
@@ -71,12 +71,12 @@ impl Tombstones {
         self.list.is_empty()
     }
 
-    /// Forgets those that need not stay.
+    /// Keeps only the tombstones for which `stays` returns true.
     pub fn retain(&mut self, mut stays: impl FnMut(&Tombstone) -> bool) {
         self.list.retain(|tombstone| stays(tombstone));
     }
 
-    /// Whether a sample that stands under a seal is hidden.
+    /// Whether a sample written by this seal is hidden.
     pub fn hides(&self, series: SeriesId, timestamp_ms: i64, seal: u64) -> bool {
         self.list.iter().any(|it| it.bound >= seal && (it.start_ms..=it.end_ms).contains(&timestamp_ms) && it.series.contains(series))
     }
@@ -109,7 +109,7 @@ impl Tombstones {
         out
     }
 
-    /// Reads what `encode` wrote; they are numbered anew.
+    /// Reads what `encode` wrote, and renumbers the tombstones.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         let damaged = |detail| Cursor::new(bytes, FORMAT).corrupt(detail);
         let (content, checksum) = bytes.split_last_chunk::<4>().ok_or_else(|| damaged("too short"))?;
@@ -138,12 +138,12 @@ impl Veil {
         self.0.is_empty()
     }
 
-    /// Whether something of `first_ms..=last_ms` that stands under a seal is hidden.
+    /// Whether anything in `first_ms..=last_ms` written by this seal is hidden.
     pub fn touches(&self, seal: u64, first_ms: i64, last_ms: i64) -> bool {
         self.0.iter().any(|(start, end, bound)| *bound >= seal && *start <= last_ms && *end >= first_ms)
     }
 
-    /// Removes what is hidden from the parts of the columns that end at `parts`, each with the seal that it stands under.
+    /// Removes hidden samples from the columns. `parts` has the seal and the end of each part.
     pub fn cut_parts(&self, parts: &[(u64, usize)], timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         if self.is_empty() {
             return;
@@ -154,7 +154,7 @@ impl Veil {
         }
     }
 
-    /// Removes what is hidden from the part `range` of the columns, which was read from under a seal. Answers how many were.
+    /// Removes hidden samples from the part `range` of the columns, which this seal wrote. Returns how many.
     pub fn cut(&self, seal: u64, range: Range<usize>, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> usize {
         let hides = |time: i64| self.0.iter().any(|(start, end, bound)| *bound >= seal && (*start..=*end).contains(&time));
         let mut kept = range.start;

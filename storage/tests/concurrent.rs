@@ -1,5 +1,5 @@
-//! Readers beside the writer, the sealer and the compactor: what was applied before a read began is in its
-//! answer, whole and in order, wherever the samples are at that moment.
+//! Readers running concurrently with the writer, the sealer and the compactor: everything applied before a read began is in its result,
+//! complete and in order, wherever the samples are at that moment.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

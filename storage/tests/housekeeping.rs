@@ -100,7 +100,7 @@ fn decoded_timestamps_count_against_the_budget() {
     }
 }
 
-/// Receives a shard's content and does not put it in its place.
+/// Receives a shard's content without installing it.
 fn receive(engine: &Arc<Engine>, sender: &Shard) -> SnapshotImport {
     let mut frames = sender.export().unwrap();
     let mut import = engine.import(0).unwrap();
@@ -113,7 +113,7 @@ fn receive(engine: &Arc<Engine>, sender: &Shard) -> SnapshotImport {
 #[test]
 fn a_broken_transfer_leaves_no_files() {
     let (_sending, sender) = open(&MemoryDisk::new(), options());
-    // Several days, so that files of the first are taken in while others come.
+    // Several days, so that files of the first are ingested while others arrive.
     write(&sender, (0..60).map(|at| BASE_MS + at * HOUR_MS));
     seal(&sender);
     let folder = tempfile::tempdir().unwrap();

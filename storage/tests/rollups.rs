@@ -1,4 +1,4 @@
-//! Whole lives of rolled up days, on a disk in memory.
+//! The lifecycle of rolled-up days, on an in-memory disk.
 
 use std::sync::Arc;
 
@@ -273,7 +273,7 @@ fn a_new_replica_gets_the_rollups_too() {
     }
 }
 
-/// What is there of such a day is not whole. The new replica has its raw samples, and rolls them up when deletions have taken theirs.
+/// The rollups of such a day are incomplete. The new replica gets its raw samples, and rolls them up after deletions were applied.
 #[test]
 fn a_new_replica_gets_nothing_of_a_day_that_is_being_rolled_up() {
     const SERIES: u32 = 20_000;
@@ -565,7 +565,7 @@ fn a_rollup_keeps_to_the_memory_of_tables() {
     assert!(greatest.get() < 2 * LIMIT as u64, "{} bytes, {LIMIT} are allowed", greatest.get());
 }
 
-/// How much a query reads beside a moment must not change what it finds there.
+/// The result at one timestamp must not depend on the range that a query reads around it.
 #[test]
 fn a_late_sample_is_left_out_also_when_its_bucket_lies_beside_the_range() {
     let mut world = World::new();

@@ -18,8 +18,8 @@ const DAY_MS: i64 = 4 * PART_MS;
 const SCRAPE_MS: i64 = 5 * MINUTE_MS;
 /// Scrapes lie this much behind whole minutes, which belong to the bucket before them.
 const OFFSET_MS: i64 = 7;
-/// The head gives the places of removed series back by the thousand, when all of them are gone. This shard is smaller than that, so it keeps 48 bytes for each, and
-/// twice that right after a table has grown.
+/// The head frees removed series only by whole stripes. This shard is smaller than that, so it keeps 48 bytes for each, and twice that
+/// right after a table has grown.
 const NUMBER_BYTES: u64 = 96;
 const FIRST_DAY: i64 = 20_000;
 const DAYS: i64 = 365;
@@ -40,7 +40,7 @@ struct World {
     series: i64,
 }
 
-/// What must stay level.
+/// The sizes that must not grow.
 #[derive(Debug)]
 struct Size {
     disk_bytes: u64,

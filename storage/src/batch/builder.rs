@@ -15,15 +15,15 @@ use crate::labels::SeriesId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewSeries(u32);
 
-/// See the module's story. The order of samples of one series is kept, so that "last write wins" also
-/// holds within a batch, except that samples of new series come before those of known ones.
+/// Builds one batch. The order of the samples of one series is kept, so that "last write wins" also holds within a batch, except that
+/// samples of new series come before those of known ones.
 pub struct BatchBuilder {
     policy: ConflictPolicy,
     definitions: Vec<u8>,
     defined: u32,
     new: Columns,
     pub(super) known: Columns,
-    /// Payloads of new and of known series, as their sections hold them.
+    /// Encoded histograms of new and of known series, as their sections hold them.
     new_histograms: Vec<u8>,
     known_histograms: Vec<u8>,
     exemplars: Records,
@@ -31,7 +31,7 @@ pub struct BatchBuilder {
     deletions: Records,
     /// A step of a removal, encoded; empty without one.
     removal: Vec<u8>,
-    /// The same of a command.
+    /// The encoded command; empty without one.
     command: Vec<u8>,
     ha_interval_ms: u32,
     /// Where the HA replica changes: (samples of new series so far, samples of known ones, replica).
@@ -158,19 +158,19 @@ impl BatchBuilder {
         records::put_exemplar(&mut self.exemplars.bytes, ExemplarTarget::Defined(series.0), exemplar);
     }
 
-    /// Adds what is said about a metric.
+    /// Adds the metadata of a metric.
     pub fn push_metadata(&mut self, metadata: &Metadata) {
         self.metadata.count += 1;
         records::put_metadata(&mut self.metadata.bytes, metadata);
     }
 
-    /// Adds a deletion. It takes away what the log holds before this batch, and the samples in the batch.
+    /// Adds a deletion. It applies to everything in the log before this batch, and to the samples in the batch.
     pub fn push_deletion(&mut self, deletion: &Deletion) {
         self.deletions.count += 1;
         records::put_deletion(&mut self.deletions.bytes, deletion);
     }
 
-    /// Sets the step of a removal that the batch makes, after everything else in it.
+    /// Sets the batch's step of a series removal, which is applied after everything else in it.
     pub fn set_removal(&mut self, removal: &SeriesRemoval) {
         self.removal.clear();
         records::put_removal(&mut self.removal, removal);
@@ -190,7 +190,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Bytes of what is not samples or definitions.
+    /// Bytes of the sections other than samples and definitions.
     pub fn record_bytes(&self) -> usize {
         self.exemplars.bytes.len() + self.metadata.bytes.len() + self.deletions.bytes.len() + self.removal.len() + self.command.len()
     }

@@ -1,7 +1,7 @@
 //! Several batches in one log entry: `varint(count)`, then `varint(length) batch` each.
 //!
-//! The leader joins what waits for the same shard. Parts stay as they were sent, each under its own
-//! checksum, and each gets its own outcome.
+//! The leader joins the batches that wait for the same shard. Each part stays as it was sent, with its own checksum, and gets its own
+//! outcome.
 
 use bytes::Bytes;
 
@@ -27,8 +27,7 @@ pub fn join(batches: &[Bytes]) -> Bytes {
     out.into()
 }
 
-/// The parts of a joined payload in order. An error means that the entry is no join at all; whether a part
-/// is a good batch is seen when it is parsed.
+/// The parts of a joined payload, in order. Fails if the entry is not a join; the parts themselves are checked when they are parsed.
 pub fn parts(payload: &[u8]) -> Result<Parts<'_>> {
     let mut cursor = Cursor::new(payload, "joined batches");
     let count = cursor.count(PARTS_MAX)?;

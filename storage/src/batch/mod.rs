@@ -1,4 +1,4 @@
-//! The payload of a Raft entry: samples on their way from the gateway into every replica's head.
+//! The payload of a Raft entry: samples on their way from the node that received them into every replica's head.
 //!
 //! A batch is encoded once, by the node that took the request, and is sent, logged and fsynced verbatim; only
 //! `apply` decodes it. It holds definitions of new series (canonical label bytes) and samples in columns:
@@ -18,11 +18,11 @@
 //! columns   varint(count)  varint(length) targets as runs  varint(length) timestamps as runs  values
 //! ```
 //!
-//! A histogram is a marker among the values ([`crate::histogram`]) and a payload beside them; a batch in which the two do not agree,
-//! or whose histograms no validation would let pass, is malformed as a whole.
+//! A histogram is a marker among the values ([`crate::histogram`]) plus a payload beside them. A batch in which the two do not match, or
+//! which has an invalid histogram, is malformed as a whole.
 //!
-//! A section that a node does not know is an error and not skipped: replicas that apply the same log must end up the same.
-//! Several batches merged into one log entry are a [`join`].
+//! An unknown section is an error and is not skipped: replicas that apply the same log must end up the same. Several batches in one log
+//! entry are a [`join`].
 
 pub(crate) mod records;
 mod numbers;
@@ -67,15 +67,15 @@ const SECTION_COMMAND: u64 = 11;
 const TARGET_STEP: i64 = 1;
 const TIMESTAMP_STEP: i64 = 0;
 
-/// What becomes of a sample whose series has another value at the same timestamp already.
+/// What happens to a sample whose series already has another value at the same timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConflictPolicy {
     /// The later one in log order replaces the earlier one.
     LastWriteWins,
-    /// The earlier one stays; the later one is counted as a conflict. Prometheus's way.
+    /// The earlier one stays and the later one counts as a conflict, as in Prometheus.
     Reject,
-    /// Only a sample that is newer than all of its series is taken; any other counts as a conflict. For stale markers, which would else cut
-    /// a series that goes on.
+    /// Only a sample that is newer than all others of its series is stored; any other counts as a conflict. Used for stale markers, so that
+    /// a target's former owner cannot end a series that the new owner continues.
     OnlyNewest,
 }
 
@@ -132,7 +132,7 @@ impl Columns {
         self.histograms.clear();
     }
 
-    /// Keeps the samples at these places, in their order. Answers how many went.
+    /// Keeps the samples at these positions, in order. Returns how many were removed.
     pub(crate) fn retain(&mut self, kept: &[bool]) -> u64 {
         let before = self.len();
         let markers = self.values.iter().zip(kept).filter(|(value, _)| histogram::is_marker(value.to_bits()));

@@ -54,7 +54,7 @@ impl Encoder {
         out.extend_from_slice(&self.mantissas[..written]);
     }
 
-    /// Fills codes and mantissas; answers the bytes of mantissas.
+    /// Fills codes and mantissas; returns the bytes of the mantissas.
     fn write_values(&mut self, values: &[f64]) -> usize {
         let mut position = 0;
         let mut exponent = 0;
@@ -105,7 +105,7 @@ fn fits(mantissa: i64) -> bool {
     varint::zigzag(mantissa) >> 56 == 0
 }
 
-/// Whether the next values are whole numbers, so that leaving the exponent pays.
+/// Whether the next values are integers, so that changing the exponent saves space.
 #[inline]
 fn integers_follow(values: &[f64]) -> bool {
     values.len() >= 3 && values[..3].iter().all(|&value| value != 0.0 && decimal::integer(value).is_some())

@@ -38,8 +38,7 @@ struct ColumnsBody<'a> {
 }
 
 impl<'a> BatchReader<'a> {
-    /// Checks everything but the inside of columns. Never panics, and allocates only in proportion to
-    /// `bytes`.
+    /// Checks everything except the contents of the columns. Never panics, and allocates only in proportion to `bytes`.
     pub fn parse(bytes: &'a [u8]) -> Result<Self> {
         let mut cursor = Cursor::new(bytes, Columns::FORMAT);
         let checksum = u32::from_le_bytes(cursor.array::<CHECKSUM_BYTES>()?);
@@ -120,7 +119,7 @@ impl<'a> BatchReader<'a> {
         &self.exemplars
     }
 
-    /// What is said about metrics.
+    /// The metadata of metrics.
     pub fn metadata(&self) -> &[Metadata] {
         &self.metadata
     }
@@ -135,7 +134,7 @@ impl<'a> BatchReader<'a> {
         self.ha_replicas.as_ref()
     }
 
-    /// What the leader asks of all replicas.
+    /// The leader's command to all replicas.
     pub fn command(&self) -> Option<&Command> {
         self.command.as_ref()
     }
@@ -155,7 +154,7 @@ impl<'a> BatchReader<'a> {
         self.len() == 0
     }
 
-    /// How many of the samples, from the first on, have a definition's position as their target.
+    /// How many samples, at the beginning, have the position of a definition as their target.
     pub fn new_samples(&self) -> usize {
         self.new.count
     }
@@ -190,7 +189,7 @@ fn read_definitions<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<&'a [u8]>> {
     if cursor.is_empty() { Ok(definitions) } else { Err(cursor.corrupt("definitions have bytes left over")) }
 }
 
-/// Reads the payloads of the markers among `values`: as many as there are, each with its own hash, each a histogram that may be stored.
+/// Reads the payloads of the markers among `values`. Each must exist, match its marker's hash, and be a valid histogram.
 fn take_histograms(payloads: &[u8], values: &[f64], into: &mut Vec<Arc<[u8]>>) -> Result<()> {
     // One pass without branches over what are usually floats only.
     let markers = values.iter().fold(0usize, |sum, value| sum + usize::from(histogram::is_marker(value.to_bits())));

@@ -23,7 +23,7 @@ use crate::series_set::SeriesSet;
 
 /// The most exemplars, entries of metadata or deletions in one batch.
 pub const RECORDS_MAX: usize = 1 << 20;
-/// The most series of one removal: removing them holds the index up.
+/// The most series in one removal; the index is locked while they are removed.
 pub const REMOVED_MAX: usize = 1 << 16;
 /// The most matchers of one deletion.
 const MATCHERS_MAX: usize = 256;
@@ -39,8 +39,8 @@ pub enum ExemplarTarget {
     Known(SeriesId),
 }
 
-/// Takes away the samples and exemplars that the log holds before it, of the series that pass all matchers, from `start_ms` to
-/// `end_ms`, both inclusive. What comes after it stays.
+/// Deletes the samples and exemplars from `start_ms` to `end_ms`, both inclusive, of the series that match all matchers. It applies only to
+/// what precedes it in the log.
 #[derive(Debug, Clone)]
 pub struct Deletion {
     /// At least one.
@@ -51,18 +51,18 @@ pub struct Deletion {
     pub end_ms: i64,
 }
 
-/// One of the two steps in which series that have no samples any more leave the index; see `shard::series_removal`.
+/// One of the two steps that remove series without samples from the index; see `shard::series_removal`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SeriesRemoval {
-    /// These may go, unless something of them comes before the second step.
+    /// Makes these series candidates. One that is written to before the second step is kept.
     Announce {
         /// Chosen at random.
         token: u64,
         series: Vec<SeriesId>,
     },
-    /// These go, if nothing of them has come since they were announced.
+    /// Removes those of these series that have not been written to since the announcement.
     Remove {
-        /// That of the announcement; after another one this does nothing.
+        /// The token of the announcement. After a newer announcement this step does nothing.
         token: u64,
         series: Vec<SeriesId>,
     },
@@ -72,14 +72,14 @@ pub enum SeriesRemoval {
 /// count as duplicates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HaReplicas {
-    /// The scrape interval that is assumed until a series has shown its own; not 0.
+    /// The scrape interval that is assumed until a series' own is known; not 0.
     pub interval_ms: u32,
     /// (position of a sample, replica from there on). A replica is a hash of the replica label's value; 0 stands for samples without one.
     pub runs: Vec<(usize, u32)>,
 }
 
 impl HaReplicas {
-    /// The replica of each of so many samples.
+    /// The replica of each sample, for a batch with this many samples.
     pub fn by_sample(&self, samples: usize) -> Vec<u32> {
         let (mut replicas, mut current) = (Vec::with_capacity(samples), 0);
         for &(first, replica) in self.runs.iter().chain(&[(samples, 0)]) {
@@ -90,7 +90,7 @@ impl HaReplicas {
     }
 }
 
-/// What the leader asks of all replicas. It takes effect at the end of its log entry.
+/// A command from the leader to all replicas. It takes effect at the end of its log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// The raw samples of these days (since 1970) become aggregates. `now_ms` is the cluster's time, in Unix milliseconds.

@@ -14,7 +14,7 @@ const KIND_RUN: u64 = 1;
 const KIND_STEPPED: u64 = 2;
 const KIND_FAR: u64 = 3;
 
-/// A run with a foreign step must be this long to be worth naming the step.
+/// The shortest run for which encoding a different step saves space.
 const STEPPED_LENGTH_MIN: usize = 4;
 
 /// An integer of a column.

@@ -69,7 +69,7 @@ fn build(new: &[Sample], definitions: usize, known: &[Sample], policy: ConflictP
     builder.encode()
 }
 
-/// The frame around sections, with a right checksum.
+/// Wraps sections in a frame with a valid checksum.
 fn framed(body: &[u8]) -> Vec<u8> {
     let mut out = crc32c::crc32c(body).to_le_bytes().to_vec();
     out.extend_from_slice(body);

@@ -1,4 +1,4 @@
-//! What a rollup wants to know of a run of samples.
+//! The aggregates that a rollup keeps of a run of samples.
 
 use super::values::STALE_MARKER_BITS;
 
@@ -25,7 +25,7 @@ pub struct Aggregates {
 }
 
 impl Aggregates {
-    /// Of no samples; to be filled in.
+    /// The aggregates of no samples.
     pub(crate) const NOTHING: Self = Self { count: 0, sum: 0.0, min: 0.0, max: 0.0, first: 0.0, last: 0.0, increase: 0.0, resets: 0 };
 
     /// Folds `values`; none when there is nothing but stale markers. Sums are compensated, so that those of decimals
@@ -78,7 +78,7 @@ fn increase(first: f64, last: f64, before_resets: Sum) -> f64 {
     sum.total()
 }
 
-/// A sum that carries along what its additions round off (Neumaier 1974).
+/// A compensated sum (Neumaier 1974).
 #[derive(Clone, Copy)]
 struct Sum {
     sum: f64,
@@ -97,7 +97,7 @@ impl Sum {
         self.sum = sum;
     }
 
-    /// Infinite terms leave no number in `lost`.
+    /// Infinite terms make `lost` NaN.
     fn total(self) -> f64 {
         if self.sum.is_finite() { self.sum + self.lost } else { self.sum }
     }

@@ -1,4 +1,4 @@
-//! The few numbers of a sequence that do not fit their block's width: where they are and what they lack.
+//! The few numbers of a sequence that do not fit their block's width: their positions and their upper bits.
 //!
 //! ```text
 //! varint(count)  orders (1: gap order 4 bits | upper order 3 bits | signed flag)  varint(length)
@@ -89,7 +89,7 @@ pub(super) struct Remaining<'a> {
     what: Cursor<'a>,
     /// The position of the next one; `usize::MAX` when there is none left.
     pub(super) position: usize,
-    /// What the next one lacks.
+    /// The upper bits of the next one.
     pub(super) upper: i64,
 }
 

@@ -75,7 +75,7 @@ impl Encoder {
         put_blocks(&self.residuals, plan, out);
     }
 
-    /// Fills the differences and answers their gcd.
+    /// Fills the differences and returns their gcd.
     fn take_differences(&mut self, elements: &[i64]) -> u64 {
         self.differences.clear();
         self.differences.extend(elements.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])));

@@ -14,10 +14,9 @@
 //! **Aggregates** are not stored. For 120 to 2000 samples they cost 5 to 30 % of the chunk and save a decode of
 //! 0.1 to 2 µs, less than fetching the chunk costs; [`ChunkView::aggregates`] computes them.
 //!
-//! **Checksum.** The lower one (up to 47 bytes) or two bytes of CRC-32C over all bytes before it, checked by
-//! [`ChunkView::parse`]. RocksDB's blocks carry 64 bits of XXH3 for the way to the disk and back; this one covers
-//! the way from the encoder to the file and from the block cache to the reader, where it catches what repeats
-//! itself and two bytes more would be a tenth of a small chunk.
+//! **Checksum.** The lowest byte (for up to 47 bytes) or two bytes of CRC-32C over all bytes before it, checked by [`ChunkView::parse`].
+//! RocksDB's blocks have 64 bits of XXH3 for the disk. This checksum covers the way from the encoder to the file and from the block cache
+//! to the reader. It is enough to catch recurring faults there, and two more bytes would be a tenth of a small chunk.
 //!
 //! Decoding never panics, whatever the bytes: counts are capped, and every read is bounds-checked.
 
@@ -165,7 +164,7 @@ fn checksum_bytes(body_length: usize) -> usize {
     if body_length < LONG_BODY_BYTES { 1 } else { 2 }
 }
 
-/// The body of a chunk whose checksum is right.
+/// The body of a chunk, if its checksum matches.
 fn checked(bytes: &[u8]) -> Option<&[u8]> {
     let body_length = bytes.len().checked_sub(if bytes.len() <= LONG_BODY_BYTES { 1 } else { 2 })?;
     let (body, checksum) = bytes.split_at(body_length);
@@ -173,7 +172,7 @@ fn checked(bytes: &[u8]) -> Option<&[u8]> {
     expected.starts_with(checksum).then_some(body)
 }
 
-/// Checks checksum and head; answers kind, count and a cursor at the timestamps.
+/// Checks checksum and header; returns kind, count and a cursor at the timestamps.
 fn open(bytes: &[u8]) -> Result<(Kind, usize, Cursor<'_>)> {
     let corrupt = |detail| Error::Corrupt { what: FORMAT, detail };
     let body = checked(bytes).ok_or(corrupt("checksum differs"))?;
@@ -188,7 +187,7 @@ fn open(bytes: &[u8]) -> Result<(Kind, usize, Cursor<'_>)> {
     }
 }
 
-/// A chunk whose checksum is right.
+/// A chunk whose checksum has been verified.
 pub struct ChunkView<'a> {
     count: usize,
     times: TimesSource<'a>,
@@ -253,8 +252,8 @@ impl<'a> ChunkView<'a> {
         }
     }
 
-    /// Appends the samples in `start_ms..=end_ms` of a chunk that has its own timestamps, which must rise. What lies outside is hardly
-    /// looked at. On an error what was appended is unspecified.
+    /// Appends the samples in `start_ms..=end_ms` of a chunk that has its own timestamps, which must be increasing. The rest is mostly
+    /// skipped. On an error what was appended is unspecified.
     pub fn decode_range_into(&self, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         match &self.times {
             TimesSource::Inline(times) => {
@@ -288,7 +287,7 @@ impl<'a> ChunkView<'a> {
     }
 }
 
-/// A times block whose checksum is right.
+/// A times block whose checksum has been verified.
 pub struct TimesView<'a> {
     count: usize,
     times: Times<'a>,

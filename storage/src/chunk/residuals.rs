@@ -132,7 +132,7 @@ pub(super) struct Histogram {
 /// Bits of the frame around exceptions.
 pub(super) const FRAME_BITS: u32 = 24;
 
-/// Bits added for each exception so that only those that pay are made.
+/// A penalty in bits for each exception, so that only those that clearly save space are made.
 const EXCEPTION_PENALTY: u32 = 3;
 
 impl Histogram {

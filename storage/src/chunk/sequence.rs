@@ -1,5 +1,5 @@
-//! A sequence of integers as it is read; [`super::integers`] writes it and tells its format. What lies outside the positions that are
-//! asked for is skipped, or summed up where later elements depend on it.
+//! Decodes a sequence of integers; [`super::integers`] encodes it and describes the format. Elements outside the requested positions are
+//! skipped, or only summed where later elements depend on them.
 
 use std::ops::Range;
 
@@ -165,8 +165,8 @@ impl<'a> Sequence<'a> {
         })
     }
 
-    /// Unpacks blocks up to the last one that is asked for, puts exceptions in, and lets `transform` fill elements of the same
-    /// length; what it is told last is whether any of them are wanted.
+    /// Unpacks blocks up to the last requested one, patches the exceptions in, and has `transform` fill as many elements. Its last argument
+    /// says whether any of them are requested.
     #[inline(always)]
     fn each_block(&mut self, sink: &mut impl FnMut(&[i64]), mut transform: impl FnMut(&[u64], &mut [i64], bool)) -> Result<()> {
         let given = self.predictor.given();

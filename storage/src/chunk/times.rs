@@ -66,7 +66,7 @@ pub(super) fn encode(kind: Kind, base_ms: i64, timestamps: &[i64], integers: &mu
         return;
     }
     match kind {
-        // Invariant: the kind comes from `Kind::of`, which never answers this one.
+        // Invariant: the kind comes from `Kind::of`, which never returns this one.
         Kind::Shared => unreachable!("shared timestamps are written by their id"),
         Kind::Seconds => varint::put(out, (timestamps[1] - first) as u64 / 1000),
         Kind::Milliseconds => varint::put(out, (timestamps[1] - first) as u64),
@@ -123,7 +123,7 @@ impl<'a> Times<'a> {
         }
     }
 
-    /// Appends those in `start_ms..=end_ms`, and answers their positions. The timestamps must rise.
+    /// Appends the timestamps in `start_ms..=end_ms` and returns their positions. The timestamps must be increasing.
     pub(super) fn decode_range_into(&self, count: usize, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>) -> Result<Range<usize>> {
         if self.first_ms > end_ms || self.last_ms < start_ms {
             return Ok(0..0);
@@ -151,7 +151,7 @@ impl<'a> Times<'a> {
     }
 }
 
-/// Where timestamps that rise lie in `start_ms..=end_ms`.
+/// The positions of `start_ms..=end_ms` in increasing timestamps.
 pub(crate) fn positions_of(timestamps: &[i64], start_ms: i64, end_ms: i64) -> Range<usize> {
     let from = timestamps.partition_point(|time| *time < start_ms);
     from..from + timestamps[from..].partition_point(|time| *time <= end_ms)

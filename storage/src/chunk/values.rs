@@ -1,4 +1,4 @@
-//! Values: decimal integers where they are decimals, their own bits as integers where they are not.
+//! Encodes values as decimal integers where they are decimals, otherwise as their bits (ARCHITECTURE.md, decision 11).
 //!
 //! ```text
 //! head (1)      exponent (5 bits; 31: the doubles' bits) | patches flag | constant flag
@@ -34,7 +34,7 @@ const PATCH_SHARE: usize = 12;
 /// A decimal encoding that takes more bytes a sample than this is compared with the bits.
 const DECIMAL_BYTES_FINE: usize = 4;
 
-/// What a series's previous chunk teaches about its next: one byte to keep per series.
+/// One byte per series that records how its previous chunk was encoded; the encoder tries that first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Hint(u8);
 
@@ -78,7 +78,7 @@ impl Encoder {
         }
     }
 
-    /// Fills mantissas and patches; answers their exponent, or none when the values are no decimals.
+    /// Fills mantissas and patches; returns their exponent, or `None` when the values are not decimals.
     fn take_mantissas(&mut self, values: &[f64], hint: Hint) -> Option<u8> {
         self.patches.clear();
         if hint.0 <= decimal::EXPONENT_MAX && self.all_at(values, hint.0) {
@@ -121,7 +121,7 @@ impl Encoder {
                 }
             }
         }
-        // Patches cost nine bytes each, digits about half a byte a value: trade downwards from the largest.
+        // A patch costs nine bytes, a digit about half a byte per value: lower the exponent while that saves space.
         let mut exponent = counts.iter().rposition(|&count| count > 0)?;
         while exponent > 0 {
             let lower = counts[..exponent].iter().rposition(|&count| count > 0)?;
@@ -177,7 +177,7 @@ fn patches_max(count: usize) -> usize {
     count / PATCH_SHARE + 1
 }
 
-/// A stand-in after `mantissas`: the last difference goes on, so that neither predictor nor divisor suffers.
+/// A placeholder after `mantissas` that repeats the last difference, so that it disturbs neither predictor nor divisor.
 fn continued(mantissas: &[i64]) -> i64 {
     match mantissas {
         [.., before, last] => last.wrapping_add(last.wrapping_sub(*before)),
@@ -211,7 +211,7 @@ fn encode_bits(mantissas: &mut Vec<i64>, values: &[f64], integers: &mut integers
     }
 }
 
-/// Appends those of `count` (at least one) values that stand at `positions`. On an error what was appended is unspecified.
+/// Appends the values at `positions`, out of `count` (at least one). On an error what was appended is unspecified.
 pub(super) fn decode(cursor: &mut Cursor<'_>, count: usize, positions: Range<usize>, values: &mut Vec<f64>) -> Result<()> {
     let head = cursor.byte()?;
     let patches = match head & FLAG_PATCHES {
@@ -262,7 +262,7 @@ impl Column {
     }
 }
 
-/// Steps over the patches and answers a cursor at their beginning.
+/// Skips the patches and returns a cursor at their beginning.
 fn skip_patches<'a>(cursor: &mut Cursor<'a>, count: usize) -> Result<Cursor<'a>> {
     let patches = *cursor;
     for _ in 0..cursor.count(count)? {
@@ -273,7 +273,7 @@ fn skip_patches<'a>(cursor: &mut Cursor<'a>, count: usize) -> Result<Cursor<'a>>
     Ok(patches)
 }
 
-/// Replaces what is patched among `values`, which stand in the column from `from` on.
+/// Applies the patches to `values`, which are the column from position `from` on.
 fn apply_patches(mut cursor: Cursor<'_>, count: usize, from: usize, values: &mut [f64]) -> Result<()> {
     let mut position = 0;
     for _ in 0..cursor.count(count)? {

@@ -1,6 +1,6 @@
-//! A note, in a directory, that its content was found damaged while the process ran: the next start must not trust it.
+//! Records damage that is found while the process runs: as a note in the directory, so that the next start does not trust it,
 //!
-//! And what a running engine knows to be damaged.
+//! and in memory, for the running engine.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,7 +16,7 @@ const NOTE: &str = "damaged";
 /// Bytes of a reason that are kept.
 const REASON_BYTES_MAX: usize = 2000;
 
-/// Leaves the note, durably. The first reason stays.
+/// Writes the note, durably. The first reason is kept.
 pub(crate) fn leave_note(directory: &Path, reason: &str) -> Result<()> {
     let path = directory.join(NOTE);
     if path.exists() {
@@ -45,7 +45,7 @@ pub(crate) fn refuse_noted(directory: &Path) -> Result<()> {
     }
 }
 
-/// What is known to be damaged. The first reason of each stays.
+/// The known damage of the database and of each shard. The first reason of each is kept.
 #[derive(Default)]
 pub(crate) struct Damages {
     found: Mutex<Found>,
@@ -58,7 +58,7 @@ struct Found {
 }
 
 impl Damages {
-    /// Files the error of a shard if it is one of damage.
+    /// Records a shard's error if it indicates damage.
     pub fn report(&self, shard: ShardId, error: &StorageError) {
         if !error.is_damage() {
             return;
@@ -73,7 +73,7 @@ impl Damages {
         }
     }
 
-    /// Files the error if it is one of the database. (Of others it is not known whether they come from this disk.)
+    /// Records the error if it is damage of the database. (Other errors may not come from this disk.)
     pub fn report_database(&self, error: &StorageError) {
         if error.is_of_database() {
             self.report(ShardId::MAX, error);
@@ -95,7 +95,7 @@ impl Damages {
         self.found.lock().shards.contains_key(&shard)
     }
 
-    /// The shard's content is gone.
+    /// Clears the damage of a shard whose content was removed.
     pub fn forget(&self, shard: ShardId) {
         self.found.lock().shards.remove(&shard);
     }

@@ -1,4 +1,4 @@
-//! A small file that is either the old one or the new one, whatever happens in between.
+//! Replaces a small file atomically: after a crash it is either the old one or the new one.
 
 use std::fs::File;
 use std::io::Write;

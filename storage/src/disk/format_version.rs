@@ -1,4 +1,5 @@
-//! The format version: one number for everything that a node stores or sends to other nodes. It is 1 in the first release.
+//! The format version: one number for everything that a node stores or sends to other nodes. It is 1 in the first release
+//! (ARCHITECTURE.md, decision 22).
 //!
 //! A data directory names its version in the file `version`, and every call between nodes names the version that it is written in. A node
 //! refuses a version that it does not know before it reads anything else: unknown bytes would look like damage, and damage is repaired by

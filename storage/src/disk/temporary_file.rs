@@ -1,9 +1,9 @@
-//! A file on its way into the database.
+//! A temporary SST file that is to be ingested into the database.
 
 use std::path::{Path, PathBuf};
 
-/// The name of a sorted file that is being written or waits to be taken in. Dropped, it removes what is still there under the name, so that whatever
-/// was begun and not finished leaves nothing behind.
+/// The path of a sorted file that is being written or waits to be ingested. Dropping it removes the file if it is still there, so that
+/// unfinished work leaves nothing behind.
 pub(crate) struct TemporaryFile {
     path: PathBuf,
     /// False for a name on a disk in memory.
@@ -11,12 +11,12 @@ pub(crate) struct TemporaryFile {
 }
 
 impl TemporaryFile {
-    /// A file that is to come.
+    /// A file that has yet to be written.
     pub fn new(path: PathBuf) -> Self {
         Self { path, is_real: true }
     }
 
-    /// A name on a disk in memory, which forgets such files by itself.
+    /// A path on an in-memory disk, which removes such files by itself.
     pub fn in_memory(path: PathBuf) -> Self {
         Self { path, is_real: false }
     }
@@ -28,7 +28,7 @@ impl TemporaryFile {
 
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
-        // The database has moved those that it took in.
+        // An ingested file has been moved away by the database.
         if self.is_real
             && let Err(error) = std::fs::remove_file(&self.path)
             && error.kind() != std::io::ErrorKind::NotFound

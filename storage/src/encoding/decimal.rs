@@ -1,10 +1,9 @@
 //! Doubles as decimal integers: `value = mantissa / 10^exponent`, exact to the last bit.
 //!
-//! Most metrics were decimals with few digits before they became doubles. Such a value is recovered from
-//! its integer mantissa by one division, and that division is correctly rounded when mantissa and power are
-//! exact doubles; multiplying with an inverse power would not be. Every function here checks its answer by
-//! doing that division, so that what does not come back bit for bit (NaN, infinities, -0.0, doubles of full
-//! precision) is answered with `None`. The idea is ALP's (Afroozeh et al., SIGMOD 2023).
+//! Most metrics were decimals with few digits before they became doubles. Such a value is recovered from its integer mantissa by one
+//! division, which is correctly rounded when mantissa and power are exact doubles; multiplying by an inverse power would not be. Every
+//! function here verifies its result by that division and returns `None` for a value that does not come back bit for bit (NaN, infinities,
+//! -0.0, doubles of full precision). The idea is ALP's (Afroozeh et al., SIGMOD 2023).
 
 /// The largest exponent in use: 10^22 is the last power of ten that is an exact double.
 pub const EXPONENT_MAX: u8 = 22;
@@ -56,7 +55,7 @@ pub fn nearest(value: f64, power: f64) -> Option<(i64, i64)> {
     (steps.unsigned_abs() < NEAR_STEPS).then_some((mantissa, steps))
 }
 
-/// The inverse of [`nearest`], and whatever comes of it for other input.
+/// The inverse of [`nearest`]; unspecified for other input.
 pub fn from_nearest(mantissa: i64, power: f64, steps: i64) -> f64 {
     f64::from_bits(unordered(ordered((mantissa as f64 / power).to_bits()).wrapping_add(steps)))
 }

@@ -1,4 +1,4 @@
-//! How numbers become few bytes: integers of variable length, packed bits, doubles as decimals.
+//! Compact encodings of numbers: variable-length integers, packed bits, doubles as decimals.
 
 pub mod varint;
 pub mod bits;

@@ -44,7 +44,7 @@ pub const fn len(value: u64) -> usize {
     (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// A bounds-checked reader over bytes nobody vouches for. `what` names the format in errors.
+/// A bounds-checked reader over untrusted bytes. `what` names the format in errors.
 #[derive(Clone, Copy)]
 pub struct Cursor<'a> {
     rest: &'a [u8],
@@ -132,7 +132,7 @@ impl<'a> Cursor<'a> {
         Ok(unzigzag(self.varint()?))
     }
 
-    /// The next varint as a count that may not pass `max`, so that no input makes us allocate without bound.
+    /// The next varint as a count of at most `max`, so that no input causes an unbounded allocation.
     #[inline]
     pub fn count(&mut self, max: usize) -> Result<usize> {
         match self.varint()? {

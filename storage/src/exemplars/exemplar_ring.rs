@@ -1,10 +1,10 @@
-//! The newest exemplars of a shard, in the order of the log; when there are too many the oldest goes.
+//! The newest exemplars of a shard, in log order; when the ring is full the oldest is evicted.
 //!
-//! Of one series, exemplars are taken in the order of their times only (Prometheus' rule), except that one which is there already
-//! is taken again silently: a request that is sent twice must not fail.
+//! As in Prometheus, the exemplars of a series are accepted only in time order. A duplicate is accepted silently, so that a retried request
+//! does not fail.
 //!
-//! Invariant: `by_series` lists the places of every series' exemplars, oldest first, and nothing else; a place is an exemplar's
-//! number in the log, so that it stays right while older ones go.
+//! Invariant: `by_series` lists exactly the positions of every series' exemplars, oldest first. A position counts from the first exemplar
+//! ever added, so it stays valid when older ones are evicted.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,10 +15,10 @@ use crate::exemplar::Exemplar;
 use crate::labels::SeriesId;
 use crate::series_set::SeriesSet;
 
-/// What became of one exemplar.
+/// The outcome of adding one exemplar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExemplarFate {
-    /// It is there now.
+    /// It was added.
     Kept,
     /// It was there already.
     Duplicate,
@@ -26,7 +26,7 @@ pub(crate) enum ExemplarFate {
     OutOfOrder,
 }
 
-/// See the module's story.
+/// A bounded ring of exemplars, indexed by series.
 #[derive(Debug, Default)]
 pub(crate) struct ExemplarRing {
     entries: VecDeque<(SeriesId, Exemplar)>,
@@ -36,7 +36,7 @@ pub(crate) struct ExemplarRing {
 }
 
 impl ExemplarRing {
-    /// Takes one exemplar; at most `most` stay.
+    /// Adds one exemplar, keeping at most `most`.
     pub fn push(&mut self, series: SeriesId, exemplar: &Exemplar, most: usize) -> ExemplarFate {
         let places = self.by_series.entry(series).or_default();
         if let Some(newest) = places.back().map(|place| &self.entries[(place - self.first) as usize].1) {
@@ -65,7 +65,7 @@ impl ExemplarRing {
         }
     }
 
-    /// Removes exemplars of some series in a range of times; answers whether there were any.
+    /// Removes the exemplars of some series in a time range; returns whether there were any.
     pub fn remove(&mut self, series: &SeriesSet, start_ms: i64, end_ms: i64) -> bool {
         let before = self.entries.len();
         self.entries.retain(|(id, exemplar)| !series.contains(*id) || !(start_ms..=end_ms).contains(&exemplar.timestamp_ms));

@@ -1,7 +1,7 @@
-//! What is said about the metrics of a shard: by metric, the entries that were told, the latest first.
+//! The metadata of a shard's metrics: for each metric its distinct entries, the latest first.
 //!
-//! Different targets may say different things about one metric; a few of them are kept. A metric beyond the bound is not taken,
-//! which every replica decides alike.
+//! Targets may report different metadata for one metric; a few variants are kept. Metrics beyond the limit are ignored, on every replica
+//! alike.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,14 @@ const ENTRIES_MAX: usize = 8;
 /// Metrics of one shard.
 const METRICS_MAX: usize = 100_000;
 
-/// See the module's story.
+/// Metadata entries by metric name.
 #[derive(Debug, Default)]
 pub(crate) struct MetricMetadata {
     metrics: BTreeMap<String, Vec<Metadata>>,
 }
 
 impl MetricMetadata {
-    /// Takes one entry; answers whether anything changed.
+    /// Adds one entry; returns whether anything changed.
     pub fn push(&mut self, metadata: &Metadata) -> bool {
         if !self.metrics.contains_key(&metadata.metric) && self.metrics.len() >= METRICS_MAX {
             return false;
@@ -49,7 +49,7 @@ impl MetricMetadata {
     pub fn encode(&self, out: &mut Vec<u8>) {
         let count: usize = self.metrics.values().map(Vec::len).sum();
         varint::put(out, count as u64);
-        // The oldest first, as they were told.
+        // The oldest first, in the order of their arrival.
         self.metrics.values().flat_map(|entries| entries.iter().rev()).for_each(|entry| records::put_metadata(out, entry));
     }
 

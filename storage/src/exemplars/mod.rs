@@ -1,7 +1,7 @@
-//! Exemplars and metadata of a shard, and how far in the log they have come.
+//! The exemplars and metadata of a shard, and the last log entry that they include.
 //!
-//! Their durable form says which entry it reaches, and entries up to there do nothing to it. So it may be written at any moment,
-//! also newer than the shard's marker: replay and the log behind a snapshot bring the same content, though the ring forgets.
+//! Their durable form records that entry, and entries up to it are ignored. So it may be written at any moment, even ahead of the shard's
+//! marker: replaying the log gives the same content although the ring evicts.
 
 pub mod exemplar_ring;
 pub mod metric_metadata;
@@ -16,30 +16,30 @@ use crate::series_set::SeriesSet;
 
 const FORMAT: &str = "exemplars and metadata";
 
-/// See the module's story.
+/// The exemplars and metadata of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct ExemplarsAndMetadata {
-    /// The last entry of the log that is in here.
+    /// The last log entry that is included.
     upto: u64,
-    /// Counts changes, so that who makes them durable knows whether there were more.
+    /// Counts changes, so that a seal can tell whether more came while it was writing.
     changes: u64,
     durable_changes: u64,
     pub exemplars: ExemplarRing,
     pub metadata: MetricMetadata,
 }
 
-/// What one batch of an entry brings.
+/// The exemplars, metadata and deletions of one batch.
 pub(crate) struct ExemplarBatch<'a> {
     /// Exemplars of existing series.
     pub exemplars: &'a mut dyn Iterator<Item = (SeriesId, &'a Exemplar)>,
     pub metadata: &'a [Metadata],
-    /// Series with the ranges of time that deletions take away, after the others were taken.
+    /// Series and time ranges to delete, after the exemplars were added.
     pub deleted: &'a [(SeriesSet, i64, i64)],
     /// The exemplars that the shard may keep.
     pub exemplars_max: usize,
 }
 
-/// What became of a batch's exemplars.
+/// The outcome of a batch's exemplars.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExemplarTally {
     pub kept: u64,
@@ -47,7 +47,7 @@ pub(crate) struct ExemplarTally {
 }
 
 impl ExemplarsAndMetadata {
-    /// Applies one batch of the entry `index`. Of an entry that is in here already nothing changes, and nothing is counted.
+    /// Applies one batch of the entry `index`. An entry that is already included changes and counts nothing.
     pub fn apply(&mut self, index: u64, batch: ExemplarBatch<'_>) -> ExemplarTally {
         let mut tally = ExemplarTally::default();
         if index <= self.upto {
@@ -74,7 +74,7 @@ impl ExemplarsAndMetadata {
         tally
     }
 
-    /// These series were removed.
+    /// Drops the exemplars of removed series.
     pub fn forget_series(&mut self, series: &SeriesSet) {
         if !series.is_empty() && self.exemplars.remove(series, i64::MIN, i64::MAX) {
             self.changes += 1;
@@ -86,12 +86,12 @@ impl ExemplarsAndMetadata {
         self.upto = self.upto.max(index);
     }
 
-    /// Whether the durable form is not the content.
+    /// Whether there are changes that are not durable yet.
     pub fn is_changed(&self) -> bool {
         self.changes > self.durable_changes
     }
 
-    /// The durable form, and what to tell [`Self::is_durable`] when it is on disk; `None` when it is there.
+    /// The durable form, and the value to pass to [`Self::is_durable`] once it is written; `None` if nothing has changed.
     pub fn encode_changed(&self) -> Option<(Vec<u8>, u64)> {
         self.is_changed().then(|| (self.encode(), self.changes))
     }
@@ -107,7 +107,7 @@ impl ExemplarsAndMetadata {
         out
     }
 
-    /// The form with so many changes is on disk.
+    /// Records that the form with this many changes is on disk.
     pub fn is_durable(&mut self, changes: u64) {
         self.durable_changes = self.durable_changes.max(changes);
     }

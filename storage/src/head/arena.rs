@@ -1,4 +1,4 @@
-//! Where samples wait: chains of small blocks, one for each series of a stripe.
+//! The head's memory for samples: a chain of small blocks for each series of a stripe.
 //!
 //! Appending touches the series' entry and one block; nothing is moved when a series grows, and a whole generation is freed at once.
 
@@ -7,7 +7,7 @@ use super::block::{Block, NONE};
 /// Blocks in a segment: 32 KiB, allocated at once and never moved.
 const SEGMENT_BLOCKS: usize = 256;
 
-/// The samples of one series in one arena. Each block knows the one before it: most queries ask for what is new.
+/// The samples of one series in one arena. Blocks are linked backwards, because most queries want the newest samples.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chain {
     last: u32,
@@ -30,7 +30,7 @@ pub(super) struct Arena {
 }
 
 impl Arena {
-    /// Appends a sample to a chain; it is later than all before.
+    /// Appends a sample to a chain; it must be later than all others.
     #[inline]
     pub fn push(&mut self, chain: &mut Chain, timestamp_ms: i64, bits: u64) {
         if chain.count == 0 {
@@ -40,7 +40,7 @@ impl Arena {
         chain.count += 1;
     }
 
-    /// Appends a sample to a block, or to a new one behind it. Answers which.
+    /// Appends a sample to a block, or to a new one after it. Returns the block that was used.
     #[inline]
     fn push_after(&mut self, number: u32, timestamp_ms: i64, bits: u64) -> u32 {
         if self.block_mut(number).push(timestamp_ms, bits) {
@@ -54,13 +54,13 @@ impl Arena {
         fresh
     }
 
-    /// Reads something of the block that the next sample goes to; see `Stripe::fetch`.
+    /// Prefetches the block that the next sample goes to; see `Stripe::fetch`.
     #[inline]
     pub fn touch(&self, chain: &Chain) -> u64 {
         if chain.count > 0 { self.block(chain.last).touch() } else { 0 }
     }
 
-    /// Whether the last sample is this one, for certain. Senders repeat what they have just sent, and `find` would decode the block.
+    /// A quick check for a retried sample, without decoding the block as `find` does. False does not mean that it differs.
     pub fn ends_with(&self, chain: &Chain, timestamp_ms: i64, bits: u64) -> bool {
         chain.count > 0 && self.block(chain.last).ends_with(timestamp_ms, bits)
     }
@@ -100,12 +100,12 @@ impl Arena {
         for (time, old) in block.samples() {
             last = self.push_after(last, time, if time == found.timestamp_ms { bits } else { old });
         }
-        // The block behind it, and the chain, know this number.
+        // The next block, or the chain, refers to this number.
         *self.block_mut(found.block) = *self.block(last);
         self.free.push(last);
     }
 
-    /// Takes the samples of `start_ms..=end_ms` out of a chain; answers how many there were.
+    /// Removes the samples of `start_ms..=end_ms` from a chain; returns how many there were.
     pub fn remove(&mut self, chain: &mut Chain, start_ms: i64, end_ms: i64) -> u32 {
         if chain.count == 0 || self.first_time(chain) > end_ms || self.last_time(chain) < start_ms {
             return 0;
@@ -133,7 +133,7 @@ impl Arena {
                 return;
             }
             if block.first_ms <= end_ms {
-                // Memory brings all of it together with the one before.
+                // Prefetch, so that the block is loaded together with the previous one.
                 std::hint::black_box(block.touch());
                 numbers.push(number);
             }
@@ -141,7 +141,7 @@ impl Arena {
         }
     }
 
-    /// Appends the chain's samples of `start_ms..=end_ms` to the columns. `numbers` is used again from call to call.
+    /// Appends the chain's samples of `start_ms..=end_ms` to the columns. `numbers` is a reusable buffer.
     pub fn read(
         &self,
         chain: &Chain,

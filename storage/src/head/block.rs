@@ -1,8 +1,8 @@
 //! A block of samples of one series, encoded as they come.
 //!
-//! It is two cache lines: 32 bytes that say how it goes on, and 96 bytes of codes. Most values are decimals that change little
-//! from one scrape to the next (`encoding::decimal`), and most scrapes come at even distances. So a sample takes one byte or two, and a
-//! series that stands still takes nearly none. What is no decimal stands there bit for bit.
+//! A block is two cache lines: 32 bytes of encoder state and 96 bytes of codes. Most values are decimals that change little from one scrape
+//! to the next (`encoding::decimal`), and most scrapes come at regular intervals. So a sample takes one or two bytes, and a constant series
+//! almost none. Other values are stored bit for bit. The format on disk is smaller, but needs a whole chunk at once.
 //!
 //! The bytes begin with an exponent, then come the codes of the samples. From the end on backwards each byte has the kinds of four samples, two bits
 //! each, the first in the lowest. So a reader knows where four codes are without looking at them (Lemire et al., "Stream VByte", 2018).
@@ -31,7 +31,7 @@ const CODE_BYTES: usize = 96;
 /// Memory of a block, and so of a series with a sample.
 pub(crate) const BLOCK_BYTES: usize = size_of::<Block>();
 
-/// The kind of samples whose code says what follows.
+/// The kind of sample whose first byte says what follows.
 const OTHER: usize = 3;
 const EXPONENT: u8 = 9;
 const RAW: u8 = 10;
@@ -44,7 +44,7 @@ const MASKS: [u64; 4] = [0, 0xff, 0xffff, 0];
 #[repr(C, align(64))]
 pub(super) struct Block {
     pub first_ms: i64,
-    /// Of the last decimal.
+    /// The mantissa of the last decimal.
     mantissa: i64,
     /// From the first sample to the last, and from the one before to the last.
     length_ms: u32,
@@ -55,7 +55,7 @@ pub(super) struct Block {
     pub count: u8,
     /// Bytes of the exponent and the codes.
     used: u8,
-    /// Of the last decimal.
+    /// The exponent of the last decimal.
     pub exponent: u8,
     /// Whether the last sample is no decimal.
     ends_raw: bool,
@@ -80,19 +80,19 @@ impl Block {
         self.bytes[0]
     }
 
-    /// Reads something of both cache lines, so that they are there soon.
+    /// Prefetches both cache lines.
     #[inline]
     pub fn touch(&self) -> u64 {
         self.first_ms as u64 ^ u64::from(self.bytes[CODE_BYTES - 1])
     }
 
-    /// Whether the last sample is this one, for certain.
+    /// Whether the last sample is known to be this one.
     pub fn ends_with(&self, timestamp_ms: i64, bits: u64) -> bool {
         let value = self.mantissa as f64 / decimal::power(self.exponent);
         !self.ends_raw && self.last_ms() == timestamp_ms && value.to_bits() == bits
     }
 
-    /// Appends a sample that is later than all before. False when there is no room.
+    /// Appends a sample that is later than all others. False when the block is full.
     #[inline]
     pub fn push(&mut self, timestamp_ms: i64, bits: u64) -> bool {
         if self.count == 0 {
@@ -127,7 +127,7 @@ impl Block {
         is_there
     }
 
-    /// Puts a value whose code says what follows.
+    /// Appends a value of the kind [`OTHER`].
     fn push_spelled_out(&mut self, value: f64, mantissa: Option<i64>, distance_change: u64) -> bool {
         let decimal = mantissa.map(|mantissa| (self.exponent, mantissa)).or_else(|| decimal::smallest(value));
         let (mut code, mut length) = match decimal {
@@ -151,7 +151,7 @@ impl Block {
         is_there
     }
 
-    /// Puts a sample's kind, and so many bytes of its code, where they belong. False when there is no room.
+    /// Writes a sample's kind and this many bytes of its code. False when the block is full.
     #[inline]
     fn put<const N: usize>(&mut self, kind: usize, code: [u8; N], length: usize) -> bool {
         let from = usize::from(self.used);
@@ -172,10 +172,10 @@ impl Block {
         true
     }
 
-    /// Fills the columns with the samples, in order. They have as many places.
+    /// Decodes the samples, in order, into columns of exactly their number.
     #[inline]
     pub fn decode(&self, times: &mut [i64], values: &mut [f64]) {
-        // With room behind the codes, for reading eight bytes anywhere.
+        // Padded, so that eight bytes can be read at any position.
         let mut bytes = [0; 128];
         bytes[..CODE_BYTES].copy_from_slice(&self.bytes);
         let (distance, power) = (i64::from(self.distance_ms), decimal::power(bytes[0]));
@@ -212,7 +212,7 @@ impl Block {
     }
 }
 
-/// Where a reader stands in a block.
+/// A reader's position in a block.
 struct BlockReader {
     bytes: [u8; 128],
     at: usize,
@@ -229,7 +229,7 @@ impl BlockReader {
         self.bytes.get(at..).and_then(|rest| rest.first_chunk()).map_or(0, |word| u64::from_le_bytes(*word))
     }
 
-    /// Four samples, none of which is of the last kind. Only the additions wait for each other.
+    /// Decodes four samples, none of which is of the last kind. Only the additions depend on each other.
     #[inline(always)]
     fn plain(&mut self, kinds: usize, times: &mut [i64; 4], values: &mut [f64; 4]) {
         let (mut at, mut mantissa) = (self.at, self.mantissa);
@@ -289,7 +289,7 @@ impl BlockReader {
     }
 }
 
-/// Puts a number of at most 35 bits behind a code.
+/// Appends a varint of at most 35 bits to a code.
 #[inline]
 fn put_varint(code: &mut u128, length: &mut usize, mut number: u64) {
     while number >= 0x80 {
@@ -301,7 +301,7 @@ fn put_varint(code: &mut u128, length: &mut usize, mut number: u64) {
     *length += 1;
 }
 
-/// Such a number and how many bytes it takes.
+/// Reads that varint and returns it with its length in bytes.
 #[inline]
 fn varint(word: u64) -> (u64, usize) {
     let (mut number, mut length) = (0, 0);

@@ -4,10 +4,9 @@
 //! lock for as long as the batch stays in it (batches are sorted by series, so that is long); readers
 //! take the lock of one stripe for one series at a time.
 //!
-//! A sample is in exactly one of three places: the open generation of its stripe, a frozen generation
-//! of its stripe, or on disk. It moves on by `freeze` and by `release`, and `release` is called only
-//! after it became readable on disk. A reader therefore reads the head first and then what is sealed, and
-//! starts over when more was released than its view of the disk contains (`read` answers the number).
+//! A sample is in exactly one of three places: the open generation of its stripe, a frozen generation of its stripe, or on disk. It moves
+//! on by `freeze` and by `release`, and `release` is called only after it has become readable on disk. A reader therefore reads the head
+//! first and then the sealed tables, and starts over when more was released than its list of tables contains (`read` returns the number).
 
 mod block;
 mod arena;
@@ -32,20 +31,20 @@ use crate::tombstones::{Tombstones, Veil};
 pub(crate) use block::BLOCK_BYTES;
 use stripe::{AppendContext, Fate, FrozenStripe, Lateness, STRIPE_SERIES, Stripe};
 
-/// Samples whose places are fetched together: about as many as a core can wait for at a time.
+/// Samples whose memory is prefetched together: about as many cache misses as a core can have outstanding.
 const FETCHED_AT_ONCE: usize = 16;
 
 /// Samples of one series, oldest generation first; of equal times the last is the newest.
 #[derive(Default)]
 pub(crate) struct HeadSamples {
     pub timestamps: Vec<i64>,
-    /// That of a histogram is the mark of its place in `histograms`.
+    /// For a histogram, the value encodes its position in `histograms`.
     pub values: Vec<f64>,
     /// Encoded forms.
     pub histograms: Vec<Arc<[u8]>>,
-    /// The seal of each frozen generation and where its samples end, for the caller to leave out what is hidden.
+    /// The seal of each frozen generation and where its samples end, so that the caller can apply tombstones.
     pub parts: Vec<(u64, usize)>,
-    /// Of the arena that was read last.
+    /// A buffer for the block numbers of one chain.
     blocks: Vec<u32>,
 }
 
@@ -59,7 +58,7 @@ impl HeadSamples {
     }
 }
 
-/// What became of the samples of one batch.
+/// The outcome of the samples of one batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     /// Samples that are there now and were not before, or that replaced another value.
@@ -85,13 +84,13 @@ impl Tally {
     }
 }
 
-/// What is sealed at (series, time), as far as it was looked up: the value's bits, or that there is nothing.
+/// The sealed values looked up so far, by (series, time): the value's bits, or `None` if there is no sample.
 pub(crate) type SealedValues = HashMap<(SeriesId, i64), Option<u64>>;
 
-/// Adds what is sealed at these places.
+/// Looks up the sealed values at these (series, time) and adds them.
 pub(crate) type LookUp<'a> = dyn FnMut(&[(SeriesId, i64)], &mut SealedValues) -> Result<()> + 'a;
 
-/// See the module's story.
+/// The in-memory samples of one shard.
 #[derive(Default)]
 pub(crate) struct Head {
     stripes: RwLock<Vec<RwLock<Stripe>>>,
@@ -99,11 +98,11 @@ pub(crate) struct Head {
     open_bytes: AtomicU64,
 }
 
-/// Everything applied before a freeze that has not been released, until it is on disk.
+/// The samples that were frozen and not released yet.
 pub(crate) struct FrozenHead {
     /// Number of the seal that will hold it.
     pub seal: u64,
-    /// By stripe, the oldest generation first. Usually there is one; more when a seal was given up.
+    /// By stripe, the oldest generation first. Usually there is one; more after a seal was abandoned.
     stripes: Vec<Vec<Arc<FrozenStripe>>>,
     samples: u64,
 }
@@ -125,7 +124,7 @@ impl HeadExtent {
 }
 
 impl Head {
-    /// Looks at every series.
+    /// Visits every series.
     pub fn extent(&self) -> HeadExtent {
         let mut extent = HeadExtent::default();
         self.stripes.read().iter().for_each(|stripe| stripe.read().add_extent(&mut extent));
@@ -154,7 +153,7 @@ impl Head {
         self.stripes.get_mut()[(series / STRIPE_SERIES) as usize].get_mut().restore_time_max(series % STRIPE_SERIES, time_max);
     }
 
-    /// Removes series: samples of them are answered like those of series that never were. No append runs.
+    /// Removes series; later samples for them count as unknown series. No append may run concurrently.
     pub fn remove_series(&self, series: &SeriesSet) {
         let stripes = self.stripes.read();
         for part in series.to_vec().chunk_by(|left, right| left / STRIPE_SERIES == right / STRIPE_SERIES) {
@@ -173,14 +172,14 @@ impl Head {
         stripe.map_or(i64::MIN, |stripe| stripe.read().time_max(series % STRIPE_SERIES))
     }
 
-    /// Has the next sample of a series reported as activity, whatever its day.
+    /// Makes the next sample of a series mark it as active, whatever its day.
     pub fn mark_again(&mut self, series: SeriesId) {
         self.stripes.get_mut()[(series / STRIPE_SERIES) as usize].get_mut().mark_again(series % STRIPE_SERIES);
     }
 
-    /// Applies all samples in order. `look_up` answers what is on disk at some (series, time) and not hidden by the tombstones; it
-    /// is called for all late samples of the batch at once, and no lock is held. `marks` receives the days in which series became
-    /// active. Errors only when `look_up` fails.
+    /// Applies all samples in order. `look_up` returns the values on disk at some (series, time), without deleted ones; it is called for
+    /// all late samples of the batch at once, with no lock held. `marks` receives the days in which series became active. Fails only when
+    /// `look_up` does.
     pub fn append(
         &self,
         columns: &Columns,
@@ -203,7 +202,7 @@ impl Head {
         }
     }
 
-    /// Applies samples from `next` on, up to the first about which only the disk knows and has not been asked.
+    /// Applies samples from `next` on, up to the first that needs a lookup on disk.
     #[allow(clippy::too_many_arguments)] // The state of `append`; a struct for it would live for this one call.
     fn append_known(
         &self,
@@ -243,13 +242,13 @@ impl Head {
             goes_on = append_run(&mut stripe, columns, next, first..here, policy, &mut today, &mut histograms, &mut context, tally);
             marks.extend(stripe_marks.drain(..).map(|(day, place)| (day, first + place)));
             self.open_samples.fetch_add(stripe.open_samples() - before.0, Ordering::Relaxed);
-            // Less than before when a histogram made place for a smaller one: addition wraps.
+            // The size shrinks when a histogram is replaced by a smaller one; the addition wraps.
             self.open_bytes.fetch_add((stripe.open_bytes() as u64).wrapping_sub(before.1 as u64), Ordering::Relaxed);
         }
     }
 
-    /// Samples from `from` on that may be sealed already. What was never sealed for certain, although it will be late when its
-    /// turn comes, is noted in `sealed`; so one call serves the rest of the batch.
+    /// The samples from `from` on that may be sealed already. Samples that will be late when their turn comes but cannot have been sealed
+    /// are recorded in `sealed`, so one call serves the rest of the batch.
     fn late_samples(
         &self,
         columns: &Columns,
@@ -284,8 +283,8 @@ impl Head {
         late
     }
 
-    /// Takes the samples of some series and of `start_ms..=end_ms` out of the open generation. The caller has hidden those in
-    /// frozen generations and on disk before, so that no reader meets what they had replaced.
+    /// Removes the samples of some series in `start_ms..=end_ms` from the open generation. The caller must first hide those in frozen
+    /// generations and on disk, so that no reader sees a value that they had replaced.
     pub fn remove(&self, series: &SeriesSet, start_ms: i64, end_ms: i64) {
         let stripes = self.stripes.read();
         for part in series.to_vec().chunk_by(|left, right| left / STRIPE_SERIES == right / STRIPE_SERIES) {
@@ -298,7 +297,7 @@ impl Head {
         }
     }
 
-    /// To be called when the activity of all days before `start_ms` was forgotten. Looks at every series. No append runs.
+    /// Call after the activity of all days before `start_ms` was dropped. Visits every series. No append may run concurrently.
     pub fn forget_before(&self, start_ms: i64) {
         self.stripes.read().iter().for_each(|stripe| stripe.write().forget_before(start_ms));
     }
@@ -318,13 +317,13 @@ impl Head {
         (samples > 0).then_some(FrozenHead { seal, stripes, samples })
     }
 
-    /// Lets go of what a seal and those before it hold.
+    /// Frees the generations of this seal and of earlier ones.
     pub fn release(&self, seal: u64) {
         self.stripes.read().iter().for_each(|stripe| stripe.write().release(seal));
     }
 
-    /// Appends a series' samples of `start_ms..=end_ms`, oldest generation first; a later one of the same
-    /// time is the newer one. Answers the last seal that was released, which the caller must find on disk.
+    /// Appends a series' samples of `start_ms..=end_ms`, oldest generation first; of two with the same time the later one wins. Returns the
+    /// last released seal, which the caller must read from disk.
     pub fn read(&self, series: SeriesId, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) -> u64 {
         let stripes = self.stripes.read();
         let Some(stripe) = stripes.get((series / STRIPE_SERIES) as usize) else {
@@ -345,7 +344,7 @@ impl Head {
         self.open_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes of memory, all in all.
+    /// Total bytes of memory.
     pub fn memory_bytes(&self) -> usize {
         self.stripes.read().iter().map(|stripe| stripe.read().memory_bytes()).sum()
     }
@@ -356,8 +355,8 @@ fn markers(values: &[f64]) -> usize {
     values.iter().filter(|value| histogram::is_marker(value.to_bits())).count()
 }
 
-/// Applies the samples from `next` on that belong to the stripe of `series`, and moves `next` behind them. False when it ends before one
-/// about which the disk must be asked.
+/// Applies the samples from `next` on that belong to the stripe of `series`, and advances `next`. Returns false if it stopped at a sample
+/// that needs a lookup on disk.
 #[allow(clippy::too_many_arguments)] // The loop's state; a struct for it would live for this one call.
 fn append_run(
     stripe: &mut Stripe,
@@ -410,12 +409,12 @@ fn append_run(
 }
 
 impl FrozenHead {
-    /// A seal without samples: new series alone also have to become durable.
+    /// A seal without samples, which is needed to persist new series.
     pub fn empty(seal: u64) -> Self {
         Self { seal, stripes: Vec::new(), samples: 0 }
     }
 
-    /// Without the generations that seals up to this one have written.
+    /// Drops the generations that seals up to this one have written.
     pub fn after(&self, sealed: u64) -> Self {
         let later = |stripe: &Vec<Arc<FrozenStripe>>| stripe.iter().filter(|frozen| frozen.seal() > sealed).cloned().collect();
         Self { stripes: self.stripes.iter().map(later).collect(), ..*self }

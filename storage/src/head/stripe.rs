@@ -21,7 +21,7 @@ pub(crate) const STRIPE_SERIES: u32 = 4096;
 /// What a histogram takes beside its encoded form, roughly.
 const HISTOGRAM_ENTRY_BYTES: usize = 64;
 
-/// What became of one sample.
+/// The outcome of appending one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// It is there now and was not before, or it replaced another value.
@@ -32,7 +32,7 @@ pub(crate) enum Fate {
     Conflict,
     /// The series was removed.
     Removed,
-    /// Nothing was done: only the disk knows whether something is there, and it has not been asked.
+    /// Nothing was done: the sample needs a lookup on disk first.
     Unknown,
 }
 
@@ -41,13 +41,13 @@ pub(crate) enum Fate {
 pub(crate) enum Lateness {
     /// It is newer than everything of its series.
     Newest,
-    /// The head has a sample of this time.
+    /// The head has a sample at this time.
     Here,
-    /// It is late, and if there is a sample of this time, it is sealed.
+    /// It is out of order, and any existing sample at this time is sealed.
     Late,
 }
 
-/// What is known of one series.
+/// The state of one series.
 #[derive(Clone, Copy)]
 struct Entry {
     /// The newest time ever applied; `i64::MIN` before the first sample.
@@ -56,7 +56,7 @@ struct Entry {
     chain: Chain,
 }
 
-/// The newest time of a removed series. No sample is newer, so those of living series never ask for it.
+/// The newest time of a removed series. No sample is newer, so the fast path needs no separate check for removal.
 const REMOVED: i64 = i64::MAX;
 
 const UNUSED: Entry = Entry { time_max: i64::MIN, chain: Chain::EMPTY };
@@ -68,7 +68,7 @@ struct Generation {
     /// Samples that came out of order, by series and time.
     side: BTreeMap<(u32, i64), u64>,
     samples: u64,
-    /// Encoded histograms by series and time. A sample that replaced one leaves it here: only those count whose marker is the value.
+    /// Encoded histograms by series and time. A replaced one stays here; only those whose marker is the stored value count.
     histograms: BTreeMap<(u32, i64), Arc<[u8]>>,
     histogram_bytes: usize,
 }
@@ -80,13 +80,13 @@ pub(crate) struct FrozenStripe {
     generation: Generation,
 }
 
-/// See the module's story.
+/// The head's samples of up to 4096 series.
 #[derive(Default)]
 pub(crate) struct Stripe {
     entries: Vec<Entry>,
     open: Generation,
     frozen: Vec<Arc<FrozenStripe>>,
-    /// Series that may not be known to be active in the day of their newest time: a deletion took that sample, or the day's.
+    /// Series that may not be marked active on the day of their newest time, because a deletion removed that sample or the day.
     unmarked: BTreeSet<u32>,
     /// Seals up to this one have left the stripe and are to be found on disk.
     released: u64,
@@ -113,20 +113,20 @@ impl Stripe {
         self.entries.get(place as usize).map_or(i64::MIN, |entry| entry.time_max)
     }
 
-    /// Has the next sample of a series reported as activity, whatever its day.
+    /// Makes the next sample of a series mark it as active, whatever its day.
     pub fn mark_again(&mut self, place: u32) {
         self.unmarked.insert(place);
     }
 
-    /// Brings what appending to these series needs into the processor's cache, all at once; appending one by one would wait for each.
+    /// Prefetches what appending to these series needs, so that the cache misses overlap.
     #[inline]
     pub fn fetch(&self, places: impl Iterator<Item = u32>) {
         let entries = places.filter_map(|place| self.entries.get(place as usize));
         std::hint::black_box(entries.fold(0, |all, entry| all ^ self.open.arena.touch(&entry.chain)));
     }
 
-    /// Applies one sample. `today` caches the day last looked at; a day in which the series was not yet
-    /// known to be active is reported through `mark`.
+    /// Applies one sample. `today` caches the last day seen. A day in which the series was not yet known to be active is added to the
+    /// context's `marks`.
     #[inline]
     pub fn append(
         &mut self,
@@ -167,7 +167,7 @@ impl Stripe {
         }
     }
 
-    /// A sample that is not newer than all of its series.
+    /// Applies a sample that is not the newest of its series.
     #[cold]
     fn append_late(&mut self, place: u32, timestamp_ms: i64, bits: u64, policy: ConflictPolicy, context: &mut AppendContext<'_>) -> Fate {
         let chain = &self.entries[place as usize].chain;
@@ -194,7 +194,7 @@ impl Stripe {
             self.open.samples += u64::from(self.open.side.insert((place, timestamp_ms), bits).is_none());
         }
         if fate != Fate::Conflict {
-            // Also a duplicate: a deletion later in the log may have taken the activity from the image.
+            // Also for a duplicate: a later deletion in the log may have removed the activity from the image.
             context.marks.push((day_of(timestamp_ms), place));
         }
         fate
@@ -225,7 +225,7 @@ impl Stripe {
         self.is_removed
     }
 
-    /// Removes a series with the samples that it has in the open generation; answers how many there were.
+    /// Removes a series with its samples in the open generation; returns how many there were.
     pub fn remove_series(&mut self, place: u32) -> u64 {
         let samples = self.remove(place, i64::MIN, i64::MAX);
         self.unmarked.remove(&place);
@@ -235,7 +235,7 @@ impl Stripe {
         samples
     }
 
-    /// Gives the memory back when every series that the stripe can have was removed.
+    /// Frees the memory once every series that the stripe can hold was removed.
     pub fn free_if_removed(&mut self) {
         let is_empty = self.open.samples == 0 && self.frozen.is_empty() && self.entries.len() == STRIPE_SERIES as usize;
         if is_empty && self.entries.iter().all(|entry| entry.time_max == REMOVED) {
@@ -243,8 +243,8 @@ impl Stripe {
         }
     }
 
-    /// Takes a series' samples of `start_ms..=end_ms` out of the open generation; answers how many there were. The caller has
-    /// hidden those in frozen generations and on disk.
+    /// Removes a series' samples of `start_ms..=end_ms` from the open generation; returns how many there were. The caller has hidden those
+    /// in frozen generations and on disk.
     pub fn remove(&mut self, place: u32, start_ms: i64, end_ms: i64) -> u64 {
         let is_meant = |entry: &&mut Entry| start_ms <= end_ms && entry.time_max != REMOVED;
         let Some(entry) = self.entries.get_mut(place as usize).filter(is_meant) else {
@@ -265,8 +265,8 @@ impl Stripe {
         removed
     }
 
-    /// Nobody remembers any more in which days before `start_ms` the series were active, so the next sample of each of them that has none since
-    /// must be reported, also if its day is the same: a clock that was ahead makes today a day long past.
+    /// The activity of the days before `start_ms` was dropped. So a series without a later sample must be marked active by its next one,
+    /// even on the same day: a clock that was ahead can make today look long past.
     pub fn forget_before(&mut self, start_ms: i64) {
         let has_frozen = !self.frozen.is_empty();
         for (place, entry) in (0..).zip(&mut self.entries) {
@@ -287,8 +287,7 @@ impl Stripe {
         self.frozen.iter().map(|frozen| frozen.seal).min()
     }
 
-    /// Ends the open generation. The answer is every frozen generation that has not been released, oldest
-    /// first.
+    /// Ends the open generation. Returns every frozen generation that has not been released, oldest first.
     pub fn freeze(&mut self, seal: u64) -> Vec<Arc<FrozenStripe>> {
         if self.open.samples > 0 {
             let generation = std::mem::take(&mut self.open);
@@ -299,7 +298,7 @@ impl Stripe {
         self.frozen.clone()
     }
 
-    /// Lets go of the frozen generations up to a seal that is on disk.
+    /// Frees the frozen generations up to a seal that is on disk.
     pub fn release(&mut self, seal: u64) {
         self.frozen.retain(|frozen| frozen.seal > seal);
         self.released = self.released.max(seal);
@@ -337,7 +336,7 @@ impl Stripe {
         self.open.add_extent(&self.entries, extent);
     }
 
-    /// Bytes of memory, all in all.
+    /// Total bytes of memory.
     pub fn memory_bytes(&self) -> usize {
         let frozen = self.frozen.iter().map(|frozen| frozen.memory_bytes()).sum::<usize>();
         self.entries.capacity() * size_of::<Entry>() + self.open_bytes() + frozen
@@ -355,7 +354,7 @@ impl FrozenStripe {
         self.generation.samples
     }
 
-    /// The seal it froze for; a later one may write it.
+    /// The seal that froze it; a later one may write it.
     pub fn seal(&self) -> u64 {
         self.seal
     }
@@ -365,7 +364,7 @@ impl FrozenStripe {
         Some(self.entries[place as usize].time_max).filter(|time| *time != REMOVED).unwrap_or(i64::MIN)
     }
 
-    /// Appends a series' samples of the range; out-of-order samples come behind the others.
+    /// Appends a series' samples of the range; out-of-order samples come after the others.
     pub fn read(&self, place: u32, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) {
         if let Some(entry) = self.entries.get(place as usize) {
             self.generation.read(place, &entry.chain, start_ms, end_ms, samples);
@@ -398,7 +397,7 @@ impl Generation {
         }
     }
 
-    /// Puts the mark of a place where a marker is, and the histogram there.
+    /// Replaces each histogram marker by a position in the list of histograms, and adds the histogram there.
     fn attach_histograms(&self, place: u32, from: usize, samples: &mut HeadSamples) {
         for (time, value) in samples.timestamps[from..].iter().zip(&mut samples.values[from..]) {
             if histogram::is_marker(value.to_bits()) {
@@ -424,9 +423,9 @@ impl Generation {
     }
 }
 
-/// What `append` needs from around it.
+/// The callbacks and outputs of `append`.
 pub(crate) struct AppendContext<'a> {
-    /// What is sealed at (place in the stripe, time), as far as it was looked up; asked only for samples that are late.
+    /// The sealed value at (place in the stripe, time), if it was looked up; called only for late samples.
     pub sealed: &'a dyn Fn(u32, i64) -> Option<Option<u64>>,
     /// Whether a deletion hides (place in the stripe, time) under a seal.
     pub hidden: &'a dyn Fn(u32, i64, u64) -> bool,

@@ -1,10 +1,10 @@
-//! Histograms of one series on disk and between nodes: columns over time, nothing lost.
+//! Histograms of one series on disk and between nodes: columns over time, lossless.
 //!
 //! A chunk holds histograms of one *frame* (schema, zero threshold, custom bounds, integer or float counts). Which buckets there are
 //! may change within it, as it does when a program meets new latencies: the *layouts* are listed, and every bucket that any of
 //! them has is one column over all samples. So a bucket that appears costs a layout of a few bytes, not a new chunk.
 //!
-//! All chunks of a series in a run stand behind each other, `varint(length) chunk` each.
+//! The chunks of one series are concatenated, `varint(length) chunk` each.
 //!
 //! ```text
 //! head      version (1)  is float (1)  varint(samples)
@@ -81,7 +81,7 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// How many of the samples (at least one) go into one chunk, and their buckets.
+/// How many of the samples (at least one) fit into one chunk, and their buckets.
 fn stretch(samples: &[Sample]) -> (usize, Buckets) {
     let first = &samples[0].1;
     let mut layout = Layout::of(first);
@@ -397,7 +397,7 @@ impl Decoded {
     }
 }
 
-/// The counts of one side: `all` are the indexes of its columns, among them all those of `spans`; both rise.
+/// The counts of one side. `all` are the bucket indexes of its columns and include those of `spans`; both are sorted.
 fn side<T>(all: &[i32], spans: &[Span], at: impl Fn(usize) -> T) -> Vec<T> {
     let mut column = 0;
     let place = |index: i32| {

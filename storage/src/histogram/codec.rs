@@ -1,4 +1,4 @@
-//! The encoded form of one histogram: compact, without context, one form for each histogram.
+//! The canonical encoding of one histogram: compact and self-contained.
 //!
 //! ```text
 //! flags           bit 0 float counts, bits 1-2 reset hint, bits 3-4 zero threshold (0: 0.0, 1: 2^-128, 2: eight bytes follow)
@@ -195,7 +195,7 @@ mod tests {
         fn histograms_come_back(histogram in samples::any_histogram()) {
             let bytes = histogram.encoded();
             let decoded = decode(&bytes).unwrap();
-            // By their one form, for NaN differs from itself.
+            // Compared by their encodings, because NaN differs from itself.
             prop_assert_eq!(decoded.encoded(), bytes.clone());
             for length in 0..bytes.len() {
                 prop_assert!(decode(&bytes[..length]).is_err());

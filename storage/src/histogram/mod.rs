@@ -3,13 +3,12 @@
 //! The format is Prometheus' `model/histogram`: sparse buckets on both sides of a zero bucket, given as spans of neighbouring buckets
 //! and one count for each bucket in them. Counts are absolute here (on the wire of remote write integer counts are deltas).
 //!
-//! A histogram sample takes part in the float path as a *marker*: a NaN of a reserved range whose low bits are a hash of the
-//! histogram's encoded form. So "newer wins", "the same again" and "another value at the same time" are decided for histograms by
-//! the code that decides them for floats. Floats that would look like a marker are turned into the ordinary NaN on their way in
-//! ([`ordinary`]).
+//! Among float samples a histogram is represented by a *marker*: a NaN of a reserved range whose low bits are a hash of the histogram's
+//! encoded form (ARCHITECTURE.md, decision 12). So the code that detects duplicates and conflicts of floats does the same for histograms.
+//! Incoming floats that would look like a marker are turned into the ordinary NaN ([`ordinary`]).
 //!
-//! Beside the floats travels the *encoded form* ([`Histogram::encode`]): there is exactly one for each histogram, so equal markers
-//! mean equal histograms wherever they lie. On disk histograms stand in [`chunk`]s of their own.
+//! The *encoded form* ([`Histogram::encode`]) is carried beside the floats. It is canonical, so equal markers mean equal histograms. On
+//! disk, histograms have [`chunk`]s of their own.
 
 mod codec;
 mod validate;
@@ -30,22 +29,22 @@ pub const BUCKETS_MAX: usize = 1 << 16;
 /// The schema of custom bucket bounds; exponential ones are -4..=8.
 pub const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
 
-/// Markers have these upper sixteen bits: a negative signalling NaN, which no calculation and no sender known makes.
+/// The upper sixteen bits of a marker: a negative signalling NaN, which no calculation and no known sender produces.
 const MARKER_PREFIX: u64 = 0xfff5;
 /// The NaN that calculations and Prometheus make.
 pub const NORMAL_NAN_BITS: u64 = 0x7ff8_0000_0000_0001;
 
-/// What the writer knew about the relation of a histogram to the sample before it.
+/// The writer's hint whether a counter reset precedes a histogram.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ResetHint {
-    /// Nothing: readers compare.
+    /// Unknown: readers have to compare it with the previous sample.
     #[default]
     Unknown,
-    /// A counter reset lies before it.
+    /// A counter reset precedes it.
     Reset,
-    /// None does.
+    /// No counter reset precedes it.
     NotReset,
-    /// It is no counter.
+    /// It is a gauge histogram.
     Gauge,
 }
 
@@ -61,7 +60,7 @@ pub struct Span {
 /// The numbers of a histogram: how many observations in all, near zero, and in each bucket.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Counts {
-    /// As instrumented programs count.
+    /// Integer counts, as instrumented programs expose them.
     Integer {
         /// All observations.
         count: u64,
@@ -72,7 +71,7 @@ pub enum Counts {
         /// One absolute count for each bucket of the negative spans.
         negative: Vec<u64>,
     },
-    /// As recording rules and gauges have them.
+    /// Float counts, as recording rules and gauges produce them.
     Float {
         /// All observations.
         count: f64,
@@ -98,16 +97,16 @@ pub struct Histogram {
     pub sum: f64,
     /// See [`Counts`].
     pub counts: Counts,
-    /// Where the positive buckets stand.
+    /// The spans of the positive buckets.
     pub positive_spans: Vec<Span>,
-    /// Where the negative buckets stand; none with custom buckets.
+    /// The spans of the negative buckets; none with custom buckets.
     pub negative_spans: Vec<Span>,
     /// Upper bounds of custom buckets, strictly increasing, without +Inf.
     pub custom_values: Vec<f64>,
 }
 
 impl Histogram {
-    /// The one that marks the end of its series: it has no observations.
+    /// The staleness marker as a histogram; it has no observations.
     pub fn stale() -> Self {
         Histogram {
             reset_hint: ResetHint::Unknown,
@@ -133,18 +132,18 @@ impl Histogram {
         out
     }
 
-    /// Reads an encoded form. Whatever the bytes, this ends well and allocates only in proportion to them; bytes that
-    /// [`Self::encode`] would not have written are refused.
+    /// Decodes an encoded form. Never panics, and allocates only in proportion to the input. Bytes that [`Self::encode`] would not have
+    /// written are refused.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         codec::decode(bytes)
     }
 
-    /// Whether it may be stored, by Prometheus' rules. Resolutions beyond what is stored are for [`Self::reduced`] first.
+    /// Checks it by Prometheus' rules. Call [`Self::reduced`] first if its resolution may be finer than what is stored.
     pub fn validate(&self) -> Result<(), HistogramProblem> {
         validate::validate(self)
     }
 
-    /// The same observations in the finest resolution that is stored, if its own is finer.
+    /// Reduces the resolution to the finest that is stored, if it is finer.
     pub fn reduced(self) -> Self {
         reduce::reduced(self)
     }
@@ -181,7 +180,7 @@ pub(crate) fn bucket_count(spans: &[Span]) -> usize {
     spans.iter().map(|span| span.length as usize).sum()
 }
 
-/// The absolute counts of buckets that a sender writes as differences: of the first to zero, of each other to the one before.
+/// Converts delta-encoded bucket counts, as remote write sends them, to absolute ones.
 pub fn absolute_counts(deltas: &[i64]) -> std::result::Result<Vec<u64>, HistogramProblem> {
     let mut count = 0i64;
     let next = |(position, delta): (usize, &i64)| {
@@ -202,7 +201,7 @@ pub fn marker_of(encoded: &[u8]) -> u64 {
     MARKER_PREFIX << 48 | xxh3_64(encoded) >> 16
 }
 
-/// A value of the float path that stands for the histogram at a place in some list, within one read.
+/// A float that stands for the histogram at this position of a list, within one read.
 pub(crate) fn mark_of_place(place: usize) -> f64 {
     f64::from_bits(MARKER_PREFIX << 48 | place as u64)
 }
@@ -213,7 +212,7 @@ pub(crate) fn place_of_mark(value: f64) -> Option<usize> {
     is_marker(value.to_bits()).then_some((value.to_bits() & ((1 << 48) - 1)) as usize)
 }
 
-/// A float from outside, with bits that do not look like a marker.
+/// An incoming float, changed to the ordinary NaN if its bits look like a marker.
 #[inline]
 pub fn ordinary(value: f64) -> f64 {
     if is_marker(value.to_bits()) { f64::from_bits(NORMAL_NAN_BITS) } else { value }

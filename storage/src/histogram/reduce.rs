@@ -1,4 +1,4 @@
-//! Halving the resolution until it is one that is stored: two neighbouring buckets become one, again and again.
+//! Reduces a histogram's resolution by merging pairs of neighbouring buckets, until it is one that is stored.
 
 use super::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, Span, bucket_count, indexes};
 

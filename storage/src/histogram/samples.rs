@@ -64,7 +64,7 @@ fn float() -> impl Strategy<Value = f64> {
     prop_oneof![any::<u64>().prop_map(f64::from_bits), (0..100u32).prop_map(f64::from), Just(f64::from_bits(STALE_MARKER_BITS))]
 }
 
-/// Also ones that no validation lets pass: codecs do not judge.
+/// Includes invalid ones, since codecs do not validate.
 pub fn any_histogram() -> impl Strategy<Value = Histogram> {
     let whole = prop_oneof![0..50u64, any::<u64>()];
     let layout =

@@ -1,4 +1,4 @@
-//! What a histogram must satisfy to be stored: the rules, and the words, of Prometheus.
+//! Validates histograms, with the rules and the error messages of Prometheus.
 
 use super::{BUCKETS_MAX, CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, Span};
 
@@ -11,7 +11,7 @@ pub enum HistogramProblem {
     /// A schema that is neither exponential nor custom.
     #[error("histogram schema {0} is not one of -4 to 8 or -53")]
     Schema(i32),
-    /// Spans that do not go with the buckets.
+    /// Spans that do not match the buckets.
     #[error("{side} side: {detail}")]
     Spans {
         /// `positive` or `negative`.
@@ -22,7 +22,7 @@ pub enum HistogramProblem {
     /// A count below zero.
     #[error("{0}: histogram has a bucket whose observation count is negative")]
     NegativeCount(&'static str),
-    /// The bucket of this number, from one, has a difference that leads below zero or beyond 63 bits.
+    /// The delta of this bucket (counted from 1) makes its count negative or larger than 63 bits.
     #[error(
         "bucket number {0} has an observation count below zero or too large: histogram has a bucket whose observation count is negative"
     )]
@@ -32,12 +32,12 @@ pub enum HistogramProblem {
     Count {
         /// Observations in all buckets.
         in_buckets: u128,
-        /// Observations said to be there.
+        /// The histogram's count.
         count: u64,
         /// The rule that is broken.
         rule: &'static str,
     },
-    /// A histogram with custom buckets that has what only exponential ones have.
+    /// A histogram with custom buckets has a field that only exponential ones may have.
     #[error("custom buckets: must not have {0}")]
     CustomWith(&'static str),
     /// Bounds of custom buckets that are not in order, not finite or too few.
@@ -98,7 +98,7 @@ fn check_counts(histogram: &Histogram) -> Result<(), HistogramProblem> {
         Counts::Integer { count, zero_count, positive, negative } => {
             let in_buckets = positive.iter().chain(negative).chain([zero_count]).map(|&bucket| u128::from(bucket)).sum();
             let problem = |rule| Err(HistogramProblem::Count { in_buckets, count: *count, rule });
-            // Observations that are no number count, but fall into no bucket; a stale marker counts nothing.
+            // NaN observations are counted but fall into no bucket; a stale marker counts nothing.
             if in_buckets > u128::from(*count) {
                 return problem("histogram's observation count should be at least the number of observations found in the buckets");
             }

@@ -1,4 +1,4 @@
-//! Definitions of series as they are stored: up to some thousand in one record, a *segment*.
+//! The stored form of series definitions: up to 4096 in one record, a *segment*.
 //!
 //! Series that are created together share most of their labels. A segment holds each label once, and of each series the places of its labels,
 //! its metric and its hash. So a start neither checks nor hashes the labels of each series.
@@ -16,7 +16,7 @@ use crate::labels::{self, HashKey, LABELS_MAX, SeriesHash};
 const FORMAT: &str = "series definitions";
 /// Series in a segment, at most.
 const SERIES_MAX: usize = 4096;
-/// A segment with so many bytes of labels takes no more series.
+/// A segment is full when its labels have this many bytes.
 const LABEL_BYTES: usize = 4 << 20;
 
 /// A segment that is being made.
@@ -24,7 +24,7 @@ const LABEL_BYTES: usize = 4 << 20;
 pub(crate) struct SegmentBuilder {
     labels: Vec<u8>,
     places: HashMap<Box<[u8]>, u16>,
-    /// The labels of the series before: where each begins in its bytes, and its place.
+    /// The labels of the previous series: where each begins in its bytes, and its position in the segment.
     before: Vec<(usize, u16)>,
     before_bytes: Vec<u8>,
     counts: Vec<u16>,
@@ -117,14 +117,14 @@ pub(crate) struct Segment<'a> {
 
 /// A series in a segment.
 pub(crate) struct Definition<'a> {
-    /// Of the labels: places in [`Segment::labels`]. None: the series was removed.
+    /// Its labels, as positions in [`Segment::labels`]. Empty if the series was removed.
     labels: &'a [[u8; 2]],
     pub metric: MetricId,
     pub hash: SeriesHash,
 }
 
 impl<'a> Segment<'a> {
-    /// Errors: these are no bytes of [`SegmentBuilder::finish`].
+    /// Errors: the bytes were not written by [`SegmentBuilder::finish`].
     pub fn parse(bytes: &'a [u8]) -> Result<Self> {
         let mut cursor = Cursor::new(bytes, FORMAT);
         let series = cursor.count(SERIES_MAX)?;

@@ -1,4 +1,4 @@
-//! The labels of many series, for those who list them.
+//! The labels of many series in a compact form, for listings.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use crate::labels::SeriesId;
 pub struct LabelTable {
     /// Names and values, in no order.
     pub labels: Vec<(Arc<str>, Arc<str>)>,
-    /// The labels of one series after the other, each by name, as places in `labels`.
+    /// The labels of all series, concatenated and each sorted by name, as positions in `labels`.
     pub places: Vec<u32>,
-    /// Where in `places` those of each series end.
+    /// The end of each series in `places`.
     pub ends: Vec<usize>,
 }
 

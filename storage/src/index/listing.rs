@@ -1,7 +1,7 @@
 //! Listing label names and values.
 //!
-//! Nothing here looks at series one by one unless they are fewer than the values they could have: a name or value is listed
-//! when its set of series meets the selected one, and without a selection that restricts anything not even that is asked.
+//! A name or value is listed when its postings intersect the selected series; without a restricting selection not even that is checked.
+//! Series are visited one by one only when they are fewer than the label's values. Samples are never read.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl Index {
         let values = &self.pairs.name(name).values;
         match self.scope(matchers, start_ms, end_ms) {
             None => values.keys().take(limit).cloned().collect(),
-            // Finding one series' value costs about as much as asking one value whether it has a selected series.
+            // Reading one series' value costs about as much as checking one value's postings.
             Some(scope) if scope.len() < values.len() => self.values_of(name, &scope, limit),
             Some(scope) => {
                 let found = values.iter().filter(|(_, pair)| self.pairs.pair(**pair).posting.intersects(&scope));
@@ -57,7 +57,7 @@ impl Index {
         self.scope(matchers, start_ms, end_ms).map_or(u64::from(self.live()), |scope| scope.len() as u64)
     }
 
-    /// Values of a label by way of the series that may have it, for a selection of few series.
+    /// The values of a label, read from the series themselves; for a small selection.
     fn values_of(&self, name: NameId, scope: &SeriesSet, limit: usize) -> Vec<Arc<str>> {
         let of_name = |pairs: &[PairId]| pairs.iter().copied().find(|&pair| self.pairs.pair(pair).name == name);
         let mut pairs: Vec<PairId> = scope.to_vec().into_iter().filter_map(|series| of_name(self.pair_list(series)?)).collect();

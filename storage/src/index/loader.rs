@@ -1,4 +1,4 @@
-//! Building an index from the series on disk, ten million of them in a few seconds. Postings are made at the end, all at once.
+//! Builds the index from the series on disk, ten million of them in a few seconds. Postings are built at the end, all at once.
 
 use super::Index;
 use super::definitions::Segment;
@@ -9,10 +9,10 @@ use crate::labels::{self, SeriesHash, SeriesId};
 const LABELS_EXPECTED: usize = 8;
 /// Labels that a series does not share with the one before, roughly.
 const RUNS_EXPECTED: usize = 4;
-/// A label of a segment that no series was found to have yet.
+/// A label of a segment that has not been seen in a series yet.
 const UNKNOWN_PAIR: PairId = PairId::MAX;
 
-/// See the module's story.
+/// An index that is being loaded.
 pub(crate) struct IndexLoader {
     index: Index,
     postings: PostingsLoader,
@@ -23,7 +23,7 @@ pub(crate) struct IndexLoader {
 }
 
 impl IndexLoader {
-    /// Begins an index of about so many series.
+    /// Begins an index of about this many series.
     pub fn with_capacity(series: usize) -> Self {
         let mut loader = Self {
             index: Index::default(),
@@ -42,8 +42,8 @@ impl IndexLoader {
         self.index.len()
     }
 
-    /// Adds the series of a segment, and calls `each` with those that were not removed. Of those in `is_removed` only the numbers are left,
-    /// whatever labels they have.
+    /// Adds the series of a segment, and calls `each` with those that were not removed. Those in `is_removed` keep only their numbers, even
+    /// if their labels are still stored.
     pub fn push(&mut self, segment: &Segment<'_>, is_removed: impl Fn(SeriesId) -> bool, mut each: impl FnMut(SeriesHash, SeriesId)) {
         let index = &mut self.index;
         self.pairs.clear();
@@ -64,7 +64,7 @@ impl IndexLoader {
             }
             index.ends.push(index.lists.len() as u32);
             self.postings.push(&mut index.pairs, &index.lists[start..]);
-            // A metric that was given up and came back has another number than before, and the last one counts.
+            // A metric that was removed and came back has a new number; the last one counts.
             let metric = series.metric as usize;
             if self.known_metrics.get(metric) != Some(&true) {
                 self.known_metrics.resize(self.known_metrics.len().max(metric + 1), false);

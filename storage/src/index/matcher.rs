@@ -1,4 +1,4 @@
-//! Conditions on labels, as the index understands them.
+//! Label matchers, as the index evaluates them.
 //!
 //! A series without a label is judged as if the label's value were empty, exactly as Prometheus does.
 //! Regular expressions match the whole value, and the dot matches newlines (Prometheus 3). Patterns that
@@ -43,7 +43,7 @@ pub struct SeriesMatcher {
     deadline: Option<Arc<Deadline>>,
 }
 
-/// When matchers stop running their patterns. From then on they accept nothing, so what was selected with them is void.
+/// A deadline for running regular expressions. After it matchers accept nothing, so their selection must be discarded.
 #[derive(Debug)]
 pub(crate) struct Deadline {
     at: Instant,
@@ -55,7 +55,7 @@ impl Deadline {
         Arc::new(Deadline { at, is_missed: AtomicBool::new(false) })
     }
 
-    /// Whether a value was not tried.
+    /// Whether a value was skipped because of the deadline.
     pub fn is_missed(&self) -> bool {
         self.is_missed.load(Ordering::Relaxed)
     }
@@ -137,7 +137,7 @@ impl SeriesMatcher {
         }
     }
 
-    /// Whether the value is equal to, or accepted by, what stands behind the operator, negated or not.
+    /// Whether the value equals the operand or matches its pattern, ignoring negation.
     pub(crate) fn accepts(&self, value: &str) -> bool {
         match &self.pattern {
             Some(pattern) => !self.deadline.as_ref().is_some_and(|deadline| deadline.has_passed()) && pattern.accepts(value),

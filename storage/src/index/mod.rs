@@ -76,7 +76,7 @@ impl SeriesLabels {
     }
 }
 
-/// See the module's story.
+/// The inverted index of one shard.
 #[derive(Default)]
 pub(crate) struct Index {
     pairs: LabelPairs,
@@ -87,11 +87,11 @@ pub(crate) struct Index {
     metrics: HashMap<PairId, MetricId>,
     metric_next: MetricId,
     active: BTreeMap<i64, SeriesSet>,
-    /// Whether some series may be active in no day: then they are left out of what covers all days.
+    /// Whether some series may have no active day; these are then left out of selections over all days.
     has_inactive: bool,
-    /// Series that have only their number left.
+    /// Removed series; only their numbers remain.
     removed: SeriesSet,
-    /// Removed series whose labels are still here, until the index is built anew.
+    /// Removed series whose labels are still in memory, until the index is rebuilt.
     stale: SeriesSet,
     regexes: RegexCache,
     interner: SeriesInterner,
@@ -129,7 +129,7 @@ impl Index {
         inactive
     }
 
-    /// Removes series; their labels stay in memory until the index is built anew.
+    /// Removes series; their labels stay in memory until the index is rebuilt.
     pub fn remove(&mut self, series: &SeriesSet) {
         self.removed.unite_with(series);
         self.stale.unite_with(series);
@@ -138,7 +138,7 @@ impl Index {
         self.settle_activity();
     }
 
-    /// A metric without series gets another number when it comes again: also where its labels are still in memory, so that all replicas sort alike.
+    /// A metric without series gets a new number when it returns, even if its labels are still in memory, so that all replicas sort alike.
     fn forget_metrics_of(&mut self, removed: &SeriesSet) {
         let mut pairs: Vec<PairId> = removed.to_vec().into_iter().filter_map(|series| self.metric_pair(series)).collect();
         pairs.sort_unstable();
@@ -165,7 +165,7 @@ impl Index {
         self.push_metric(metric);
     }
 
-    /// Goes on to build this index as a copy of another one, up to the series `end`, without those in `gone`.
+    /// Continues to build this index as a copy of another one, up to the series `end`, without those in `gone`.
     pub fn copy_series(&mut self, from: &Self, end: SeriesId, gone: &SeriesSet) {
         let mut canonical = Vec::new();
         let mut adder = self.adder();
@@ -180,7 +180,7 @@ impl Index {
         }
     }
 
-    /// Ends to build a copy: takes what is not about single series.
+    /// Finishes a copy by taking over the state that is not per series.
     pub fn finish_copy(&mut self, from: &mut Self, gone: &SeriesSet) {
         self.metric_next = from.metric_next;
         self.active = std::mem::take(&mut from.active);
@@ -201,7 +201,7 @@ impl Index {
         self.metrics.insert(pair, metric);
     }
 
-    /// Begins the next series with its labels; `push_metric` ends it. Answers the pair that names its metric.
+    /// Begins the next series with its labels; `push_metric` ends it. Returns the pair of its metric name.
     fn push_labels(&mut self, canonical: &[u8]) -> Result<Option<PairId>> {
         let series = self.len();
         let labels = self.interner.read(&mut self.pairs, canonical, series)?;
@@ -290,15 +290,15 @@ impl Index {
         self.active.iter().map(|(day, series)| (*day, series))
     }
 
-    /// Looks whether some series are active in no day.
+    /// Updates whether some series have no active day.
     pub fn settle_activity(&mut self) {
         let mut active = SeriesSet::default();
         self.active.values().for_each(|series| active.unite_with(series));
         self.has_inactive = active.len() < self.live() as usize || !self.stale.is_empty();
     }
 
-    /// Forgets that some series were active in the days that lie in `start_ms..=end_ms` as a whole; answers the days in which one
-    /// of them was.
+    /// Clears the activity of some series on the days that lie wholly in `start_ms..=end_ms`; returns the days on which any of them was
+    /// active.
     pub fn clear_active(&mut self, series: &SeriesSet, start_ms: i64, end_ms: i64) -> Vec<i64> {
         let is_whole = |day: i64| {
             let first_ms = day.saturating_mul(DAY_MS);
@@ -315,7 +315,7 @@ impl Index {
         changed
     }
 
-    /// Forgets the activity before a day; answers whether there was any.
+    /// Drops the activity before a day; returns whether there was any.
     pub fn forget_days_before(&mut self, day: i64) -> bool {
         let kept = self.active.split_off(&day);
         let any = !std::mem::replace(&mut self.active, kept).is_empty();
@@ -337,7 +337,7 @@ pub(crate) struct Adder<'i> {
 }
 
 impl Adder<'_> {
-    /// Adds the next series by its canonical label bytes; its number is the answer.
+    /// Adds the next series by its canonical label bytes, and returns its number.
     pub fn add(&mut self, canonical: &[u8]) -> SeriesId {
         let index = &mut *self.index;
         let metric = labels_of(index, canonical).map_or(0, |pair| {
@@ -366,6 +366,6 @@ impl Drop for Adder<'_> {
 }
 
 fn labels_of(index: &mut Index, canonical: &[u8]) -> Option<PairId> {
-    // Invariant: who reads batches and snapshots lets in only canonical bytes.
+    // Invariant: the readers of batches and snapshots accept only canonical bytes.
     index.push_labels(canonical).expect("canonical labels")
 }

@@ -41,19 +41,19 @@ pub(crate) struct Pair {
     pub posting: Posting,
 }
 
-/// Postings of an index that is loaded, as runs of series.
+/// Builds the postings of an index that is being loaded, from runs of series.
 #[derive(Default)]
 pub(super) struct PostingsLoader {
     series: SeriesId,
-    /// What the series before has, by position.
+    /// The labels of the previous series, by position.
     open: Vec<OpenRun>,
-    /// Pairs, and which series have them: the first one, and the first that does not. In the order of the ends.
+    /// (pair, first series that has it, first later series that does not), ordered by the last.
     runs: Vec<(PairId, SeriesId, SeriesId)>,
-    /// Of each pair.
+    /// The name of each pair.
     names: Vec<NameId>,
 }
 
-/// A label that series which follow each other have at the same position.
+/// A label that consecutive series have at the same position.
 #[derive(Clone, Copy)]
 struct OpenRun {
     pair: PairId,
@@ -63,7 +63,7 @@ struct OpenRun {
 }
 
 impl PostingsLoader {
-    /// For about so many runs.
+    /// With capacity for about this many runs.
     pub fn with_capacity(runs: usize) -> Self {
         Self { runs: Vec::with_capacity(runs), ..Self::default() }
     }

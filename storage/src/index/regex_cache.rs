@@ -1,7 +1,7 @@
-//! What a regular expression accepted among a label's values, remembered.
+//! Caches the label values that a regular expression matches.
 //!
-//! Dashboards ask the same patterns again and again, and pairs are only ever added; so the pairs found
-//! last time stay right, and only values that came since have to be tried.
+//! Dashboards repeat their patterns, and pairs are only ever added. So the pairs found last time stay valid, and only newer values have to
+//! be tried.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Selecting series.
+//! Selects series by label matchers.
 //!
-//! Equalities come first: the smallest of their postings is intersected with the others. What is left is narrowed down by one matcher
-//! after the other.
+//! Equality matchers come first: the smallest of their postings is intersected with the others. Each further matcher then filters the
+//! remaining series, which is far cheaper than building the union of its own postings. Slow regular expressions are run outside the index's
+//! lock (`shard/matching.rs`).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use super::{Index, day_of};
 use crate::labels::SeriesId;
 use crate::series_set::{Posting, SeriesSet};
 
-/// Looking at the labels of a series takes as long as intersecting so many postings with a few series: its labels lie far apart in memory.
+/// Reading the labels of a series costs as much as intersecting this many postings with a few series, because of cache misses.
 const PAIRS_PER_LOOK: usize = 4;
 
 impl Index {
@@ -51,7 +52,7 @@ impl Index {
         pairs.iter().map(|pair| Arc::clone(&self.pairs.pair(*pair).value)).collect()
     }
 
-    /// The series of each of these labels; `None` when no series ever had one of them.
+    /// The postings of these labels; `None` when no series ever had one of them.
     fn postings(&self, labels: &[&SeriesMatcher]) -> Option<Vec<&Posting>> {
         let posting = |label: &&SeriesMatcher| {
             let pair = self.pairs.pair_id(self.pairs.name_id(label.name())?, label.value())?;
@@ -60,7 +61,7 @@ impl Index {
         labels.iter().map(posting).collect()
     }
 
-    /// Those of some series that pass a matcher.
+    /// Filters series by a matcher.
     fn narrowed(&self, series: &SeriesSet, matcher: &SeriesMatcher, name: NameId) -> SeriesSet {
         let mut labeled = series.clone();
         labeled.intersect_with(&self.pairs.name(name).series);
@@ -88,7 +89,7 @@ impl Index {
         passing
     }
 
-    /// Those of a few series whose value of `name` is accepted (before any negation), by their labels. All have the label.
+    /// Filters a few series by reading their value of `name`, ignoring negation. All must have the label.
     fn accepted_series(&self, labeled: &SeriesSet, matcher: &SeriesMatcher, name: NameId) -> SeriesSet {
         let known = (*matcher.shape() == Shape::Opaque).then(|| self.regexes.accepted(matcher, name, &self.pairs));
         let accepts = |pair: PairId| match &known {
@@ -118,7 +119,7 @@ impl Index {
         series
     }
 
-    /// The series active in any day of the range; `None` when these are all there are.
+    /// The series active on any day of the range; `None` when that is all of them.
     pub(super) fn active_between(&self, start_ms: i64, end_ms: i64) -> Option<SeriesSet> {
         let days: RangeInclusive<i64> = day_of(start_ms)..=day_of(end_ms);
         if days.is_empty() {

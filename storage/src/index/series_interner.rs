@@ -1,20 +1,20 @@
-//! The pairs of one series after the other.
+//! Interns the label pairs of consecutive series.
 //!
-//! Series that are created together share most of their labels. A label that the series before had too is neither looked up, nor is each
-//! such series added to its posting: the posting gets all of them as one range when the label changes.
+//! Series that are created together share most of their labels. A label that the previous series had too is not looked up again, and its
+//! posting gets all such series as one range when the label changes.
 
 use super::METRIC_LABEL;
 use super::pairs::{LabelPairs, NameId, PairId};
 use crate::error::Result;
 use crate::labels::{Label, LabelSetReader, SeriesId};
 
-/// See the module's story.
+/// Interns labels, remembering those of the previous series.
 #[derive(Default)]
 pub(super) struct SeriesInterner {
     reader: LabelSetReader,
     labels: Vec<InternedLabel>,
     labels_before: Vec<InternedLabel>,
-    /// The number of the next series, while postings lack some of those before.
+    /// The number of the next series, while earlier ones have yet to be added to postings.
     open_end: Option<SeriesId>,
 }
 
@@ -88,7 +88,7 @@ fn intern(pairs: &mut LabelPairs, name: NameId, value: &str, series: SeriesId) -
 }
 
 impl InternedLabel {
-    /// No series from `end` on has this label.
+    /// Closes the label's range: no series from `end` on has it.
     fn end(&self, pairs: &mut LabelPairs, end: SeriesId) {
         pairs.add_to_name(self.name, self.name_since..end);
         self.end_pair(pairs, end);

@@ -1,7 +1,7 @@
-//! Reads label sets one after the other, and checks that they are canonical to the letter.
+//! Reads consecutive label sets, and checks that they are exactly canonical.
 //!
-//! Series that are created together share most of their labels. So each label is first compared with the one at the same place of the set
-//! before, and only others are decoded and checked.
+//! Series that are created together share most of their labels. So each label is first compared with the one at the same position of the
+//! previous set, and is decoded and checked only if it differs.
 
 use std::ops::Range;
 
@@ -11,17 +11,17 @@ use crate::error::{Error, LabelError, Result};
 
 const FORMAT: &str = "label set";
 
-/// A label beside the one at its place in the set before.
+/// A label, compared with the one at its position in the previous set.
 pub(crate) enum Label<'a> {
     Same,
     SameName { value: &'a str },
     Other { name: &'a str, value: &'a str },
 }
 
-/// See the module's story.
+/// Reads label sets, remembering the previous one.
 #[derive(Default)]
 pub(crate) struct LabelSetReader {
-    /// The set before, and where its labels stand in it.
+    /// The previous set, and the positions of its labels.
     before: Vec<u8>,
     places_before: Vec<Place>,
     places: Vec<Place>,
@@ -34,8 +34,8 @@ struct Place {
 }
 
 impl LabelSetReader {
-    /// Hands over the labels of the next set, from position 0 on. Errors: the bytes are not canonical; the next set is compared with the
-    /// last one that was.
+    /// Passes the labels of the next set to `each`, from position 0 on. Errors: the bytes are not canonical; the next set is then compared
+    /// with the last valid one.
     pub fn read(&mut self, canonical: &[u8], mut each: impl FnMut(usize, Label<'_>)) -> Result<()> {
         if canonical.is_empty() {
             return Err(Error::Labels(LabelError::Empty));
@@ -59,7 +59,7 @@ impl LabelSetReader {
                     (Place { label: at..at + length, name: start..start + name.len() }, label)
                 }
             };
-            // Two neighbours that both stood there before are in order.
+            // Two neighbours that were both in the previous set are in order.
             let is_in_order = is_known_before && known.is_some()
                 || self.places.last().is_none_or(|last| canonical[last.name.clone()] < canonical[place.name.clone()]);
             if !is_in_order || position == LABELS_MAX {

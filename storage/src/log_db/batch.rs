@@ -12,7 +12,7 @@ pub struct LogBatch {
     pub(super) marks: Vec<(u64, MarkChange)>,
 }
 
-/// What a batch does to the mark of one group.
+/// How a batch changes the high-water mark of one group.
 pub(super) enum MarkChange {
     /// An entry was put.
     Reached(Mark),
@@ -29,7 +29,7 @@ impl LogBatch {
     }
 
     /// Appends (or replaces) one entry. Within a group, entries of one batch come in index order.
-    /// `parts` are stored one behind the other, so that a header needs no copy of the payload.
+    /// `parts` are concatenated, so that a header needs no copy of the payload.
     pub fn put_entry(&mut self, group: u64, index: u64, term: u64, parts: &[&[u8]]) {
         let mut checksum = entry_checksum_seed(group, index, term);
         self.scratch.clear();
@@ -50,13 +50,13 @@ impl LogBatch {
         self.marks.push((group, MarkChange::CutFrom(from)));
     }
 
-    /// Removes the entries up to and including `upto`, and remembers that they are gone on purpose.
+    /// Removes the entries up to and including `upto`, and records that they were purged.
     pub fn purge_entries(&mut self, group: u64, upto: u64) {
         self.inner.delete_range_default(&entry_key(group, 0), &entry_key(group, upto + 1));
         self.inner.put_default(&group_key(KIND_PURGED, group), &upto.to_be_bytes());
     }
 
-    /// Sets a small fact of a group (vote, committed, applied marker, …).
+    /// Sets a metadata value of a group (vote, committed index, marker, …).
     pub fn put_meta(&mut self, group: u64, name: &str, value: &[u8]) {
         let key = meta_key(group, name);
         let checksum = crc32c::crc32c_append(crc32c::crc32c(&key), value);
@@ -66,7 +66,7 @@ impl LogBatch {
         self.inner.put_default(&key, &self.scratch);
     }
 
-    /// Removes everything of a group: entries, facts, purged index and high-water mark.
+    /// Removes everything of a group: entries, metadata, purged index and high-water mark.
     pub fn drop_group(&mut self, group: u64) {
         for kind in [KIND_META, KIND_PURGED, KIND_ENTRY] {
             self.inner.delete_range_default(&group_key(kind, group), &group_end(kind, group));

@@ -8,8 +8,8 @@
 //! The mark may lag behind the log (that only weakens the detection), but must never be ahead of it: it is written after the sync
 //! that covers it, and lowered before a truncation.
 //!
-//! Two slots are written in turn and synced, now and then, so that a torn write leaves the other. A third one is written after
-//! *every* sync of the log and not synced itself: it survives the end of the process, and of the machine unless that loses power.
+//! Two slots are written alternately and synced periodically, so that a torn write leaves the other. A third is written after *every* sync
+//! of the log but not synced itself: it survives a crash of the process, though not a power failure.
 //!
 //! Format of each: magic u32, sequence u64, last write u64, count u32, count x (group u64, index u64, term u64), crc32c u32; all
 //! little-endian.
@@ -38,7 +38,7 @@ pub struct Mark {
     pub term: u64,
 }
 
-/// How far the whole log reaches.
+/// The high-water marks of the whole log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reach {
     /// By group.
@@ -57,7 +57,7 @@ pub(crate) struct HighWater {
     durable: Reach,
 }
 
-/// Where one of the records that are synced is kept.
+/// The location of one synced slot.
 enum Slot {
     File(PathBuf, File),
     Memory(usize, Arc<MemoryStore>),

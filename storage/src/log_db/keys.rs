@@ -1,4 +1,4 @@
-//! How keys and values of the log are written.
+//! The encoding of the log's keys and values.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ pub(super) fn group_key(kind: u8, group: u64) -> [u8; 9] {
     key
 }
 
-/// The first key behind everything of this kind and group.
+/// The first key after all keys of this kind and group.
 pub(super) fn group_end(kind: u8, group: u64) -> [u8; 9] {
     match group.checked_add(1) {
         Some(next) => group_key(kind, next),
@@ -55,7 +55,7 @@ fn split_checksum<'a>(value: &'a [u8], what: &'static str) -> Result<(u32, &'a [
     Ok((u32::from_be_bytes(*checksum), rest))
 }
 
-/// The value of a small fact, when its checksum is right.
+/// A metadata value, if its checksum matches.
 pub(super) fn check_meta<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8]> {
     let (checksum, payload) = split_checksum(value, "meta value")?;
     if checksum != crc32c::crc32c_append(crc32c::crc32c(key), payload) {

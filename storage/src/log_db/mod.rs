@@ -1,4 +1,4 @@
-//! The *log* instance: the Raft log and Raft's small durable facts, for all groups of a node.
+//! The *log* instance: the Raft log and Raft's metadata, for all groups of a node.
 //!
 //! One RocksDB instance whose write-ahead log is flushed by hand. `write` puts a batch into the
 //! memtable and the log's buffer (readable at once, not durable), `sync` makes everything written so
@@ -11,10 +11,10 @@
 //! - The checksum of an entry covers (group, index, term, payload), so an entry that turns up under a
 //!   wrong key is as corrupt as one with a flipped bit.
 //! - The high-water mark on disk never lies beyond what was synced (see `high_water`).
-//! - After one failed write or sync the instance refuses everything: what is on disk is unknown then,
-//!   and asking `fdatasync` again would answer for pages the kernel already gave up.
+//! - After one failed write or sync the instance refuses everything: the state on disk is unknown, and another `fdatasync` could succeed
+//!   although the kernel has dropped the pages.
 //!
-//! What it does not do: order writes of several threads (one writer calls it), cache recent entries.
+//! It does not order the writes of several threads (there is one writer), and does not cache recent entries.
 
 pub mod high_water;
 mod keys;
@@ -101,11 +101,11 @@ pub struct LogDb {
     directory: Option<PathBuf>,
 }
 
-/// Marks on their way to the high-water file.
+/// Marks that have yet to be written to the high-water file.
 struct Water {
     file: HighWater,
     written: BTreeMap<u64, Mark>,
-    /// Counts the batches that shortened a log: marks read before one are not saved after it.
+    /// Counts the batches that truncated a log; marks that were read before one must not be saved after it.
     shortenings: u64,
     saved_at: Instant,
 }
@@ -158,7 +158,7 @@ impl LogDb {
         Ok(())
     }
 
-    /// Where it lies; nowhere when it is in memory.
+    /// The log's directory; `None` in memory.
     pub fn directory(&self) -> Option<&Path> {
         self.directory.as_deref()
     }
@@ -186,8 +186,8 @@ impl LogDb {
         self.poisoning(saved)
     }
 
-    /// Puts an image of the log into `directory`, which must not exist. To be made before the image of the state: then it is that
-    /// which is newer, and replay ends the difference.
+    /// Writes a checkpoint of the log into `directory`, which must not exist. Make it before that of the state: the state is then the newer
+    /// one, and replay skips what it already has.
     pub fn checkpoint(&self, directory: &Path) -> Result<()> {
         self.sync()?;
         // No mark may be newer than the image of the log, so none is written meanwhile.
@@ -251,7 +251,7 @@ impl LogDb {
         Ok(Some(u64::from_be_bytes(bytes)))
     }
 
-    /// A small fact stored with `LogBatch::put_meta`.
+    /// A metadata value stored with `LogBatch::put_meta`.
     pub fn get_meta(&self, group: u64, name: &str) -> Result<Option<Bytes>> {
         self.noting(self.find_meta(group, name))
     }
@@ -292,9 +292,9 @@ impl LogDb {
         Ok(shortened)
     }
 
-    /// Frees the disk space of purged entries when they take twice as much as those that are left, or sooner if space `is_scarce`; cheap otherwise. Those that are
-    /// left are copied: nothing is done if they would take more than half of the `free_bytes` of the disk. To be called now and then, from any thread but
-    /// the log's writer.
+    /// Frees the disk space of purged entries once they take twice as much as the remaining ones, or sooner if space `is_scarce`; otherwise
+    /// it is cheap. The remaining entries are copied, so nothing is done if they would take more than half of `free_bytes`. Call it
+    /// periodically, from any thread but the log's writer.
     pub fn reclaim(&self, free_bytes: u64, is_scarce: bool) -> Result<()> {
         self.check_poison()?;
         let all = self.table_bytes()?;
@@ -326,7 +326,7 @@ impl LogDb {
         if found.index < expected.index {
             return Ok(false);
         }
-        // The same index under an older term would be another history.
+        // The same index with an older term would be a different history.
         let there = self.read_entries(group, expected.index..expected.index + 1, usize::MAX)?;
         Ok(there.first().is_none_or(|entry| entry.term >= expected.term))
     }
@@ -358,8 +358,8 @@ impl LogDb {
         Ok(purged.map(|_| Mark { index, term: 0 }))
     }
 
-    /// A batch that shortens a log first takes the durable mark away, so that a crash between the two is
-    /// not mistaken for a loss. The next sync writes a new one.
+    /// A batch that truncates a log first removes its durable mark, so that a crash between the two is not mistaken for data loss. The next
+    /// sync writes a new one.
     fn lower_marks(&self, changes: &[(u64, MarkChange)]) -> Result<()> {
         let mut water = self.water.lock();
         if changes.iter().all(|(_, change)| matches!(change, MarkChange::Reached(_))) {
@@ -380,7 +380,7 @@ impl LogDb {
         water.file.replace(Reach { marks, last_write })
     }
 
-    /// Reads everything and compares checksums; `pace` is told the bytes of each piece and may wait, or answer false to end.
+    /// Reads everything and verifies checksums. `pace` gets the size of each piece and may sleep, or return false to stop.
     ///
     /// Errors: `Corrupt`, and a note that keeps the next start from trusting this log.
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
@@ -431,7 +431,7 @@ impl LogDb {
 }
 
 impl Drop for LogDb {
-    /// A clean end syncs and leaves the marks exact. A failure here loses nothing that was promised.
+    /// A clean shutdown syncs and writes exact marks. A failure here loses nothing that was acknowledged.
     fn drop(&mut self) {
         if self.poison.get().is_some() || self.rocks.sync_wal().is_err() {
             return;

@@ -1,4 +1,4 @@
-//! Changes that are applied together, and how a disk in memory understands them.
+//! Atomic write batches, and their decoding for the in-memory disk.
 //!
 //! The Raft log changes the default family only, and its batches are built in RocksDB's own form, which needs no open instance: eight bytes of
 //! sequence, four of count, then records. A record is a tag and its slices, each with its length as a varint before it (RocksDB,

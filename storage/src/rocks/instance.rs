@@ -1,4 +1,7 @@
-//! RocksDB as the two instances of a node are configured.
+//! Opens and configures the two RocksDB instances of a node.
+//!
+//! The log is hardly ever compacted, because its entries are soon purged in bulk: RocksDB's levels would write each of them several times.
+//! `LogDb::reclaim` compacts it when that frees enough space.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -23,7 +26,7 @@ use crate::fault::{DATABASE, Result, StorageError, TABLE_FILE};
 type RocksDb = DBWithThreadMode<MultiThreaded>;
 
 const MIB: usize = 1 << 20;
-/// Files of the log that lie beside each other, each a memtable as it was written. Every look-up asks all of them.
+/// Level-0 files of the log before RocksDB compacts them. Every lookup checks all of them.
 const LOG_FILES_UNMERGED: i32 = 16;
 
 /// An open RocksDB instance.
@@ -47,12 +50,12 @@ impl Instance {
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_write_buffer_size(tuning.memtable_bytes);
         options.set_max_write_buffer_number(4);
-        // Entries soon go as a whole; merging their files before that would write each several times. `reclaim` merges when it is worth it.
+        // Entries are soon purged in bulk; compacting before that would rewrite each several times. `reclaim` compacts when it is worth it.
         options.set_level_zero_file_num_compaction_trigger(LOG_FILES_UNMERGED);
         options.set_level_zero_slowdown_writes_trigger(2 * LOG_FILES_UNMERGED);
         options.set_level_zero_stop_writes_trigger(4 * LOG_FILES_UNMERGED);
         options.set_target_file_size_base(64 * MIB as u64);
-        // RocksDB also merges when the files that lie beside each other are more bytes than this.
+        // RocksDB also compacts when the level-0 files are larger than this.
         options.set_max_bytes_for_level_base(LOG_FILES_UNMERGED as u64 * tuning.memtable_bytes as u64);
         options.set_compression_type(DBCompressionType::None);
         options.set_block_based_table_factory(&table_options(64 << 10, &Cache::new_lru_cache(8 * MIB)));
@@ -78,12 +81,12 @@ impl Instance {
         options.set_max_open_files(tuning.open_files_max);
         let opened = Self::open(path, options.clone(), bulk.clone(), small.clone());
         let Err(error) = opened else { return opened };
-        // Missing tables are another thing: then the list of tables is an old one.
+        // Missing tables are a different case: then the manifest is an old one.
         let text = error.to_string();
         if !error.is_damage() || !text.contains(".sst") || text.contains("No such file") {
             return Err(error);
         }
-        // One table that cannot be opened is no reason to do without the others. Whoever reads it meets the damage and knows whose it is.
+        // One table that cannot be opened must not make the others unavailable. The first read of it reports the damage for its shard.
         tracing::error!(%error, "a table of the state is damaged; what is whole is opened");
         options.set_paranoid_checks(false);
         Self::open(path, options, bulk, small)
@@ -209,7 +212,7 @@ impl Database for Instance {
 
     fn ingest(&self, family: &str, files: Vec<TemporaryFile>) -> Result<()> {
         let paths: Vec<&Path> = files.iter().map(TemporaryFile::path).collect();
-        // Empty families are dropped, but not while files come in.
+        // Empty families are dropped, but not while files are ingested.
         let _nothing_is_dropped = self.creating.lock();
         self.create(family)?;
         let family = self.family(family)?;
@@ -264,7 +267,7 @@ impl Database for Instance {
 /// A position that moves forward through a family.
 struct InstanceScan<'a> {
     iterator: DBRawIteratorWithThreadMode<'a, RocksDb>,
-    /// What is corrupt when it cannot be read.
+    /// The `what` of the error when it cannot be read.
     what: &'static str,
 }
 
@@ -317,7 +320,7 @@ fn is_bulk(family: &str) -> bool {
 fn instance_options() -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
-    // One flushes, and a long merge of the log does not hold up the state's.
+    // One job flushes, and a long compaction of the log does not delay that of the state.
     options.set_max_background_jobs(3);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
@@ -360,7 +363,7 @@ fn open_failed(action: &'static str, error: rocksdb::Error) -> StorageError {
     failed(action, error)
 }
 
-/// Without its root file RocksDB would begin anew among the files of an old database.
+/// Without its `CURRENT` file RocksDB would create a new database among the files of the old one.
 fn refuse_remains(path: &Path) -> Result<()> {
     let entries = std::fs::read_dir(path).map_err(|e| StorageError::file("list", path, e))?;
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());

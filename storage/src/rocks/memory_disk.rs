@@ -1,11 +1,11 @@
-//! A disk in memory that forgets what was not synced: what a simulation has instead of RocksDB and files.
+//! An in-memory disk that loses unsynced writes in a crash. The simulation uses it instead of RocksDB and files.
 //!
 //! It offers what `rocks` asks of RocksDB, and keeps what can be read apart from what would survive a loss of power:
 //! batches that went through the write-ahead log wait in [`Content::unsynced`] for the next sync; what a family took without
 //! that log waits for the family's flush; ingested files are durable at once.
 //!
-//! After [`MemoryDisk::crash`] every handle that was open answers errors, also from destructors that run late, and what is
-//! opened then finds the durable content and a beginning of the rest, as a torn write-ahead log leaves it.
+//! After [`MemoryDisk::crash`] every open handle returns errors, also in destructors that run late. A new handle finds the durable content
+//! and a prefix of the rest, as after a torn write-ahead log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
@@ -32,7 +32,7 @@ pub struct MemoryDisk {
 
 #[derive(Default)]
 struct Content {
-    /// Counts the losses of power; handles of an earlier life are dead.
+    /// Counts power failures; handles from before the last one are invalid.
     life: u64,
     families: BTreeMap<String, Family>,
     /// Batches in the write-ahead log since the last sync, oldest first.
@@ -45,11 +45,11 @@ struct Content {
     unreadable: Option<Unreadable>,
 }
 
-/// Files that cannot be read: everything in these families whose key begins so.
+/// Files that cannot be read: all keys with this prefix in these families.
 struct Unreadable {
     family_prefix: String,
     key_prefixes: BTreeSet<Vec<u8>>,
-    /// Whether the files are sound after all, once the machine was started again.
+    /// Whether the files are readable again after a restart.
     is_passing: bool,
 }
 
@@ -70,12 +70,12 @@ struct Family {
 /// What the disk does when it is asked to sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Syncs {
-    /// What it should.
+    /// It syncs.
     #[default]
     Kept,
-    /// It answers an error and nothing more is durable than was.
+    /// It returns an error and syncs nothing.
     Failing,
-    /// It answers that all is durable, and nothing is. (Drives that lie about their cache do this.)
+    /// It reports success and syncs nothing, like a drive that lies about its cache.
     Pretended,
 }
 
@@ -85,8 +85,8 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// The power goes. `survivors(n)` says how many of `n` changes that nobody synced reached the disk all the same, the
-    /// oldest first; a batch counts as one change.
+    /// Simulates a power failure. `survivors(n)` says how many of the `n` unsynced changes reached the disk anyway, oldest first; a batch
+    /// counts as one change.
     pub fn crash(&self, mut survivors: impl FnMut(usize) -> usize) {
         let mut content = self.content.lock();
         let content = &mut *content;
@@ -107,13 +107,13 @@ impl MemoryDisk {
         }
     }
 
-    /// From now on syncs do this, until the power goes.
+    /// Sets the behaviour of syncs until the next crash.
     pub fn set_syncs(&self, syncs: Syncs) {
         self.content.lock().syncs = syncs;
     }
 
-    /// What the families with this prefix hold now cannot be read any more: for good, or (`is_passing`) until the power goes. What is written
-    /// under other prefixes of `key_bytes` bytes later can.
+    /// Makes the present content of the families with this prefix unreadable: permanently, or (`is_passing`) until the next crash. Keys
+    /// that are written later with other first `key_bytes` bytes stay readable.
     pub fn spoil(&self, family_prefix: &str, key_bytes: usize, is_passing: bool) {
         let mut content = self.content.lock();
         let families = content.families.iter().filter(|(name, _)| name.starts_with(family_prefix));
@@ -130,7 +130,7 @@ impl MemoryDisk {
         families.flat_map(|(_, family)| family.readable.keys().chain(family.durable.keys())).any(|key| unreadable.harms(key))
     }
 
-    /// Everything is gone, as on a new disk in the same place.
+    /// Erases everything, as if the disk had been replaced.
     pub fn wipe(&self) {
         let mut content = self.content.lock();
         *content = Content { life: content.life + 1, ..Content::default() };
@@ -156,7 +156,7 @@ impl Content {
 
     fn make_durable(&mut self, batch: Vec<Change>) {
         for change in batch {
-            // A family that was dropped meanwhile took what was written to it along.
+            // Writes to a family that was dropped meanwhile are lost with it.
             if let Some(family) = self.families.get_mut(change.family) {
                 change.action.apply(&mut family.durable);
             }
@@ -164,7 +164,7 @@ impl Content {
     }
 }
 
-/// A handle on a disk, good until the power goes.
+/// A handle on a disk, valid until the next crash.
 pub(crate) struct MemoryStore {
     content: Arc<Mutex<Content>>,
     life: u64,
@@ -248,7 +248,7 @@ impl Database for MemoryStore {
         self.with("read key", |content| Ok(content.family(family)?.readable.get(key).map(|value| value.to_vec())))
     }
 
-    /// A disk in memory does not count.
+    /// The in-memory disk has no sequence numbers.
     fn last_write(&self) -> u64 {
         0
     }

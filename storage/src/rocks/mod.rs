@@ -1,4 +1,4 @@
-//! The one door to the databases of a node, which are RocksDB's.
+//! The only module that uses RocksDB (ARCHITECTURE.md, decision 1).
 //!
 //! A node has two instances. *log* writes through a write-ahead log that is flushed by hand, so that
 //! one `fdatasync` serves all groups. *state* has no write-ahead log: its bulk arrives as finished
@@ -113,11 +113,11 @@ pub(crate) trait Database: Send + Sync {
     /// The value of one key.
     fn get(&self, family: &str, key: &[u8]) -> Result<Option<Vec<u8>>>;
 
-    /// The number of the last write, counted since the database was created: what recovery does not bring back is missing at the
-    /// end of this count. A disk in memory does not count.
+    /// The sequence number of the last write since the database was created. It is lower after a recovery that lost writes. The in-memory
+    /// disk has none.
     fn last_write(&self) -> u64;
 
-    /// Applies a batch as one.
+    /// Applies a batch atomically.
     fn write(&self, batch: Batch, durability: Durability) -> Result<()>;
 
     /// Makes everything written through the write-ahead log durable: one `fdatasync`.
@@ -135,8 +135,8 @@ pub(crate) trait Database: Send + Sync {
     /// Adds finished SST files to a family by moving them in; durable when it returns.
     fn ingest(&self, family: &str, files: Vec<TemporaryFile>) -> Result<()>;
 
-    /// Puts an image of everything written so far into `directory`, which must not exist: files are linked, not copied, when it
-    /// lies on the same disk.
+    /// Writes a checkpoint of everything written so far into `directory`, which must not exist. On the same file system, files are linked
+    /// instead of copied.
     fn checkpoint(&self, directory: &Path) -> Result<()>;
 
     /// Removes at once all SST files that lie wholly in `from..to`. Keys in files that reach beyond
@@ -155,7 +155,7 @@ pub(crate) trait Database: Send + Sync {
     /// Bytes of all live SST files, by family prefix.
     fn table_bytes(&self, family_prefix: &str) -> Result<u64>;
 
-    /// Bytes that these ranges together take in SST files, roughly; deleted keys count until their files are written anew.
+    /// The approximate bytes of these ranges in SST files; deleted keys count until their files are rewritten.
     fn range_bytes(&self, family: &str, ranges: &[Range<Vec<u8>>]) -> Result<u64>;
 }
 
@@ -170,7 +170,7 @@ pub(crate) trait Position {
     /// The entry at the position, or `None` at the end of the range.
     fn item(&self) -> Result<Option<(&[u8], &[u8])>>;
 
-    /// Moves to the next entry. Call only while `item` answers `Some`.
+    /// Moves to the next entry. Call only while `item` returns `Some`.
     fn advance(&mut self);
 
     /// Moves to the first entry at or after `key`.

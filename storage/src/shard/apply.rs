@@ -1,8 +1,8 @@
-//! Applying a log entry: the deterministic heart of a shard.
+//! Applies a log entry to a shard, deterministically (ARCHITECTURE.md, decision 7).
 //!
-//! Every replica calls this with the same bytes in the same order and must end up with the same
-//! content; so it reads no clock and no randomness, and whatever is wrong with a payload is an answer,
-//! not an error. Applying an entry again, as replay after a restart does, changes nothing.
+//! Every replica calls this with the same bytes in the same order and must end up with the same content. So it reads no clock and no
+//! randomness, and a bad payload is reported in the outcome, not as an error. Applying an entry again, as replay after a restart does,
+//! changes nothing.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use crate::shard::applied::{AppliedState, RollUpOrder};
 use crate::shard::filters::Filter;
 use crate::shard::state::ShardState;
 
-/// Labels of a series are shown in a message until their text has this length.
+/// A series' labels are truncated to this length in messages.
 const DESCRIPTION_BYTES_MAX: usize = 300;
 
-/// What became of one batch of an entry.
+/// The outcome of one batch of an entry. Valid samples are stored even if others are refused (ARCHITECTURE.md, decision 4).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartOutcome {
     /// Samples that are stored now and were not before, or that replaced another value.
@@ -32,7 +32,7 @@ pub struct PartOutcome {
     pub conflicts: u64,
     /// Samples whose series number does not exist: the sender resends them with their labels.
     pub unknown_series: u64,
-    /// Samples, counted above as well, of an hour that their series has an aggregate of. The aggregate stays as it is.
+    /// Samples, also counted above, in an hour for which their series already has an aggregate. The aggregate is not changed.
     pub downsampled: u64,
     /// Series created.
     pub new_series: u64,
@@ -40,11 +40,11 @@ pub struct PartOutcome {
     pub exemplars: u64,
     /// Exemplars refused because their series has a newer one.
     pub exemplars_out_of_order: u64,
-    /// The first thing that was wrong, in words.
+    /// A description of the first problem.
     pub first_problem: Option<String>,
 }
 
-/// What became of one log entry: one outcome for each batch joined in it.
+/// The outcome of one log entry: one for each batch joined in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntryOutcome {
     /// In the order of the batches.
@@ -57,11 +57,11 @@ pub(crate) struct ApplyScratch {
     columns: Columns,
     numbers: Vec<SeriesId>,
     marks: Vec<(i64, SeriesId)>,
-    /// The first time of which the entry changes samples.
+    /// The earliest time at which the entry changes samples.
     first_ms: Option<i64>,
-    /// Of the last batch.
+    /// The skipped samples of the last batch.
     skipped: Option<Skipped>,
-    /// Of the entry.
+    /// The commands of the entry.
     commands: Vec<Command>,
     /// Whether late samples were looked up on disk.
     pub looked_up: bool,
@@ -75,7 +75,7 @@ impl ShardState {
             Ok(parts) => parts,
             Err(error) => return Ok(EntryOutcome { parts: vec![malformed(error)?] }),
         };
-        // For the whole entry, so that its durable form never holds half of one.
+        // Locked for the whole entry, so that the durable form never holds half of one.
         let mut exemplars = self.exemplars.lock();
         let mut applied = self.series.applied();
         if index <= applied.index {
@@ -106,8 +106,8 @@ impl ShardState {
         Ok(EntryOutcome { parts: outcomes })
     }
 
-    /// What a part of an entry comes to that the image on disk has as a whole: applied again, it would be judged beside samples that came later. Samples of a
-    /// series that is not there were perhaps never stored, so their sender is told to send them again.
+    /// The outcome of a batch whose entry is already in the image. It is not applied again, because it would be compared with samples that
+    /// came later. Samples of a series that does not exist may never have been stored, so their sender is told to resend them.
     fn already_applied(&self, part: &[u8], scratch: &mut ApplyScratch) -> Result<PartOutcome> {
         let reader = match BatchReader::parse(part) {
             Ok(reader) => reader,
@@ -218,7 +218,7 @@ impl ShardState {
         Ok(tally)
     }
 
-    /// Applies what a batch has beside samples; deletions come last.
+    /// Applies a batch's exemplars and metadata, and its deletions, which remove samples as well as exemplars.
     fn apply_exemplars(
         &self,
         index: u64,
@@ -256,8 +256,8 @@ fn series_of(target: ExemplarTarget, numbers: &[SeriesId]) -> SeriesId {
     }
 }
 
-/// A batch that cannot be decoded is refused by every replica alike. A *newer* format is not refused:
-/// other replicas may understand it, so this node must stop instead of falling apart from them.
+/// A batch that cannot be decoded is refused by every replica alike. A *newer* format is an error instead: other replicas may understand
+/// it, so this node must stop rather than diverge.
 fn malformed(error: Error) -> Result<PartOutcome> {
     match error {
         Error::Unsupported { .. } => Err(StorageError::Format(error)),

@@ -1,6 +1,9 @@
-//! From which time on a shard's samples have changed since somebody looked, so that what was computed of older ones still holds.
+//! Tracks the earliest time at which a shard's samples have changed since a given moment, so that cached results for older times stay
+//! valid.
 //!
-//! Samples come nearly in the order of time. So one mark a minute is enough: each new one replaces those of its minute and of later ones.
+//! Samples arrive nearly in time order, so one mark a minute is enough: each new one replaces those of its minute and of later ones.
+//!
+//! This is what lets the query cache return exactly what a full evaluation would (ARCHITECTURE.md, decision 13).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,15 +14,15 @@ const MINUTE_MS: i64 = 60_000;
 /// Marks that are kept: a day and more.
 const MARKS_MAX: usize = 2048;
 
-/// A moment in the life of a shard's content.
+/// A moment in the history of a shard's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeMark {
-    /// Contents that replace one another have different ones.
+    /// Identifies the content; one that replaces it has another id.
     content: u64,
     changes: u64,
 }
 
-/// See the module's story.
+/// The recent changes of one shard.
 pub(super) struct Changes {
     content: u64,
     marks: Mutex<Marks>,
@@ -28,9 +31,9 @@ pub(super) struct Changes {
 #[derive(Default)]
 struct Marks {
     changes: u64,
-    /// What was changed before this is not known any more.
+    /// Changes before this one are no longer known.
     forgotten: u64,
-    /// Numbers of changes with the minute from which on they changed something; both rise.
+    /// (number of a change, earliest minute that it affected); both increase.
     minutes: VecDeque<(u64, i64)>,
 }
 
@@ -42,7 +45,7 @@ impl Default for Changes {
 }
 
 impl Changes {
-    /// To be called when readers can see what changed, with the first time of it.
+    /// Call once readers can see a change, with the earliest time that it affects.
     pub fn note(&self, first_ms: i64) {
         let minute = first_ms.div_euclid(MINUTE_MS);
         let mut marks = self.marks.lock();
@@ -64,7 +67,7 @@ impl Changes {
         ChangeMark { content: self.content, changes: self.marks.lock().changes }
     }
 
-    /// The first time that may have changed since; `None`: nothing has.
+    /// The earliest time that may have changed since the mark; `None` if nothing has.
     pub fn since(&self, mark: ChangeMark) -> Option<i64> {
         let marks = self.marks.lock();
         if mark.content != self.content || mark.changes < marks.forgotten {

@@ -1,8 +1,7 @@
 //! Compaction: the tables that several seals left in one past bucket become one table of long chunks.
 //!
-//! Longer chunks take fewer bytes a sample, and a reader has one table to visit instead of many. The new
-//! table is taken in first and the old ones are removed after it, once no reader holds them; between the
-//! two, and after a crash between the two, samples are there twice, which changes no answer.
+//! Longer chunks take fewer bytes a sample, and a reader has one table to visit instead of many. The new table is ingested first, and the
+//! old ones are removed once no reader holds them. In between, also after a crash, samples exist twice, which changes no result.
 //!
 //! Late samples make new tables in past buckets again and again. A bucket is written anew only when enough of it is new, or when it has come to
 //! many tables: else a trickle of late samples would have everything written after each seal.
@@ -31,7 +30,7 @@ const SETTLED_MS: i64 = 15 * 60 * 1000;
 const NEW_SHARE_MIN: u64 = 4;
 /// or when there are more than this: a reader visits each of them.
 const TABLES_MAX: usize = 12;
-/// Past this many tombstones, tables are written anew to get rid of them: every reader asks them all.
+/// With more tombstones than this, tables are rewritten to remove them, since every reader checks them all.
 const TOMBSTONES_MAX: usize = 64;
 
 impl ShardState {
@@ -51,7 +50,7 @@ impl ShardState {
         tables.buckets().map(|(bucket, _)| bucket).filter(|bucket| tables.is_unclean(*bucket)).collect()
     }
 
-    /// Merges all tables of a bucket into one, without what is hidden. Answers the samples written; 0 when there was nothing to do.
+    /// Merges all tables of a bucket into one, without deleted samples. Returns the samples written; 0 when there was nothing to do.
     pub fn compact(&self, bucket: TimeBucket) -> Result<u64> {
         let _one_at_a_time = self.tables.compacting();
         let list = self.tables.list();
@@ -154,7 +153,7 @@ struct SeriesSamples {
 }
 
 impl SeriesSamples {
-    /// Merges everything; floats stay, histograms are the answer.
+    /// Merges all samples, keeps the floats and returns the histograms.
     fn take_histograms(&mut self) -> Vec<Sample> {
         merge(&mut self.timestamps, &mut self.values);
         if self.histograms.is_empty() {
@@ -206,7 +205,7 @@ impl<'a> TableCursor<'a> {
         Ok(())
     }
 
-    /// Appends the series' samples if the cursor stands at it, and moves behind it.
+    /// Appends the series' samples if the cursor is at that series, and advances past it.
     fn take_series(&mut self, rocks: &Rocks, metric: u32, series: u32, samples: &mut SeriesSamples) -> Result<()> {
         while self.place.is_some_and(|place| place.metric == metric && place.series == series) {
             if let Some((_, chunk)) = self.scan.item()? {

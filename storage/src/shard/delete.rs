@@ -1,13 +1,13 @@
-//! Deleting a range of time of some series, as the log says.
+//! Applies a deletion: a time range of some series.
 //!
-//! Everything that the log holds before is taken away, and what comes after stays; see `tombstones` for how.
+//! It removes what was written earlier in the log and does not affect later writes; see `tombstones` for how.
 
 use crate::batch::Deletion;
 use crate::series_set::SeriesSet;
 use crate::shard::state::ShardState;
 
 impl ShardState {
-    /// Applies one deletion; answers the series it is about. The caller makes sure that no freeze runs.
+    /// Applies one deletion and returns the matching series. No freeze may run concurrently.
     pub fn delete(&self, deletion: &Deletion) -> SeriesSet {
         let (start_ms, end_ms) = (deletion.start_ms, deletion.end_ms);
         // All series, also those that seem inactive: what is loaded may be newer than the entry, and replay brings samples back.
@@ -16,7 +16,7 @@ impl ShardState {
             return SeriesSet::default();
         }
         let bound = u64::from(self.seals.given());
-        // What is sealed is hidden before the open generation shrinks: no reader meets a value that a deleted one had replaced.
+        // Sealed samples are hidden first, so that no reader sees a value that a deleted one had replaced.
         self.tables.hide(series.clone(), start_ms, end_ms, bound);
         self.head.remove(&series, start_ms, end_ms);
         let days = self.series.index_mut().clear_active(&series, start_ms, end_ms);

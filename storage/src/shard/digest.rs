@@ -1,4 +1,4 @@
-//! Digests by which replicas prove to each other that they hold the same samples, as etcd's members do with hashes of their revisions.
+//! Digests with which replicas check that they hold the same samples, like the revision hashes of etcd's members.
 //!
 //! A log entry names a range of series. When it is applied, the replica copies what the head has of them and keeps the list of tables. That
 //! view is hashed later, beside further applies. A digest is a sum of hashes, so it depends neither on order nor on what is sealed.
@@ -22,7 +22,7 @@ use crate::shard::reader::Reader;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::{DigestView, SeriesView, ShardState};
 
-/// What [`Digest::parts`] are of.
+/// The names of [`Digest::parts`].
 const PARTS: [&str; 3] = ["raw samples", "5m aggregates", "1h aggregates"];
 
 /// What one replica holds of some series at one log index.
@@ -37,7 +37,7 @@ pub struct Digest {
 /// The days of one resolution.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DigestPart {
-    /// Unix milliseconds. What is older may have expired, which each replica does in its own time.
+    /// Unix milliseconds. Older data may have expired, which replicas do at different moments.
     pub start_ms: i64,
     /// Unix milliseconds. What is older was dropped on this node at some time, perhaps under a shorter retention.
     pub expired_ms: i64,
@@ -57,8 +57,7 @@ pub struct DayDigest {
 }
 
 impl Digest {
-    /// The first day in which this replica differs from another, in words. Days that the other has let expire do not count: it proves nothing
-    /// about them.
+    /// Describes the first day in which this replica differs from another. Days that have expired on the other one are ignored.
     pub fn difference(&self, other: &Self) -> Option<String> {
         self.parts.iter().zip(&other.parts).zip(PARTS).find_map(|((here, there), what)| {
             let start_ms = here.start_ms.max(there.start_ms);
@@ -93,7 +92,7 @@ impl DigestPart {
 }
 
 impl ShardState {
-    /// Keeps a view of some series as of the entry that was just applied, in the place of an earlier one.
+    /// Keeps a view of some series as of the entry that was just applied, replacing an earlier view.
     pub fn keep_view(&self, series: Range<SeriesId>, applied: &AppliedState) {
         let rollup_rewrites = self.rollup_rewrites.load(Ordering::SeqCst);
         let before = self.tables.list();
@@ -153,7 +152,7 @@ impl ShardState {
         let mut reader = Reader::new(Arc::clone(self), false);
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         let mut total = 0u64;
-        // All of them: a series without samples counts as itself.
+        // All series: one without samples still counts by its labels.
         let all = self.series.index().matching(&[]);
         for series in all.to_vec() {
             reader.read(series, start_ms, i64::MAX, &mut timestamps, &mut values)?;

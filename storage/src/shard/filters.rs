@@ -1,7 +1,10 @@
-//! Samples whose fate depends on their neighbours: those of HA pairs, and stale markers.
+//! Filters samples that are stored or not depending on their neighbours: those of HA pairs, and stale markers.
 //!
-//! Both are judged by the samples that a query would see, which are the same on all replicas, and series by series, wherever a sample
-//! stands in its batch.
+//! Both are compared with the samples that a query would see, which are the same on all replicas. That is done series by series, wherever a
+//! sample is in its batch.
+//!
+//! Of an HA pair the first sample of each scrape is stored, from either server. Electing one server, as Mimir does, cannot fill its gaps,
+//! and a wrong clock could silence the pair.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -19,7 +22,7 @@ use crate::shard::state::ShardState;
 /// How far from a sample of an HA pair its neighbours are looked for, in milliseconds.
 pub(super) const HA_REACH_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
 
-/// Judges the samples of one batch.
+/// Filters the samples of one batch.
 pub(super) struct Filter<'a> {
     state: &'a ShardState,
     columns: &'a Columns,
@@ -61,7 +64,7 @@ impl<'a> Filter<'a> {
                 let senders = tracker.senders(series, time_ms);
                 if senders.is_new() {
                     self.add_stored(series, time_ms..=time_ms.saturating_add(INTERVAL_MS_MAX.into()))?;
-                    // Later samples are there: this is an import of the second server, long after the first one's.
+                    // Later samples exist: this is an import from the second server, long after that of the first.
                     if self.neighbours.range(time_ms..).next().is_some() {
                         senders.assume_peer();
                     }
@@ -70,7 +73,7 @@ impl<'a> Filter<'a> {
                     senders.observe(replica, time_ms);
                 }
                 let interval_ms = match senders.interval_ms(replica, replicas.interval_ms) {
-                    // Its server knows best when a series has ended, also one that had a single sample.
+                    // Trust the elected server that a series has ended, even one that had a single sample.
                     interval_ms if is_marker[at] && senders.is_elected(replica) => interval_ms.min(replicas.interval_ms.into()),
                     interval_ms => interval_ms,
                 };
@@ -85,7 +88,7 @@ impl<'a> Filter<'a> {
                     if senders.is_elected(replica) || fills_gap { same_scrape_ms(interval_ms) } else { takeover_ms(interval_ms) };
                 let mut near =
                     self.neighbours.range(time_ms.saturating_sub(before_ms)..=time_ms.saturating_add(same_scrape_ms(interval_ms)));
-                // A stale marker keeps no sample away: one server has lost the target, and the other still has it.
+                // A stale marker does not suppress a sample: one server has lost the target, and the other still has it.
                 kept[at] = near.all(|(near_ms, is_stale)| *is_stale && !is_marker[at] && *near_ms != time_ms);
                 if kept[at] {
                     let previous = self.neighbours.range(..=time_ms).next_back().filter(|(_, is_stale)| !**is_stale);
@@ -125,7 +128,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Samples up to this far apart belong to the same scrape: those of one server never are, and of two servers always some.
+/// Samples at most this far apart count as one scrape. Those of one server are never this close; with two servers, some always are.
 fn same_scrape_ms(interval_ms: i64) -> i64 {
     (interval_ms * 3 / 5 - 1).max(0)
 }

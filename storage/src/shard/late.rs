@@ -1,4 +1,4 @@
-//! Late samples: what is sealed at their times, looked up for a whole batch at once.
+//! Looks up the sealed values at the times of a batch's out-of-order samples, all at once.
 //!
 //! One by one, each sample would cost a seek in each table of its bucket. In the order of the chunks on disk they cost about what a query
 //! over the same series does.
@@ -18,8 +18,8 @@ use crate::shard::state::ShardState;
 use crate::state_db::keys::bucket_of;
 
 impl ShardState {
-    /// How many float samples come to an hour that their series has an aggregate of. An aggregate cannot tell whether it has a sample
-    /// already, so it stays as it is. `first_ms` is the time of the oldest sample.
+    /// Counts the float samples in hours for which their series already has an aggregate. An aggregate cannot tell whether it includes a
+    /// sample, so it is not changed. `first_ms` is the time of the oldest sample.
     pub fn count_downsampled(&self, columns: &Columns, first_ms: i64) -> Result<u64> {
         let list = self.tables.list();
         if list.rolled.days_between(first_ms, i64::MAX).next().is_none() {
@@ -40,7 +40,7 @@ impl ShardState {
         Ok(count)
     }
 
-    /// Adds what is sealed at these (series, time) and not hidden; of several tables the newest one's value.
+    /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins.
     pub fn look_up(self: &Arc<Self>, late: &[(SeriesId, i64)], policy: ConflictPolicy, sealed: &mut SealedValues) -> Result<()> {
         let mut late: Vec<_> = {
             let index = self.series.index();

@@ -3,8 +3,8 @@
 //! A thread that holds one of them takes only those that [`Rank`] lists below it; so no two threads ever wait for each other. Unit tests and
 //! builds with debug assertions check that whenever a lock is taken.
 //!
-//! The head has locks of its own and calls nobody while it holds them, so it may be called under any of these. What is outside of a content
-//! is taken before: the engine's table of shards, and the turn of `apply` and `freeze`.
+//! The head has its own locks and makes no calls while it holds them, so it may be called under any of these. Locks outside a content are
+//! taken first: the engine's table of shards, and the lock that `apply` and `freeze` share.
 
 use std::ops::{Deref, DerefMut};
 
@@ -32,7 +32,7 @@ pub(super) enum Rank {
     Retired,
     /// What the next seal has to write besides samples.
     Unsaved,
-    /// What the next digest is made of.
+    /// The view for the next digest.
     DigestView,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Ranked<L> {
     lock: L,
 }
 
-/// What a lock protects, while it is held.
+/// The guard of a ranked lock.
 pub(super) struct Held<G> {
     guard: G,
     _turn: turn::Turn,

@@ -1,19 +1,19 @@
-//! Reads the index with the matchers of a query, without holding its lock for long: new series wait for that lock, and all readers behind
+//! Evaluates a query's matchers without holding the index's lock for long: new series wait for that lock, and all other readers wait behind
 //! them.
 //!
-//! Patterns come from clients, and one can take minutes over the values of a label. So under the lock they have a deadline. When they miss
-//! it, they run over a copy of the values without the lock, and the index is read again with the values that they accept.
+//! Regular expressions come from clients, and one can take minutes over the values of a label. So they have a deadline under the lock. If
+//! they miss it, they run on a copy of the values without the lock, and the index is read again with the values that matched.
 
 use std::time::{Duration, Instant};
 
 use crate::index::{Deadline, Index, SeriesMatcher};
 use crate::shard::state::ShardState;
 
-/// How long patterns may run under the lock. What they have found until then is remembered for the next query.
+/// How long patterns may run under the lock. Their partial results are cached for the next query.
 const LOCKED_TIME_MAX: Duration = Duration::from_millis(20);
 
 impl ShardState {
-    /// The answer of `read` for these matchers. It may be called twice.
+    /// The result of `read` for these matchers. `read` may be called twice.
     pub(super) fn read_index<R>(&self, matchers: &[SeriesMatcher], read: impl Fn(&Index, &[SeriesMatcher]) -> R) -> R {
         if !matchers.iter().any(SeriesMatcher::runs_pattern) {
             return read(&self.series.index(), matchers);

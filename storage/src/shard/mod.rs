@@ -1,8 +1,8 @@
 //! One shard's replica on this node.
 //!
-//! A write comes in through `apply` (one caller, in log order) and is readable when that returns. A read
-//! is `select` (which series), `labels` (who they are) and a `Reader` (their samples). In the background
-//! the Raft layer seals: `freeze`, `persist`, its own marker, `release`.
+//! A write comes in through `apply` (one caller, in log order) and is readable when that returns. A read is `select` (which series),
+//! `labels` (their labels) and a `Reader` (their samples). In the background the Raft layer seals: `freeze`, `persist`, its own marker,
+//! `release`.
 
 mod locks;
 pub mod applied;
@@ -48,7 +48,7 @@ use crate::state_db::StateDb;
 use crate::state_db::keys::{Owner, TimeBucket, day_of_bucket};
 use crate::state_db::sorted_table::TableInfo;
 
-/// See the module's story. Shared by all threads; `apply` and `freeze` take turns.
+/// One shard's replica. Shared by all threads; `apply` and `freeze` exclude each other.
 pub struct Shard {
     id: ShardId,
     state: RwLock<Arc<ShardState>>,
@@ -109,8 +109,8 @@ impl Shard {
         state.noting(state.apply(index, payload, &mut scratch))
     }
 
-    /// To be called before each log entry, of any kind, with its term. An image that has an entry of an earlier term at this index was made
-    /// from another log, and the shard is reported as damaged.
+    /// Call before each log entry, of any kind, with its term. If the image has an entry of an earlier term at this index, it was made from
+    /// a different log, and the shard is reported as damaged.
     pub fn note_term(&self, index: u64, term: u64) {
         let state = self.state();
         let mut applied = state.series.applied();
@@ -133,7 +133,7 @@ impl Shard {
         self.state().series.applied().journal.oldest_after(index)
     }
 
-    /// The last entry of which [`Self::skipped`] knows nothing any more.
+    /// The last entry for which [`Self::skipped`] has no information any more.
     pub fn journal_purged(&self) -> u64 {
         self.state().series.applied().journal.purged()
     }
@@ -143,8 +143,8 @@ impl Shard {
         self.state().series.applied().journal.purge(upto);
     }
 
-    /// The digest that the entry `index` has announced, once. `now_ms` decides which samples are too old to be compared. `None` when the
-    /// replica cannot tell any more what it held at that entry. Reads all samples of the announced series.
+    /// The digest that the entry `index` ordered; available once. `now_ms` decides which samples are too old to be compared. `None` when
+    /// the replica no longer has its view of that entry. Reads all samples of the named series.
     pub fn digest(&self, index: u64, now_ms: i64) -> Result<Option<Digest>> {
         let state = self.state();
         state.noting(state.digest(index, now_ms))
@@ -160,8 +160,7 @@ impl Shard {
         self.state().changes.mark()
     }
 
-    /// The first time, in milliseconds, whose samples may have changed since; `None`: none has. What was applied before the mark was taken does
-    /// not count.
+    /// The earliest time, in milliseconds, whose samples may have changed since the mark was taken; `None` if none have.
     pub fn changed_since(&self, mark: ChangeMark) -> Option<i64> {
         self.state().changes.since(mark)
     }
@@ -171,19 +170,19 @@ impl Shard {
         self.state().tables.list().rolled.days_between(time_ms, i64::MAX).next().is_some()
     }
 
-    /// Whether entries since the last question had late samples, which were looked up on disk. The next one probably has some too.
-    /// True as well while it may have to wait for a day to be rolled up.
+    /// Whether the next entry is likely to block: entries since the last call needed lookups on disk for late samples, or it may have to
+    /// wait for a rollup.
     pub fn take_looked_up(&self) -> bool {
         std::mem::take(&mut self.scratch.lock().looked_up) || !self.state().series.applied().pending_days.is_empty()
     }
 
-    /// The numbers of series by hash, `UNKNOWN_SERIES` where there is none; `out` is replaced. Any
-    /// thread, during apply too. Slices of a few thousand keep the lock short.
+    /// The numbers of series by hash, `UNKNOWN_SERIES` where there is none; `out` is replaced. May be called from any thread, also during
+    /// apply. Slices of a few thousand keep the lock short.
     pub fn lookup(&self, hashes: &[SeriesHash], out: &mut Vec<SeriesId>) {
         self.state().series.look_up(hashes, out);
     }
 
-    /// The numbers of series by their canonical labels, `UNKNOWN_SERIES` where there is none. Errs when the engine has no hash key yet.
+    /// The numbers of series by their canonical labels, `UNKNOWN_SERIES` where there is none. Fails when the engine has no hash key yet.
     pub fn find(&self, labels: &[&[u8]]) -> Result<Vec<SeriesId>> {
         let state = self.state();
         let key = state.db.hash_key()?;
@@ -244,7 +243,7 @@ impl Shard {
         self.state().read_index(matchers, |index, matchers| index.count(matchers, start_ms, end_ms))
     }
 
-    /// What is in memory, not on disk yet. Looks at every series.
+    /// The extent of the samples that are only in memory. Visits every series.
     pub fn head_extent(&self) -> HeadExtent {
         self.state().head.extent()
     }
@@ -261,13 +260,13 @@ impl Shard {
         Reader::new(self.state(), self.skips_damage)
     }
 
-    /// The same content for readers who want what is left of it: what cannot be read is left out and is no error. Not to be written to.
+    /// A read-only handle on the same content that skips unreadable data instead of failing.
     pub fn remains(&self) -> Arc<Self> {
         let (state, scratch) = (RwLock::new(self.state()), Mutex::default());
         Arc::new(Self { id: self.id, state, scratch, skips_damage: true })
     }
 
-    /// Whether this is what [`Shard::remains`] gives.
+    /// Whether this handle comes from [`Shard::remains`].
     pub fn is_remainder(&self) -> bool {
         self.skips_damage
     }
@@ -288,7 +287,7 @@ impl Shard {
         found.collect()
     }
 
-    /// What was said about one metric, or about all of them by name; of each the latest first.
+    /// The metadata of one metric, or of all by name; for each the latest entry first.
     pub fn metadata(&self, metric: Option<&str>) -> Vec<Metadata> {
         self.state().exemplars.lock().metadata.entries(metric)
     }
@@ -298,7 +297,7 @@ impl Shard {
         u64::from(self.state().series.live())
     }
 
-    /// How many series have samples of this time's day (UTC) and none of the day before; `None` when no series has any of that one.
+    /// How many series have samples on this time's UTC day and none on the day before; `None` when the day before has no series.
     pub fn newcomers(&self, now_ms: i64) -> Option<u64> {
         self.state().series.index().newcomers(day_of(now_ms))
     }
@@ -308,7 +307,7 @@ impl Shard {
         self.state().head.open_bytes()
     }
 
-    /// What the head takes when each series has a sample, in bytes. A seal gives that back only until the next scrape.
+    /// The head's size in bytes with one sample per series. A seal frees that much only until the next scrape.
     pub fn head_bytes_min(&self) -> u64 {
         self.series_count() * BLOCK_BYTES as u64
     }
@@ -318,21 +317,19 @@ impl Shard {
         self.state().head.open_samples()
     }
 
-    /// Ends the open generation: the answer holds everything applied so far that has not been released, so
-    /// also what an earlier `Frozen` held that was given up. Cheap. `None` when everything is durable. When
-    /// the later one of two seals has failed, the earlier one must not be persisted.
+    /// Ends the open generation and returns everything applied that has not been released, including what an abandoned `Frozen` held.
+    /// Cheap. `None` when everything is durable. When the later of two seals has failed, the earlier one must not be persisted.
     pub fn freeze(&self) -> Option<Frozen> {
         let _no_apply_runs = self.scratch.lock();
         Frozen::freeze(&self.state())
     }
 
-    /// Lets go of what was persisted, after the marker is durable. (Of a content that a snapshot has replaced
-    /// meanwhile, nothing is left to let go of.)
+    /// Frees the persisted samples; call it once the marker is durable. Does nothing if a snapshot has replaced the content meanwhile.
     pub fn release(&self, frozen: Frozen) {
         frozen.release();
     }
 
-    /// Forgets in which days before this one series were active; answers whether there was any.
+    /// Drops the record of active series for the days before this one; returns whether there was any.
     pub(crate) fn forget_days_before(&self, day: i64) -> bool {
         let _no_apply_runs = self.scratch.lock();
         let state = self.state();
@@ -348,7 +345,7 @@ impl Shard {
         self.state().compactable(now_ms)
     }
 
-    /// Merges the tables of one bucket into long chunks. Any thread; answers the samples written.
+    /// Merges the tables of one bucket into long chunks, on any thread. Returns the samples written.
     pub fn compact(&self, bucket: TimeBucket) -> Result<u64> {
         let state = self.state();
         state.noting(state.compact(bucket))
@@ -392,7 +389,7 @@ impl Shard {
         state.has_hidden_in_rolled_days() || !state.series.applied().pending_days.is_empty()
     }
 
-    /// Series of which nothing is left, `limit` at most: candidates for [`SeriesRemoval`](crate::batch::SeriesRemoval). With `among`, only such as are in there.
+    /// Up to `limit` series without any data: candidates for [`SeriesRemoval`](crate::batch::SeriesRemoval). `among` restricts the search.
     pub fn series_without_samples(&self, among: Option<&[SeriesId]>, limit: usize) -> Vec<SeriesId> {
         // Between two entries: while one is applied, a new series has no sample for a moment.
         let _no_apply_runs = self.scratch.lock();
@@ -406,7 +403,8 @@ impl Shard {
         series
     }
 
-    /// Gives the memory of removed series back when it is worth it. It reads the whole index and takes as much memory for a while; writers hardly wait.
+    /// Frees the memory of removed series if there are enough of them. Copies the whole index, which doubles its memory for a while but
+    /// hardly blocks writers.
     pub fn shrink_index(&self) {
         self.state().series.shrink();
     }
@@ -417,19 +415,19 @@ impl Shard {
         state.noting(state.tables.read_all(&state.db.rocks, pace).and_then(|()| state.read_rollups(pace)))
     }
 
-    /// Grows with every seal on disk, and when a snapshot is installed. A shard that has a smaller one than before has lost
-    /// something.
+    /// The version of the image: it grows with every durable seal and every installed snapshot. A shard with a smaller one than before has
+    /// lost data.
     pub fn stamp(&self) -> u64 {
         self.state().stamp()
     }
 
-    /// A hash over all (series, time, value) from `start_ms` on, whatever their order and wherever they are: equal on replicas that applied
-    /// the same entries, if none of them has dropped anything from there on for its age. Reads everything.
+    /// A hash over all (series, time, value) from `start_ms` on, in memory and on disk, independent of order. It is equal on replicas that
+    /// applied the same entries, unless one of them has expired data in that range. Reads everything.
     pub fn content_hash(&self, start_ms: i64) -> Result<u64> {
         self.state().content_hash(start_ms)
     }
 
-    /// Begins to export the durable image: as of the last seal. Waits for one that is under way.
+    /// Begins to export the image as of the last seal. Waits for a seal that is in progress.
     pub fn export(&self) -> Result<SnapshotReader> {
         let state = self.state();
         state.noting(SnapshotReader::new(Arc::clone(&state)))
@@ -438,7 +436,7 @@ impl Shard {
     /// Sizes.
     pub fn stats(&self) -> ShardStats {
         let state = self.state();
-        // Alone: apply holds this lock while it waits for others.
+        // Taken separately: apply holds this lock while it waits for others.
         let exemplars = state.exemplars.lock().exemplars.len() as u64;
         let tables = state.tables.list();
         ShardStats {
@@ -457,7 +455,7 @@ impl Shard {
         self.state.read().clone()
     }
 
-    /// Puts another content in the place of this one; answers the old one.
+    /// Replaces the content and returns the old one.
     pub(crate) fn replace(&self, state: ShardState) -> Arc<ShardState> {
         let _no_apply_runs = self.scratch.lock();
         std::mem::replace(&mut *self.state.write(), Arc::new(state))

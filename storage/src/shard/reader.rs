@@ -1,10 +1,10 @@
 //! Reads the samples of many series, one after the other.
 //!
-//! Asked for series in the order in which `select` answers them, a reader moves forward through every
-//! table: chunks of recent tables come from memory, others are fetched from RocksDB a window at a time.
+//! When series are read in the order in which `select` returns them, a reader moves forward through every table: chunks of recent tables
+//! come from memory, others are fetched from RocksDB a window at a time.
 //!
-//! What is merged, from old to new: tables by bucket and seal, frozen generations, the open one. At equal
-//! times the newest wins. What a deletion hides in a table or a frozen generation is left out before.
+//! Sources are merged from old to new: tables by bucket and seal, frozen generations, the open one. At equal times the newest wins. Deleted
+//! samples are dropped from each table or frozen generation before the merge.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl BucketsLeft {
     }
 }
 
-/// See the module's story. Not shared between threads; make one for each.
+/// Reads the samples of one shard. Not shared between threads; make one for each.
 pub struct Reader {
     state: Arc<ShardState>,
     skips_damage: bool,
@@ -47,7 +47,7 @@ pub struct Reader {
     /// Tables that may hold samples of the range, from old to new.
     sources: Vec<(Arc<SortedTable>, Source)>,
     head: HeadSamples,
-    /// Histograms read, in any order and older ones included; marks of their places stand among the values.
+    /// The histograms read, in any order and including replaced ones; the values refer to them by position.
     found: Vec<Option<Histogram>>,
     sealed_histograms: Vec<Sample>,
     histograms: Vec<(u32, Histogram)>,
@@ -109,19 +109,19 @@ impl Reader {
         }
     }
 
-    /// From now on `read` also finds what old samples were rolled up to, in this resolution where it is kept: histograms are
-    /// among the samples, with the neighbours of the range; [`Self::buckets`] has the rest.
+    /// Makes `read` include rollups, in this resolution where it is kept. Rolled-up histograms are returned as samples, with the nearest
+    /// ones outside the range; [`Self::buckets`] returns the aggregates of floats.
     pub fn with_rollups(mut self, resolution: Resolution) -> Self {
         self.rolled = Some(RolledSamples::new(resolution));
         self
     }
 
-    /// What the samples that `read` no longer found were rolled up to: buckets that touch its range, by their time.
+    /// The rollup buckets that overlap the range of the last `read`, in time order.
     pub fn buckets(&self) -> &[RollupBucket] {
         self.rolled.as_ref().map_or(&[], RolledSamples::buckets)
     }
 
-    /// Where, in the range that was read and beside it, only some of the histograms are left.
+    /// The parts of the last range, and next to it, in which only some histograms are left.
     pub fn thinned(&self) -> &[Thinned] {
         self.rolled.as_ref().map_or(&[], RolledSamples::thinned)
     }
@@ -134,7 +134,7 @@ impl Reader {
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         self.head.clear();
         let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
-        // After the head was read: a deletion that took something from there has been counted before.
+        // Checked after reading the head: a deletion that removed something from it has been counted by then.
         if released > self.tables.sealed || self.state.tables.deletions() > self.tables.tombstones.last {
             // What left the head meanwhile is in a newer list of tables, or hidden by one.
             self.tables = self.state.tables.list();
@@ -196,7 +196,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Which of the samples that `read` found last are histograms: positions rise.
+    /// The histograms among the samples of the last `read`, with their positions in increasing order.
     pub fn histograms(&mut self) -> &mut Vec<(u32, Histogram)> {
         &mut self.histograms
     }
@@ -217,7 +217,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Appends the samples of all tables, and answers whether all times certainly rise strictly: those of one table do.
+    /// Appends the samples of all tables, and returns whether the times are known to increase strictly, as they do within one table.
     fn read_sealed(
         &mut self,
         series: SeriesId,
@@ -268,7 +268,7 @@ impl Reader {
                             return Err(error);
                         }
                         let _ = state.noting::<()>(Err(error));
-                        // The series by itself: a damaged block costs only those that have chunks in it.
+                        // Read the series on its own, so that a damaged block affects only the series that have chunks in it.
                         floats.forget();
                         more.iter_mut().for_each(Window::forget);
                         let range = start_ms..=end_ms;
@@ -303,7 +303,7 @@ impl Source {
     }
 }
 
-/// Raw samples that came to a day after it was rolled up count only where it has nothing.
+/// Raw samples that arrived after their day was rolled up count only where there is no bucket.
 fn leave_out_covered(rolled: &RolledSamples, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
     let last_ms = rolled.last_ms().map_or(i64::MIN, |last_ms| last_ms.saturating_add(DAY_MS));
     let old = timestamps.partition_point(|time| *time <= last_ms);
@@ -325,7 +325,7 @@ fn skip_damage(read: Result<()>) -> Result<()> {
     read.or_else(|error| if error.is_damage() { Ok(()) } else { Err(error) })
 }
 
-/// Without a branch a sample, for times nearly always rise.
+/// No branch per sample, because times nearly always increase.
 fn rises(timestamps: &[i64]) -> bool {
     timestamps.iter().zip(timestamps.iter().skip(1)).fold(true, |rise, (left, right)| rise & (left < right))
 }

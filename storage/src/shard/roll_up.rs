@@ -1,12 +1,12 @@
 //! Rolling up: a day that is older than the retention of raw samples becomes a few aggregates for every five minutes and every hour.
 //!
-//! The log says when ([`Command::RollUp`](crate::batch::Command)): what comes before that entry goes into the aggregates, and what comes after
-//! it meets them. The work takes long, so each replica does it in the background. An entry that would change such a *pending* day waits until
-//! the day is rolled up; so the result is the same on all replicas, whenever each gets to it. Samples that come later (after the retention was
-//! raised, say) stand in tables of their own until the day is rolled up again.
+//! A log entry orders it ([`Command::RollUp`](crate::batch::Command)), and exactly the samples before that entry go into the aggregates.
+//! The work takes long, so each replica does it in the background. An entry that would change such a *pending* day waits until the day is
+//! rolled up, so the result is the same on all replicas. Samples that arrive later (after the retention was raised, say) stay in tables of
+//! their own until the day is rolled up again. Building aggregates with every seal instead would rewrite each bucket many times.
 //!
-//! The order on disk: a record that the day has begun, the rollups, the record that names the day, and only then do the raw tables go. A
-//! crash in between leaves records that the next attempt removes, or tables that the record says to be replaced.
+//! The order of writes: a record that the day has begun, the rollups, a record that the day is done; only then are the raw tables removed.
+//! A crash in between leaves rollups that the next attempt removes, or tables that the record marks as replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -85,7 +85,7 @@ impl ShardState {
         let before = begun.filter(|before| before.kept != NONE);
         if let Some(before) = before {
             self.rollup_rewrites.fetch_add(1, Ordering::SeqCst);
-            // A resolution that began later has nothing of the series that are there already.
+            // A resolution that was enabled later lacks the series that were rolled up before.
             kept = std::array::from_fn(|at| kept[at] && before.kept[at]);
         }
         if kept != NONE {
@@ -116,7 +116,7 @@ impl ShardState {
         Ok(())
     }
 
-    /// Forgets rollups that are older than their retention. Does nothing while a day is rolled up: that takes long, and this comes again.
+    /// Drops rollups that are past their retention. Does nothing while a day is being rolled up; the next call catches up.
     pub fn expire_rollups(&self, now_ms: i64) -> Result<()> {
         let Some(_one_at_a_time) = self.tables.try_compacting() else { return Ok(()) };
         let list = self.tables.list();
@@ -134,7 +134,7 @@ impl ShardState {
             self.changes.note(i64::MIN);
         }
         for resolution in Resolution::ALL {
-            // By whole months, and a day later than they are forgotten: queries under way may still read them.
+            // Removed by whole months, and a day after they expire, because running queries may still read them.
             let first_kept = now_ms.saturating_sub(self.db.options.rollups.of(resolution)).div_euclid(DAY_MS) - 1;
             rollups::remove(&self.db.rocks, self.owner, Some((resolution, month_of(first_kept))))?;
         }
@@ -159,7 +159,7 @@ impl ShardState {
         list.durable_tombstones().iter().any(|it| list.rolled.has_hidden(it.start_ms, it.end_ms, it.bound))
     }
 
-    /// Writes records anew without the buckets that durable deletions touch.
+    /// Rewrites records without the buckets that durable deletions touch.
     pub fn clean_rolled_days(&self, goes_on: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
         let list = self.tables.list();
@@ -253,13 +253,13 @@ impl ShardState {
         writer.finish()
     }
 
-    /// Whether all of a day is older than rollups of this resolution are kept.
+    /// Whether a whole day is past the retention of this resolution.
     fn is_past(&self, day: i64, now_ms: i64, resolution: Resolution) -> bool {
         day < now_ms.saturating_sub(self.db.options.rollups.of(resolution)).div_euclid(DAY_MS)
     }
 }
 
-/// The days in which it matters to a batch whether they are raw or rolled up.
+/// The days for which a batch's outcome depends on whether they are rolled up.
 fn days_that_matter(batch: &BatchReader<'_>) -> Vec<RangeInclusive<i64>> {
     // A day that is deleted as a whole is empty either way.
     let cuts = batch.deletions().iter().flat_map(|deletion| [deletion.start_ms, deletion.end_ms.saturating_add(1)]);

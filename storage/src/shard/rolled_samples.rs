@@ -1,4 +1,4 @@
-//! Reads what old samples were rolled up to.
+//! Reads the rollups of old samples.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,13 +26,13 @@ pub(super) struct RolledSamples {
     days: Arc<RolledDays>,
     /// Days of one month and resolution, first and last; those before and after the range too if they are near.
     stretches: Vec<(Resolution, i64, i64)>,
-    /// The same as times.
+    /// The same ranges in milliseconds.
     thinned: Vec<Thinned>,
-    /// Those that touch the range, and others beside samples in it.
+    /// The buckets that overlap the range, and those next to samples in it.
     buckets: Vec<RollupBucket>,
     /// Which of the buckets touch the range.
     touching: Range<usize>,
-    /// Of the series that was read last, for the reader to take; those around the range too.
+    /// The histograms of the last series, including those next to the range.
     pub histograms: Vec<Sample>,
 }
 
@@ -62,7 +62,7 @@ impl RolledSamples {
         Self { wanted, windows, range: None, days, stretches, thinned, buckets, touching, histograms }
     }
 
-    /// Of the series that was read last, by their time.
+    /// The buckets of the last series, in time order.
     pub fn buckets(&self) -> &[RollupBucket] {
         &self.buckets[self.touching.clone()]
     }
@@ -72,7 +72,7 @@ impl RolledSamples {
         self.buckets.last().map(|bucket| bucket.last_ms)
     }
 
-    /// Whether a raw sample lies in the time of a bucket that was read: that one is closed, see [`crate::state_db::rollups`].
+    /// Whether a raw sample falls into a bucket that was read. Such a bucket is closed; see [`crate::state_db::rollups`].
     pub fn covers(&self, time_ms: i64) -> bool {
         let day = time_ms.div_euclid(DAY_MS);
         let Some((resolution, ..)) = self.stretches.iter().find(|(_, first, last)| (*first..=*last).contains(&day)) else { return false };
@@ -82,12 +82,13 @@ impl RolledSamples {
         neighbours.into_iter().any(|bucket| bucket.first_ms.div_euclid(DAY_MS) == day && slot(bucket.first_ms) == slot(time_ms))
     }
 
-    /// Where only some of the histograms are left. It does not depend on the series, nor on how much was read beside a moment.
+    /// The ranges in which only some histograms are left. They depend neither on the series nor on the queried range, so a range query and
+    /// an instant query agree at every step.
     pub fn thinned(&self) -> &[Thinned] {
         &self.thinned
     }
 
-    /// Reads one series. `days` may have more of them from one call to the next.
+    /// Reads one series. `days` may grow from one call to the next.
     pub fn read(
         &mut self,
         state: &ShardState,
@@ -102,7 +103,7 @@ impl RolledSamples {
         if self.range != Some((start_ms, end_ms)) || !Arc::ptr_eq(&self.days, days) {
             self.range = Some((start_ms, end_ms));
             self.days = Arc::clone(days);
-            // Records that were copied out are from before.
+            // The buffered records are out of date.
             self.windows.clear();
             self.stretches = stretches(days, self.wanted, start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
             self.thinned = self.stretches.iter().map(Thinned::of).collect();
@@ -141,7 +142,7 @@ impl RolledSamples {
             self.windows.entry(key).or_default().each(&state.db.rocks, &key, places, |place, record| {
                 let Some(cleaned) = cleaned(place.day) else { return Ok(()) };
                 let from = self.histograms.len();
-                // Also the neighbours of the range: between two of the few that are left, a reader may want to interpolate.
+                // Include the neighbours of the range: a reader may interpolate between the few that are left.
                 let (first_ms, last_ms) = (start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
                 histogram::chunk::decode(record, base_of(place.day), first_ms, last_ms, &mut self.histograms)?;
                 retain_from(&mut self.histograms, from, |(time, _)| !veil.touches(cleaned, *time, *time));

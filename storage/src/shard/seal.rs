@@ -1,6 +1,6 @@
-//! Sealing: what was applied becomes files.
+//! Sealing: writes the head to disk.
 //!
-//! The recipe, in its order:
+//! The steps, in order:
 //! 1. `freeze` (between two applies, cheap): the open generation becomes frozen. Readers see it still.
 //! 2. `persist` (any thread): series by series, samples are sorted, cut at bucket borders, encoded, and
 //!    written as one sorted file a bucket, which RocksDB takes in; then definitions, newest times and
@@ -8,8 +8,9 @@
 //! 3. The caller records durably up to which log entry this image reaches.
 //! 4. `release`: the frozen generation is dropped.
 //!
-//! One atomic write at the end of step 2 commits the seal and says up to which entry the image goes; these entries are not applied again.
-//! Tables of a seal that was not committed are ignored after a crash. Its definitions stay, and get the numbers they had.
+//! One atomic write at the end of step 2 commits the seal and records the last entry in the image; entries up to it are not applied again.
+//! An image must be exactly the log up to one entry, because replaying over newer samples would change the outcome for stale markers, HA
+//! pairs and rollups. So the tables of an uncommitted seal are ignored after a crash. Its definitions stay, and get the numbers they had.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::state_db::keys::{TableKey, TimeBucket, bucket_of, bucket_start, day_o
 use crate::state_db::sorted_table::SortedTable;
 use crate::state_db::table_writer::TableWriter;
 
-/// Everything a shard applied up to one log entry, on its way to the disk.
+/// Everything that a shard applied up to one log entry, ready to be written to disk.
 pub struct Frozen {
     state: Arc<ShardState>,
     head: FrozenHead,
@@ -46,9 +47,8 @@ pub struct Sealed {
 }
 
 impl Frozen {
-    /// Ends the open generation and answers everything that has not been released, also what an earlier
-    /// `Frozen` held that was given up; so its marker may always be "all that was applied". `None` when
-    /// everything is durable. The caller makes sure that no apply runs.
+    /// Ends the open generation and returns everything that has not been released, including what an abandoned `Frozen` held; so its marker
+    /// can always be the last applied entry. `None` when everything is durable. No apply may run concurrently.
     pub(crate) fn freeze(state: &Arc<ShardState>) -> Option<Self> {
         let series = state.series.present();
         let seal = state.seals.next();
@@ -67,7 +67,7 @@ impl Frozen {
         self.head.samples()
     }
 
-    /// Writes everything to disk; durable and readable there when it returns. Any thread; once.
+    /// Writes everything to disk, where it is durable and readable on return. Call it once, on any thread.
     pub fn persist(&self) -> Result<Sealed> {
         self.state.noting(self.write())
     }
@@ -80,7 +80,7 @@ impl Frozen {
         }
         let last_seal = state.tables.list().sealed;
         if last_seal >= self.head.seal {
-            // A later seal was faster, and held all of this one.
+            // A later seal finished first and included all of this one.
             return Ok(Sealed::default());
         }
         for table in sealing.uncommitted.iter().filter(|table| state.db.rocks.has_family(&table.family())) {
@@ -101,7 +101,7 @@ impl Frozen {
         let mut days = std::mem::take(&mut *state.unsaved.lock()).days;
         days.extend(tables.iter().map(|table| day_of_bucket(table.key.bucket)));
         let writer = self.prepare_commit(&days).inspect_err(|_| state.unsaved.lock().days.extend(&days))?;
-        // After an error here the seal may be on disk or not. No other follows it: Raft ends the process at the next one.
+        // After an error here the seal may or may not be on disk. No other seal follows: Raft ends the process at the next attempt.
         sealing.is_in_doubt = true;
         self.commit(writer)?;
         (sealing.is_in_doubt, sealing.uncommitted) = (false, Vec::new());
@@ -123,7 +123,7 @@ impl Frozen {
     /// Encodes all samples, by bucket.
     fn encode(&self, head: &FrozenHead, sealing: &mut Sealing, encoder: &mut Encoder) -> Result<BTreeMap<TimeBucket, TableWriter>> {
         let metrics: Vec<MetricId> = self.state.series.index().metrics().to_vec();
-        // A generation that an earlier seal gave up is written under this one's number, which tombstones do not reach.
+        // A generation of an abandoned seal is written under this seal's number, which existing tombstones do not cover.
         let tombstones = self.state.tables.list().tombstones.before(head.seal);
         sealing.hints.resize(self.series.count as usize, Hint::default());
         let mut writers: BTreeMap<TimeBucket, TableWriter> = BTreeMap::new();
@@ -170,7 +170,7 @@ impl Frozen {
         let mut changed: BTreeSet<usize> = (times_max_block(known_before)..=times_max_block(times_max.len())).collect();
         for (series, time_max) in self.head.times_max() {
             if let Some(known) = times_max.get_mut(series as usize).filter(|known| **known != time_max) {
-                // Not the greater of both: a deletion may have taken the newest.
+                // Not the maximum of both: a deletion may have removed the newest sample.
                 *known = time_max;
                 changed.insert(times_max_block(series as usize));
             }
@@ -180,7 +180,7 @@ impl Frozen {
         let index = state.series.index();
         let mut canonical = Vec::new();
         let key = state.db.hash_key()?;
-        // With their labels also if they are removed already: these go with the last record.
+        // Removed series are written with their labels too; the last record removes these.
         for series in image.count..self.series.count {
             canonical.clear();
             index.canonical(series, &mut canonical);

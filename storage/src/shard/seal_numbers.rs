@@ -1,8 +1,8 @@
-//! The numbers of a shard's seals, and with them how far its image on disk goes. Nobody else counts seals.
+//! Assigns the numbers of a shard's seals, which also say how far its image on disk goes.
 //!
-//! Numbers rise for as long as the shard keeps its generation, also when every file that a seal wrote has expired or was deleted:
-//! the last complete seal leaves a record of its number. What else knows numbers (tables by their keys, readers by their list of
-//! tables, a tombstone by its bound) got them from here.
+//! Numbers increase for as long as the shard keeps its generation, even when every file that a seal wrote has expired or was deleted: the
+//! last complete seal records its number. If they were derived from the files, a shard whose files had all expired would start at 1 again
+//! and look as if it had lost data. Table keys, lists of tables and tombstone bounds all get their numbers from here.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -10,15 +10,15 @@ use crate::fault::{Result, StorageError};
 
 /// Counts the seals of one shard.
 pub(crate) struct SealNumbers {
-    /// The number last given to a seal, whether or not that seal came to its end.
+    /// The last number assigned to a seal, whether or not that seal completed.
     given: AtomicU32,
     /// The last seal that is on disk as a whole; 0 before the first.
     durable: AtomicU32,
 }
 
 impl SealNumbers {
-    /// Goes on after a start. `recorded` is the record of the last complete seal. `met` is the greatest number found elsewhere on disk:
-    /// a seal that a crash cut short leaves tables without a record.
+    /// Continues after a restart. `recorded` is the record of the last complete seal. `met` is the greatest number found elsewhere on disk:
+    /// a seal that a crash interrupted leaves tables without a record.
     pub fn restore(recorded: Option<&[u8]>, met: u64) -> Result<Self> {
         let durable = match recorded {
             None => 0,
@@ -39,7 +39,7 @@ impl SealNumbers {
         seal.max(1).to_le_bytes()
     }
 
-    /// The stamp of an image: it grows with every seal of a shard, and with every content that takes the place of another. 0 before the first.
+    /// The stamp of an image: it grows with every seal of a shard, and whenever its content is replaced. 0 before the first.
     pub fn stamp(generation: u32, durable: u32) -> u64 {
         if durable == 0 { 0 } else { u64::from(generation) << 32 | u64::from(durable) }
     }
@@ -54,7 +54,7 @@ impl SealNumbers {
         self.given.fetch_max(seal, Ordering::Relaxed);
     }
 
-    /// The number last given: what is sealed later stands under a greater one.
+    /// The last number assigned; later seals get greater ones.
     pub fn given(&self) -> u32 {
         self.given.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Who the series of a shard are: their index, their numbers by hash, and what of them is on disk.
+//! The series of a shard: their index, their numbers by hash, and which of them are on disk.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use crate::series_set::SeriesSet;
 use crate::shard::applied::AppliedState;
 use crate::shard::locks::{Held, Rank, Ranked};
 
-/// Series that are copied at a time while the index is built anew: writers of new series wait so long.
+/// Series copied at a time while the index is rebuilt; writers of new series wait meanwhile.
 const COPIED_AT_ONCE: u32 = 4096;
-/// The index is built anew when one in so many series is gone.
+/// The index is rebuilt when one in this many series has been removed.
 const GONE_SHARE: usize = 8;
 
-/// The series of one shard. Numbers are given here, in the order of the log.
+/// The series of one shard. Their numbers are assigned here, in log order (ARCHITECTURE.md, decision 2).
 pub(super) struct ShardSeries {
     applied: Ranked<Mutex<AppliedState>>,
     index: Ranked<RwLock<Index>>,
@@ -25,7 +25,7 @@ pub(super) struct ShardSeries {
     exports: Export,
 }
 
-/// While somebody has a clone, the labels of removed series stay in memory: definitions may lose theirs on disk before they are read there.
+/// While a clone exists, the labels of removed series stay in memory, because they may be removed from disk before the export reads them.
 pub(super) type Export = Arc<()>;
 
 /// What is on disk of the series, as of one seal.
@@ -84,8 +84,8 @@ impl ShardSeries {
         self.ids.read().get_all(hashes, out);
     }
 
-    /// Numbers these series, creating those that are new. Answers how many were. `reserve` is called with the number of all series before a new
-    /// one can be looked up.
+    /// Fills `numbers` with the numbers of these series, creating the new ones, and returns how many were new. `reserve` is called with the
+    /// total number of series before a new one can be looked up.
     pub fn define(&self, definitions: &[&[u8]], key: &HashKey, numbers: &mut Vec<SeriesId>, reserve: impl FnOnce(u32)) -> u64 {
         numbers.clear();
         if definitions.is_empty() {
@@ -111,7 +111,7 @@ impl ShardSeries {
         u64::from(index.len() - before)
     }
 
-    /// Removes series: nobody finds them any more.
+    /// Removes series from lookups and selections.
     pub fn remove(&self, series: &SeriesSet, key: &HashKey) {
         let mut index = self.index.write();
         let mut ids = self.ids.write();
@@ -131,7 +131,7 @@ impl ShardSeries {
         SeriesImage { count: index.len(), removed: index.removed().clone(), applied }
     }
 
-    /// Begins an export: answers what is on disk, and keeps in memory what removals take away there from now on.
+    /// Begins an export: returns what is on disk, and keeps the labels of series that are removed from now on in memory.
     pub fn begin_export(&self) -> (Arc<SeriesImage>, Export) {
         let export = Arc::clone(&self.exports);
         (self.image(), export)
@@ -142,7 +142,7 @@ impl ShardSeries {
         self.image.lock().clone()
     }
 
-    /// This is on disk. Of two seals that end in the wrong order the later one counts.
+    /// Records what is on disk. If two seals finish out of order, the later one counts.
     pub fn set_image(&self, image: SeriesImage) {
         let mut known = self.image.lock();
         if image.count >= known.count && image.applied.index >= known.applied.index {
@@ -150,10 +150,10 @@ impl ShardSeries {
         }
     }
 
-    /// Builds the index anew without the labels of removed series, if these are many. One call at a time.
+    /// Rebuilds the index without the labels of removed series, if there are many. One call at a time.
     pub fn shrink(&self) {
         let gone = self.image().removed.clone();
-        // Who begins to export after this finds them removed on disk.
+        // An export that begins after this finds them removed on disk.
         if Arc::strong_count(&self.exports) > 1 {
             return;
         }

@@ -1,16 +1,16 @@
-//! Removing series of which no sample is left, of any age.
+//! Removes series that have neither samples nor rollups.
 //!
-//! Every replica has to remove the same series at the same place of the log, or the next new series would get different numbers. But replicas do not
-//! drop old samples at the same moment, and the leader looks at its own. So it takes two entries:
+//! Every replica has to remove the same series at the same log position, or the next new series would get different numbers. But replicas
+//! expire samples at different moments, and the leader sees only its own. So it takes two entries:
 //!
-//! 1. *Announce*: these series are candidates from now on, under a token. Whatever is written to one of them later takes it off the list.
-//! 2. The leader has applied the first entry, and looks again: also what was on its way before it has arrived now.
-//! 3. *Remove*, with the token: the series that still have nothing go, if they are still candidates.
+//! 1. *Announce*: these series are candidates from now on, under a token. Any later write to one of them takes it off the list.
+//! 2. The leader applies the first entry and checks again, since writes that were in flight before it have arrived by now.
+//! 3. *Remove*, with the token: the series that are still empty are removed if they are still candidates.
 //!
-//! A removed series keeps its number for ever, and its place on disk: a definition without labels. When the same labels come again they are a new series.
+//! A removed series keeps its number for ever, and a definition without labels on disk. If the same labels return, they are a new series.
 //!
-//! Entries that define a removed series may come again after a crash, when the image is newer than the marker. Defined again, it would get another number than
-//! on the other replicas. So the image says up to which entry of the log it is complete (`AppliedState::index`), and entries up to there are not applied.
+//! When the image is newer than the marker, a restart may replay an entry that defines a removed series, which would then get another
+//! number than on the other replicas. So the image records its last entry (`AppliedState::index`), and entries up to it are not applied.
 
 use crate::batch::SeriesRemoval;
 use crate::labels::HashKey;
@@ -23,7 +23,7 @@ impl ShardState {
     pub fn remove_series(&self, removal: &SeriesRemoval, key: &HashKey, removals: &mut Removals) -> SeriesSet {
         match removal {
             SeriesRemoval::Announce { token, series } => {
-                // Told twice, it must not bring back who was written to meanwhile.
+                // A repeated announcement must not make series candidates again that were written to meanwhile.
                 if removals.token != *token {
                     removals.token = *token;
                     removals.candidates = SeriesSet::of(series);

@@ -31,11 +31,11 @@ use crate::state_db::rollups::{self, RolledDays};
 use crate::state_db::sorted_table::{SortedTable, TableList};
 use crate::tombstones::Tombstones;
 
-/// What one shard holds. Its parts are for this folder only; each locks for itself, in the order of `locks`.
+/// The content of one shard. Its fields are private to this folder; each has its own lock, taken in the order of `locks`.
 pub(crate) struct ShardState {
     pub(super) db: Arc<StateDb>,
     pub(super) owner: Owner,
-    /// Who the series are.
+    /// The series and their index.
     pub(super) series: ShardSeries,
     /// Samples in memory.
     pub(super) head: Head,
@@ -48,10 +48,10 @@ pub(crate) struct ShardState {
     pub(super) sealing: Ranked<Mutex<Sealing>>,
     /// Changes by deletions that the next seal makes durable.
     pub(super) unsaved: Ranked<Mutex<Unsaved>>,
-    /// What readers may have computed and must forget.
+    /// Recent changes, which invalidate cached results.
     pub(super) changes: Changes,
     pub(super) digest_view: Ranked<Mutex<Option<DigestView>>>,
-    /// Grows before finished rollups are changed in place. Exports and digests that began earlier are void then.
+    /// Incremented before finished rollups are changed in place, which invalidates running exports and digests.
     pub(super) rollup_rewrites: AtomicU64,
     /// Another content has taken its place. What its last readers find damaged says nothing about that one.
     is_replaced: AtomicBool,
@@ -60,9 +60,9 @@ pub(crate) struct ShardState {
 /// What deletions changed and no seal has written.
 #[derive(Default)]
 pub(crate) struct Unsaved {
-    /// Days in which series are active no more.
+    /// Days in which series are no longer active.
     pub days: BTreeSet<i64>,
-    /// Whether tombstones came or went.
+    /// Whether tombstones were added or removed.
     pub tombstones: bool,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Unsaved {
 pub(crate) struct Sealing {
     /// A hint for the encoder per series.
     pub hints: Vec<crate::chunk::Hint>,
-    /// Tables of a seal that a crash or an error cut short. Nobody reads them, and the next seal removes them.
+    /// Tables of a seal that a crash or an error interrupted. They are never read, and the next seal removes them.
     pub uncommitted: Vec<TableKey>,
     /// Whether committing a seal has failed.
     pub is_in_doubt: bool,
@@ -86,7 +86,7 @@ pub(super) struct DigestView {
     pub rollup_rewrites: u64,
 }
 
-/// One of them.
+/// One series of a [`DigestView`].
 pub(super) struct SeriesView {
     pub id: SeriesId,
     /// A hash of its number and labels.
@@ -148,23 +148,23 @@ impl ShardState {
         })
     }
 
-    /// Whose content it is.
+    /// The shard and generation of this content.
     pub fn owner(&self) -> Owner {
         self.owner
     }
 
-    /// Another content takes its place.
+    /// Marks the content as replaced.
     pub fn set_replaced(&self) {
         self.is_replaced.store(true, Ordering::SeqCst);
     }
 
-    /// Grows with every seal that is on disk, and with every content that replaces another; 0 before the first. What a reader
-    /// finds after a restart must not have a smaller one than the marker that was written behind it.
+    /// Grows with every durable seal and whenever the content is replaced; 0 before the first. After a restart it must not be smaller than
+    /// the stamp in the marker.
     pub fn stamp(&self) -> u64 {
         SealNumbers::stamp(self.owner.generation, self.seals.durable())
     }
 
-    /// Files what a failure tells about this disk.
+    /// Records the error if it indicates damage on this disk.
     pub fn noting<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(error) = &result
             && !self.is_replaced.load(Ordering::SeqCst)
@@ -204,7 +204,7 @@ impl ShardState {
         drop(self.sealing.lock());
     }
 
-    /// Lets go of the tables of a digest that nobody has asked for.
+    /// Releases the tables of a digest that was never requested.
     pub fn forget_digest_view(&self) {
         *self.digest_view.lock() = None;
     }
@@ -227,8 +227,8 @@ impl ShardState {
 /// Series whose activity is asked for together.
 const TIMES_AT_ONCE: SeriesId = 4096;
 
-/// Sets the newest time of each series. A deletion may have taken its activity of that day; so that the next sample there brings it
-/// back, the head is told so, or (when the day is forgotten) believes the whole day to be past.
+/// Sets the newest time of each series. A deletion may have removed its activity on that day, and the next sample there must restore it. So
+/// the head is told to mark the series again or, if the day's activity was dropped, treats the whole day as past.
 fn restore_times_max(head: &mut Head, index: &Index, times_max: &[i64]) {
     for (number, times_max) in (0..).zip(times_max.chunks(TIMES_AT_ONCE as usize)) {
         let first = number * TIMES_AT_ONCE;
@@ -255,7 +255,7 @@ fn restore_times_max(head: &mut Head, index: &Index, times_max: &[i64]) {
     }
 }
 
-/// `expected` is about how many there are: tables that do not have to grow are filled in half the time.
+/// `expected` is the approximate number of series: presized tables fill in half the time.
 fn load_series(db: &StateDb, owner: Owner, expected: usize) -> Result<(Index, SeriesMap)> {
     let (mut loader, mut ids) = (IndexLoader::with_capacity(expected), SeriesMapLoader::with_capacity(expected));
     let removed = catalog::read_removed(&db.rocks, owner)?;

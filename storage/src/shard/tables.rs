@@ -88,7 +88,7 @@ impl ShardTables {
         })
     }
 
-    /// Says which days are rolled up, and takes away the tables that went into them.
+    /// Sets the rolled-up days, and removes the tables that went into them.
     pub fn set_rolled(&self, rolled: RolledDays, replaced: &[TableKey]) {
         self.change(|list| {
             let mut buckets: Vec<TimeBucket> = replaced.iter().map(|table| table.bucket).collect();
@@ -112,8 +112,8 @@ impl ShardTables {
         self.deletions.load(Ordering::Acquire)
     }
 
-    /// Forgets tombstones that hide nothing any more: neither in a table, nor in one whose files are still there and might be found after a
-    /// crash, nor in the head, whose oldest generation has the number that `oldest_frozen` answers. Answers whether there were any.
+    /// Drops tombstones that hide nothing any more: not in a table, not in a replaced table whose files might be found after a crash, and
+    /// not in the head, whose oldest generation `oldest_frozen` returns. Returns whether any were dropped.
     pub fn forget_tombstones(&self, oldest_frozen: impl FnOnce() -> Option<u64>) -> bool {
         let upto = self.list().tombstones.last;
         if self.list().tombstones.is_empty() {
@@ -136,7 +136,7 @@ impl ShardTables {
         })
     }
 
-    /// Reads all tables, for their checksums. A day that expires meanwhile is no damage.
+    /// Reads all tables to verify their checksums. A day that expires meanwhile does not count as damage.
     pub fn read_all(&self, rocks: &Rocks, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
         for table in self.list().all() {
             let family = table.key.family();

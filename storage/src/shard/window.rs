@@ -1,4 +1,4 @@
-//! Stretches of sorted entries, copied out of RocksDB: who reads one series after the other finds most of them in it.
+//! A read-ahead buffer of sorted RocksDB entries, so that reading series in order rarely needs a seek.
 
 use crate::fault::Result;
 use crate::rocks::{Caching, Rocks};
@@ -8,19 +8,19 @@ const WINDOW_BYTES_MIN: usize = 8 << 10;
 /// The largest stretch, in bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
 
-/// Entries that stand side by side in a family. The order of their places is that of their keys.
+/// Adjacent entries of a family. Their places sort like their keys.
 pub(super) trait Entries {
     type Place: Copy + Ord;
 
     fn family(&self) -> String;
     fn key(&self, place: Self::Place) -> Vec<u8>;
-    /// The first key behind them.
+    /// The first key after them.
     fn end(&self) -> Vec<u8>;
     /// `None`: an entry of another kind.
     fn place(&self, key: &[u8]) -> Result<Option<Self::Place>>;
 }
 
-/// One stretch.
+/// One buffered range.
 pub(super) struct Window<P> {
     bytes: Vec<u8>,
     /// Entries in the order of their places, with their ends in `bytes`.
@@ -47,7 +47,7 @@ impl<P: Copy + Ord> Window<P> {
         self.is_last = false;
     }
 
-    /// Calls `each` with the entries whose places lie in `first..=last`. Of a family that has expired there are none.
+    /// Calls `each` with the entries whose places are in `first..=last`. An expired family has none.
     pub fn each(
         &mut self,
         rocks: &Rocks,

@@ -23,9 +23,9 @@ const KIND_ROLLED_DAYS: u8 = 7;
 const KIND_APPLIED: u8 = 8;
 const KIND_REMOVED: u8 = 9;
 
-/// Series whose newest times stand in one record.
+/// Series whose newest times share one record.
 const TIMES_MAX_SERIES: usize = 4096;
-/// Definitions are written anew when one in so many has labels that mean nothing any more.
+/// Definitions are rewritten when one in this many belongs to a removed series and still has labels.
 const STALE_SHARE: usize = 8;
 /// A batch is written when it reaches this size.
 const BATCH_BYTES: usize = 4 << 20;
@@ -43,7 +43,7 @@ pub(crate) enum CatalogRecord {
     Seal,
     /// Which days are rolled up.
     RolledDays,
-    /// How far in the log the image goes, and the state of `apply` there.
+    /// The last log entry in the image, and the state of `apply` at that entry.
     Applied,
 }
 
@@ -88,7 +88,7 @@ impl<'a> CatalogWriter<'a> {
         Ok(self.segment.1.push(key, metric, canonical)?)
     }
 
-    /// What is written later is on disk only if the definitions are.
+    /// Ends the definitions. Later records become durable only if these do.
     pub fn end_definitions(&mut self) {
         if self.segment.1.len() > 0 {
             let key = self.owner.record(KIND_SEGMENT, &self.segment.0.to_be_bytes());
@@ -96,8 +96,8 @@ impl<'a> CatalogWriter<'a> {
         }
     }
 
-    /// Commits a seal: writes the applied state and which series were removed, atomically with all records since the definitions. Then takes
-    /// the labels of those in `gone` away where they are many; what is left of them means nothing.
+    /// Commits a seal: writes the applied state and the set of removed series, atomically with all records since the definitions. Then
+    /// strips the labels of the series in `gone` from segments that have many of them; labels that remain are ignored.
     pub fn commit(&mut self, record: &[u8], removed: &SeriesSet, gone: &SeriesSet) -> Result<()> {
         self.batch.put(FAMILY_SERIES, &self.owner.record(KIND_APPLIED, &[]), record);
         if !removed.is_empty() {
@@ -144,7 +144,7 @@ impl<'a> CatalogWriter<'a> {
         self.batch.put(FAMILY_SERIES, &key, &series.to_bytes());
     }
 
-    /// Writes a record of which there is one.
+    /// Writes one of the owner's single records.
     pub fn put_record(&mut self, record: CatalogRecord, bytes: &[u8]) {
         let key = self.owner.record(record.kind(), &[]);
         self.batch.put(FAMILY_SERIES, &key, bytes);
@@ -181,7 +181,7 @@ pub(crate) fn times_max_block(series: usize) -> usize {
     series / TIMES_MAX_SERIES
 }
 
-/// Calls `each` with every segment of definitions from the one with `first` on, and with the number of its first series, while it answers true.
+/// Calls `each` with every segment from the one that contains `first` on, and with the number of its first series, until it returns false.
 pub(crate) fn read_segments(
     rocks: &Rocks,
     owner: Owner,
@@ -250,7 +250,7 @@ pub(crate) fn read_active(rocks: &Rocks, owner: Owner, mut each: impl FnMut(i64,
     Ok(())
 }
 
-/// A record of which there is one, if it was written.
+/// One of the owner's single records, if it was written.
 pub(crate) fn read_record(rocks: &Rocks, owner: Owner, record: CatalogRecord) -> Result<Option<Vec<u8>>> {
     rocks.get(FAMILY_SERIES, &owner.record(record.kind(), &[]))
 }
@@ -262,7 +262,7 @@ pub(crate) fn remove_records(rocks: &Rocks, owner: Owner) -> Result<()> {
     rocks.write(batch, Durability::Unlogged)
 }
 
-/// All who have records; of one shard, if one is named.
+/// All owners that have records; only those of one shard, if one is given.
 pub(crate) fn owners(rocks: &Rocks, shard: Option<ShardId>) -> Result<Vec<Owner>> {
     let from = Owner { shard: shard.unwrap_or(0), generation: 0 }.prefix();
     let end = shard.map(|shard| Owner { shard, generation: u32::MAX }.end());
@@ -301,7 +301,7 @@ pub(crate) fn write_generation(rocks: &Rocks, shard: ShardId, generation: Option
     write_fact(rocks, &shard_key(shard), generation.map(u32::to_le_bytes).as_ref().map(|bytes| &bytes[..]))
 }
 
-/// Sets (or removes) a fact of the engine, durably.
+/// Sets (or removes) a metadata value of the engine, durably.
 pub(crate) fn write_fact(rocks: &Rocks, key: &[u8], value: Option<&[u8]>) -> Result<()> {
     let mut batch = Batch::default();
     match value {
@@ -322,7 +322,7 @@ fn day_key(day: i64) -> [u8; 8] {
     day.wrapping_add(DAY_BIAS).to_be_bytes()
 }
 
-/// The part of a record's key behind owner and kind.
+/// The part of a record's key after owner and kind.
 fn tail<const N: usize>(key: &[u8]) -> Result<[u8; N]> {
     let bytes = key.get(9..).and_then(|bytes| bytes.try_into().ok());
     bytes.ok_or_else(|| StorageError::corrupt("record key", format!("{key:02x?}")))

@@ -67,7 +67,7 @@ pub(crate) fn day_of_family(family: &str) -> Option<i64> {
     family.strip_prefix(FAMILY_RAW_PREFIX)?.parse().ok()
 }
 
-/// Whose data it is: a shard and its current generation.
+/// The owner of stored data: a shard and its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Owner {
     pub shard: ShardId,
@@ -83,7 +83,7 @@ impl Owner {
         key
     }
 
-    /// The first key behind all keys of this owner.
+    /// The first key after all keys of this owner.
     pub fn end(self) -> [u8; 8] {
         successor(self.prefix())
     }
@@ -102,7 +102,7 @@ impl Owner {
 pub(crate) struct TableKey {
     pub owner: Owner,
     pub bucket: TimeBucket,
-    /// Number of the seal, or of the last seal a compaction took in.
+    /// The number of the seal, or of the last seal that a compaction merged.
     pub seal: u32,
     /// 0 for a seal; one more than the highest level taken in for a compaction, which replaces all tables
     /// of the bucket up to this one.
@@ -121,7 +121,7 @@ impl TableKey {
         key
     }
 
-    /// The first key behind the table.
+    /// The first key after the table.
     pub fn end(&self) -> [u8; TABLE_PREFIX_BYTES] {
         successor(self.prefix())
     }
@@ -145,7 +145,7 @@ impl TableKey {
         family_of_day(day_of_bucket(self.bucket))
     }
 
-    /// The first key behind all chunks of a kind.
+    /// The first key after all chunks of a kind.
     pub fn chunks_end(&self, kind: ChunkKind) -> Vec<u8> {
         let mut key = self.prefix().to_vec();
         key.push(kind.to_byte() + 1);
@@ -190,7 +190,7 @@ impl ChunkKind {
     }
 }
 
-/// Where a chunk stands among those of its kind in its table; the order of these is the order on disk.
+/// A chunk's position among those of its kind in its table; it sorts like the keys on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ChunkPlace {
     pub metric: MetricId,
@@ -209,7 +209,7 @@ pub(crate) enum TableEntry {
 }
 
 impl TableEntry {
-    /// Reads the part of a key behind the table's prefix.
+    /// Parses the part of a key after the table's prefix.
     pub fn parse(key: &[u8]) -> Result<Self> {
         let word = |at: usize| key.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
         let parsed = || match *key.get(TABLE_PREFIX_BYTES)? {

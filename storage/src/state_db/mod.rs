@@ -1,4 +1,4 @@
-//! What all shards of a node share: the *state* instance, limits, and facts.
+//! What all shards of a node share: the *state* instance, limits, and metadata.
 
 pub mod keys;
 pub mod catalog;
@@ -32,7 +32,7 @@ pub struct EngineOptions {
     /// How long raw samples are kept, in milliseconds. Buckets of two hours are dropped when their last
     /// millisecond is older; with rollups, whole days once they are rolled up. Default 15 days.
     pub retention_ms: i64,
-    /// How long rollups are kept, in milliseconds. Default nothing: then old samples are dropped without a trace.
+    /// How long rollups are kept, in milliseconds. By default there are none, and old samples are just dropped.
     pub rollups: RollupRetention,
     /// Uncompressed RocksDB blocks kept in memory, in bytes. Default 128 MiB.
     pub block_cache_bytes: usize,
@@ -54,7 +54,7 @@ impl EngineOptions {
         [self.history_ms(), self.rollups.five_minutes_ms, self.rollups.hour_ms]
     }
 
-    /// How old samples and rollups become at most, in milliseconds.
+    /// The longest retention of samples and rollups, in milliseconds.
     pub fn history_ms(&self) -> i64 {
         self.retention_ms.max(self.rollups.longest_ms())
     }
@@ -74,7 +74,7 @@ impl Default for EngineOptions {
     }
 }
 
-/// See the module's story.
+/// The *state* instance, with the options and counters that all shards share.
 pub(crate) struct StateDb {
     pub rocks: Rocks,
     pub options: EngineOptions,
@@ -150,8 +150,7 @@ impl StateDb {
         }
     }
 
-    /// A generation never used before, durably so: what a crash leaves under it is never mistaken for
-    /// another shard's content.
+    /// Allocates a new generation, durably, so that what a crash leaves under it is never mistaken for another shard's content.
     pub fn next_generation(&self) -> Result<u32> {
         let mut generation = self.generation.lock();
         catalog::write_fact(&self.rocks, FACT_GENERATION, Some(&(*generation + 1).to_le_bytes()))?;
@@ -174,12 +173,13 @@ impl StateDb {
         self.latest_expiry_ms.load(Ordering::SeqCst)
     }
 
-    /// Before which times this disk has ever dropped raw samples, 5m and 1h aggregates, also under an earlier retention. Unix milliseconds.
+    /// The times before which raw samples, 5m and 1h aggregates have ever been dropped on this disk, also under an earlier retention. Unix
+    /// milliseconds.
     pub fn expired_ms(&self) -> [i64; 3] {
         *self.expired_ms.lock()
     }
 
-    /// Makes durable what is about to expire as of this time. It writes once in two hours.
+    /// Records durably what is about to expire as of this time. It writes once in two hours.
     pub fn note_expiry(&self, now_ms: i64) -> Result<()> {
         let start = |age_ms: i64| keys::bucket_start(keys::bucket_of(now_ms.saturating_sub(age_ms)));
         let (mut known, retentions_ms) = (self.expired_ms.lock(), self.options.retentions_ms());

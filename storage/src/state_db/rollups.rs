@@ -2,10 +2,10 @@
 //!
 //! A day of a series is one record for each resolution: its buckets ([`crate::rollup`]), or for native histograms one sample of each bucket.
 //!
-//! A bucket that is written is closed: what comes to it later may have been in it before (a replay, an import), and nothing could tell. Only where a
-//! series has no bucket are late samples taken in. So writing a day again changes nothing.
+//! A written bucket is closed: a later sample for it may already be included (a replay, an import), and there is no way to tell. Late
+//! samples are added only where a series has no bucket. So writing a day again changes nothing.
 //!
-//! Records of a month stand series by series, so that a query over weeks reads them in one go; RocksDB's compaction brings them there.
+//! The records of a month are sorted by series, so that a query over weeks reads them in one scan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::rollup::{self, Resolution, RollupBucket};
 use crate::state_db::keys::{FAMILY_ROLLUPS, Owner};
 
 const FORMAT: &str = "rolled days";
-/// Days that stand together: what is expired goes month by month.
+/// Days that are stored together; rollups expire month by month.
 const MONTH_DAYS: i64 = 32;
 /// Days are counted from this far before 1970, so that their numbers are not negative.
 const DAY_BIAS: i64 = 1 << 31;
@@ -35,7 +35,7 @@ pub struct RollupRetention {
 }
 
 impl RollupRetention {
-    /// That of one resolution.
+    /// The retention of one resolution.
     pub fn of(&self, resolution: Resolution) -> i64 {
         match resolution {
             Resolution::FiveMinutes => self.five_minutes_ms,
@@ -58,7 +58,7 @@ pub(crate) enum RollupKind {
     Histograms,
 }
 
-/// Where a record stands within its month.
+/// A record's position within its month.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RollupPlace {
     pub metric: MetricId,
@@ -66,7 +66,7 @@ pub(crate) struct RollupPlace {
     pub day: i64,
 }
 
-/// Records that stand together.
+/// The records of one month, resolution and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RollupMonth {
     pub owner: Owner,
@@ -87,7 +87,7 @@ impl RollupMonth {
         key
     }
 
-    /// The first key behind the month.
+    /// The first key after the month.
     pub fn end(&self) -> Vec<u8> {
         Self { month: self.month + 1, ..*self }.prefix()
     }
@@ -107,7 +107,7 @@ pub(crate) fn month_of(day: i64) -> i64 {
     day.div_euclid(MONTH_DAYS)
 }
 
-/// Where the record of a key stands.
+/// Parses the position from a key.
 pub(crate) fn place_of(key: &[u8]) -> Result<RollupPlace> {
     let word = |at: usize| key.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
     let place = || Some(RollupPlace { metric: word(14)?, series: word(18)?, day: i64::from(word(22)?) - DAY_BIAS });
@@ -118,24 +118,24 @@ fn biased(number: i64) -> [u8; 4] {
     ((number + DAY_BIAS).clamp(0, i64::from(u32::MAX)) as u32).to_be_bytes()
 }
 
-/// A day whose raw samples were rolled up, or with no resolution kept, one whose rollup has begun.
+/// A day whose raw samples were rolled up or, if no resolution is kept, one whose rollup has only begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RolledDay {
     /// Which resolutions are kept, by the finest first.
     pub kept: [bool; 2],
-    /// Raw tables of this seal and before are in it.
+    /// It includes the raw tables of this seal and earlier ones.
     pub sealed: u32,
-    /// What tombstones with a smaller bound hide is not in it.
+    /// Data that tombstones with a smaller bound hide has been removed from it.
     pub cleaned: u32,
 }
 
 impl RolledDay {
-    /// Whether its rollups are all there: rolling it up has not just begun.
+    /// Whether its rollups are complete.
     pub fn is_done(&self) -> bool {
         self.kept != [false; 2]
     }
 
-    /// The resolution to be read when this one is wanted: a coarser one rather than none, then a finer one.
+    /// The resolution to read instead of the wanted one: itself if kept, else a coarser one, else a finer one.
     pub fn best(&self, wanted: Resolution) -> Option<Resolution> {
         let kept = |resolution: &Resolution| self.kept[*resolution as usize];
         Resolution::ALL.into_iter().filter(|resolution| *resolution >= wanted).find(kept).or_else(|| Resolution::ALL.into_iter().find(kept))
@@ -147,7 +147,7 @@ impl RolledDay {
 pub(crate) struct RolledDays(pub BTreeMap<i64, RolledDay>);
 
 impl RolledDays {
-    /// The greatest number that a day knows.
+    /// The greatest seal number that any day refers to.
     pub fn number_max(&self) -> u32 {
         self.0.values().map(|day| day.sealed.max(day.cleaned)).max().unwrap_or(0)
     }
@@ -157,7 +157,7 @@ impl RolledDays {
         self.days_between(start_ms, end_ms).any(|(_, day)| u64::from(day.cleaned) <= bound)
     }
 
-    /// Those that touch a range of time, both ends inclusive.
+    /// The days that overlap a time range, both ends inclusive.
     pub fn days_between(&self, start_ms: i64, end_ms: i64) -> impl Iterator<Item = (i64, RolledDay)> {
         let (first, last) = (start_ms.div_euclid(DAY_MS), end_ms.div_euclid(DAY_MS));
         self.0.range(first..=last.max(first)).map(|(day, rolled)| (*day, *rolled))
@@ -228,7 +228,7 @@ impl<'a> RollupWriter<'a> {
         self.write_if_large()
     }
 
-    /// Writes what has come together, when it is much.
+    /// Writes the buffered records if they are large.
     pub fn write_if_large(&mut self) -> Result<()> {
         if self.batch.bytes() < BATCH_BYTES {
             return Ok(());
@@ -329,7 +329,7 @@ fn has_reset((_, before): &Sample, (_, after): &Sample) -> bool {
     }
 }
 
-/// Removes all records of one day: what a rollup left that was cut short.
+/// Removes all records of one day, which an interrupted rollup left.
 pub(crate) fn remove_day(rocks: &Rocks, owner: Owner, day: i64) -> Result<()> {
     let mut batch = Batch::default();
     for resolution in Resolution::ALL {

@@ -25,7 +25,7 @@ pub(crate) type TableMemory = Arc<AtomicU64>;
 
 /// A table that is on disk.
 pub(crate) struct SortedTable {
-    /// Which one.
+    /// The table's identity.
     pub key: TableKey,
     /// Its size on disk, roughly.
     pub bytes: u64,
@@ -43,7 +43,7 @@ pub(crate) struct SortedTable {
 /// What is known about a table without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableInfo {
-    /// The shard's content it belongs to, and its numbers within: together they name it on this node.
+    /// With the fields that follow, this identifies the table on this node.
     pub shard: ShardId,
     pub generation: u32,
     pub seal: u32,
@@ -99,7 +99,7 @@ impl SortedTable {
         u64::from(self.key.seal) <= tombstone.bound && self.cleaned < tombstone.number && buckets.contains(&self.key.bucket)
     }
 
-    /// Whether there are histograms in it. Most tables have none; the disk is asked once.
+    /// Whether it has histograms. Most tables have none; the result is cached.
     pub fn has_histograms(&self, rocks: &Rocks) -> Result<bool> {
         if let Some(known) = self.has_histograms.get() {
             return Ok(*known);
@@ -118,7 +118,7 @@ impl SortedTable {
         self.recent.read().clone()
     }
 
-    /// Lets go of what is in memory.
+    /// Frees the chunks and timestamps in memory.
     pub fn forget(&self) {
         let times: u64 = self.times.lock().drain().map(|(_, times)| times_bytes(&times)).sum();
         let chunks = self.recent.write().take().map_or(0, |chunks| chunks.memory_bytes());
@@ -236,7 +236,7 @@ fn times_bytes(times: &Arc<Vec<i64>>) -> u64 {
     (times.capacity() * size_of::<i64>()) as u64 + 48
 }
 
-/// Appends the samples of a chunk that lie in the range; none of a damaged one. `times` answers shared timestamps by number.
+/// Appends the samples of a chunk that lie in the range; none if it is damaged. `times` returns shared timestamps by number.
 #[inline]
 fn decode<T: Deref<Target = Vec<i64>>>(
     bucket: TimeBucket,
@@ -377,8 +377,8 @@ pub(crate) struct TableList {
     buckets: BTreeMap<TimeBucket, Vec<Arc<SortedTable>>>,
     /// Everything sealed under this number and before is in the list.
     pub sealed: u64,
-    /// What is hidden in the tables of this list. Tombstones are forgotten together with the tables that needed them, so a reader that
-    /// keeps an old list keeps theirs.
+    /// The tombstones for the tables of this list. They are dropped together with the tables that needed them, so a reader with an old list
+    /// still has them.
     pub tombstones: Tombstones,
     /// Days whose samples were rolled up. The tables that went into them are not in the list.
     pub rolled: Arc<RolledDays>,

@@ -108,8 +108,8 @@ impl TableWriter {
         self.bytes.len()
     }
 
-    /// Writes what was collected to a file when it is much, so that a bucket of any size can be compacted.
-    /// Only for a caller whose series come in the order of (metric, series).
+    /// Spills the collected chunks to a file when they are large, so that a bucket of any size can be compacted. The caller's series must
+    /// come in the order of (metric, series).
     pub fn spill_if_large(&mut self, rocks: &Rocks, files: &SortedFiles, bytes_max: usize) -> Result<()> {
         if self.bytes.len() < bytes_max {
             return Ok(());
@@ -130,8 +130,8 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Writes the table into one sorted file (and those spilled before), ingests them together, durably, and
-    /// answers the table. Its chunks stay in memory unless some were spilled.
+    /// Writes the table into one sorted file, ingests it durably together with those spilled before, and returns the table. Its chunks stay
+    /// in memory unless some were spilled.
     pub fn finish(mut self, rocks: &Rocks, encoder: &mut Encoder, files: &SortedFiles, memory: &TableMemory) -> Result<SortedTable> {
         let mut paths = std::mem::take(&mut self.spilled);
         let is_whole = paths.is_empty() && u32::try_from(self.bytes.len()).is_ok();

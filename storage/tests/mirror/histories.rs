@@ -1,5 +1,5 @@
-//! Random histories of one replica that is sealed, exported, and dies in the middle of all this, beside one that only applies: both answer and hold the same. An
-//! independent reader wrote this, and found by it what the other tests had not.
+//! Random histories of one replica that is sealed and exported, and crashes in the middle of that, beside one that only applies. Both must
+//! return the same outcomes and hold the same data.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::steps::BASE_MS;
 use crate::world::DAY_MS;
 
 const NAMES: [&str; 6] = ["a", "b", "cc", "dd", "eee", "fff"];
-/// Of each plan.
+/// Histories for each plan.
 const HISTORIES: u64 = 600;
 
 struct Dice(u64);
@@ -178,7 +178,7 @@ impl History {
         removal(&SeriesRemoval::Remove { token: self.announced.0, series })
     }
 
-    /// What happens to the one replica only.
+    /// The faults and background work that happen only to the first replica.
     fn hurt(&mut self, step: u64) -> Result<(), String> {
         match step {
             16 => {

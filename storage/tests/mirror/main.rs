@@ -105,7 +105,8 @@ fn expired_days_are_gone_and_stay_gone() {
     world.check(1, i64::MIN, i64::MAX);
 }
 
-/// Shown on a running cluster: an idle shard older than the retention, a restart, a write, a restart. The image was taken for damaged.
+/// A bug found on a running cluster: an idle shard older than the retention, a restart, a write, a restart. Seals were counted by their
+/// files, so the count began at 1 again and the image was taken for damaged.
 #[test]
 fn a_shard_whose_files_are_all_gone_keeps_its_stamp() {
     for way in [Step::Expire { days: 400 }, Step::Delete { metric: None, range: (i64::MIN, i64::MAX) }] {
@@ -127,7 +128,7 @@ fn a_shard_whose_files_are_all_gone_keeps_its_stamp() {
     }
 }
 
-/// A clock that was ahead for a moment costs what it has dropped, and nothing that comes later.
+/// A clock that was briefly ahead loses what expired then, but no later samples.
 #[test]
 fn what_is_sealed_after_a_clock_was_ahead_is_kept() {
     let mut world = World::new();
@@ -145,7 +146,7 @@ fn a_dropped_shard_starts_empty_and_its_readers_go_on() {
     for step in [Step::Freeze, Step::Persist, Step::Release] {
         world.take(&step);
     }
-    // Who reads the old content, from files, goes on reading it.
+    // A reader of the old content's files can finish.
     world.reopen();
     let (mut reader, mut export) = (world.shard().reader(), world.shard().export().unwrap());
     world.engine().drop_shard(SHARD).unwrap();
@@ -197,7 +198,7 @@ fn a_flipped_bit_on_disk_is_never_served() {
     assert!(!is_refused(&world));
 }
 
-/// Of a table with a damaged block, readers of the remains get every series that has nothing in that block, and never a wrong sample.
+/// When a table has a damaged block, `remains` returns every series that has nothing in that block, and never a wrong sample.
 #[test]
 fn what_is_whole_can_be_read_beside_damage() {
     let mut world = World::new();
@@ -331,7 +332,7 @@ fn a_series_written_after_its_newest_sample_was_deleted_is_active_again() {
     }
 }
 
-/// What is written between the two steps of a removal, or was on its way before the first one, keeps its series.
+/// A write between the two steps of a removal, or one that was in flight before the first, keeps its series.
 #[test]
 fn only_series_without_samples_are_removed() {
     let mut world = World::new();
@@ -350,7 +351,7 @@ fn only_series_without_samples_are_removed() {
     assert_eq!((world.remove(), world.shard().series_count()), (0, 2), "without an announcement");
     world.check_all();
     world.check_replica();
-    // Who still knows the number is told to say who it was; it becomes another series.
+    // A sender that still uses the number is told to resend the labels, which become a new series.
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
     builder.push(old[0], BASE_MS + 2, 1.0);
     let answer = world.log_and_apply(builder);
@@ -391,7 +392,7 @@ fn removals_are_replayed_over_a_newer_image() {
     }
 }
 
-/// Whoever reads the definitions while they lose their labels on disk still gets them.
+/// An export still gets the labels of definitions that lose them on disk meanwhile.
 #[test]
 fn an_export_that_a_removal_overtakes_is_whole() {
     let mut world = World::new();

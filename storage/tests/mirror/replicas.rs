@@ -1,4 +1,4 @@
-//! A replica in memory that can die in the middle of a seal, and what was lost by that once.
+//! An in-memory replica that can crash in the middle of a seal, and regression tests for data that was once lost that way.
 
 use std::sync::Arc;
 
@@ -212,7 +212,7 @@ fn a_marker_behind_a_deletion_survives_a_replay() {
     assert_eq!(node.samples("x"), before);
 }
 
-/// A write by the number of a removed series was not stored. Who asks for its outcome again after a crash must not hear that it was.
+/// A write to the number of a removed series was not stored. Its outcome after a crash must not say that it was.
 #[test]
 fn what_was_never_stored_is_not_acknowledged_after_a_replay() {
     let mut node = Replica::new();

@@ -31,7 +31,7 @@ pub enum Step {
     /// Series without samples are announced to be removed, and later removed if they still have none.
     Announce,
     Remove,
-    /// A clock shows so many days after the base, and is right again afterwards. Everything is sealed before.
+    /// A clock shows this many days after the base, and is right again afterwards. Everything is sealed before.
     Expire {
         days: i64,
     },
@@ -39,7 +39,7 @@ pub enum Step {
     Persist,
     Mark,
     Release,
-    /// A seal is given up before it is marked.
+    /// A seal is abandoned before its marker is written.
     GiveUp,
     Compact,
     Crash,

@@ -1,7 +1,7 @@
 //! The scrape interval of each series that an HA pair of Prometheus servers writes.
 //!
-//! Stored samples cannot tell it: two servers that scrape every minute look like one that scrapes every 30 s. So for each series the tracker
-//! follows the server whose sample was stored last, and one other.
+//! Stored samples do not show it: two servers that scrape every minute look like one that scrapes every 30 s. So for each series the
+//! tracker follows the server whose sample was stored last, and one other.
 
 use hashbrown::HashMap;
 
@@ -16,7 +16,7 @@ const INTERVAL_MS_UNKNOWN: u32 = 300_000;
 /// A series is forgotten when it got no sample in a whole period. Periods are counted by the timestamps of samples.
 const PERIOD_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
 
-/// See the module's documentation.
+/// The senders of each series that an HA pair writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HaTracker {
     period: i64,
@@ -26,7 +26,7 @@ pub(crate) struct HaTracker {
 /// The servers that write one series.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Senders {
-    /// Its sample was stored last.
+    /// The server whose sample was stored last.
     elected: Sender,
     other: Sender,
     is_active: bool,
@@ -38,7 +38,7 @@ struct Sender {
     /// See [`crate::batch::HaReplicas`].
     replica: u32,
     last_ms: i64,
-    /// Between its last two samples.
+    /// The time between its last two samples.
     distance_ms: u32,
     interval_ms: u32,
 }
@@ -92,7 +92,7 @@ impl Senders {
         self.elected.replica == 0
     }
 
-    /// Another server, of which nothing is remembered, has written the series.
+    /// Records that another, unknown server has written the series.
     pub fn assume_peer(&mut self) {
         self.other.replica = u32::MAX;
     }
@@ -104,7 +104,7 @@ impl Senders {
             *sender = Sender { replica, last_ms: time_ms, ..Sender::default() };
         }
         let distance_ms = time_ms.abs_diff(sender.last_ms).min(INTERVAL_MS_MAX.into()) as u32;
-        // A long distance may be an outage, so the interval grows only when the next one is alike.
+        // A long gap may be an outage, so the interval grows only when the next gap is similar.
         let is_forward = time_ms > sender.last_ms;
         let is_repeated = is_forward && distance_ms.abs_diff(sender.distance_ms) <= distance_ms / 10;
         if distance_ms > 0 && (sender.interval_ms == 0 || distance_ms < sender.interval_ms || is_repeated) {
@@ -130,7 +130,7 @@ impl Senders {
         self.elected.replica == replica || self.elected.replica == 0
     }
 
-    /// The sample that was observed last is stored.
+    /// Records that the last observed sample is stored.
     pub fn elect(&mut self, replica: u32) {
         if !self.is_elected(replica) {
             std::mem::swap(&mut self.elected, &mut self.other);

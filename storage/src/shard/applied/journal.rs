@@ -1,4 +1,4 @@
-//! What became of past log entries, for remote write, which reads the log later.
+//! Records which samples of past log entries were not stored, for remote write, which reads the log later (ARCHITECTURE.md, decision 19).
 //!
 //! The log holds what was proposed: also retries, conflicting values and the samples of the second server of an HA pair. Only `apply` knows
 //! which samples were stored, and only those may be sent on.
@@ -43,7 +43,7 @@ impl Skipped {
     }
 }
 
-/// See the module's documentation.
+/// The skipped samples and the oldest stored times of past entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
     /// `skipped` is complete for the entries after this one.
@@ -59,7 +59,7 @@ impl Journal {
         self.skipped.push_back((index, batch, skipped));
     }
 
-    /// An entry has stored samples from this time on.
+    /// Records the time of the oldest sample that an entry stored.
     pub fn note_stored(&mut self, index: u64, first_ms: i64) {
         let minute = first_ms.div_euclid(MINUTE_MS);
         while self.oldest.pop_back_if(|(_, later)| *later >= minute).is_some() {}

@@ -23,7 +23,7 @@ use journal::Journal;
 
 const FORMAT: &str = "applied state";
 
-/// See the module's documentation.
+/// The state of `apply` as of one log entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedState {
     /// The last applied entry.
@@ -55,7 +55,7 @@ pub(crate) struct RollUpOrder {
 }
 
 impl Removals {
-    /// Something was written to these series, so they stay. A number may be one that no series has.
+    /// Takes series that were written to off the list of candidates. Unknown numbers are ignored.
     pub fn keep(&mut self, series: impl Iterator<Item = SeriesId>) {
         if !self.candidates.is_empty() {
             series.for_each(|series| self.candidates.remove(series));

@@ -12,9 +12,9 @@
 //!   3 end      varint(series)  varint(entries)  xxh3 of the checksums of all frames before (8)
 //! ```
 //!
-//! The records are what seals write beside definitions and chunks. Activity, exemplars and metadata are those of the end, which
-//! replay allows for. A removed series comes without labels. Rollups cannot be kept as tables are: when they are rewritten meanwhile, the export
-//! fails and is repeated.
+//! The records are what seals write beside definitions and chunks. Activity, exemplars and metadata are as of the end of the export, which
+//! replay tolerates. A removed series comes without labels. Rollups cannot be pinned like tables: if they are rewritten meanwhile, the
+//! export fails and is retried.
 
 mod reader;
 mod writer;

@@ -1,4 +1,4 @@
-//! The sending end.
+//! Exports a shard's image as frames.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +24,7 @@ const FRAME_BYTES: usize = 960 << 10;
 /// Length of the owner in a key; the receiver has its own.
 const OWNER_BYTES: usize = 8;
 
-/// Frames of a shard's durable image, one after the other. See the module's story.
+/// Yields the frames of a shard's durable image.
 pub struct SnapshotReader {
     state: Arc<ShardState>,
     series: Arc<SeriesImage>,
@@ -52,7 +52,7 @@ enum Stage {
     Done,
 }
 
-/// A record on its way: what of its value has not been sent.
+/// A record that is being sent, with the unsent part of its value.
 struct SnapshotRecord {
     kind: u8,
     key: Vec<u8>,
@@ -170,7 +170,7 @@ impl SnapshotReader {
                     return Ok(Some(frame));
                 }
                 let place = place_of(key)?;
-                // What is there of a day that is being rolled up is not whole, and the receiver rolls it up itself.
+                // The rollups of a day in progress are incomplete, and the receiver rolls that day up itself.
                 if place.series < self.series.count && self.tables.rolled.0.get(&place.day).is_some_and(RolledDay::is_done) {
                     put_entry(&mut frame, key, value);
                     self.totals.entries += 1;
@@ -222,7 +222,7 @@ impl SnapshotReader {
     }
 }
 
-/// An entry as frames have it: the key without its owner, which is another one at the receiver, and the value.
+/// Appends an entry to a frame: its key without the owner, which differs on the receiver, and its value.
 fn put_entry(frame: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     for bytes in [&key[OWNER_BYTES..], value] {
         varint::put(frame, bytes.len() as u64);

@@ -1,4 +1,4 @@
-//! The receiving end.
+//! Imports a shard's image from frames.
 //!
 //! Everything is written under a fresh generation, which nothing refers to until `finish` points the
 //! shard at it in one durable step. A crash before that leaves the old content (or none) and some
@@ -35,12 +35,12 @@ pub(crate) struct SnapshotWriter {
     owner: Owner,
     totals: Totals,
     times_max: Vec<i64>,
-    /// By the chunks that came.
+    /// The active series by day, derived from the received chunks.
     active: HashMap<i64, SeriesSet>,
     /// By kind and key.
     records: BTreeMap<(u8, Vec<u8>), Vec<u8>>,
     table: Option<IncomingTable>,
-    /// The greatest number of a seal among the tables that came.
+    /// The greatest seal number among the received tables.
     seal_max: u32,
     has_rollups: bool,
     /// Finished files of one family.
@@ -49,7 +49,7 @@ pub(crate) struct SnapshotWriter {
     is_installed: bool,
 }
 
-/// The table whose entries are coming in, those in memory that no file holds yet.
+/// The table that is being received, with the entries that are not in a file yet.
 struct IncomingTable {
     key: TableKey,
     bytes: Vec<u8>,
@@ -98,7 +98,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Makes the content durable and loads it: everything but pointing the shard at it.
+    /// Makes the content durable and loads it, but does not point the shard at it.
     pub fn complete(&mut self) -> Result<ShardState> {
         if !self.is_complete {
             return Err(StorageError::corrupt("snapshot", "the last frame is missing"));
@@ -124,7 +124,7 @@ impl SnapshotWriter {
         ShardState::load(self.db.clone(), self.owner)
     }
 
-    /// The stamp of the image that comes of this.
+    /// The stamp of the resulting image.
     pub fn stamp(&self) -> u64 {
         SealNumbers::stamp(self.owner.generation, self.seal_max.max(1))
     }
@@ -261,7 +261,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Ends the open table. Files are taken in together, family by family.
+    /// Ends the open table. Files are ingested together, family by family.
     fn close_table(&mut self) -> Result<()> {
         let Some(mut table) = self.table.take() else {
             return Ok(());
@@ -304,7 +304,7 @@ fn put_record(writer: &mut CatalogWriter<'_>, kind: u8, key: &[u8], value: &[u8]
     match kind {
         RECORD_TOMBSTONES => writer.put_record(CatalogRecord::Tombstones, value),
         RECORD_ROLLED_DAYS => {
-            // Also what it says must be right, for tables are removed by it.
+            // Its content is validated too, because it decides which tables are removed.
             RolledDays::decode(value)?;
             writer.put_record(CatalogRecord::RolledDays, value)
         }
