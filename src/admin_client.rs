@@ -16,12 +16,12 @@ use serde_json::Value;
 use crate::web_client::request::Request;
 use crate::web_client::{Limits, WebClient, read_http_config};
 
-/// Replacing a node copies its shards, which takes as long as it takes.
+/// Replacing a node copies its shards, which can take long.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Until an answer begins: a large one is gathered first.
+/// The timeout for the response headers; a large response is assembled before they are sent.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What `tern admin` can ask for.
@@ -29,9 +29,9 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(120);
 pub enum AdminRequest {
     /// This node's view of the cluster.
     Health,
-    /// With the views of all nodes.
+    /// The views of all nodes.
     Status,
-    /// What all nodes have not stored.
+    /// The samples that the nodes have rejected.
     RefusedSamples,
     Members,
     Remove {
@@ -68,7 +68,7 @@ pub async fn run(cluster: &Reached, request: &AdminRequest) -> anyhow::Result<Va
     let client = &cluster.client;
     let (last, others) = cluster.addresses.split_last().context("no address")?;
     for address in others {
-        // Only a question is asked twice.
+        // Probe with a read-only request, so that the real one is sent only once.
         if call(address, client, &AdminRequest::Health, STATUS_TIMEOUT).await.is_ok() {
             return call(address, client, request, TIMEOUT).await;
         }
@@ -129,15 +129,15 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// Whether a part of the request may be taken: no credentials or address is wrong.
+    /// Whether the error is about the request's content, not its credentials or address, so that a part of it may be accepted.
     pub fn is_about_content(&self) -> bool {
         [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY].contains(&self.status)
     }
 }
 
-/// The nodes of a cluster, and how to come in.
+/// The addresses of a cluster's nodes, and the credentials for them.
 pub struct Reached {
-    /// `HOST:PORT`, with `https://` in front where the node speaks TLS. A path behind it goes before that of each request.
+    /// `HOST:PORT`, preceded by `https://` if the node uses TLS. A path after it is prefixed to that of each request.
     pub addresses: Vec<String>,
     client: Arc<WebClient>,
 }
@@ -149,12 +149,13 @@ impl Reached {
         Ok(Reached { addresses, client: Arc::new(client(&config)) })
     }
 
-    /// One of its nodes alone.
+    /// The same client for just one of the nodes.
     pub fn at(&self, address: String) -> Reached {
         Reached { addresses: vec![address], client: Arc::clone(&self.client) }
     }
 
-    /// The answer of the first node that has one, from its head on; [`Refused`] when all refuse, or one says that the request is wrong.
+    /// The response of the first node that accepts the request, with its body unread. [`Refused`] when all refuse, or one says that the
+    /// request is invalid.
     pub async fn ask(&self, ask: &Ask) -> anyhow::Result<Response<Incoming>> {
         let mut failure = None;
         for address in &self.addresses {

@@ -1,36 +1,36 @@
-//! The time of day. No other file of the server asks the system for it, so that "what time does Tern think it is"
-//! has one answer and one place to look. Durations are measured with `std::time::Instant`, which never jumps.
+//! The time of day. No other file of the server reads the system clock. Durations are measured with `std::time::Instant`, which never
+//! jumps.
 
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What a process that belongs to a cluster knows of the time there, in milliseconds since the Unix epoch.
+/// The cluster's time as this process knows it, in milliseconds since the Unix epoch.
 pub trait ClusterClock: Send + Sync {
     /// The present time.
     fn now_ms(&self) -> i64;
-    /// The earliest that it may be: a clock that is ahead is not believed before the cluster has confirmed it.
+    /// A lower bound of the present time: a clock that is ahead is not trusted until the cluster has confirmed it.
     fn earliest_now_ms(&self) -> i64;
 }
 
 static FOLLOWED: OnceLock<Box<dyn ClusterClock>> = OnceLock::new();
 
-/// Milliseconds since the Unix epoch; the unit of every sample timestamp. The system's clock, until [`follow`] names a better one.
+/// Milliseconds since the Unix epoch, the unit of every sample timestamp. From the system clock until [`follow`] is called.
 pub fn now_ms() -> i64 {
     FOLLOWED.get().map_or_else(system_ms, |clock| clock.now_ms())
 }
 
-/// The time by which samples are too old to be read or taken.
+/// The time that decides which samples are too old to be read or written.
 pub fn earliest_now_ms() -> i64 {
     FOLLOWED.get().map_or_else(system_ms, |clock| clock.earliest_now_ms())
 }
 
-/// The time by which samples are of the future: the later of [`now_ms`] and the system's clock. With one of three nodes away and the clock of
-/// another behind, no majority says which of the two left is right.
+/// The time that decides which samples are in the future: the later of [`now_ms`] and the system clock. With one of three nodes down and
+/// another one's clock behind, there is no majority to say which of the two is right.
 pub fn latest_now_ms() -> i64 {
     now_ms().max(system_ms())
 }
 
-/// From now on this clock is asked. The first one stays.
+/// Uses this clock from now on. Only the first call has an effect.
 pub fn follow(clock: impl ClusterClock + 'static) {
     let _ = FOLLOWED.set(Box::new(clock));
 }

@@ -27,14 +27,14 @@ pub enum Invocation {
         target: AdminTarget,
         restore: Restore,
     },
-    /// Samples of another database.
+    /// Imports samples from another database.
     Import {
         target: AdminTarget,
         import: Import,
     },
-    /// Writes what a new cluster needs.
+    /// Writes the files for a new cluster.
     FoundCluster(FoundCluster),
-    /// The same for a node more.
+    /// Writes the files for one more node.
     GrowCluster(GrowCluster),
     Admin {
         target: AdminTarget,
@@ -45,11 +45,11 @@ pub enum Invocation {
         target: AdminTarget,
         top: Top,
     },
-    /// Says whether configurations of Alertmanager can be used.
+    /// Checks Alertmanager configuration files.
     CheckAlertmanager {
         files: Vec<PathBuf>,
     },
-    /// The same for files of Prometheus.
+    /// Checks Prometheus configuration files.
     CheckConfig {
         files: Vec<PathBuf>,
     },
@@ -59,22 +59,22 @@ pub enum Invocation {
     HashToken,
     PrintVersion,
     PrintCompletions(Shell),
-    /// A page of the manual for each command, into this folder.
+    /// Writes a man page for each command into this folder.
     WriteManual(PathBuf),
 }
 
-/// What is made of the cluster's answer.
+/// How the cluster's response is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// As it came, for programs.
+    /// Unchanged, for programs.
     Json,
-    /// How the nodes fare.
+    /// The state of the nodes, as a table.
     Status,
     /// Which node can be upgraded next.
     Upgrade,
 }
 
-/// Whom `tern admin` asks.
+/// The nodes that `tern admin` connects to.
 pub enum AdminTarget {
     Address {
         address: String,
@@ -91,7 +91,7 @@ pub fn read() -> Result<Invocation, ConfigError> {
     interpret(manual, &matches, |name| std::env::var(name).ok())
 }
 
-/// What a shell reads to complete `tern …`.
+/// The completion script for a shell.
 pub fn completions(shell: Shell) -> Vec<u8> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command(&Manual::read()), "tern", &mut script);
@@ -381,7 +381,7 @@ fn init_command() -> Command {
         .args([add, instead_of, alias, folder, here])
 }
 
-/// Options that say which cluster is meant.
+/// Options that select the cluster.
 fn target_arguments() -> [Arg; 3] {
     let http = Arg::new("http")
         .long("http")
@@ -405,7 +405,7 @@ fn target_arguments() -> [Arg; 3] {
     [http, http_config, cluster]
 }
 
-/// Options that say which samples are meant.
+/// Options that select samples.
 fn part_arguments() -> [Arg; 3] {
     let time = |name: &'static str, help: &'static str| {
         let parse = |text: &str| formats::time_text::parse_time(text).ok_or("write 2026-12-20T08:00:00Z or seconds since 1970");
@@ -507,7 +507,7 @@ mod tests {
         command(&Manual::read()).debug_assert();
     }
 
-    /// What stands in code blocks and between backticks, up to what a shell or a reader makes of the rest.
+    /// The commands in code blocks and between backticks, without pipes, redirections and comments.
     fn commands_of(document: &str) -> Vec<Vec<String>> {
         let mut is_block = false;
         let mut pieces: Vec<&str> = Vec::new();

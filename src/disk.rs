@@ -1,8 +1,8 @@
-//! Opening this node's disk, and what is done when it is damaged.
+//! Opens this node's databases, and recovers from damage to them.
 //!
-//! A damaged log means that this node no longer knows what it promised: it goes on under another id ([`raft::replacement`]). A
-//! damaged state is put aside once other nodes have said that they have its shards, and comes from them. Until then, and where there is no
-//! other node, nothing is touched.
+//! With a damaged log the node has lost its votes and acknowledgements, so it continues under a new id ([`raft::replacement`]). A damaged
+//! state database is moved aside once other nodes have confirmed that they have its shards, and is fetched from them. Until then, and if
+//! there is no other node, nothing is touched.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::config::Settings;
 use crate::system::blocking::spawn_blocking;
 use crate::system::open_files::OpenFiles;
 
-/// Opens log and state, mended if need be. Mending the log waits until the others answer.
+/// Opens log and state, repairing them if needed. Repairing the log waits until other nodes answer.
 pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTls>>) -> anyhow::Result<(Arc<Engine>, Arc<LogDb>)> {
     let folder = &settings.data_dir;
     std::fs::create_dir_all(folder).with_context(|| format!("create {} (data_dir)", folder.display()))?;

@@ -1,7 +1,7 @@
-//! Leaving the process without running C++'s static destructors.
+//! Exits the process without running C++'s static destructors.
 //!
-//! RocksDB has background threads and global objects. When `main` returns, the C library destroys these objects while a
-//! thread may still use them, which ends in SIGABRT after everything was done right.
+//! RocksDB has background threads and global objects. When `main` returns, the C library destroys these objects while a thread may still
+//! use them, which turns a clean shutdown into SIGABRT.
 
 /// Ends the process at once. To be called when the log is on disk and every task that writes has ended; whatever is still
 /// in memory by then is what a restart replays.

@@ -1,10 +1,10 @@
-//! Tern's server: one process of a cluster, and the tool that looks after it. `main.rs` only calls [`run`].
+//! Tern's server and its command-line tools. `main.rs` only calls [`run`].
 //!
-//! A write walks down: `http::write` → `formats` (one protocol = one module) → `ingest::writer` → `raft` → `storage`. A query walks
-//! down: `http::prometheus` → `query::runner` → `promql` → (trait) `query::shards::source` → `storage`. ARCHITECTURE.md has both ways
-//! in ten steps.
+//! A write goes through `http::write` → `formats` (one protocol = one module) → `ingest::writer` → `raft` → `storage`. A query goes through
+//! `http::prometheus` → `query::runner` → `promql` → (trait) `query::shards::source` → `storage`. ARCHITECTURE.md describes both step by
+//! step.
 //!
-//! Nothing in here is meant for other programs but [`run`], for the binary, and `fuzzing`, for fuzz targets.
+//! The only public items are [`run`], for the binary, and `fuzzing`, for fuzz targets.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
@@ -49,7 +49,7 @@ use admin_client::{AdminRequest, Reached};
 use command_line::{AdminTarget, Invocation, Report};
 use operator::ClusterFolder;
 
-/// Does what the process's arguments say. A server returns when it was asked to stop.
+/// Runs the command that the process's arguments name. A server returns when it is asked to stop.
 pub fn run() -> ExitCode {
     match invoke() {
         Ok(()) => ExitCode::SUCCESS,
@@ -92,7 +92,7 @@ fn invoke() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The nodes that the user means.
+/// The nodes that the command line selects.
 fn reach(target: &AdminTarget) -> anyhow::Result<Reached> {
     let (addresses, http_config) = match target {
         AdminTarget::Address { address, http_config } => (vec![address.clone()], http_config.clone()),
@@ -130,7 +130,7 @@ fn administrate(target: &AdminTarget, request: &AdminRequest, report: Report) ->
     if report.is_well { Ok(()) } else { exit::leave(1) }
 }
 
-/// What stands on standard input, without the end of its line.
+/// Reads one line from standard input, without its line ending.
 fn one_line() -> anyhow::Result<String> {
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;

@@ -49,8 +49,8 @@ fn compact(engine: &Engine, stop: &CancellationToken) {
     }
 }
 
-/// Reads everything on this node's disk now and then and compares checksums, from the start on. What is found damaged is mended
-/// by the node itself; a damaged log by its next start.
+/// Verifies the checksums of everything on this node's disk, at the start and then periodically. The node repairs damaged shards by itself,
+/// and a damaged log at its next start.
 pub async fn scrub(node: Arc<Node>, engine: Arc<Engine>, log_db: Arc<LogDb>, settings: ScrubSettings, stop: CancellationToken) {
     while let Some(interval) = settings.interval {
         let begun = Instant::now();
@@ -73,7 +73,7 @@ pub async fn scrub(node: Arc<Node>, engine: Arc<Engine>, log_db: Arc<LogDb>, set
     }
 }
 
-/// Answers the bytes read. What is damaged in the state is known to the engine; an error is one of the log.
+/// Returns the bytes read. Damage in the state is reported through the engine; an error concerns the log.
 fn scrub_once(engine: &Engine, log_db: &LogDb, pace: &mut Pace) -> Result<u64, storage::StorageError> {
     if let Err(error) = engine.scrub(&mut |bytes| pace.may_read(bytes)) {
         tracing::error!(%error, "scrub the state");
@@ -82,7 +82,7 @@ fn scrub_once(engine: &Engine, log_db: &LogDb, pace: &mut Pace) -> Result<u64, s
     Ok(pace.bytes)
 }
 
-/// Bounds how fast is read.
+/// Limits the read rate.
 struct Pace {
     bytes_per_second: u64,
     begun: Instant,
@@ -91,14 +91,14 @@ struct Pace {
 }
 
 impl Pace {
-    /// The thread sleeps at most so long without looking whether it shall stop.
+    /// The longest sleep between two checks for shutdown.
     const SLEEP_MAX: Duration = Duration::from_millis(100);
 
     fn new(bytes_per_second: usize, stop: CancellationToken) -> Self {
         Self { bytes_per_second: bytes_per_second as u64, begun: Instant::now(), bytes: 0, stop }
     }
 
-    /// Counts what was read and waits until that was due. False when it is time to stop.
+    /// Counts bytes that were read, and sleeps to keep the rate. False when it is time to stop.
     fn may_read(&mut self, bytes: u64) -> bool {
         self.bytes += bytes;
         let due = Duration::from_secs_f64(self.bytes as f64 / self.bytes_per_second as f64);

@@ -1,4 +1,4 @@
-//! What this node wants people to know as long as it holds: `/api/v1/notifications` and its live stream.
+//! The node's active notifications for users: `/api/v1/notifications` and its live stream.
 
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
@@ -8,17 +8,17 @@ use crate::clock;
 /// Changes that a slow listener may be behind before it misses some.
 const CHANGES_WAITING: usize = 16;
 
-/// One thing to know.
+/// One notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {
     pub text: String,
-    /// When it was last said.
+    /// When it was last added.
     pub time_ms: i64,
-    /// False in the change that takes it back.
+    /// False in the change that removes it.
     pub is_active: bool,
 }
 
-/// The list, and who listens to its changes.
+/// The active notifications and their listeners.
 pub struct Notifications {
     list: Mutex<Vec<Notification>>,
     changes: broadcast::Sender<Notification>,
@@ -30,7 +30,7 @@ impl Notifications {
         Notifications { list: Mutex::default(), changes: broadcast::channel(CHANGES_WAITING).0, listeners_max }
     }
 
-    /// Says something, or says it again.
+    /// Adds a notification, or renews it.
     pub fn add(&self, text: &str) {
         let notification = Notification { text: text.to_string(), time_ms: clock::now_ms(), is_active: true };
         let mut list = self.list.lock();
@@ -38,11 +38,11 @@ impl Notifications {
             Some(known) => *known = notification.clone(),
             None => list.push(notification.clone()),
         }
-        // Errs when nobody listens.
+        // Fails when there is no listener.
         let _ = self.changes.send(notification);
     }
 
-    /// Takes something back, if it was said.
+    /// Removes a notification, if it is active.
     pub fn remove(&self, text: &str) {
         let mut list = self.list.lock();
         if let Some(at) = list.iter().position(|known| known.text == text) {
@@ -55,9 +55,9 @@ impl Notifications {
         self.list.lock().clone()
     }
 
-    /// What holds now, and every change from now on; `None` when too many listen already.
+    /// The active notifications, and a stream of changes; `None` when there are too many listeners.
     pub fn listen(&self) -> Option<(Vec<Notification>, broadcast::Receiver<Notification>)> {
-        // Under the list's lock, so that nothing is said between the two.
+        // Under the list's lock, so that no change falls between the two.
         let list = self.list.lock();
         (self.changes.receiver_count() < self.listeners_max).then(|| (list.clone(), self.changes.subscribe()))
     }

@@ -1,4 +1,5 @@
-//! Questions to other nodes about shards that this one holds no replica of (`query.proto`).
+//! Requests to other nodes about shards that have no local replica (`query.proto`). They are hedged, because a node that hangs returns no
+//! error.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -17,9 +18,9 @@ use tonic::Status;
 
 /// A frame holds about 256 KiB of series, but never splits one.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
-/// A node that has not begun to answer after this time gets company: the next one is asked as well.
+/// If a node has not begun to answer after this time, the next one is asked as well.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
-/// For so long after that, it is asked last.
+/// For this long afterwards, the slow node is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(10);
 
 /// A connection to a node that answers questions about its shards.
@@ -29,7 +30,7 @@ pub type PeerClient = QueryClient<PeerChannel>;
 #[derive(Clone)]
 pub struct Peers {
     node: Arc<Node>,
-    /// When a node last let somebody wait.
+    /// When each node was last too slow.
     silent: Arc<Mutex<HashMap<u64, Instant>>>,
 }
 
@@ -38,8 +39,8 @@ impl Peers {
         Peers { node, silent: Arc::default() }
     }
 
-    /// The first answer of the other nodes that hold the shard. They are asked one after the other, in an order that spreads load; the
-    /// next one as soon as one refuses, or lets us wait. The error is that of the last one that refused.
+    /// The first answer from the other nodes that hold the shard. They are asked in an order that spreads the load, the next as soon as one
+    /// fails or is slow. The error is that of the last one that failed.
     pub async fn ask<A, F>(&self, shard: ShardId, question: impl Fn(PeerClient) -> F) -> Result<A, Status>
     where
         F: Future<Output = Result<A, Status>>,
@@ -78,7 +79,7 @@ impl Peers {
         }
     }
 
-    /// The other nodes that hold the shard; those that were silent lately come last.
+    /// The other nodes that hold the shard; those that were slow recently come last.
     fn holders(&self, shard: ShardId) -> Vec<(u64, PeerClient)> {
         let map = self.node.shard_map();
         let mut holders: Vec<u64> = map.replicas(shard).iter().copied().filter(|&id| id != self.node.id()).collect();

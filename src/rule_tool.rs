@@ -1,6 +1,6 @@
 //! `tern check rules` and `tern test rules`: what promtool does, with its output and exit codes, and without a server.
 //!
-//! What was found goes to standard output, mistakes to standard error. The exit code is 1 when there were any.
+//! Results go to standard output, errors to standard error. The exit code is 1 if there were errors.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use promql::parser::ParserOptions;
 use promql::regex::AnchoredRegex;
 
 const FAILED: u8 = 1;
-/// With `--lint-fatal`: the rules are valid, but surely not what was meant.
+/// With `--lint-fatal`: the rules are valid, but have lint warnings.
 const DOUBTFUL: u8 = 3;
 
 /// `tern check rules`
@@ -38,7 +38,7 @@ fn parser(is_experimental: bool) -> ParserOptions {
 }
 
 impl CheckRules {
-    /// Prints what it finds and answers the exit code.
+    /// Prints the results and returns the exit code.
     pub fn run(&self) -> u8 {
         let options = ReadOptions { parser: parser(self.is_experimental), ..ReadOptions::default() };
         let mut worst = 0;
@@ -51,7 +51,7 @@ impl CheckRules {
         for path in &self.files {
             println!("Checking {}", path.display());
             let code = self.report(&path.display().to_string(), std::fs::read_to_string(path), &options);
-            // What is wrong weighs more than what is doubtful.
+            // An error takes precedence over a lint warning.
             worst = if [worst, code].contains(&FAILED) { FAILED } else { worst.max(code) };
         }
         worst
@@ -81,7 +81,7 @@ fn check(name: &str, text: std::io::Result<String>, options: &ReadOptions) -> Re
 }
 
 impl TestRules {
-    /// Prints what it finds and answers the exit code.
+    /// Prints the results and returns the exit code.
     pub fn run(&self) -> u8 {
         let mut code = 0;
         for path in &self.files {

@@ -1,4 +1,4 @@
-//! What this node counts about itself, shown at `/metrics` in Prometheus' text format.
+//! This node's own metrics, exposed at `/metrics` in Prometheus' text format.
 //!
 //! Counters on hot paths are plain atomics reached without a lookup; only HTTP's (route, code) pairs sit behind a lock.
 //! Figures that other parts already keep (Raft positions, storage sizes) are read when the page is asked for and
@@ -26,7 +26,7 @@ impl Counter {
     }
 }
 
-/// A number of things under way; counts down when the guard goes.
+/// A count of operations in progress; decremented when the guard is dropped.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicI64);
 
@@ -155,7 +155,7 @@ pub struct Family {
     pub series: Vec<Figures>,
 }
 
-/// What one set of labels has: a number, or a histogram's.
+/// The value for one label set: a number, or a histogram.
 pub struct Figures {
     /// What stands between the braces, without them; values are escaped.
     pub labels: String,

@@ -1,8 +1,9 @@
-//! One node from start to end.
+//! Starts and stops one node.
 //!
-//! Start: settings → log → HTTP answers "not ready" → disk → agreement → HTTP answers everything. Agreement and HTTP run on
-//! threads of their own, so that parsing never delays a heartbeat.
-//! End, on SIGTERM or SIGINT: not ready any more → running requests finish → leaders are handed over → groups stop.
+//! Start: settings → logging → HTTP answers "not ready" → disk → Raft → HTTP serves everything. Raft and HTTP run on separate tokio
+//! runtimes, so that parsing never delays a heartbeat.
+//!
+//! Shutdown, on SIGTERM or SIGINT: not ready → running requests finish → leaderships are transferred → groups stop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ use crate::version;
 
 /// Handing leaders over and closing groups may take this long.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
-/// Between two questions for the members of the cluster to be joined.
+/// The pause between two requests for the members of the cluster to join.
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that has joined before does not need the address it joined through, so it does not wait longer for it.
 const REJOIN_ATTEMPTS: usize = 3;
@@ -73,8 +74,8 @@ fn raft_runtime(threads: usize) -> anyhow::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(threads).thread_name("tern-raft").enable_all().build().context("start the raft threads")
 }
 
-/// Its blocking threads evaluate queries and make lists, more of them than there are cores. They give way to the threads that
-/// carry heartbeats, health checks and writes.
+/// Its blocking threads evaluate queries and build lists, and can outnumber the cores. They have a lower priority than the threads for
+/// heartbeats, health checks and writes.
 fn http_runtime(threads: usize) -> anyhow::Result<Runtime> {
     const BLOCKING: &str = "tern-blocking";
     // Tokio starts its workers first.
@@ -93,7 +94,7 @@ fn http_runtime(threads: usize) -> anyhow::Result<Runtime> {
 
 async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtime: &tokio::runtime::Handle) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
-    // From now on it ends the process no more.
+    // From now on SIGHUP no longer ends the process.
     let mut hangup = signal(SignalKind::hangup()).context("listen for signals")?;
     let trust = Trust::open(&settings)?;
     let listener = http::listen(settings.http).with_context(|| format!("listen on {} (http)", settings.http))?;
@@ -254,7 +255,7 @@ async fn node_config(settings: &Settings, files: OpenFiles, trust: &Trust, log_d
     })
 }
 
-/// Alerts of the cluster's own rules go to the alert manager, and to those elsewhere.
+/// Sends the alerts of the cluster's own rules to the built-in alert manager and to external ones.
 fn alert_sender(alertmanager: AlertManager, notifier: Arc<Notifier>) -> SendAlerts {
     Arc::new(move |alerts| {
         let (alertmanager, notifier) = (alertmanager.clone(), Arc::clone(&notifier));
@@ -342,7 +343,7 @@ fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
     }
 }
 
-/// What asks the process to stop.
+/// The signals that stop the process.
 struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,

@@ -1,8 +1,8 @@
-//! Series that are kept for a shorter time than others (`storage.retention_by_selector`).
+//! A shorter retention for some series (`storage.retention_by_selector`).
 //!
-//! The leader of the meta group deletes, through the logs of all shards, each day (UTC) of theirs that has become too old. So all replicas drop the
-//! same, and by the time that the cluster is sure of. How far it has come stands in the meta group's store: deleting a day again would have
-//! every node write its files anew.
+//! The meta leader deletes each expired UTC day of these series through the logs of all shards. So all replicas drop the same samples, by
+//! the time that the cluster agrees on. The progress is stored in the meta group, because deleting a day again would make every node
+//! rewrite its files. A longer retention than the general one is not possible: raise that, and shorten the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,26 +21,26 @@ use crate::ingest::writer::Writer;
 use crate::system::blocking::spawn_blocking;
 
 const KEY: &str = "tern/short-retention";
-/// How often is looked whether a day has become too old.
+/// How often to check whether a day has expired.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A deletion that failed on some shard is repeated on all of them, and each repetition is work for every node.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(600);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 const DAY_MS: i64 = 86_400_000;
-/// How long after its end a day is left alone. The nodes leave out what is too old (`ingest::router`); by then all of them do, and what they took
-/// before is written.
+/// The delay before an expired day is deleted. By then all nodes drop its new samples (`ingest::router`), and those accepted earlier are
+/// written.
 const MARGIN_MS: i64 = 60_000;
-/// A day must have been due for so long: samples of hours are at stake, and a clock that is wrong is often set right soon.
+/// A day must have been due for this long: hours of samples are at stake, and a wrong clock is often corrected soon.
 const PATIENCE: Duration = Duration::from_secs(3600);
 
-/// How far each rule has come. A rule with another time is another one.
+/// The progress of each rule. A rule with a different retention counts as a new one.
 type Progress = BTreeMap<String, Reached>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Reached {
     /// The first millisecond that is not deleted.
     until_ms: i64,
-    /// The first deletion of a new rule is followed by one more of everything: nodes that did not have the rule yet may have taken old samples
+    /// The first deletion of a new rule is repeated once in full: nodes that did not have the rule yet may have accepted old samples
     /// meanwhile.
     is_complete: bool,
     /// When that was deleted.
@@ -65,7 +65,7 @@ pub async fn run(node: Arc<Node>, writer: Arc<Writer>, engine: Arc<Engine>, rule
             tracing::warn!(%error, "delete series that are kept for a shorter time");
             may_delete_from = Instant::now() + PAUSE_AFTER_FAILURE;
         }
-        // Every node by itself, once for each day: what is hidden leaves its disk.
+        // Once a day, each node removes the deleted samples from its own disk.
         let reached = progress(&node);
         if reached == cleaned || node.space() != Space::Ample {
             continue;
@@ -92,7 +92,7 @@ async fn delete_due(node: &Node, writer: &Writer, rules: &[BySelector<Duration>]
         *due_since = None;
         return Ok(());
     }
-    // Whoever has just made a rule waits for it.
+    // A new rule is applied without that delay, since its author is waiting.
     let is_new = reached.keys().any(|name| !progress.contains_key(name));
     if !deletions.is_empty() && !is_new && due_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
         return Ok(());
@@ -115,7 +115,7 @@ fn due(rules: &[BySelector<Duration>], progress: &Progress, now_ms: i64) -> (Vec
         let name = format!("{selector} {}s", value.as_secs());
         // A clock that went back does not make a day due again.
         let now = match progress.get(&name).copied() {
-            // The clock was ahead: samples have come since to days that were deleted, and go with the next one.
+            // The clock was ahead: samples have since been written to deleted days, and the next deletion removes them.
             Some(before) if before.at_ms > now_ms + MARGIN_MS => Reached { is_complete: false, at_ms: now_ms, ..before },
             Some(before) if before.until_ms >= kept_from_ms => before,
             before => {

@@ -1,4 +1,4 @@
-//! What this process shows to others and whom it believes: certificates and accounts, kept as fresh as their files.
+//! This process's certificates and accounts, reloaded when their files change.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,6 +7,8 @@
 //! The state lives on a dedicated thread, which runs short jobs. Each [`Queue`] has at most one job there, so a flush waits for only a few
 //! jobs however many callers there are. Readers only take a snapshot. It is always the same thread, because a regular expression keeps up
 //! to 2 MiB of cache for each thread that uses it.
+//!
+//! This is the only place from which notifications are started (ARCHITECTURE.md, decision 18).
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};

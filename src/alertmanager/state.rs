@@ -1,6 +1,9 @@
 //! The leader's in-memory state: the manager, its configuration, the direct receivers and the history.
 //!
 //! All operations are synchronous. [`super::leadership`] commits their changes before it responds or notifies.
+//!
+//! A *direct* receiver is an address that a rule names. Anyone who knows a webhook's URL can post to it, so the receiver is named by its
+//! host and a hash, and the URL appears in no label, group key, log or response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

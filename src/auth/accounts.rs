@@ -39,7 +39,7 @@ struct TokenEntry {
     roles: Vec<Role>,
 }
 
-/// Everybody who is known.
+/// All users and tokens.
 pub struct Accounts {
     users: BTreeMap<String, User>,
     tokens: Vec<Token>,
@@ -76,7 +76,7 @@ impl Accounts {
         Ok(Accounts { users, tokens })
     }
 
-    /// Looks at all tokens, so that the time says nothing about which is near.
+    /// Compares with all tokens, so that the timing reveals nothing about them.
     pub fn token(&self, token: &str) -> Option<&Token> {
         let asked = digest::digest(&digest::SHA256, token.as_bytes());
         let mut found = None;
@@ -88,8 +88,8 @@ impl Accounts {
         found
     }
 
-    /// What a user's password is checked against, and the user's roles. Of a user who is not known: another's hash and no roles, so that
-    /// the check takes as long and ends in nothing. None when no user has a password.
+    /// The hash that a user's password is checked against, and the user's roles. For an unknown user: another user's hash and no roles, so
+    /// that the check takes equally long and grants nothing. `None` when no user has a password.
     pub fn password_hash(&self, user: &str) -> Option<(Option<Roles>, &str)> {
         match self.users.get(user) {
             Some(user) => Some((Some(user.roles), &user.hash)),
@@ -98,7 +98,7 @@ impl Accounts {
     }
 }
 
-/// Where a YAML text is wrong, without the text.
+/// The position of a YAML error, without quoting the file.
 fn hidden(error: &yaml::YamlError) -> String {
     let at = error.position;
     format!("not a list of accounts at line {}, column {}; see auth.file in `tern config`", at.line, at.column)
@@ -136,7 +136,7 @@ fn parse_hash(text: &str) -> Option<[u8; SHA256_BYTES]> {
     Some(hash)
 }
 
-/// What the file keeps of a token.
+/// The hash of a token, as the file stores it.
 pub fn hash_token(token: &str) -> String {
     digest::digest(&digest::SHA256, token.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -3,14 +3,14 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// What somebody shows. Never printed.
+/// The credentials of a request. Never printed.
 pub enum Credentials {
     Basic { user: String, password: String },
     Token(String),
 }
 
 impl Credentials {
-    /// None when it is nothing that is understood here.
+    /// `None` if the header is malformed or has an unknown scheme.
     pub fn read(header: &[u8]) -> Option<Credentials> {
         let (scheme, value) = std::str::from_utf8(header).ok()?.split_once(' ')?;
         let value = value.trim();

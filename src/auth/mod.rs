@@ -1,8 +1,7 @@
-//! Who asks, and what they may do: users with passwords and bearers of tokens, from one file (`auth.file`).
+//! Authentication and authorisation: users with passwords, and bearer tokens, from one file (`auth.file`).
 //!
-//! Tokens are long and random, so their plain SHA-256 is kept, and compared in constant time. Passwords are not, so their argon2id is
-//! kept; that is slow on purpose, and therefore done on threads of its own, few at a time, and what was right is remembered under a
-//! keyed hash.
+//! Tokens are long and random, so their plain SHA-256 is stored and compared in constant time. Passwords are stored as argon2id. That is
+//! slow on purpose, so it runs on blocking threads, a few at a time, and successful checks are cached under a keyed hash.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 
@@ -26,7 +25,7 @@ use tls::{FileError, Watched};
 use crate::config::AuthSettings;
 use crate::fairness::Client;
 
-/// Somebody who has proved who they are.
+/// An authenticated user or token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// `user x` or `token y`.
@@ -34,13 +33,13 @@ pub struct Identity {
     pub roles: Roles,
 }
 
-/// Why somebody is not let in.
+/// Why authentication failed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum AuthFailure {
-    /// Nothing was shown. Answer 401.
+    /// The request has no credentials. Answer 401.
     #[error("credentials are needed: basic authentication or a bearer token")]
     Missing,
-    /// Also for a user who does not exist: the answer does not tell which. Answer 401.
+    /// Also for an unknown user; the response does not say which. Answer 401.
     #[error("the credentials are wrong")]
     Wrong,
     /// Answer 401.
@@ -51,7 +50,7 @@ pub enum AuthFailure {
     Busy,
 }
 
-/// Knows the accounts.
+/// Checks credentials against the accounts.
 pub struct Authenticator {
     accounts: Watched<Accounts>,
     passwords: PasswordChecker,
@@ -72,7 +71,7 @@ impl Authenticator {
         Ok(changed)
     }
 
-    /// Who sent this value of the header `Authorization` from `address`.
+    /// Authenticates the value of the header `Authorization`, sent from `address`.
     pub async fn identify(&self, address: IpAddr, authorization: Option<&[u8]>) -> Result<Identity, AuthFailure> {
         let accounts = self.accounts.current();
         match Credentials::read(authorization.ok_or(AuthFailure::Missing)?).ok_or(AuthFailure::Unreadable)? {

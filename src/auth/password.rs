@@ -1,4 +1,4 @@
-//! Checks passwords: slowly, a few at a time, and each right one only once.
+//! Checks passwords with argon2id: a few at a time, and with a cache of correct ones.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use ring::hmac;
 use crate::fairness::{Client, FairSemaphore, QueueFull};
 use crate::system::blocking::spawn_blocking;
 
-/// The most that one check may take: 256 MiB and so many passes, or a mistake in the file could stop the node.
+/// The limits of one check, 256 MiB and this many passes, so that a mistake in the file cannot stop the node.
 const MEMORY_KIB_MAX: u32 = 256 << 10;
 const PASSES_MAX: u32 = 32;
 const LANES_MAX: u32 = 16;
 /// Longer ones are refused before they are hashed.
 const PASSWORD_BYTES_MAX: usize = 1024;
-/// Remembered right answers; users have one each, so this is never reached unless the file changes all the time.
+/// Cached successful checks. There is one per user, so this is reached only if the file changes all the time.
 const KNOWN_MAX: usize = 20_000;
 
 pub struct PasswordChecker {
-    /// Of this process only: what is remembered cannot be computed, or made to collide, from outside (CVE-2022-46146).
+    /// Random per process, so that cache keys cannot be computed or made to collide from outside (CVE-2022-46146).
     secret: hmac::Key,
     known: Mutex<HashSet<[u8; 32]>>,
     places: Arc<FairSemaphore<Option<Client>>>,
@@ -37,7 +37,7 @@ impl PasswordChecker {
         }
     }
 
-    /// Whether the password fits the hash. `client` is `None` for all users that do not exist: they share one queue.
+    /// Whether the password matches the hash. `client` is `None` for unknown users, who all share one queue.
     pub async fn check(&self, client: Option<Client>, user: &str, hash: &str, password: String) -> Result<bool, QueueFull> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Ok(false);
@@ -52,7 +52,7 @@ impl PasswordChecker {
             return Ok(true);
         }
         let hash = hash.to_string();
-        // The place goes along: who hangs up does not make room for another check.
+        // The task holds the permit, so a client that disconnects does not free it for another check.
         let checking = spawn_blocking(move || {
             let _place = place;
             fits(&password, &hash)
@@ -107,7 +107,7 @@ pub fn check_hash(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// What the file keeps of a password: argon2id with OWASP's parameters and a fresh salt.
+/// The hash of a password, as the file stores it: argon2id with OWASP's parameters and a fresh salt.
 pub fn hash_password(password: &str) -> Result<String, String> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
         return Err(format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes"));
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(checker.known.lock().len(), 0);
         assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
         assert_eq!(checker.known.lock().len(), 1);
-        // With what was remembered and no place to check, only the same question is answered.
+        // With no permit left, only the cached password is accepted.
         let _held = checker.places.acquire(None).await.expect("free");
         assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
         for (user, password) in [("b", "right"), ("a", "wrong"), ("a", ""), ("", "aright")] {

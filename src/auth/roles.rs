@@ -1,18 +1,18 @@
-//! What somebody may do.
+//! Roles: what an account may do.
 
 use std::fmt;
 
 use serde::Deserialize;
 
-/// What a request needs.
+/// The role that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Queries, status, metrics.
     Read,
-    /// Samples and metadata in.
+    /// Writing samples and metadata.
     Write,
-    /// Members, leaders, deletion, the node's life; and everything else.
+    /// Membership, leadership, deletion, reload and shutdown; includes the other roles.
     Admin,
 }
 
@@ -26,7 +26,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// What an account has been given.
+/// The roles of an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Roles {
     read: bool,

@@ -7,6 +7,9 @@
 //! - [`members`]: which nodes are alive. [`contact`] is the same from the view of a single node.
 //!
 //! Modules stand bottom-up: each imports only those above it.
+//!
+//! Work is assigned by agreement (ARCHITECTURE.md, decision 17). If each node decided by itself which nodes are alive, some work would have
+//! two owners and some none.
 
 pub mod batcher;
 pub mod store;

@@ -1,4 +1,4 @@
-//! A bound for memory that many senders inside a node share: scrape targets, or rule groups. Whoever fills it is refused first.
+//! A memory limit that many senders inside a node share: scrape targets, or rule groups. The sender that uses most is refused first.
 //!
 //! Each sender has a [`Share`], and holds bytes through [`Lease`]s. Nobody waits. Two rules keep room for the others:
 //! - a sender may hold three times what it leaves free, so one alone gets three quarters of the budget;
@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A lease of this size only has to fit: a sender that holds too much can still report that.
+/// A lease up to this size only has to fit into the budget, so that a sender over its share can still report that.
 const REPORT_BYTES: usize = 4 << 10;
 
 /// One for each kind of sender on a node.
@@ -26,7 +26,7 @@ pub struct Share {
     used: AtomicUsize,
 }
 
-/// Bytes that a sender holds; they are given back when it is dropped.
+/// Bytes that a sender holds; they are released when it is dropped.
 #[derive(Debug)]
 pub struct Lease {
     share: Arc<Share>,
@@ -55,7 +55,7 @@ impl FairBudget {
         Arc::new(FairBudget { bytes_max, setting, used: AtomicUsize::new(0) })
     }
 
-    /// For one more sender.
+    /// Creates the share of one more sender.
     pub fn share(self: &Arc<Self>) -> Arc<Share> {
         Arc::new(Share { budget: Arc::clone(self), used: AtomicUsize::new(0) })
     }
@@ -67,7 +67,7 @@ impl FairBudget {
 }
 
 impl Share {
-    /// A lease of no bytes yet.
+    /// An empty lease.
     pub fn lease(self: &Arc<Self>) -> Lease {
         Lease { share: Arc::clone(self), bytes: 0 }
     }
@@ -90,7 +90,7 @@ impl Lease {
         Ok(())
     }
 
-    /// Holds `bytes` in place of what it held. Errs only when that is more.
+    /// Changes its size to `bytes`. Fails only when it grows.
     pub fn resize(&mut self, bytes: usize) -> Result<(), NoRoom> {
         match self.bytes.checked_sub(bytes) {
             Some(fewer) => {

@@ -1,4 +1,4 @@
-//! Who a request is accounted to.
+//! The client that a request is accounted to.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! Shares what a node has little of among its clients, so that a client that asks for little is served beside those that ask for much.
+//! Shares a node's limited resources fairly among its clients, so that a light client is served beside heavy ones
+//! (ARCHITECTURE.md, decision 15).
 //!
 //! [`FairSemaphore`] shares concurrency (queries, writes, password checks), [`Shares`] shares bytes among clients, and [`FairBudget`] among
 //! scrape targets or rule groups. Kubernetes' API Priority and Fairness and Mimir's query scheduler keep a queue for each client in the same way.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// One permit is reserved for each so many, rounded up.
+/// One permit is reserved per this many, rounded up.
 const PERMITS_PER_RESERVED: usize = 4;
 /// A client may have this many times as many requests in the queue as there is room left in it, and always one.
 const QUEUE_MULTIPLE: usize = 3;
@@ -64,7 +64,7 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         Self::with_order(permits, queue_max, Order::OldestFirst)
     }
 
-    /// The same where a client's newest request goes first, so that it does not wait for that client's backlog.
+    /// Like [`Self::new`], but a client's newest request goes first, so that it does not wait for that client's backlog.
     pub fn newest_first(permits: usize, queue_max: usize) -> Arc<Self> {
         Self::with_order(permits, queue_max, Order::NewestFirst)
     }
@@ -85,7 +85,7 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         Ok(permit)
     }
 
-    /// Takes a permit or joins the queue. No waiter is passed over: `release` has served all who could take a permit.
+    /// Takes a permit or joins the queue. It overtakes no waiter, because `release` has served all that could take a permit.
     fn arrive(&self, client: &K) -> Result<(u64, Option<oneshot::Receiver<()>>), QueueFull> {
         let state = &mut *self.state.lock();
         let (own_held, own_waiting) = state.clients.get(client).map_or((0, 0), |queue| (queue.held, queue.waiters.len()));

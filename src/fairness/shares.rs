@@ -3,8 +3,8 @@
 //! A client may hold a multiple of what is still free (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
 //! switches", 1998). So one client gets three quarters of the budget, and the next three quarters of the rest.
 //!
-//! Nothing is taken back from a client, so a few of them could use the budget up. Each client therefore has a minimum that it gets in any
-//! case. The minimums of a thousand clients exceed the budget by half at most.
+//! Bytes are never taken away from a client, so a few clients could use the budget up. Each client therefore has a guaranteed minimum. The
+//! minimums of a thousand clients exceed the budget by half at most.
 
 use std::collections::HashMap;
 

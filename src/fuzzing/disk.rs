@@ -1,5 +1,5 @@
-//! What comes from the disk and from other replicas. A checksum would keep almost every input out, so the right one is put to
-//! the bytes here.
+//! Fuzzes the decoders of data from the disk and from other replicas. Checksums would reject almost every input, so valid ones are added
+//! here.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use storage::{Engine, Histogram, varint};
 /// From this length on a chunk has two bytes of its checksum, else one.
 const LONG_CHUNK_BYTES: usize = 48;
 
-/// A chunk of floats that is read is written and read again as the same, and so is a block of times.
+/// A chunk of floats that decodes must survive a round trip, and so must a block of times.
 pub fn chunk(bytes: &[u8]) {
     let Some((base, content)) = bytes.split_first_chunk::<8>() else { return };
     let base_ms = i64::from_le_bytes(*base) >> 16;
@@ -147,7 +147,7 @@ fn own_frames(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     frames
 }
 
-/// The last frame agrees with the changed ones, else every change would be refused at the end at the latest.
+/// The last frame is made to match the changed ones; otherwise every change would be refused at the end.
 fn changed_frames(engine: &Arc<Engine>, changes: &[u8]) -> storage::Result<Vec<Vec<u8>>> {
     let mut frames = real_frames(engine)?;
     let Some(mut end) = frames.pop() else { return Ok(frames) };

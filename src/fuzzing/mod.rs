@@ -1,9 +1,9 @@
-//! Decoders of bytes from outside that only this crate reaches, for fuzz targets (`fuzz/targets`, run by `make fuzz`). Those of
-//! bodies are tested in `formats/tests/properties`. What these functions assert is what a target proves: nothing panics, nothing takes memory out of proportion, and
-//! what was read survives being written and read again.
+//! Entry points for fuzz targets (`fuzz/targets`, run by `make fuzz`), for the decoders that only this crate can reach. Those of request
+//! bodies are tested in `formats/tests/properties`. They assert that nothing panics, that memory stays in proportion to the input, and that
+//! decoded data survives a round trip.
 //!
-//! An input that once broke something stays in `fuzz/seeds/<target>/`; a test sends all of them through these doors. Not for
-//! other use: everything here ends the process when a promise is broken.
+//! An input that once found a bug is kept in `fuzz/seeds/<target>/`, and a test runs all of them. Not for other use: a failed assertion
+//! ends the process.
 
 mod disk;
 mod exposition;

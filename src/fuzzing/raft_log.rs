@@ -1,17 +1,17 @@
-//! What stands in the Raft log.
+//! Fuzzes the decoders of Raft log entries.
 
 use bytes::Bytes;
 use raft::record;
 use raft::{MetaAnswer, MetaCommand, MetaState};
 
-/// A record of the log that is read is written and read again as the same.
+/// A log record that decodes must survive a round trip.
 pub fn log_record(bytes: &[u8]) {
     let Ok(entry) = record::decode(7, Bytes::copy_from_slice(bytes)) else { return };
     let again = record::decode(7, Bytes::from(record::encode(&entry).parts().concat()));
     assert!(again.is_ok_and(|again| again == entry), "{entry}");
 }
 
-/// Commands of the meta group, one a line: each comes back the same, and so does the state after all of them.
+/// Commands of the meta group, one per line: each must survive a round trip, and so must the resulting state.
 pub fn meta_commands(bytes: &[u8]) {
     let mut state = MetaState::default();
     for line in bytes.split(|&byte| byte == b'\n') {

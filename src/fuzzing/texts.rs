@@ -1,4 +1,4 @@
-//! What comes with a request, and the configuration file.
+//! Fuzzes the parsers of request parameters and of the configuration file.
 
 use std::path::Path;
 
@@ -59,7 +59,7 @@ fn time_reads_back(time: i64) {
     }
 }
 
-/// A file that is taken is the same when the settings in force are written as a file and read again.
+/// A valid file must give the same settings after they are written out and read again.
 pub fn configuration(bytes: &[u8]) {
     let Ok(yaml) = std::str::from_utf8(bytes) else { return };
     let Ok(layers) = layers_of(yaml) else { return };

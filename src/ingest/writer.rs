@@ -308,7 +308,7 @@ impl Writer {
         let replicas: Vec<_> = (0..topology.shards).filter_map(|shard| self.node.replica(shard)).collect();
         let series: u64 = replicas.iter().map(|replica| replica.series_count()).sum();
         match replicas.len() {
-            // Without a replica nothing is known.
+            // Without a local replica there is no estimate.
             0 => self.settings.series_cache_entries,
             // Of a pair of servers each has labels of its own.
             known => series as usize * topology.shards as usize / known * if self.settings.dedup.interval.is_zero() { 1 } else { 2 },

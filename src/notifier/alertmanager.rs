@@ -1,4 +1,4 @@
-//! One Alertmanager elsewhere: `POST /api/v2/alerts`, in order, one request at a time.
+//! Sends alerts to one external Alertmanager: `POST /api/v2/alerts`, in order, one request at a time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,17 +21,17 @@ use crate::web_client::answer::read_whole;
 const BATCH_MAX: usize = 256;
 /// A request takes no further alert from this size on.
 const BATCH_BYTES: usize = 4 << 20;
-/// After a failure. What waits is sent again, so that an end is told though the next evaluation is far away.
+/// The pause after a failure. The queue is sent again, so that a resolved alert is delivered even if the next evaluation is far away.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// What is read of an answer, for the log.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
-/// One that is told, with what is on its way to it.
+/// An external Alertmanager and its queue.
 #[derive(Default)]
 pub struct Alertmanager {
     pub url: String,
     queue: Mutex<Queue<Bytes>>,
-    /// Rung when something was queued.
+    /// Notified when something was queued.
     bell: Notify,
     pub sent: Counter,
     pub errors: Counter,
@@ -80,7 +80,7 @@ impl Alertmanager {
                 Err(Failure::Failed(error)) => {
                     self.errors.add(count);
                     tracing::warn!(url = self.url, error, "an Alertmanager does not take alerts; trying again");
-                    // In front, for a later message about the same alert must arrive later.
+                    // Put back at the front, because a later message about the same alert must arrive later.
                     self.dropped.add(self.queue.lock().put_back(batch) as u64);
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
@@ -121,7 +121,7 @@ pub fn queued(alert: &PostedAlert) -> Queued<Bytes> {
     Queued::new(alert, alert_json(alert).to_string().into_bytes().into_boxed_slice().into())
 }
 
-/// Without the label that is meant for the own alert manager alone.
+/// Without the label that is meant only for the built-in alert manager.
 fn alert_json(alert: &PostedAlert) -> Value {
     let labels: BTreeMap<&String, &String> = alert.labels.iter().filter(|(name, _)| *name != NOTIFY_LABEL).collect();
     let mut shown = json!({"labels": labels, "annotations": alert.annotations, "generatorURL": alert.generator_url});

@@ -7,11 +7,11 @@ use alerting::manager::labels::{pairs_bytes, value};
 
 /// Alerts that wait for one Alertmanager.
 pub const QUEUE_MAX: usize = 10_000;
-/// An alert counts as at least this many bytes, so one bound holds for both: 40 MiB.
+/// An alert counts as at least this many bytes, so one limit covers both number and size: 40 MiB.
 const ALERT_BYTES_MIN: usize = 4 << 10;
 const BYTES_MAX: usize = QUEUE_MAX * ALERT_BYTES_MIN;
 
-/// An alert in some form, with what it counts as.
+/// A queued alert with its accounted size.
 #[derive(Clone)]
 pub struct Queued<T> {
     pub alert: T,
@@ -44,7 +44,7 @@ impl<T> Queue<T> {
         self.alerts.iter()
     }
 
-    /// Adds alerts at the end. Answers how many were dropped.
+    /// Appends alerts. Returns how many were dropped.
     pub fn push(&mut self, alerts: impl IntoIterator<Item = Queued<T>>) -> usize {
         for queued in alerts {
             self.bytes += queued.bytes;
@@ -53,7 +53,7 @@ impl<T> Queue<T> {
         self.trim()
     }
 
-    /// Puts alerts that were taken in front again. Answers how many were dropped.
+    /// Puts alerts back at the front. Returns how many were dropped.
     pub fn put_back(&mut self, alerts: Vec<Queued<T>>) -> usize {
         for queued in alerts.into_iter().rev() {
             self.bytes += queued.bytes;

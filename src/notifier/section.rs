@@ -1,4 +1,4 @@
-//! A section that names Alertmanagers: those written there, and those that discovery finds for it.
+//! One `alertmanagers` section: its static Alertmanagers and those that discovery finds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,13 +27,13 @@ pub struct Section {
     found: Mutex<Found>,
 }
 
-/// What the searches gave, and what follows from it.
+/// The results of discovery, and the Alertmanagers derived from them.
 #[derive(Default)]
 struct Found {
     groups: Vec<Option<Arc<Vec<TargetGroup>>>>,
     told: BTreeMap<String, Told>,
     dropped: BTreeSet<String>,
-    /// Alerts from before every search had an answer. Who is found then is told of them too, else it would hear of an alert a minute late.
+    /// Alerts queued before discovery has answered. Alertmanagers that it finds get them too; otherwise they would get them a minute late.
     early: Queue<Bytes>,
 }
 
@@ -44,7 +44,7 @@ struct Told {
 }
 
 impl Section {
-    /// Those that it finds are told of `recent` alerts first.
+    /// Starts a section. The Alertmanagers that it finds get the `recent` alerts first.
     pub fn begin(config: AlertmanagerConfig, recent: &[PostedAlert], search: impl Fn(Provider) -> Discoverer) -> Section {
         let discoverers = providers(&config.service_discovery).into_iter().map(search).collect();
         let client = Arc::new(WebClient::new(&config.http_config));
@@ -56,7 +56,7 @@ impl Section {
         section
     }
 
-    /// Takes over what discovery has found since.
+    /// Applies the latest results of discovery.
     pub fn look(&self) {
         let mut found = self.found.lock();
         let groups: Vec<_> = self.discoverers.iter().map(Discoverer::groups).collect();
@@ -127,7 +127,7 @@ impl Section {
     }
 }
 
-/// Alerts as the rules rewrite them, without those that they drop. Who a rule wants to be told is not theirs to change.
+/// Relabels alerts, and leaves out those that are dropped. The label that names a rule's own receiver cannot be changed.
 pub fn relabelled(alerts: Vec<PostedAlert>, rules: &[Rule]) -> Vec<PostedAlert> {
     let rewritten = |mut alert: PostedAlert| {
         let notify = alert.labels.remove_entry(NOTIFY_LABEL);

@@ -22,19 +22,18 @@ use crate::scrape::Scraper;
 use crate::self_metrics::{Counter, Page};
 use crate::web_client::read_http_config;
 
-/// How often it is looked whether discovery has found others.
+/// How often the results of discovery are checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Rules tell of an alert that goes on about every minute.
+/// Rules resend a firing alert about every minute.
 const REPEATED: Duration = Duration::from_secs(65);
 
-/// One a node.
+/// Sends alerts to all sections; one per node.
 pub struct Notifier {
     scraper: Arc<Scraper>,
-    /// Those of Tern's own settings.
+    /// The sections from Tern's own settings.
     own: Vec<AlertmanagerConfig>,
     sections: ArcSwap<Vec<Arc<Section>>>,
-    /// What was told within [`REPEATED`], oldest first. A section that begins is told of it, else its Alertmanagers would hear of an alert only
-    /// when that is repeated.
+    /// The alerts sent within [`REPEATED`], oldest first. A new section gets them at once instead of waiting for them to be resent.
     recent: Mutex<Queue<(Instant, PostedAlert)>>,
 }
 
@@ -48,7 +47,7 @@ impl Notifier {
         Ok(notifier)
     }
 
-    /// Follows the cluster's configuration and discovery until told to stop; then nobody is told any more.
+    /// Follows the cluster's configuration and discovery until `stop` is cancelled; then no more alerts are sent.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut configuration = self.scraper.watch_configuration();
         let mut looks = tokio::time::interval(LOOK_INTERVAL);
@@ -82,8 +81,8 @@ impl Notifier {
         self.sections.store(Arc::new(self.own.iter().cloned().chain(written).map(section).collect()));
     }
 
-    /// Alerts as they leave the cluster's rules: with the external labels that they lack, rewritten by `alert_relabel_configs`.
-    /// Waits until this node has the newest configuration, for with other labels it would be another alert.
+    /// Adds the external labels that alerts lack, and applies `alert_relabel_configs`. Waits until this node has the newest configuration,
+    /// because other labels would make it a different alert.
     pub async fn prepared(&self, mut alerts: Vec<PostedAlert>) -> Vec<PostedAlert> {
         let config = self.scraper.newest_configuration().await;
         for (name, value) in &config.global.external_labels {
@@ -120,7 +119,7 @@ impl Notifier {
 
     pub fn write_metrics(&self, page: &mut Page) {
         let mut alertmanagers = self.alertmanagers();
-        // Two sections may name the same one; a series stands on the page once.
+        // Two sections may name the same Alertmanager, but a series may be exposed only once.
         alertmanagers.sort_by(|one, other| one.url.cmp(&other.url));
         alertmanagers.dedup_by(|one, other| one.url == other.url);
         let count = alertmanagers.len() as f64;

@@ -17,10 +17,10 @@ pub enum BackupPlace {
     Bucket(String),
 }
 
-/// One that can be read and written.
+/// A location that is open for reading and writing.
 pub enum OpenPlace {
     Folder(PathBuf),
-    /// Files are whole in a folder of this machine before they go there, and after they come from there.
+    /// Files are staged in a local folder before an upload and after a download.
     Bucket(Box<Bucket>, TempDir),
 }
 
@@ -80,7 +80,7 @@ impl OpenPlace {
         Ok(folder.join(format!("{name}.unfinished")))
     }
 
-    /// Puts a file there that is whole and synced.
+    /// Stores a complete, synced file.
     pub async fn keep(&self, unfinished: &Path, name: &str) -> anyhow::Result<()> {
         match self {
             OpenPlace::Folder(folder) => {
@@ -95,7 +95,7 @@ impl OpenPlace {
         Ok(())
     }
 
-    /// A file as this machine can read it. From a bucket there is one at a time.
+    /// A local path of a file. From a bucket, only one is kept at a time.
     pub async fn fetch(&self, name: &str) -> anyhow::Result<PathBuf> {
         match self {
             OpenPlace::Folder(folder) => Ok(folder.join(name)),

@@ -19,9 +19,9 @@ use crate::web_client::request::Request;
 
 /// Larger files go in parts of this size; S3 takes up to 10 000.
 const PART_BYTES: usize = 64 << 20;
-/// A signed request holds for so long.
+/// How long a signed request is valid.
 const VALID: Duration = Duration::from_secs(3600);
-/// For one request, whose answer may be a whole part.
+/// The timeout of one request, which may transfer a whole part.
 const LIMIT: Duration = Duration::from_secs(600);
 const TRIES: u32 = 4;
 const DEFAULT_REGION: &str = "us-east-1";
@@ -81,7 +81,7 @@ impl Bucket {
         }
     }
 
-    /// Copies a file into the bucket. It is there as a whole or not at all.
+    /// Uploads a file, atomically.
     pub async fn put(&self, name: &str, path: &Path) -> anyhow::Result<()> {
         let key = self.key(name);
         let mut file = File::open(path)?;
@@ -118,7 +118,7 @@ impl Bucket {
         }
         let complete = || self.bucket.complete_multipart_upload(Some(&self.credentials), key, upload, tags.iter().map(String::as_str));
         let answer = text(self.call(Method::POST, complete().sign(VALID), complete().body().into_bytes()).await?).await?;
-        // S3 may say 200 and tell of an error behind it.
+        // S3 may return 200 with an error in the body.
         CompleteMultipartUploadResponse::parse(&answer).map_err(|_| anyhow::anyhow!("the upload was not completed: {answer:.300}"))?;
         Ok(())
     }
@@ -147,7 +147,7 @@ impl Bucket {
         format!("{}{name}", self.prefix)
     }
 
-    /// Makes a signed request; all of them may be repeated. What the bucket cannot do now is tried again.
+    /// Makes a signed request and retries transient errors; all requests are idempotent.
     async fn call(&self, method: Method, url: Url, body: Vec<u8>) -> anyhow::Result<Response> {
         let request = Request::new(method, url.as_str()).map_err(anyhow::Error::msg)?.with_body(body);
         let mut tries = 0;

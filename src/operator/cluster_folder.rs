@@ -27,7 +27,7 @@ pub enum Access {
     Everybody,
 }
 
-/// One node as the folder knows it.
+/// One node as the folder records it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: u64,
@@ -70,7 +70,7 @@ impl ClusterFolder {
         Ok(members)
     }
 
-    /// The file that says how `tern admin` shows who it is.
+    /// The file with the credentials of `tern admin`.
     pub fn http_config(&self) -> PathBuf {
         self.path.join("admin.yml")
     }

@@ -1,8 +1,7 @@
-//! `tern import`: the samples of another database into a running cluster, from the blocks of a Prometheus data directory or from a
-//! VictoriaMetrics that runs.
+//! `tern import`: copies samples into a running cluster, from the blocks of a Prometheus data directory or from a running VictoriaMetrics.
 //!
-//! Blocks and days are imported one after the other, and a file remembers which are done: an import that broke off goes on after them. What is
-//! damaged or refused costs nothing else, and is told at the end.
+//! Blocks and days are imported one after the other, and a file records which are done, so an interrupted import resumes after them.
+//! Damaged or rejected data is skipped and reported at the end.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -28,13 +27,13 @@ use crate::operator::backup::date;
 use crate::operator::part::{Part, Wanted};
 
 const DAY_MS: i64 = 86_400_000;
-/// How long after its end a day is imported for the last time: samples come late.
+/// A day counts as complete this long after its end, to allow for late samples.
 const LATE_MS: i64 = 3_600_000;
 /// Samples of a line that VictoriaMetrics exports: longer lines are refused.
 const ROWS_MAX: usize = 50_000;
-/// Of a series, before its samples are sent.
+/// The bytes of one series that are buffered before they are sent.
 const SERIES_BYTES_MAX: usize = 32 << 20;
-/// Of a file of chunks that is read at once; most chunks have some hundred bytes.
+/// The bytes of a chunk file that are read at once; most chunks have a few hundred.
 const WINDOW_BYTES: usize = 256 << 10;
 /// Longer than any chunk: one of histograms with very many buckets.
 const CHUNK_BYTES_MAX: usize = 64 << 20;
@@ -58,7 +57,7 @@ struct Importing<'a> {
     import: &'a Import,
     cluster: &'a Reached,
     wanted: Wanted,
-    /// Into which cluster, from where, and which part: what the lines of the progress file begin with.
+    /// The prefix of the progress file's lines: target cluster, source and selection.
     name: String,
     failed: usize,
 }
@@ -71,7 +70,7 @@ impl Import {
         let part = format!("{} {start_ms} {end_ms} {}", selector.as_deref().unwrap_or("-"), self.labels.join(","));
         let name = format!("{} {} {part}", status["data"]["clusterId"].as_str().unwrap_or("-"), self.source);
         let mut importing = Importing { import: self, cluster, wanted: self.part.wanted(cluster).await?, name, failed: 0 };
-        // Now, and not after the first hour.
+        // Fail now rather than after the first hour.
         importing.open_progress()?;
         if self.source.starts_with("http://") || self.source.starts_with("https://") {
             importing.import_server().await?;
@@ -103,7 +102,7 @@ impl Importing<'_> {
         Ok(is_done)
     }
 
-    /// `is_all`: nothing more will come of this part.
+    /// `is_all`: this part is complete and will get no more samples.
     fn note(&mut self, part: &str, result: anyhow::Result<usize>, is_all: bool) -> anyhow::Result<()> {
         match result {
             Ok(samples) => println!("{part}: {samples} samples"),
@@ -121,7 +120,7 @@ impl Importing<'_> {
 
     async fn import_server(&mut self) -> anyhow::Result<()> {
         let source = Reached::new(vec![self.import.source.clone()], self.import.source_config.as_deref())?;
-        // VictoriaMetrics keeps no other NaN than the marker of a series that has ended, and exports it as `null`.
+        // The only NaN that VictoriaMetrics stores is the stale marker, which it exports as `null`.
         let ends = match source.ask(&Ask::get("/api/v1/status/cluster")).await {
             Ok(_) => false,
             Err(error) => match error.downcast_ref::<Refused>() {
@@ -162,7 +161,7 @@ impl Importing<'_> {
         Ok(())
     }
 
-    /// `ends`: `null` means that a series has ended.
+    /// `ends`: `null` stands for a stale marker.
     async fn import_lines(&self, source: &Reached, ask: &Ask, ends: bool) -> anyhow::Result<usize> {
         let mut body = source.ask(ask).await?.into_body();
         let mut storing = self.wanted.store(self.cluster, &self.import.labels);
@@ -187,7 +186,7 @@ impl Importing<'_> {
         let has_log = folder.join("wal").exists();
         let mut seen = BTreeSet::new();
         let mut end_ms = 0;
-        // Prometheus may run, and merges blocks: the merged one is there before its parts go.
+        // Prometheus may be running and compacting: a merged block appears before its parts are deleted.
         while let Some(block) = BlockFolder::find(folder)?.into_iter().find(|block| !seen.contains(&block.name)) {
             seen.insert(block.name.clone());
             end_ms = end_ms.max(block.end_ms);
@@ -227,7 +226,7 @@ impl Importing<'_> {
     }
 }
 
-/// A line whose `null` values are markers of a series' end.
+/// Converts the `null` values of a line to stale markers.
 fn with_ends(line: &str) -> anyhow::Result<String> {
     let mut json: Value = serde_json::from_str(line).context("no line of an export")?;
     for value in json["values"].as_array_mut().into_iter().flatten().filter(|value| value.is_null()) {
@@ -251,7 +250,7 @@ impl BlockFolder {
         let mut blocks = Vec::new();
         for entry in fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
             let path = entry?.path();
-            // What is being written or deleted has an ending.
+            // Blocks that are being written or deleted have a file extension.
             if path.extension().is_some() || !path.join("meta.json").exists() {
                 continue;
             }
@@ -288,7 +287,7 @@ impl BlockFolder {
                 if place.max_ms < wanted.start_ms() || place.min_ms > wanted.end_ms() {
                     continue;
                 }
-                // One that is damaged costs no other.
+                // A damaged chunk does not affect the others.
                 if let Err(error) = chunks.decode(*place, &mut read) {
                     storing.refuse(format!("{} from {} on: {error:#}", read.labels, promql::time_text::rfc3339(place.min_ms)));
                 }
@@ -315,10 +314,10 @@ fn kept(mut read: StoredSeries, id: u64, wanted: &Wanted, tombstones: &Tombstone
     read
 }
 
-/// The files of a block's chunks. Series have theirs one behind the other, so most are in what was read for the one before.
+/// The chunk files of a block. Chunks are stored in series order, so most are in the window that was read for the previous series.
 struct ChunkFiles {
     files: Vec<File>,
-    /// Of this file, from this offset on.
+    /// The buffered bytes, with their file and offset.
     window: (usize, u64, Vec<u8>),
 }
 
@@ -353,7 +352,7 @@ impl ChunkFiles {
         at.and_then(|at| window.get(usize::try_from(at).ok()?..)).unwrap_or_default()
     }
 
-    /// Reads up to so many bytes from there on.
+    /// Reads up to this many bytes from that position.
     fn fill(&mut self, place: ChunkPlace, size: usize) -> anyhow::Result<()> {
         let file =
             self.files.get(place.file).with_context(|| format!("the index names file {} of chunks, which is not there", place.file + 1))?;

@@ -1,4 +1,4 @@
-//! What people who run Tern do with the `tern` command beside starting nodes: found a cluster, see how one fares, and bring samples in and out.
+//! The `tern` commands for operators: create a cluster, show its state, and import, back up and restore samples.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -1,6 +1,7 @@
 //! `tern init`: configuration, certificates and accounts for the nodes of a new cluster, or for one more node.
 //!
-//! There are two authorities. Whoever has a certificate of the first is a node; the second only proves to users whom they speak with.
+//! There are two CAs. A certificate of the first makes its holder a node; the second only authenticates servers to users. So the
+//! certificates that load balancers and browsers need give no access to the traffic between nodes (ARCHITECTURE.md, decision 16).
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ const RULES: &str = include_str!("../../deploy/monitoring/tern.rules.yml");
 pub enum Place {
     /// /etc/tern and /var/lib/tern, as in the package.
     Host,
-    /// In the folder itself, to be tried out where it lies.
+    /// In the folder itself, for trying Tern out locally.
     Here,
 }
 
@@ -56,7 +57,7 @@ pub struct GrowCluster {
 }
 
 impl FoundCluster {
-    /// Writes the folder, and answers what to do with it.
+    /// Writes the folder, and returns instructions for using it.
     pub fn run(&self) -> anyhow::Result<String> {
         ensure!(
             !self.folder.exists(),
@@ -111,7 +112,7 @@ impl GrowCluster {
         if let Some(dead) = self.instead_of {
             ensure!(members.iter().any(|member| member.id == dead), "{}/members has no node {dead}", self.folder.display());
         }
-        // Nobody asks it for the cluster any more, nor scrapes it. A node that comes back with an empty disk has its old name.
+        // The replaced node is no longer contacted or scraped. A node that comes back with an empty disk keeps its old name.
         members.retain(|member| member.http != new.http && Some(member.id) != self.instead_of);
         ensure!(!members.is_empty(), "no other node is left that could let this one in");
         let join = setting_of(&members);
@@ -179,7 +180,7 @@ fn password(folder: &ClusterFolder, account: &str) -> anyhow::Result<String> {
         .with_context(|| format!("{}/passwords has no account {account}", folder.path().display()))
 }
 
-/// What programs need in order to come in: `tern admin`, Prometheus, Grafana.
+/// Writes the client configurations for `tern admin`, Prometheus and Grafana.
 fn write_clients(folder: &ClusterFolder, first: &Member) -> anyhow::Result<()> {
     let admin = format!("basic_auth: {{username: admin, password: {}}}\ntls_config: {{ca_file: ca.pem}}\n", password(folder, "admin")?);
     folder.write("admin.yml", Access::Owner, &admin)?;
@@ -273,7 +274,7 @@ impl NodeWriter<'_> {
         )
     }
 
-    /// The cluster scrapes itself, which the rules about it need.
+    /// The cluster scrapes itself, which its own alerting rules need.
     fn scrape_configuration(&self, files: &Path) -> String {
         let file = |name: &str| Value::from(files.join(name).display().to_string());
         let targets: Vec<&str> = self.members.iter().map(|member| member.http.as_str()).collect();

@@ -1,6 +1,6 @@
-//! Which samples of a copy are wanted, and how they get into a running cluster.
+//! Selects the samples to import or restore, and sends them to a running cluster.
 //!
-//! They are sent as lines of `/api/v1/import`. Sending the same twice changes nothing, so what broke off is just begun again.
+//! They are sent as lines of `/api/v1/import`. That is idempotent, so an interrupted transfer is simply started again.
 
 use std::time::Duration;
 
@@ -22,14 +22,14 @@ use crate::clock;
 /// Bytes of lines that are sent at once.
 const BLOCK_BYTES: usize = 4 << 20;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Tries of one request: a cluster elects leaders meanwhile, or gets a node back.
+/// Attempts for one request: enough for a leader election or for a node to come back.
 const TRIES_MAX: usize = 120;
-/// The cluster refuses what is too old, and time passes until it has a sample. So what is nearly too old is left out.
+/// Samples this close to the retention are skipped: they could be too old by the time they reach the cluster.
 const MARGIN_MS: i64 = 15 * 60_000;
-/// Refused lines that are told one by one.
+/// Rejected lines that are reported individually.
 const REFUSED_SHOWN: usize = 10;
 
-/// What users name of a copy's samples.
+/// The user's selection of samples.
 #[derive(Clone, Debug)]
 pub struct Part {
     /// None: all series.
@@ -40,7 +40,7 @@ pub struct Part {
 }
 
 impl Part {
-    /// Says from when on the cluster takes samples, where that leaves something out.
+    /// Resolves the selection, and prints a notice if the cluster's retention cuts it.
     pub async fn wanted(&self, cluster: &Reached) -> anyhow::Result<Wanted> {
         let matchers = match &self.selector {
             Some(text) => {
@@ -69,7 +69,7 @@ pub async fn retention_ms(cluster: &Reached) -> anyhow::Result<i64> {
         .context("the node does not say how long it keeps samples")
 }
 
-/// A [`Part`] whose selector is read, and whose samples the cluster takes.
+/// A [`Part`] with its selector parsed and its range limited to the cluster's retention.
 pub struct Wanted {
     matchers: Vec<Matcher>,
     part: Part,
@@ -77,7 +77,7 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// Moves on with time.
+    /// Advances with the clock.
     pub fn start_ms(&self) -> i64 {
         self.part.start_ms.max(clock::now_ms().saturating_sub(self.retention_ms).saturating_add(MARGIN_MS))
     }
@@ -102,7 +102,7 @@ impl Wanted {
         self.matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name)))
     }
 
-    /// The line with what is wanted of it, and how many samples that are.
+    /// The selected part of a line, and its number of samples.
     fn part_of(&self, line: &str, start_ms: i64) -> anyhow::Result<Option<(String, usize)>> {
         let mut json: Value = serde_json::from_str(line).context("no line of an export")?;
         let labels = json["metric"].as_object().context("a line without metric")?;
@@ -126,7 +126,7 @@ impl Wanted {
     }
 }
 
-/// Sends what it is given, many samples at once. What the cluster refuses costs nothing else.
+/// Sends samples in large blocks. Rejected lines do not affect the others.
 pub struct Storing<'a> {
     wanted: &'a Wanted,
     cluster: &'a Reached,
@@ -158,7 +158,7 @@ impl Storing<'_> {
         self.send_if_full().await
     }
 
-    /// Something could not be read.
+    /// Records something that could not be read.
     pub fn refuse(&mut self, what: String) {
         self.refused_count += 1;
         if self.refused.len() < REFUSED_SHOWN {
@@ -194,7 +194,7 @@ impl Storing<'_> {
         Ok(())
     }
 
-    /// Answers how many samples the cluster has taken. An error when it did not take all.
+    /// Returns how many samples the cluster has stored; fails if it rejected any.
     pub async fn finish(mut self) -> anyhow::Result<usize> {
         self.send().await?;
         let (count, samples) = (self.refused_count, self.samples);
@@ -216,7 +216,7 @@ fn middle(block: &[u8]) -> Option<usize> {
     after(half).filter(|at| *at < block.len()).or_else(|| after(0)).filter(|at| *at < block.len())
 }
 
-/// Goes on while the cluster is busy or elects leaders: sending again is harmless.
+/// Retries while the cluster is busy or elects leaders; that is harmless.
 async fn send(cluster: &Reached, path: &str, block: &[u8]) -> anyhow::Result<()> {
     let ask = Ask { method: Method::POST, path: path.to_owned(), body: block.to_vec().into() };
     let mut last = None;

@@ -1,6 +1,6 @@
 //! `tern admin status`: the cluster as a table for people, with what is wrong and what to do about it.
 //!
-//! Reads the answer of `/api/v1/status/cluster?nodes=all`. What a node of another version does not tell is shown as `-`.
+//! Reads the response of `/api/v1/status/cluster?nodes=all`. Fields that a node of another version lacks are shown as `-`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use crate::operator::table::table;
 
 /// Entries behind the newest that any node knows, from which on a replica counts as behind.
 const LAG_MAX: u64 = 10_000;
-/// Of a disk's size.
+/// The minimum free fraction of a disk.
 const FREE_SHARE_MIN: f64 = 0.1;
 
-/// Causes of refusals that lose no sample which the cluster was meant to keep.
+/// Causes for which samples are dropped on purpose.
 const INTENDED_CAUSES: [&str; 4] = ["warning", "expired", "already_downsampled", "invalid_exemplar"];
 
 /// The text, and whether anything is wrong.
@@ -41,7 +41,7 @@ pub fn status_report(status: &Value, now_ms: i64) -> StatusReport {
     StatusReport { text, is_well: problems.is_empty() }
 }
 
-/// What comes next in a rolling upgrade to `version`, that of the program that asks.
+/// The next step of a rolling upgrade to `version`, the version of this binary.
 pub fn upgrade_report(status: &Value, version: &str) -> StatusReport {
     let cluster = Cluster::read(status);
     let problems = cluster.problems();
@@ -59,7 +59,7 @@ pub fn upgrade_report(status: &Value, version: &str) -> StatusReport {
     if !problems.is_empty() {
         return StatusReport { text: format!("Restart no node now: first the cluster must be well.\n{}", list(&problems)), is_well: false };
     }
-    // The node that notifies goes last, so that this task moves once.
+    // The node that sends notifications goes last, so that this task moves only once.
     old.sort_by_key(|node| (node.leads(META_GROUP), node.id));
     let text = match old.first() {
         None => format!("All {count} node(s) run {version}. The upgrade is done.\n"),
@@ -74,7 +74,7 @@ pub fn upgrade_report(status: &Value, version: &str) -> StatusReport {
     StatusReport { text, is_well: true }
 }
 
-/// Who loses samples now, by the `refusals` of `/api/v1/status/refused_samples`, where the worst stands first.
+/// The senders that are losing samples now, from the `refusals` of `/api/v1/status/refused_samples`, which has the worst first.
 fn refused_samples(refusals: &Value) -> Option<Problem> {
     let ongoing: Vec<&Value> = refusals
         .as_array()?
@@ -150,7 +150,7 @@ impl NodeView<'_> {
         self.replicas.iter().any(|replica| replica.group == group && replica.leader == Some(self.id))
     }
 
-    /// Free and all bytes of the disk, where the node tells them.
+    /// The free and total bytes of the disk, if the node reports them.
     fn disk(&self) -> Option<(f64, f64)> {
         Some((self.json["diskFreeBytes"].as_f64()?, self.json["diskBytes"].as_f64().filter(|bytes| *bytes > 0.0)?))
     }
@@ -190,7 +190,7 @@ impl<'a> Cluster<'a> {
         ]
     }
 
-    /// All but different versions.
+    /// All problems except differing versions.
     fn problems(&self) -> Vec<Problem> {
         let mut found = Vec::new();
         if self.nodes.is_empty() {

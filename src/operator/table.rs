@@ -1,7 +1,7 @@
-//! Columns for people.
+//! Formats tables for a terminal.
 
-/// Lines with the header first; each column is as wide as its widest cell, two spaces apart. Names come from outside: what would steer a
-/// terminal is shown as `\u{fffd}`.
+/// Lines with the header first; each column is as wide as its widest cell, two spaces apart. Cells are untrusted, so control characters are
+/// shown as `\u{fffd}`.
 pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let rows: Vec<[String; N]> = std::iter::once(header.map(str::to_owned)).chain(rows.map(|row| row.map(printable))).collect();
     let mut text = String::new();

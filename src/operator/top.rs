@@ -1,4 +1,4 @@
-//! `tern top`: what the nodes do now, anew every few seconds.
+//! `tern top`: the current activity of the nodes, refreshed every few seconds.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -51,7 +51,7 @@ impl Top {
             let series = json(cluster, &format!("/api/v1/status/tsdb?limit={LIST_MAX}")).await.unwrap_or_default();
             let screen = screen(&before, &now, &series);
             let clear = if std::io::stdout().is_terminal() { CLEAR_SCREEN } else { "" };
-            // Whoever reads this may have gone: `tern top | head`.
+            // The reader may have closed the pipe: `tern top | head`.
             if writeln!(std::io::stdout(), "{clear}{screen}").is_err() {
                 return Ok(());
             }
@@ -110,7 +110,7 @@ fn screen(before: &Readings, now: &Readings, series: &Value) -> String {
             return [id.to_string(), address.clone(), "silent".to_owned(), String::new(), String::new(), String::new(), String::new()];
         };
         let value = |name: &str| reading.counters.get(name).copied().unwrap_or(0.0);
-        // A node that was started anew counts from zero.
+        // A node that has restarted counts from zero.
         let rate = |name: &str| {
             let grown = earlier.map(|earlier| (value(name) - earlier.counters.get(name).unwrap_or(&0.0), reading.at - earlier.at));
             grown.filter(|(grown, _)| *grown >= 0.0).map(|(grown, time)| grown / time.as_secs_f64().max(0.001))

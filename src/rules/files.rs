@@ -1,4 +1,7 @@
 //! Finds and validates rule files. Their valid parts are published by [`crate::coordination::publish`].
+//!
+//! The serialised YAML of a group decides whether a node's files have changed. So its layout must stay stable: another one would make every
+//! node publish its files again when it is upgraded.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -2,6 +2,10 @@
 //!
 //! An alert's change is committed before it is sent. If the node dies in between, the next owner sends it. An unchanged state is committed
 //! only once a minute; after a failover, the slots since then are evaluated again.
+//!
+//! A slot that fails for lack of a quorum stays due, and recording rules are backfilled later, for up to 100 slots. Meanwhile firing alerts
+//! are still sent as firing, so that an outage resolves none; Prometheus lets them end. A rule's own error is reported, and its slot is not
+//! repeated.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

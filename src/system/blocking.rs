@@ -32,7 +32,7 @@ pub fn never_wait_on_this_thread() {
     HANDS_OVER.set(true);
 }
 
-/// As `tokio::task::spawn_blocking`: the work begins whether or not the answer is awaited, and an error is its panic.
+/// Like `tokio::task::spawn_blocking`: the work starts whether or not the result is awaited, and an error means that it panicked.
 pub fn spawn_blocking<T, W>(work: W) -> BlockingJob<T>
 where
     T: Send + 'static,
@@ -53,7 +53,7 @@ where
     }))
 }
 
-/// The answer of [`spawn_blocking`]. Dropping it does not end the work.
+/// The result of [`spawn_blocking`]. Dropping it does not cancel the work.
 pub struct BlockingJob<T>(BoxFuture<'static, Result<T, JoinError>>);
 
 impl<T> Future for BlockingJob<T> {

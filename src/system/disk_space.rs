@@ -1,8 +1,8 @@
-//! Watching the room on this node's disk, so that no database ever meets a full one.
+//! Watches the free space on this node's disk, so that no database ever runs into a full one (ARCHITECTURE.md, decision 9).
 //!
-//! Three levels, by the setting `storage.free_bytes_min`: below it writes are refused and leaders move away, below half of it
-//! large appends from leaders are refused as well. A reserve file gives some room back when others have filled the disk all the
-//! same. When there is room again everything goes on by itself.
+//! There are three levels, set by `storage.free_bytes_min`: below it, writes are refused and leaderships are transferred; below half of it,
+//! large appends from leaders are refused as well. A reserve file is deleted to free space if other programs fill the disk anyway. The node
+//! recovers by itself when space is free again.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -20,7 +20,7 @@ use crate::config::SpaceSettings;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const RESERVE_FILE: &str = "reserve";
-/// Without a setting: this part of the disk, within these bounds.
+/// The default minimum: this fraction of the disk, within these bounds.
 const FREE_PART: u64 = 20;
 const FREE_BYTES_LEAST: u64 = 1 << 30;
 const FREE_BYTES_MOST: u64 = 10 << 30;
@@ -98,7 +98,7 @@ fn free_bytes_min(setting: u64, total: u64) -> u64 {
     }
 }
 
-/// A little more room is needed to leave a level than to enter it.
+/// With hysteresis: leaving a level needs a little more space than entering it.
 fn level(before: Space, free: u64, least: u64) -> Space {
     let margin = |entered: bool| if entered { least / 10 } else { 0 };
     if free < least / 2 + margin(before == Space::Critical) {

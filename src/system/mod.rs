@@ -1,4 +1,4 @@
-//! What the operating system gives this process: open files, room on the disk, memory and threads; and its service manager.
+//! Resources of the operating system: open files, disk space, memory and threads; and the service manager.
 
 pub mod process_stats;
 pub mod open_files;

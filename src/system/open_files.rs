@@ -1,10 +1,10 @@
-//! How many files and connections this process may have open, and who gets how many of them.
+//! Raises the limit of open files, and divides it among databases and connections.
 //!
-//! A process that runs out of them cannot sync its log or reach its peers, so what comes from outside may never take the last ones.
-//! A service manager usually allows far more than the 1 024 that a process starts with; the rest only has to be asked for.
+//! A process without free descriptors cannot sync its log or reach its peers, so incoming connections may never take the last ones. The
+//! hard limit is usually far above the 1 024 that a process starts with.
 
-/// The shares of a limit, each one part of so many: RocksDB's tables, its log, connections of users, of other nodes. What is left (a
-/// quarter) is for everything else: connections to other nodes, files that are written and synced, certificates.
+/// The shares of the limit, as divisors: the state's tables, the log's, user connections, peer connections. The remaining quarter is for
+/// everything else: outgoing connections, files that are being written, certificates.
 const STATE_SHARE: u64 = 4;
 const LOG_SHARE: u64 = 16;
 const WEB_SHARE: u64 = 4;

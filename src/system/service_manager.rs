@@ -1,5 +1,5 @@
-//! What the service manager is told: when this node may be relied on, and when it stops. The protocol is one datagram of lines to the
-//! socket that `NOTIFY_SOCKET` names; without that variable nobody wants to know. Source: sd_notify(3).
+//! Notifies the service manager when this node is ready and when it stops. The protocol is one datagram of lines to the socket that
+//! `NOTIFY_SOCKET` names; without that variable nothing is sent. Source: sd_notify(3).
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -10,11 +10,11 @@ use raft::Node;
 use tokio_util::sync::CancellationToken;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A node that hears nothing from a majority for so long has started all the same: the others may be waiting for their turn.
+/// A node without a quorum reports its start after this time anyway: the other nodes may be waiting to be started after it.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Says that the service has started: when the node may be given requests, so that who restarts one node after the other never takes a
-/// majority away; or when it is the others that are missing.
+/// Sends `READY=1` when the node is ready for requests, so that a rolling restart never loses the quorum; or when the other nodes are
+/// missing.
 pub async fn announce(node: Arc<Node>, stop: CancellationToken) {
     stop.run_until_cancelled(announce_start(&node)).await;
 }
@@ -31,12 +31,12 @@ async fn announce_start(node: &Node) {
     tell(&format!("READY=1\nSTATUS=Serves as node {}", node.id()));
 }
 
-/// Says that the process ends because it was asked to.
+/// Reports that the process is stopping on request.
 pub fn announce_stop() {
     tell("STOPPING=1\nSTATUS=Hands its leaderships over");
 }
 
-/// The service manager's absence is no failure of this node, so it is only logged.
+/// A missing service manager is only logged.
 fn tell(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(name.as_encoded_bytes(), state) {

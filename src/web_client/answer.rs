@@ -1,4 +1,4 @@
-//! Reads the body of an answer within bounds, and says what of it an error may quote.
+//! Reads a response body within limits, and decides what an error may quote of it.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -13,13 +13,13 @@ use crate::fairness::{Lease, NoRoom};
 
 /// The most characters that a quotation has.
 const QUOTED_CHARACTERS: usize = 200;
-/// Shorter values of headers are taken for no secrets: they would be found in any text.
+/// Shorter header values are not treated as secrets: they would be found in any text.
 const SECRET_BYTES_MIN: usize = 6;
 
 /// The head of an answer, and its body, which is still to be read.
 pub type Response = hyper::Response<Incoming>;
 
-/// How an answer came about. Every [`Response`] of the client has it as an extension.
+/// Where a response came from. Every [`Response`] of the client has it as an extension.
 #[derive(Clone, Default)]
 pub(super) struct Provenance {
     /// Not known for a Unix socket, nor for a name that a proxy has looked up.
@@ -45,8 +45,8 @@ pub fn is_redirected(response: &Response) -> bool {
     response.extensions().get::<Provenance>().is_some_and(|provenance| provenance.is_redirected)
 }
 
-/// Whether no error may quote this answer, because it may be a page that only this node can reach: a server has chosen it by a redirect,
-/// or it is from a link-local or metadata address.
+/// Whether errors must not quote this response, because it may be a page that only this node can reach: it is the target of a redirect, or
+/// comes from a link-local or metadata address.
 pub fn is_private(response: &Response) -> bool {
     let provenance = response.extensions().get::<Provenance>();
     provenance.is_none_or(|provenance| provenance.is_redirected || provenance.server.is_some_and(is_guarded))

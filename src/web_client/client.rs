@@ -15,7 +15,7 @@ use super::redirects::follow;
 use super::request::Request;
 use super::transport::Transport;
 
-/// What is read of an answer that is an error.
+/// How much of an error response is read.
 const ERROR_BYTES_MAX: usize = 16 << 10;
 
 /// Reads a file that holds an `http_config`, as promtool takes it (`--http.config.file`). Paths in it are taken from its folder.
@@ -26,7 +26,7 @@ pub fn read_http_config(path: &Path) -> anyhow::Result<HttpConfig> {
     read.map_err(|error| anyhow::anyhow!("{}:{}: {}", path.display(), error.position.line, error.message))
 }
 
-/// Everything of one `http_config`: its connections, certificates and token. Making one reads no file and cannot fail.
+/// The client for one `http_config`: its connections, certificates and token. Creating one reads no file and cannot fail.
 pub struct WebClient {
     credentials: Credentials,
     transport: Transport,
@@ -41,8 +41,8 @@ impl WebClient {
         WebClient { credentials: Credentials::new(config, limits), transport: Transport::new(config, limits) }
     }
 
-    /// Sends a request and answers with the head of the response, whatever its status. Errors never show the URL, which may hold a
-    /// password. The caller minds the time.
+    /// Sends a request and returns the response with its body unread, whatever its status. Errors never show the URL, which may hold a
+    /// password. The caller sets the timeout.
     pub async fn send(&self, mut request: Request) -> Result<Response, String> {
         self.credentials.add_to(&mut request.headers).await?;
         let response = follow(&self.transport, request).await?;

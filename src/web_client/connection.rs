@@ -27,18 +27,18 @@ use crate::{auth, version};
 
 /// How long one address of a host may take before the next is tried beside it (RFC 8305).
 const HEAD_START: Duration = Duration::from_millis(300);
-/// Of one host.
+/// The most addresses that are tried for one host.
 const ADDRESSES_MAX: usize = 16;
-/// Of one answer.
+/// The most headers in one response.
 const HEADERS_MAX: usize = 1000;
 
-/// Where a client may connect to, and how long it waits for a machine. How long an answer may take is up to the caller.
+/// The allowed destinations and the connection timeouts. The caller sets the timeout for a response.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub destinations: Destinations,
     /// For the look-up and the TCP connection.
     pub connect_timeout: Duration,
-    /// A connection ends when the other machine acknowledges nothing for so long.
+    /// A connection ends when the other machine acknowledges nothing for this long.
     pub silence_timeout: Duration,
 }
 
@@ -58,7 +58,7 @@ pub struct Route<'a> {
     /// The name that the server's certificate must have.
     pub server_name: &'a str,
     pub allows_http2: bool,
-    /// For the server. The proxy was configured, also where a redirect has led to the server: for it those of `limits` hold.
+    /// The allowed destinations for the server. A proxy is always configured, even after a redirect, so those of `limits` apply to it.
     pub destinations: Destinations,
     pub limits: Limits,
 }
@@ -75,7 +75,7 @@ enum Sender {
     Http2(http2::SendRequest<Full<Bytes>>),
 }
 
-/// A request without an answer.
+/// A request that got no response.
 pub struct Broken {
     pub progress: Progress,
     pub cause: String,
@@ -90,7 +90,7 @@ pub enum Progress {
 }
 
 impl Route<'_> {
-    /// The proxy that is given the requests themselves, not asked for a tunnel.
+    /// The proxy, if it gets the requests themselves instead of opening a tunnel.
     fn forwarding_proxy(&self) -> Option<&Proxy> {
         self.proxy.filter(|proxy| !proxy.is_socks() && !self.server.is_tls())
     }
@@ -225,7 +225,7 @@ impl Connection {
     }
 }
 
-/// Headers are written with capitals and read leniently, for devices whose HTTP was tried with few clients.
+/// Header names are written in title case and read leniently, for devices that were tested with few clients.
 async fn speak_http1(stream: impl Stream + 'static) -> hyper::Result<Sender> {
     let mut builder = http1::Builder::new();
     builder.title_case_headers(true).max_headers(HEADERS_MAX).ignore_invalid_headers_in_responses(true);
@@ -242,7 +242,7 @@ async fn speak_http2(stream: impl Stream + 'static) -> hyper::Result<Sender> {
     Ok(Sender::Http2(sender))
 }
 
-/// Connects to an allowed address of a server, and tells which.
+/// Connects to an allowed address of a server, and returns that address too.
 async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Result<(TcpStream, IpAddr), Failure> {
     let host = server.zone.as_ref().map_or_else(|| server.host.clone(), |zone| format!("{}%{zone}", server.host));
     let dialing = async {

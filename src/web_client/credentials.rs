@@ -9,14 +9,14 @@ use super::request::header_value;
 use super::secrets::text_or_file;
 use crate::auth;
 
-/// Whatever a request shows of its sender.
+/// The credentials and extra headers of an `http_config`.
 pub struct Credentials {
     config: HttpConfig,
     pub tokens: Option<Tokens>,
 }
 
 impl Credentials {
-    /// `limits` hold for the server of tokens.
+    /// `limits` apply to the token endpoint.
     pub fn new(config: &HttpConfig, limits: Limits) -> Credentials {
         Credentials { config: config.clone(), tokens: config.oauth2.as_ref().map(|oauth2| Tokens::new(oauth2, limits)) }
     }

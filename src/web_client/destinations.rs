@@ -1,6 +1,7 @@
-//! Where notifications and redirects may go: not to addresses where a machine or a cloud gives out secrets to whoever asks from inside.
+//! Restricts where notifications and redirects may go, against server-side request forgery: not to link-local or cloud metadata addresses,
+//! which hand out credentials. Private networks are allowed, because that is where receivers are.
 //!
-//! A name is looked up once and the connection goes to the address that was checked, so that a name that changes its mind gains nothing.
+//! A name is resolved once and the connection goes to the checked address, so DNS rebinding gains nothing.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -20,7 +21,7 @@ pub enum Destinations {
     Notifications { allow_link_local: bool },
     /// A redirect by a server on this machine, which may lead to others there.
     RedirectFromThisMachine,
-    /// A redirect by any other server, which may not: what listens on loopback only counts on nobody else reaching it.
+    /// A redirect by any other server, which may not lead to loopback: services there rely on being unreachable from outside.
     RedirectFromElsewhere,
 }
 
@@ -54,7 +55,7 @@ impl Destinations {
         Err(Failure::Forbidden(refusal))
     }
 
-    /// The allowed addresses of a name or an IP address, which may have a zone. Errs when there are none.
+    /// The allowed addresses of a name or an IP address, which may have a zone. Fails when there are none.
     pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Failure> {
         let found = tokio::net::lookup_host((host.trim_matches(['[', ']']), port)).await;
         let (allowed, refused): (Vec<_>, Vec<_>) =

@@ -1,8 +1,8 @@
 //! Watches the first bytes of each answer of HTTP/1, below `hyper`.
 //!
-//! They tell whether a server had begun to answer when its connection broke, and what it speaks if not HTTP. Habits of small servers
-//! that Go takes and `hyper` refuses are evened out here too: answering before the request has come (`nc -l < page`), several blanks
-//! before the status code, and a version such as `HTTP/2.0`.
+//! They show whether a server had begun to answer when its connection broke, and what it speaks if not HTTP. Quirks of small servers that
+//! Go accepts and `hyper` refuses are normalised here too: answering before the request has arrived (`nc -l < page`), several blanks before
+//! the status code, and a version such as `HTTP/2.0`.
 
 use std::io;
 use std::pin::Pin;

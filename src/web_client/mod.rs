@@ -1,13 +1,13 @@
 //! The one HTTP client: of scrapes, discovery, alerts, notifications, forwarding, backups and `tern admin`. It makes requests as an
 //! `http_config` of Prometheus says.
 //!
-//! People bring servers that work with Prometheus, so it takes what Go's `net/http` takes. `reqwest` cannot be told to, which is why
-//! this sits on `hyper`'s single connections.
+//! Users have servers that work with Prometheus, so it accepts what Go's `net/http` accepts. `reqwest` cannot be configured that way, which
+//! is why this is built on `hyper`'s connections.
 //!
 //! The way of a request: `client` adds credentials → `redirects` → `transport` takes a connection from the `pool`, or has one opened
 //! (`connection`: `destinations`, `proxy`, TLS) → the caller reads the body with `answer`.
 //!
-//! No error shows an address: it may hold a password or, for a webhook, be one.
+//! No error shows a URL: it may contain a password or, for a webhook, be a secret itself.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -19,9 +19,9 @@ use super::secrets::text_or_file;
 use super::transport::Transport;
 use crate::auth;
 
-/// A token is renewed so long before its end, or after half of its life if that is later.
+/// A token is renewed this long before it expires, or after half of its lifetime if that is later.
 const RENEWED_BEFORE: Duration = Duration::from_secs(10);
-/// For tokens whose answer does not say how long they hold.
+/// The lifetime of a token whose response has no `expires_in`.
 const LIFETIME: Duration = Duration::from_secs(300);
 const LIFETIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 /// A younger token is kept when it is refused: one target that refuses all tokens must not cost a new one at every request.
@@ -40,7 +40,7 @@ pub struct Tokens {
 #[derive(Default)]
 struct State {
     token: Option<Token>,
-    /// The one that worked last.
+    /// The placement that worked last.
     placement: Placement,
 }
 
@@ -52,7 +52,7 @@ struct Token {
     used_for: Duration,
 }
 
-/// Where the client's id and secret stand. The RFC prefers the header; some servers take only the form.
+/// Where the client's id and secret are sent. The RFC prefers the header; some servers accept only the form.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Placement {
     #[default]
@@ -62,7 +62,7 @@ enum Placement {
 
 impl Tokens {
     pub fn new(config: &OAuth2, limits: Limits) -> Tokens {
-        // The server of tokens is reached by settings of its own.
+        // The token endpoint has its own TLS and proxy settings.
         let http = HttpConfig { tls_config: config.tls_config.clone(), proxy: config.proxy.clone(), ..HttpConfig::default() };
         Tokens { config: config.clone(), transport: Transport::new(&http, limits), state: Mutex::default() }
     }

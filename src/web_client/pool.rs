@@ -13,7 +13,7 @@ use super::destinations::Destinations;
 /// How long an unused connection stays open, as in Prometheus.
 const IDLE: Duration = Duration::from_secs(300);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
-/// For one server. Many targets may share one, such as a blackbox exporter.
+/// The most pooled connections to one server. Many targets may share one, such as a blackbox exporter.
 const KEPT_MAX: usize = 64;
 
 /// Requests with the same key may share a connection.

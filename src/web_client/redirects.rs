@@ -76,7 +76,7 @@ fn redirect(request: &mut Request, status: u16, next: Address) {
     request.address = Address { user, ..next };
 }
 
-/// Causes are left out: they may quote what answered, its certificate for example.
+/// Omits the causes, which may quote the server, for example its certificate.
 fn without_quotes(failure: Failure) -> String {
     match failure {
         Failure::Forbidden(rule) => rule.to_owned(),

@@ -13,13 +13,13 @@ pub struct Request {
     pub(super) address: Address,
     /// A path to connect to instead of the address' host.
     pub unix_socket: Option<String>,
-    /// Those that are marked as sensitive follow no redirect to another host, and are not quoted from an answer.
+    /// Headers marked as sensitive are not sent after a redirect to another host, and are not quoted from a response.
     pub headers: HeaderMap,
     pub body: Bytes,
 }
 
 impl Request {
-    /// Without headers and body. Errs if `url` is no address of `http` or `https`.
+    /// A request without headers and body. Fails if `url` is not an `http` or `https` URL.
     pub fn new(method: Method, url: &str) -> Result<Request, String> {
         let address = Address::parse_http(url).map_err(|problem| format!("the address is not valid: {problem}"))?;
         Ok(Request { method, address, unix_socket: None, headers: HeaderMap::new(), body: Bytes::new() })

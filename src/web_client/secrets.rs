@@ -1,4 +1,4 @@
-//! Secrets in files. They are read for every request, so that a new one holds at once.
+//! Secrets in files. They are read for every request, so that a new one takes effect at once.
 
 use std::fs::File;
 use std::io::Read;

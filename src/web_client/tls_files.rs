@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use super::secrets::read_file;
 use crate::system::blocking::spawn_blocking;
 
-/// How often the files are looked at.
+/// How often the files are checked for changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reads the files again when they have changed.
@@ -34,7 +34,7 @@ struct Current {
     looked: Instant,
 }
 
-/// Tells one state of a file from the next; swapped links have another inode.
+/// Identifies one version of a file; a swapped symlink has another inode.
 type Stamp = (i64, i64, u64, u64);
 
 impl TlsFiles {
@@ -47,7 +47,7 @@ impl TlsFiles {
         if self.config.server_name.is_empty() { host } else { &self.config.server_name }
     }
 
-    /// Errs while a file is missing or not usable.
+    /// Fails while a file is missing or invalid.
     pub async fn current(&self) -> Result<Tls, String> {
         let mut current = self.current.lock().await;
         if let Some(known) = current.as_mut() {

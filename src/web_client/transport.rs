@@ -1,4 +1,4 @@
-//! Brings one request to its server, on a kept connection or a new one.
+//! Sends one request to its server, on a pooled connection or a new one.
 //!
 //! A server may close an idle connection just as a request is on its way; with an idle limit equal to the scrape interval that is common.
 //! So a GET whose kept connection ends before the first byte of an answer is sent once more, on a new one (RFC 9110, 9.2.2). Other

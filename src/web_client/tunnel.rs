@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::address::Origin;
 use super::proxy::Proxy;
 
-/// Of a proxy's answer to `CONNECT`.
+/// The limit for the headers of a proxy's response to `CONNECT`.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 const SOCKS_VERSION: u8 = 5;

@@ -1,4 +1,7 @@
 //! Service discovery runs on the leader of the meta group alone, which sends the list of targets to all nodes.
+//!
+//! With one view of the targets, none has two owners or no owner, and an API server such as Kubernetes' has one client. Nodes keep the last
+//! list, so a new leader can assign targets at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
