@@ -1,9 +1,9 @@
-//! Before a request reaches its handler: may whoever sends it, and does a person mean it?
+//! Authentication, authorization and protection against cross-site request forgery, checked before a request reaches its handler.
 //!
-//! With `auth.file` each request shows credentials, and each group of paths needs a role. With or without: a browser carries out what
-//! any page tells it, with the credentials it remembers and from the machine it runs on. So what changes something is refused when the
-//! browser says that another site's page sent it (`Sec-Fetch-Site`, `Origin`); programs send neither header, and so need no token.
-//! Which site is this node's own is decided by `hosts`.
+//! With `auth.file` every request needs credentials, and each group of paths requires a role. Independently of that, a state-changing
+//! request is rejected when the browser reports that another site sent it (`Sec-Fetch-Site`, `Origin`): a browser runs any page's requests
+//! with its stored credentials and from its own machine. Other clients send neither header and need no CSRF token. `hosts` decides which
+//! host names belong to this node.
 
 use std::net::IpAddr;
 
@@ -21,7 +21,7 @@ use crate::http::hosts;
 use crate::http::params::Params;
 use crate::http::transport::client::PeerAddress;
 
-/// What a group of paths needs.
+/// The permission that a group of paths requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Any account.
@@ -29,7 +29,7 @@ pub enum Need {
     Role(Role),
 }
 
-/// Says who sends the request, or answers with the refusal. An [`Identity`] is put into the request's extensions.
+/// Identifies the client, or returns the error response. Adds an [`Identity`] to the request's extensions.
 pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Client, Box<Response>> {
     let peer = request.extensions().get::<PeerAddress>().copied().unwrap_or(PeerAddress(([0, 0, 0, 0], 0).into()));
     let changes_something = matches!(need, Need::Role(Role::Write | Role::Admin)) && !request.method().is_safe();
@@ -38,7 +38,7 @@ pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Clien
     }
     let address = peer.client(request.headers(), &app.settings.web.trusted_proxies);
     let Some(accounts) = &app.accounts else {
-        // What only this machine may read is kept from unknown names altogether: a script can hide that a browser runs it.
+        // Local admin reads are rejected for unknown host names even without browser headers: a script can hide that it runs in a browser.
         let is_local_only = need == Need::Role(Role::Admin) && request.method().is_safe() && peer.0.ip().to_canonical().is_loopback();
         if (is_local_only || is_same_origin_browser(request))
             && let Some(host) = hosts::unknown(app, request.uri(), request.headers())
@@ -60,8 +60,8 @@ pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Clien
     }
 }
 
-/// Whether a browser sends the request for a page of the very host that it asks. Browsers send `Origin` with all but GET and HEAD.
-/// Grafana passes its user's `Sec-Fetch-Site` on to a data source, under a `User-Agent` of its own.
+/// Whether a browser sent the request from a page of the requested host. Browsers send `Origin` with every method but GET and HEAD. Grafana
+/// forwards its user's `Sec-Fetch-Site` to a data source, but with its own `User-Agent`.
 fn is_same_origin_browser(request: &Request) -> bool {
     let headers = request.headers();
     let is_agent = |name: &str| headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(name.as_bytes()));
@@ -73,11 +73,11 @@ fn is_same_origin_browser(request: &Request) -> bool {
     is_browser && (origin == Some("null") || is_same_site(request.uri(), headers, origin))
 }
 
-/// Why somebody is turned away.
+/// Why a request is denied.
 #[derive(Debug)]
 enum Refused {
     Unknown(AuthFailure),
-    /// Known, without the role.
+    /// The account is valid but lacks the role.
     Role {
         identity: Identity,
         role: Role,
@@ -96,12 +96,12 @@ async fn permit(accounts: &Authenticator, need: Need, address: IpAddr, uri: &Uri
     }
 }
 
-/// `u=USER&p=PASSWORD`, or `p=TOKEN` alone, as the header would say it. Clients of InfluxDB 1 send them so. Addresses end up in the logs
-/// of proxies, so they count on InfluxDB's paths only; nothing here logs more of an address than its path.
+/// Converts `u=USER&p=PASSWORD`, or `p=TOKEN` alone, as InfluxDB 1 clients send them, to an `Authorization` value. URLs end up in proxy
+/// logs, so these parameters are accepted on InfluxDB's paths only; Tern logs only the path of a URL.
 fn influx_authorization(uri: &Uri) -> Option<String> {
     let path = uri.path().strip_prefix("/influx").unwrap_or(uri.path());
     let query = uri.query().filter(|_| matches!(path, "/write" | "/api/v2/write" | "/query" | "/ping" | "/health"))?;
-    // The request is not counted yet, so other parameters are not copied.
+    // The request's memory is not accounted for yet, so other parameters are not copied.
     let parameter = |name: &str| {
         let field = query.split('&').find(|field| field.split_once('=').is_some_and(|(found, _)| found == name))?;
         Params::from_query(field).get(name).filter(|value| !value.is_empty()).map(str::to_owned)
@@ -110,7 +110,7 @@ fn influx_authorization(uri: &Uri) -> Option<String> {
     Some(parameter("u").map_or_else(|| format!("Bearer {secret}"), |user| auth::basic(&user, &secret)))
 }
 
-/// Wrong credentials are worth a line in the log, but not one each.
+/// Logs wrong credentials, rate-limited.
 fn tell(request: &Request, refused: &Refused, app: &App) {
     if matches!(refused, Refused::Unknown(AuthFailure::Wrong)) && app.wrong_credentials.is_due() {
         let peer = request.extensions().get::<PeerAddress>().map(|peer| peer.0.to_string()).unwrap_or_default();
@@ -149,12 +149,12 @@ fn refusal(uri: &Uri, refused: Refused) -> Response {
         StatusCode::SERVICE_UNAVAILABLE => add_retry_after(&mut response),
         _ => {}
     }
-    // What is left of the body would be taken for the next request.
+    // The unread rest of the body would be parsed as the next request.
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
 
-/// Whether no page, or one of this server or of an origin named in `web.cors_origin`, sent the request.
+/// Whether the request comes from no web page, from a page of this server, or from an origin that `web.cors_origin` allows.
 fn may_change(method: &Method, uri: &Uri, headers: &HeaderMap, app: &App) -> bool {
     debug_assert!(!method.is_safe());
     let allowed = &app.settings.web.cors_origin;
@@ -169,7 +169,7 @@ fn is_same_site(uri: &Uri, headers: &HeaderMap, origin: Option<&str>) -> bool {
         Some(_) => return false,
         None => {}
     }
-    // Older browsers, and all over plain HTTP.
+    // For older browsers, and for all browsers over plain HTTP.
     if !headers.contains_key(header::ORIGIN) {
         return true;
     }

@@ -1,8 +1,8 @@
-//! Lets a request in before its handler runs. It is counted against its client's share of the read budget, gets a place in its [`Lane`], runs
-//! on a thread that suits it, and its answer is counted until it is sent.
+//! Admission control. A request is charged to its client's share of the read budget, waits for a slot in its [`Lane`], and runs on a
+//! suitable thread. Its response is charged until it is sent.
 //!
-//! Reading a long query, compiling its patterns or listing all alerts can take longer than a thread may be held up that also answers
-//! `/-/healthy`. So only writes of samples and queries that are quickly read stay on the thread that they arrived at.
+//! Parsing a long query, compiling its regular expressions or listing all alerts would block an async worker, which also serves
+//! `/-/healthy`, for too long. So only sample writes and queries that parse quickly stay on the async worker.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,45 +31,46 @@ use crate::query::admission::{Admission, Admitted};
 use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
 
-/// Parameters up to this size are read in a fraction of a millisecond, unless there are patterns in them.
+/// Parameters up to this size parse in a fraction of a millisecond, unless they contain regular expressions.
 const QUICK_BYTES_MAX: usize = 4 << 10;
-/// What a parsed parameter takes beside its text.
+/// Memory overhead of a parsed parameter.
 const PARAMETER_BYTES: usize = 128;
-/// Room for thousands of writes.
+/// Enough for the headers of thousands of writes.
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
-/// How often a request that waits for a place looks for clients that hold one without reading.
+/// How often a queued request checks for clients that hold a slot without reading their response.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A query that has waited this long is attempted out of turn,
+/// A query that has been queued this long gets one attempt ahead of the queue.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
-/// and cancelled when it takes longer than this. Then it waits for its turn and begins again.
+/// The attempt is cancelled after this time. The query then waits for its turn and starts again.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
 
-/// How long the answer of an attempt may wait for room in the read budget.
+/// How long the response of an attempt may wait for room in the read budget.
 const ATTEMPT_DELIVERY_TIME: Duration = Duration::from_secs(5);
 
-/// Requests that wait together. One lane that is full does not hold up the others: in an incident alerts are seen although queries wait.
+/// A class of requests that share a queue. A full lane does not block the others: during an incident, alerts can be listed while queries
+/// wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Writes of samples. The writer gives them their places, when it knows how large they are.
+    /// Sample writes. The writer assigns their slots once it knows their size.
     Write,
-    /// Queries and look-ups of labels, whose handlers pass all heavy work to `query::Runner`.
+    /// Queries and label lookups, whose handlers pass all heavy work to `query::Runner`.
     Query,
-    /// Other reads of series. They share the places of queries.
+    /// Other reads of series. They share the slots of queries.
     Metadata,
-    /// Whole series, which may take an hour.
+    /// Exports of whole series, which may take an hour.
     BulkRead,
-    /// Lists that grow with what the cluster holds: alerts, rules, targets, dashboards.
+    /// Lists that grow with the cluster's contents: alerts, rules, targets, dashboards.
     List,
-    /// Answers of a bounded size about the node, and the web page.
+    /// Status responses of bounded size, and the web UI.
     Status,
-    /// Alerts, silences, rules and documents that are sent, and administration.
+    /// Writes of alerts, silences, rules and documents, and admin calls.
     Change,
 }
 
 impl Lane {
     fn body_bytes_max(self) -> usize {
         match self {
-            // Prometheus' own bound of a remote read request.
+            // Prometheus' limit for a remote read request.
             Lane::Query | Lane::Metadata | Lane::BulkRead => 32 << 20,
             // Prometheus sends 256 alerts at once.
             Lane::Change => 16 << 20,
@@ -77,18 +78,19 @@ impl Lane {
         }
     }
 
-    /// How long an answer that waits for a slow client may keep its place.
+    /// How long a response may keep its slot while it waits for a slow client.
     fn delivery_timeout(self, settings: &Settings) -> Duration {
         if self == Lane::BulkRead { settings.bulk_read.timeout } else { settings.query.timeout.saturating_add(settings.web.write_timeout) }
     }
 
-    /// Whether handlers end with their client. The others run to their end, for they would leave work behind that holds no place.
+    /// Whether a handler is cancelled when its client disconnects. Other handlers run to completion: cancelling them would leave work
+    /// running without a slot.
     fn is_cancellable(self) -> bool {
         matches!(self, Lane::Query | Lane::Metadata | Lane::BulkRead)
     }
 }
 
-/// The places of all lanes; one a node.
+/// The slots of all lanes; one instance per node.
 pub struct Lanes {
     query: Admission,
     query_attempt: Admission,
@@ -96,7 +98,7 @@ pub struct Lanes {
     list: Admission,
     status: Admission,
     change: Admission,
-    /// For the heads of writes and their answers, so that readers cannot have them refused.
+    /// A separate budget for the headers and responses of writes, so that reads cannot cause writes to be rejected.
     write_budget: Arc<ReadBudget>,
 }
 
@@ -127,7 +129,7 @@ impl Lanes {
     }
 }
 
-/// What a handler works with: the place that its request has, and the way of its answer.
+/// Passed to a handler: the request's slot, and how to deliver the response.
 #[derive(Clone)]
 pub struct Read {
     pub admitted: Admitted,
@@ -142,7 +144,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Read {
     }
 }
 
-/// Answers a request of `client` through `next`, or refuses it: with 503 when the client's share of the queue or of the budget is full.
+/// Runs the request through `next`, or rejects it with 503 if the client's share of the queue or of the budget is used up.
 pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next: Next) -> Response {
     let is_native = is_native(request.uri().path());
     let is_search = request.uri().path().starts_with("/api/v1/search/");
@@ -166,7 +168,7 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     let mut held = delivery.budget.held(&delivery.client);
     held.grow(head_bytes(&request)).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
     let Some(admission) = app.lanes.of(lane) else { return Ok(write(delivery, request, next).await) };
-    // A request whose body does not come holds no place.
+    // Read the body first, so that a stalled upload holds no slot.
     let (mut parts, body) = request.into_parts();
     let body = Received::read(body, lane.body_bytes_max(), app.settings.web.read_timeout, held).await?;
     let is_quick = matches!(lane, Lane::Query | Lane::Metadata) && read_if_quick(app, &mut parts, &body)?;
@@ -181,7 +183,7 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
         admitted = &mut turn => return call.run(admitted?).await,
         Ok(attempt) = attempt, if is_quick => attempt,
     };
-    // What a query costs is known only afterwards. So a cheap one gets past expensive ones of its own client by trying.
+    // A query's cost is not known in advance. A short attempt lets a cheap query overtake expensive ones of the same client.
     let mut first = call.clone();
     first.delivery.deadline = Instant::now() + ATTEMPT_DELIVERY_TIME;
     if let Ok(response) = tokio::time::timeout(ATTEMPT_TIME, Box::pin(first.run(attempt))).await {
@@ -190,7 +192,7 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     Box::pin(call.run(turn.await?)).await
 }
 
-/// What a request holds before its body is read.
+/// The memory that a request uses before its body is read.
 fn head_bytes(request: &Request) -> usize {
     let headers: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     let target = request.uri().path_and_query().map_or("", |target| target.as_str());
@@ -205,7 +207,7 @@ async fn write(delivery: &Delivery, request: Request, next: Next) -> Response {
     deliver(Delivery { encoding: Encoding::Identity, ..delivery.clone() }, response, ()).await
 }
 
-/// Waits for a place. Whoever holds one and does not read its answer loses it meanwhile.
+/// Waits for a slot. Meanwhile it evicts clients that hold a slot without reading their response.
 async fn enter(app: &App, admission: &Admission, client: &Client) -> Result<Admitted, QueryFailure> {
     let mut entering = pin!(admission.enter(client));
     loop {
@@ -216,8 +218,8 @@ async fn enter(app: &App, admission: &Admission, client: &Client) -> Result<Admi
     }
 }
 
-/// Reads the parameters of a small request for its handler, and says whether the rest is quickly read too: patterns take long to
-/// compile, but for those of queries that are known.
+/// Parses the parameters of a small request for its handler, and returns whether the query will parse quickly too. Regular expressions are
+/// slow to compile, unless the query is cached.
 fn read_if_quick(app: &App, parts: &mut Parts, body: &Received) -> Result<bool, Failure> {
     let body = body.bytes();
     if body.len() + parts.uri.query().map_or(0, str::len) > QUICK_BYTES_MAX || !(body.is_empty() || has_form(parts)) {
@@ -231,7 +233,7 @@ fn read_if_quick(app: &App, parts: &mut Parts, body: &Received) -> Result<bool, 
     Ok(!has_pattern)
 }
 
-/// A request that has arrived whole, and its handler.
+/// A fully received request and its handler.
 #[derive(Clone)]
 struct Call {
     parts: Parts,
@@ -260,7 +262,7 @@ impl Call {
         let runtime = Handle::current();
         match spawn_blocking(move || runtime.block_on(gone.run_until_cancelled(answer))).await {
             Ok(response) => response.ok_or_else(|| Failure::new(Kind::Canceled, "the client has gone")),
-            // Around every request there is one that tells of panics.
+            // An outer middleware reports panics.
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(error) => Err(Failure::new(Kind::Internal, error.to_string())),
         }

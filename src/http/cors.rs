@@ -1,5 +1,5 @@
-//! Cross-origin requests: which pages' scripts may read answers. The setting `web.cors_origin` is a regular expression
-//! that must match a page's whole origin; the headers are Prometheus', so that scripts written for it work.
+//! CORS: which origins may read responses. `web.cors_origin` is a regular expression that must match the whole origin. The headers are the
+//! same as Prometheus', so scripts written for it work.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ const HEADERS: [(HeaderName, HeaderValue); 3] = [
     (header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Date")),
 ];
 
-/// Around the calls that scripts of other pages may make.
+/// Middleware for the routes that allow cross-origin requests.
 pub async fn allow_origins(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN).cloned();
     let mut response = next.run(request).await;
@@ -26,7 +26,7 @@ pub async fn allow_origins(State(app): State<Arc<App>>, request: Request, next: 
     response
 }
 
-/// The answer to a browser that asks what it may send.
+/// The response to a CORS preflight request.
 pub fn preflight(app: &App, asked: &HeaderMap) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     set_headers(response.headers_mut(), asked.get(header::ORIGIN), &app.settings.web.cors_origin);

@@ -1,8 +1,8 @@
-//! What VictoriaMetrics' clients may add to a query: `extra_label=NAME=VALUE` and `extra_filters[]=SELECTOR`, conditions that
-//! every selector of the request must meet too (proxies enforce tenants with them), and `round_digits`.
+//! VictoriaMetrics' query parameters: `extra_label=NAME=VALUE` and `extra_filters[]=SELECTOR`, which add matchers to every selector of the
+//! request (proxies enforce tenants with them), and `round_digits`.
 //!
-//! A series must meet all conditions. VictoriaMetrics is content with one of several filters, but a node cannot tell a proxy's filter from
-//! one that its client added, so here a further filter can only narrow an answer.
+//! A series must match all filters. VictoriaMetrics accepts a match of any one, but a node cannot distinguish a proxy's filter from one
+//! that the client added, so here another filter can only narrow the result.
 
 use axum::extract::Request;
 use axum::middleware::Next;
@@ -22,15 +22,15 @@ const PARAMETERS: [&str; 3] = ["extra_label", "extra_filters", "extra_filters[]"
 /// More digits than a float has.
 const DIGITS_MAX: usize = 100;
 
-/// Matchers of all conditions together.
+/// Limit on the matchers of all filters together.
 const MATCHERS_MAX: usize = 100;
-/// Bytes of all conditions together, and of their copies for all selectors of a request.
+/// Limits on the bytes of all filters together, and of their copies across all selectors of a request.
 const BYTES_MAX: usize = 64 << 10;
 const COPIED_BYTES_MAX: usize = 16 << 20;
-/// What a matcher takes beside its name and value.
+/// Memory overhead of a matcher.
 const MATCHER_BYTES: usize = 128;
 
-/// The matchers of all conditions of a request.
+/// The matchers of all filters of a request.
 pub fn enforced(app: &App, params: &Params) -> Result<Vec<Matcher>, Failure> {
     let mut matchers = Vec::new();
     let mut patterns = PatternBudget::default();
@@ -49,7 +49,7 @@ pub fn enforced(app: &App, params: &Params) -> Result<Vec<Matcher>, Failure> {
     Ok(matchers)
 }
 
-/// Adds the conditions of a request to each selector; without a selector they are the only one.
+/// Adds the request's filters to each selector. Without selectors, the filters become the only selector.
 pub fn enforce(selectors: &mut Vec<Vec<Matcher>>, app: &App, params: &Params) -> Result<(), Failure> {
     let conditions = enforced(app, params)?;
     if selectors.len() * bytes_of(&conditions) > COPIED_BYTES_MAX {
@@ -66,7 +66,7 @@ fn bytes_of(matchers: &[Matcher]) -> usize {
     matchers.iter().map(|matcher| MATCHER_BYTES + matcher.name.len() + matcher.value.len()).sum()
 }
 
-/// Around calls whose answers cannot be cut down to certain series: who may see only those is refused.
+/// Middleware for routes whose responses cannot be filtered by series: rejects requests with enforced matchers.
 pub async fn refuse_enforced(request: Request, next: Next) -> Response {
     let params = Params::from_query(request.uri().query().unwrap_or(""));
     match params.iter().find(|(name, _)| PARAMETERS.contains(name)) {
@@ -77,7 +77,7 @@ pub async fn refuse_enforced(request: Request, next: Next) -> Response {
     }
 }
 
-/// Rounds the values of an answer to `round_digits` digits behind the point.
+/// Rounds the values of a result to `round_digits` decimal places.
 pub fn round(value: &mut Value, params: &Params) -> Result<(), Failure> {
     let Some(text) = params.get("round_digits") else { return Ok(()) };
     let digits = text.parse().ok().filter(|&digits| digits <= DIGITS_MAX);
@@ -101,7 +101,7 @@ pub fn round(value: &mut Value, params: &Params) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Through the decimal digits, so that the answer is the float that they mean.
+/// Rounds through the decimal string, which gives the float nearest to the rounded number.
 fn rounded(value: f64, digits: usize) -> f64 {
     if value.is_finite() { format!("{value:.digits$}").parse().unwrap_or(value) } else { value }
 }

@@ -1,7 +1,7 @@
-//! The one way from a connection to a handler: `access`, then `admission`.
+//! The middleware that every route passes: `access`, then `admission`.
 //!
-//! Handlers need the [`App`] as their state, and a router that lacks its state cannot be served. Only [`Gate::finish`] gives it
-//! (`tests/tidy` proves that), and only to routes that were added with a role and a [`Lane`]. So no route can be forgotten.
+//! Handlers need the [`App`] as their state, and a router that lacks its state cannot be served. Only [`Gate::finish`] supplies the state
+//! (`tests/tidy` checks that), and only to routes that were added with a role and a [`Lane`]. So no route can bypass the checks.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ struct Guard {
 }
 
 impl Gate {
-    /// Begins with `/-/healthy` and `/-/ready`. They answer with constants, and wait for nobody.
+    /// Starts with `/-/healthy` and `/-/ready`, which return constants and are never queued.
     pub fn new(app: Arc<App>) -> Gate {
         let mut routes = Router::new().route("/-/healthy", get(health::healthy)).route("/-/ready", get(health::ready));
         if !app.settings.auth.open_health {
@@ -53,7 +53,7 @@ impl Gate {
         self
     }
 
-    /// The same for answers that scripts of other sites may read (`web.cors_origin`).
+    /// Adds routes that also allow cross-origin requests (`web.cors_origin`).
     pub fn add_with_cors(mut self, need: Need, lane: Lane, routes: Routes) -> Gate {
         let guarded = self.guarded(need, lane, routes).layer(from_fn_with_state(Arc::clone(&self.app), allow_origins));
         self.routes = self.routes.merge(guarded);
@@ -82,7 +82,7 @@ async fn pass(State(Guard { app, need, lane }): State<Guard>, mut request: Reque
         Ok(client) => client,
         Err(refusal) => return *refusal,
     };
-    // A load balancer sees 503 and turns to another node.
+    // A load balancer sees 503 and switches to another node.
     if app.is_stopping() && lane != Lane::Status {
         return health::stopping();
     }
@@ -97,7 +97,7 @@ async fn only_with_account(State(app): State<Arc<App>>, mut request: Request, ne
     }
 }
 
-/// Browsers ask before they send; the answer is the same for every path.
+/// Responds to CORS preflight requests, identically on every path.
 async fn answer_options(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     if request.method() == Method::OPTIONS {
         return cors::preflight(&app, request.headers());

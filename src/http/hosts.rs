@@ -1,7 +1,7 @@
-//! The names of this node, against DNS rebinding: a site whose name is pointed at the node's address after its page was loaded is the
-//! node's own site to a browser. etcd has `--host-whitelist` for the same reason.
+//! The allowed host names of this node, as protection against DNS rebinding: if a site points its name at the node's address after its page
+//! has loaded, the browser treats the node as same-origin. etcd has `--host-whitelist` for the same reason.
 //!
-//! With accounts or TLS no list is needed: a browser has no credentials for that other name, and the certificate does not hold it.
+//! With accounts or TLS no list is needed: the browser has no credentials for the attacker's name, and the certificate does not cover it.
 
 use std::net::IpAddr;
 
@@ -10,12 +10,12 @@ use axum::http::{HeaderMap, Uri, header};
 
 use super::App;
 
-/// `HOST[:PORT]` as the client has named it. HTTP/2 has it in the address.
+/// The `HOST[:PORT]` that the client requested. HTTP/2 has it in the URI.
 pub fn asked<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> {
     headers.get(header::HOST).and_then(|host| host.to_str().ok()).or(uri.authority().map(Authority::as_str))
 }
 
-/// The name that the client has used, if it is none of this node's.
+/// The requested host name, if it is not one of this node's.
 pub fn unknown(app: &App, uri: &Uri, headers: &HeaderMap) -> Option<String> {
     let (name, settings) = (name_in(asked(uri, headers)?), &app.settings);
     let is_known = name.parse::<IpAddr>().is_ok()

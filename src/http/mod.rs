@@ -1,7 +1,7 @@
-//! HTTP: the native API, the Prometheus API, and the node's own pages. The only place that knows axum.
+//! The HTTP server: the native API, the Prometheus API and the status pages. Only this module uses axum.
 //!
-//! A request walks: `transport::listener` → `other_systems` → `observe` (id, metrics, panics) → `gate` (`access`, `admission`) → one handler file → `ingest` or
-//! `query` → `transport::answer`. Handlers translate; they decide nothing about data.
+//! A request passes through: `transport::listener` → `other_systems` → `observe` (id, metrics, panics) → `gate` (`access`, `admission`) →
+//! one handler file → `ingest` or `query` → `transport::answer`. Handlers only convert requests and responses.
 //!
 //! Modules stand bottom-up: each imports only those above it (and [`App`]).
 
@@ -55,7 +55,7 @@ use crate::rules::RuleDriver;
 use crate::scrape::Scraper;
 use crate::self_metrics::SelfMetrics;
 
-/// What handlers work with; one a process.
+/// The state that all handlers share; one per process.
 pub struct App {
     pub settings: Settings,
     /// The settings with their origins, for the status pages.
@@ -68,27 +68,27 @@ pub struct App {
     pub queries: Arc<Runner>,
     /// Bounds how many requests run at once.
     pub lanes: Lanes,
-    /// Bounds what requests and answers hold.
+    /// Limits the memory of requests and responses.
     pub read_budget: Arc<ReadBudget>,
     pub rules: Arc<RuleDriver>,
-    /// Those elsewhere that are told of alerts.
+    /// Sends alerts to external Alertmanagers.
     pub notifier: Arc<Notifier>,
     pub forwarder: Arc<Forwarder>,
     pub scraper: Arc<Scraper>,
     pub metrics: Arc<SelfMetrics>,
     pub notifications: Arc<Notifications>,
     pub alertmanager: AlertManager,
-    /// None: everybody may do everything.
+    /// `None`: authentication is disabled.
     pub accounts: Option<Arc<Authenticator>>,
-    /// Bounds how often the log tells of them.
+    /// Rate-limits the log line about wrong credentials.
     pub wrong_credentials: RateLimitedLog,
-    /// Of OpenTelemetry's counters, to notice replicas that write one series.
+    /// Start times of OpenTelemetry counters, used to detect replicas that write the same series.
     pub otlp_start_times: Arc<StartTimes>,
     pub started_ms: i64,
     pub stopping: AtomicBool,
-    /// Cancelled when a request asks the process to end.
+    /// Cancelled when a request asks the process to shut down.
     pub quit: CancellationToken,
-    /// Cancelled when it ends, after everybody was told: answers without an end of their own end then.
+    /// Cancelled at shutdown, after listeners were notified. Ends streaming responses.
     pub closing: CancellationToken,
 }
 
@@ -97,7 +97,8 @@ impl App {
         self.stopping.load(Ordering::Relaxed)
     }
 
-    /// The settings of federation and remote read, with the external labels of Prometheus' configuration. Tern's own setting wins.
+    /// The settings of federation and remote read, with the external labels of Prometheus' configuration. Tern's own setting takes
+    /// precedence.
     pub fn bulk_read_settings(&self) -> BulkReadSettings {
         let config = Arc::clone(&self.scraper.watch_configuration().borrow().1);
         let mut labels = LabelsBuilder::from_labels(&Labels::from_pairs(&config.global.external_labels));

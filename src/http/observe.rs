@@ -1,4 +1,4 @@
-//! Around every request: an id, the count and the duration by route, and an answer even when a handler panics.
+//! Middleware for every request: assigns an id, records count and duration by route, and responds even if the handler panics.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::App;
 use crate::http::failure::{Failure, Kind};
 
 const REQUEST_ID: &str = "x-request-id";
-/// Ids from outside that are longer than this are replaced.
+/// Longer client-supplied ids are replaced.
 const REQUEST_ID_BYTES_MAX: usize = 64;
 
-/// Ids given out by this process; joined with its start time they are unlikely to repeat.
+/// The counter for request ids. Combined with the process start time, ids are unlikely to repeat.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 pub async fn observe(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {

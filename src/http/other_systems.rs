@@ -1,8 +1,8 @@
 //! The paths of systems that Tern replaces: a VictoriaMetrics cluster, Mimir and Cortex.
 //!
-//! [`rewrite`] turns them into Tern's own before a request is routed, so they have the role, lane and limits of the real route. Each prefix
-//! leads only to the calls that it has in its own system: a proxy that lets readers through to `/select/` has not let them write or administer.
-//! Those systems have tenants. Tern is one (`web.tenant`), and refuses the others rather than mixing their series.
+//! [`rewrite`] maps them to Tern's paths before routing, so they get the role, lane and limits of the real route. Each prefix allows only
+//! the calls that it has in the original system: a proxy that opens `/select/` to readers does not thereby allow writes or admin calls.
+//! Those systems are multi-tenant. Tern serves one tenant (`web.tenant`) and rejects the others instead of mixing their series.
 //!
 //! Sources: <https://docs.victoriametrics.com/victoriametrics/cluster-victoriametrics/#url-format>,
 //! <https://grafana.com/docs/mimir/latest/references/http-api/>, <https://cortexmetrics.io/docs/api/>.
@@ -17,12 +17,12 @@ use axum::response::{IntoResponse, Response};
 use crate::http::App;
 use crate::http::failure::plain::PlainFailure;
 
-/// Mimir's and Cortex' header.
+/// The tenant header of Mimir and Cortex.
 const TENANT_HEADER: &str = "x-scope-orgid";
 const WRITE: &str = "/api/v1/write";
 const RULER: &str = "/config/v1/rules";
 
-/// Each of these stands for itself and for the paths below it.
+/// Each path includes its subpaths.
 const READS: [&str; 19] = [
     "/api/v1/query",
     "/api/v1/query_range",
@@ -45,7 +45,7 @@ const READS: [&str; 19] = [
     "/federate",
 ];
 const WRITES: [&str; 2] = [WRITE, "/api/v1/import"];
-/// Paths of Mimir and Cortex that Tern has as its own. The tenant counts there too.
+/// Paths that Tern shares with Mimir and Cortex. The tenant is checked there too.
 const OWN_WITH_TENANT: [&str; 3] = ["/otlp", "/alertmanager", "/api/v1/rules"];
 
 const SEND_OTHERWISE: &str =
@@ -54,7 +54,7 @@ const NO_LOGS_OR_TRACES: &str = "Tern stores metrics only; turn the export of lo
 const PAGE: &str = "the web page is at /ui/";
 const CLUSTER: &str = "use /api/v1/status/cluster, or tern admin status";
 
-/// What to use instead of paths that are not served. Each stands for the paths below it too, also behind the prefixes above.
+/// Hints for paths that are not served. Each path includes its subpaths, also under the prefixes above.
 const ADVICE: [(&[&str], &str); 17] = [
     (
         &["/api/v1/receive", "/receive", "/api/v1/prom/write", "/api/v1/push", "/push", "/api/prom/push"],
@@ -81,7 +81,7 @@ const ADVICE: [(&[&str], &str); 17] = [
     (&["/api/v1/silences", "/api/v1/silence"], "use the alert manager's API v2: /api/v2/silences"),
 ];
 
-/// Runs before routing. The query string stays as it is, and with it a proxy's `extra_label` and `extra_filters[]`.
+/// Runs before routing. The query string is preserved, including a proxy's `extra_label` and `extra_filters[]`.
 pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let own = own_path(request.method(), path);
@@ -95,7 +95,7 @@ pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Ne
     }
     let query = request.uri().query().map_or(String::new(), |query| format!("?{query}"));
     if let Some(target) = own.and_then(|own| format!("{own}{query}").parse().ok()) {
-        // HTTP/2 has the host in the address.
+        // HTTP/2 has the host in the URI.
         let mut parts = request.uri().clone().into_parts();
         parts.path_and_query = Some(target);
         if let Ok(uri) = Uri::from_parts(parts) {
@@ -105,7 +105,7 @@ pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Ne
     next.run(request).await
 }
 
-/// What to use here instead of a path that is not found.
+/// A hint on what to use instead of an unknown path.
 pub fn advice(path: &str) -> Option<&'static str> {
     let rest = split_tenant(path).map_or(path, |(_, _, rest)| rest);
     let rest = below(rest, "/prometheus").or_else(|| below(rest, "/api/prom")).unwrap_or(rest);
@@ -114,7 +114,7 @@ pub fn advice(path: &str) -> Option<&'static str> {
     known.or((rest != path).then_some(prefixed))
 }
 
-/// Tern's path for one of another system.
+/// Maps another system's path to Tern's.
 fn own_path(method: &Method, path: &str) -> Option<String> {
     let is_read = |path: &str| is_below_any(path, &READS) || path == "/api/v1/rules";
     let own = match split_tenant(path) {
@@ -124,7 +124,7 @@ fn own_path(method: &Method, path: &str) -> Option<String> {
             _ if is_below_any(rest, &["/influx", "/opentelemetry"]) => rest,
             _ => below(rest, "/prometheus").filter(|rest| is_below_any(rest, &WRITES))?,
         },
-        // Grafana looks for the ruler below the address of its data source.
+        // Grafana looks for the ruler under the URL of its data source.
         Some(("select", _, rest)) => {
             below(rest, "/prometheus").filter(|rest| is_read(rest) || (method.is_safe() && below(rest, RULER).is_some()))?
         }
@@ -135,7 +135,7 @@ fn own_path(method: &Method, path: &str) -> Option<String> {
             _ => match (below(path, "/api/prom/rules"), below(path, "/api/prom")) {
                 (Some(rest), _) => return Some(format!("{RULER}{rest}")),
                 (None, Some(rest)) => Some(rest).filter(|rest| is_read(rest))?,
-                // Mimir's reads and ruler, and the writes of a VictoriaMetrics that runs alone.
+                // Mimir's reads and ruler, and the writes of single-node VictoriaMetrics.
                 (None, None) => below(path, "/prometheus")
                     .filter(|rest| is_read(rest) || is_below_any(rest, &[RULER]) || is_below_any(rest, &WRITES))?,
             },
@@ -152,7 +152,7 @@ fn split_tenant(path: &str) -> Option<(&str, &str, &str)> {
     Some((service, tenant, rest))
 }
 
-/// What follows `start` in a path, if `start` is whole segments of it.
+/// The rest of `path` after `start`, if `start` ends at a segment boundary.
 fn below<'a>(path: &'a str, start: &str) -> Option<&'a str> {
     path.strip_prefix(start).filter(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -167,13 +167,13 @@ fn is_served(tenant: &str, names: &[String]) -> bool {
     tenant.is_empty() || names.iter().any(|name| name == "*" || short(name) == short(tenant))
 }
 
-/// 403, at which vmagent keeps its samples; at 400 it drops them.
+/// Responds with 403: vmagent keeps its samples on 403, but drops them on 400.
 fn refuse(tenant: &str, names: &[String]) -> Response {
     let text = format!(
         "tenant \"{tenant:.100}\" is not served: a Tern cluster is one tenant, called {} (web.tenant). Use that name, or add this one to the \
          setting; all names there share the same series. To keep tenants apart, give each a label (extra_label) or a cluster",
         names.join(" or ")
     );
-    // What is left of the body would be taken for the next request.
+    // The unread rest of the body would be parsed as the next request.
     ([(header::CONNECTION, "close")], PlainFailure::new(StatusCode::FORBIDDEN, text)).into_response()
 }

@@ -15,14 +15,14 @@ use crate::http::transport::body::Received;
 /// A form holds a query's text and selectors; Go's own limit is 10 MB.
 const FORM_BYTES_MAX: usize = 10 << 20;
 
-/// More fields than this are no request that somebody wrote.
+/// Limit on the number of fields; no legitimate request has more.
 const FIELDS_MAX: usize = 10_000;
 
-/// The merged parameters, in the order a form's fields come first. Cheap to copy.
+/// The merged parameters, form fields first. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Params {
     pairs: Arc<Vec<(String, String)>>,
-    /// The first field that could not be read. Go leaves such a field out and lets the handler decide.
+    /// The first field that failed to parse. Go skips such a field and lets the handler decide.
     broken: Option<String>,
 }
 
@@ -32,7 +32,7 @@ impl Params {
         Params::read(&[query.as_bytes()])
     }
 
-    /// Those of a form, if the request has one, and of its URL.
+    /// The parameters of the form, if the request has one, and of the URL.
     pub fn of_request(parts: &Parts, body: &[u8]) -> Result<Params, Failure> {
         let query = parts.uri.query().unwrap_or("").as_bytes();
         let form = if has_form(parts) { body } else { b"" };
@@ -46,7 +46,7 @@ impl Params {
         Ok(Params::read(&[form, query]))
     }
 
-    /// Reads the fields of `a=1&b=%20`. Bytes that are not UTF-8 are replaced, they can then match nothing.
+    /// Parses the fields of `a=1&b=%20`. Invalid UTF-8 is replaced, and then matches nothing.
     fn read(parts: &[&[u8]]) -> Params {
         let (mut pairs, mut broken) = (Vec::new(), None);
         let fields = parts.iter().flat_map(|encoded| encoded.split(|&byte| byte == b'&'));
@@ -67,7 +67,7 @@ impl Params {
         self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Errs when a field could not be read: for the calls that need to see all of them.
+    /// Fails if a field could not be parsed. For calls that must see every parameter.
     pub fn all_readable(&self) -> Result<(), Failure> {
         match &self.broken {
             Some(cause) => Err(Failure::bad_data(format!("error parsing form values: {cause}"))),
@@ -89,7 +89,7 @@ impl Params {
         self.plain_time(name).map_err(|cause| Failure::parameter(name, cause))
     }
 
-    /// The same with the bare cause as its error, for calls that do not name the parameter in front of it.
+    /// Like [`Params::time`], but the error lacks the `invalid parameter` prefix.
     pub fn plain_time(&self, name: &str) -> Result<Option<i64>, String> {
         let Some(text) = self.get(name) else { return Ok(None) };
         parse_time(text).map(Some).ok_or_else(|| format!("invalid time value for '{name}': {}", not_a_time(text)))
@@ -104,7 +104,7 @@ impl Params {
         self.plain_duration_ms(name).map_err(|cause| Failure::parameter(name, cause))
     }
 
-    /// See [`Params::plain_time`].
+    /// An optional duration. The error lacks the `invalid parameter` prefix.
     pub fn plain_duration_ms(&self, name: &str) -> Result<Option<i64>, String> {
         self.get(name).map(duration_or_cause).transpose()
     }
@@ -123,7 +123,7 @@ impl Params {
         }
     }
 
-    /// A yes or no as Go's `strconv.ParseBool` reads it; `None` when absent. The error is the text.
+    /// A boolean as Go's `strconv.ParseBool` parses it; `None` if absent. The error is the invalid value.
     pub fn flag(&self, name: &str) -> Result<Option<bool>, &str> {
         match self.get(name) {
             None => Ok(None),
@@ -134,7 +134,7 @@ impl Params {
     }
 }
 
-/// A whole number, or what Go's `strconv.Atoi` says about it.
+/// Parses an integer, with the error messages of Go's `strconv.Atoi`.
 pub fn parse_whole(text: &str) -> Result<i64, String> {
     text.parse::<i64>().map_err(|error| {
         let reason = match error.kind() {
@@ -159,7 +159,7 @@ fn duration_or_cause(text: &str) -> Result<i64, String> {
 impl<S: Send + Sync> FromRequestParts<S> for Params {
     type Rejection = Failure;
 
-    /// Those that were read when the request was let in, if there are any.
+    /// Reuses the parameters that were parsed at admission, if any.
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Params, Failure> {
         match parts.extensions.remove::<Params>() {
             Some(params) => Ok(params),
@@ -168,14 +168,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
     }
 }
 
-/// Go reads a body as parameters only so.
+/// Whether Go would parse the body as form parameters.
 pub fn has_form(parts: &Parts) -> bool {
     let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
     let is_form = content_type.split(';').next().unwrap_or("").trim().eq_ignore_ascii_case("application/x-www-form-urlencoded");
     (parts.method == Method::POST || parts.method == Method::PUT) && is_form
 }
 
-/// The error is the escape that is none.
+/// Percent-decodes. The error is the invalid escape sequence.
 fn decode_component(encoded: &[u8]) -> Result<String, String> {
     let mut decoded = Vec::with_capacity(encoded.len());
     let mut rest = encoded;

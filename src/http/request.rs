@@ -1,4 +1,4 @@
-//! What query handlers read from a request beside their own parameters.
+//! Request parameters that several query handlers share.
 
 use std::collections::HashSet;
 
@@ -11,12 +11,12 @@ use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::query::patterns::PatternBudget;
 
-/// Each is a selection of its own.
+/// Limit on `match[]` selectors: each one is a separate lookup.
 const SELECTORS_MAX: usize = 1000;
 
 const CONSISTENCY_HEADER: &str = "x-tern-consistency";
 
-/// `?consistency=` before the header before the setting.
+/// Precedence: `?consistency=`, then the header, then the setting.
 pub fn consistency(app: &App, params: &Params, headers: &HeaderMap) -> Result<Consistency, Failure> {
     let header = headers.get(CONSISTENCY_HEADER).and_then(|value| value.to_str().ok());
     match params.get("consistency").or(header) {
@@ -25,7 +25,7 @@ pub fn consistency(app: &App, params: &Params, headers: &HeaderMap) -> Result<Co
     }
 }
 
-/// `match[]=`, each a vector selector with at least one condition that an absent label does not meet.
+/// `match[]=`: vector selectors, each with at least one matcher that does not match the empty string.
 pub fn selectors(app: &App, params: &Params) -> Result<Vec<Vec<Matcher>>, Failure> {
     plain_selectors(app, params).map_err(|cause| Failure::parameter("match[]", cause))
 }
@@ -35,7 +35,7 @@ pub fn any_selectors(app: &App, params: &Params) -> Result<Vec<Vec<Matcher>>, Fa
     parsed_selectors(app, params).map_err(|cause| Failure::parameter("match[]", cause))
 }
 
-/// [`selectors`] with the bare cause as its error, for calls that do not name the parameter in front of it.
+/// Like [`selectors`], but the error lacks the `invalid parameter` prefix.
 pub fn plain_selectors(app: &App, params: &Params) -> Result<Vec<Vec<Matcher>>, String> {
     let selectors = parsed_selectors(app, params)?;
     if selectors.iter().any(|selector| selector.iter().all(|matcher| matcher.matches(""))) {
@@ -44,7 +44,7 @@ pub fn plain_selectors(app: &App, params: &Params) -> Result<Vec<Vec<Matcher>>, 
     Ok(selectors)
 }
 
-/// Equal selectors count once.
+/// Duplicate selectors are dropped.
 fn parsed_selectors(app: &App, params: &Params) -> Result<Vec<Vec<Matcher>>, String> {
     let mut seen = HashSet::new();
     let texts: Vec<&str> = params.all("match[]").filter(|text| seen.insert(*text)).collect();

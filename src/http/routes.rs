@@ -1,4 +1,4 @@
-//! Which path is answered by which handler.
+//! The route table: which handler serves which path.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ const READ: Need = Need::Role(Role::Read);
 const WRITE: Need = Need::Role(Role::Write);
 const ADMIN: Need = Need::Role(Role::Admin);
 
-/// Everything this node answers over HTTP.
+/// All HTTP routes of a running node.
 pub fn router(app: Arc<App>) -> Router {
     let of_all_series = |routes: Routes| routes.layer(from_fn(refuse_enforced));
     let lists = rules_of_all().merge(rule_configuration()).merge(targets_of_all()).merge(queries_of_all());
@@ -49,7 +49,7 @@ pub fn router(app: Arc<App>) -> Router {
         .finish()
 }
 
-/// What is answered before the node has its place in the cluster.
+/// The routes that are served before the node has joined the cluster.
 pub fn starting_router() -> Router {
     Router::new()
         .route("/-/healthy", get(health::healthy))
@@ -59,7 +59,7 @@ pub fn starting_router() -> Router {
         .fallback(health::starting)
 }
 
-/// The same routes, and once more below a path, for proxies that pass it on.
+/// Serves the routes both at the root and under `prefix`, for proxies that do not strip it.
 pub fn below(prefix: &str, routes: Router) -> Router {
     if prefix.is_empty() {
         return routes;
@@ -67,7 +67,7 @@ pub fn below(prefix: &str, routes: Router) -> Router {
     Router::new().nest_service(prefix, routes.clone()).fallback_service(routes)
 }
 
-/// Samples. Each route names the protocol under which its refusals are recorded.
+/// Sample writes. Each route names the protocol under which its rejected samples are recorded.
 fn writes(refusals: &Arc<RefusalLog>) -> Routes {
     let of = |protocol, route: MethodRouter<Arc<App>>| {
         let refusals = Arc::clone(refusals);
@@ -83,11 +83,11 @@ fn writes(refusals: &Arc<RefusalLog>) -> Routes {
         .route("/metrics/job/{*path}", pushes())
         .route("/metrics/job@base64/{*path}", pushes())
         .route("/api/v1/write", of(Protocol::RemoteWrite, post(remote_write::handle)))
-        // Prometheus', Mimir's and VictoriaMetrics' addresses.
+        // Prometheus', Mimir's and VictoriaMetrics' paths.
         .route("/api/v1/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
         .route("/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
         .route("/opentelemetry/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
-        // OTLP's own addresses, which exporters add to OTEL_EXPORTER_OTLP_ENDPOINT.
+        // OTLP's own paths, which exporters append to OTEL_EXPORTER_OTLP_ENDPOINT.
         .route("/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
         .route("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", of(Protocol::Otlp, post(otlp::export)))
         .route("/write", of(Protocol::Influx, post(influx::write_v1)))
@@ -105,7 +105,7 @@ fn bulk_reads() -> Routes {
         .route("/federate", get(federate::federate))
 }
 
-/// What clients of InfluxDB ask before they write.
+/// The calls that InfluxDB clients make before they write.
 fn influx_status() -> Routes {
     Router::new()
         .route("/query", get(influx::query).post(influx::query))
@@ -142,7 +142,7 @@ fn metadata() -> Routes {
         .route("/api/v1/status/tsdb", get(status_tsdb::tsdb))
 }
 
-/// Rules and alerts as they are now. They tell of all series.
+/// The current state of rules and alerts. It can reveal any series, so requests with enforced matchers are rejected.
 fn rules_of_all() -> Routes {
     Router::new()
         .route("/api/v1/rules", get(rule_list::rules))
@@ -150,7 +150,7 @@ fn rules_of_all() -> Routes {
         .route("/api/v1/alertmanagers", get(rule_list::alertmanagers))
 }
 
-/// Rules as they were written.
+/// Rule definitions.
 fn rule_configuration() -> Routes {
     Router::new()
         .route("/alerts/rules", get(native_rules::list))
@@ -158,7 +158,7 @@ fn rule_configuration() -> Routes {
         .route("/config/v1/rules", get(ruler::all))
         .route("/config/v1/rules/{namespace}", get(ruler::namespace))
         .route("/config/v1/rules/{namespace}/{group}", get(ruler::group))
-        // Cortex' addresses.
+        // Cortex' paths.
         .route("/api/v1/rules/{namespace}", get(ruler::namespace))
         .route("/api/v1/rules/{namespace}/{group}", get(ruler::group))
 }
@@ -173,7 +173,7 @@ fn rule_changes() -> Routes {
         .route("/api/v1/rules/{namespace}/{group}", delete(ruler::delete_group))
 }
 
-/// What is scraped. It tells of all series.
+/// Scrape targets. They can reveal any series, so requests with enforced matchers are rejected.
 fn targets_of_all() -> Routes {
     Router::new()
         .route("/api/v1/targets", get(targets::targets))
@@ -183,7 +183,7 @@ fn targets_of_all() -> Routes {
         .route("/api/v1/scrape_pools/config", get(targets::scrape_pool_config))
 }
 
-/// What all users ask for. Who may see certain series only does not get it.
+/// The activity of all users. Requests with enforced matchers are rejected.
 fn queries_of_all() -> Routes {
     Router::new()
         .route("/api/v1/status/refused_samples", get(refused_samples::list))
@@ -195,13 +195,13 @@ fn queries_of_all() -> Routes {
         .route("/alertmanager/api/v2/{*path}", get(api_v2::read))
 }
 
-/// Alerts of other servers, and silences. Every method, for the alert manager's API says itself what it does not allow.
+/// Alerts from other servers, and silences. All methods are routed, because the Alertmanager API rejects unsupported ones itself.
 fn alert_writes() -> Routes {
     let write = || post(api_v2::write).put(api_v2::write).patch(api_v2::write).delete(api_v2::write);
     Router::new().route("/api/v2/{*path}", write()).route("/alertmanager/api/v2/{*path}", write())
 }
 
-/// What people have saved, and the list of blocks.
+/// Saved queries and dashboards, and the list of blocks.
 fn documents() -> Routes {
     Router::new()
         .route("/api/v1/saved/{kind}", get(saved::list))
@@ -229,7 +229,7 @@ fn live() -> Routes {
     Router::new().route("/api/v1/notifications/live", get(notifications::live)).route("/ui/changes", get(changes::changes))
 }
 
-/// What people keep for their team.
+/// Changes to saved queries and dashboards.
 fn saved_changes() -> Routes {
     Router::new().route("/api/v1/saved/{kind}/{name}", put(saved::write).delete(saved::delete))
 }

@@ -1,7 +1,6 @@
-//! `/api/v1/admin/cluster/*`: what `tern admin` calls. Changes are carried out by the leader of the
-//! meta group; any node passes them on.
+//! `/api/v1/admin/cluster/*`: the API behind `tern admin`. Any node forwards a change to the leader of the meta group, which applies it.
 //!
-//! Who may call the administrative paths is the setting `web.admin`: by default only the machine itself.
+//! `web.admin` controls who may call the admin paths: by default only localhost.
 
 use std::sync::Arc;
 
@@ -24,7 +23,7 @@ use crate::http::prometheus::envelope::small;
 use crate::http::transport::client::PeerAddress;
 use crate::system::blocking::spawn_blocking;
 
-/// `shards` are those of the whole cluster, `groups` those with a replica here.
+/// `shards` counts the whole cluster's shards; `groups` lists the groups with a replica on this node.
 pub fn status_json(status: &wire::NodeStatus, shards: u32) -> Value {
     json!({
         "nodeId": status.node_id,
@@ -97,7 +96,7 @@ pub async fn transfer_leader(
     Ok(small(&json!({"group": group, "leader": to})))
 }
 
-/// `GET /debug/hash?shard=`: a hash of everything a replica holds within the retention, equal on replicas that hold the same.
+/// `GET /debug/hash?shard=`: a hash of a replica's data within the retention. Replicas with the same data have the same hash.
 pub async fn content_hash(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<PeerAddress>,
@@ -107,7 +106,7 @@ pub async fn content_hash(
     let shard = u32::try_from(number(&params, "shard")?).map_err(|error| Failure::parameter("shard", error))?;
     let replica = app.node.replica(shard);
     let replica = replica.ok_or_else(|| Failure::new(Kind::NotFound, format!("this node holds no replica of shard {shard}")))?;
-    // What is older goes from each replica at a time of its own, a bucket at a time.
+    // Older data is excluded: each replica expires it at its own time, one time bucket at a time.
     let oldest_ms = clock::earliest_now_ms().saturating_sub(app.settings.storage.retention.as_millis() as i64);
     let start_ms = oldest_ms - oldest_ms.rem_euclid(BUCKET_MS) + BUCKET_MS;
     let hash = spawn_blocking(move || replica.content_hash(start_ms)).await;
@@ -116,8 +115,8 @@ pub async fn content_hash(
     Ok(axum::Json(json!({"shard": shard, "hash": format!("{hash:x}")})))
 }
 
-/// `GET /debug/log?group=&from=&to=`: index, term and CRC-32C of the entries that this node's disk holds in `from..to`, or of the first of
-/// them. Replicas must agree on every entry that is committed.
+/// `GET /debug/log?group=&from=&to=`: index, term and CRC-32C of this node's log entries in `from..to`, cut off at a limit. Replicas must
+/// agree on every committed entry.
 pub async fn log(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<PeerAddress>,
@@ -134,7 +133,7 @@ pub async fn log(
     Ok(axum::Json(json!({"group": group, "entries": entries})))
 }
 
-/// `POST /debug/flush`: seals everything that waits in memory, as the sealer would in due time.
+/// `POST /debug/flush`: seals all data in memory now instead of waiting for the sealer.
 pub async fn flush(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>) -> Result<StatusCode, Failure> {
     allow(&app, peer)?;
     app.node.seal_all().await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;

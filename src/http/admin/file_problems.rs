@@ -1,7 +1,7 @@
-//! Tells what this node cannot use of its files: Prometheus' configuration, rule files, the alert manager's configuration.
+//! Reports errors in this node's files: the Prometheus configuration, rule files and the Alertmanager configuration.
 //!
-//! A node starts in spite of them, for the cluster may have a good configuration. So they must be seen: in this node's
-//! `/api/v1/notifications`, and through the meta group's store in `/api/v1/status/cluster` and `tern admin status` of every node.
+//! A node starts despite such errors, because the cluster may have a valid configuration. They are shown in this node's
+//! `/api/v1/notifications` and, through the meta group's store, in `/api/v1/status/cluster` and `tern admin status` on every node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use tokio::time::Instant;
 use crate::http::App;
 use crate::meta_store;
 
-/// Followed by a node's id. The value is a JSON list of texts; without problems there is no key.
+/// Key prefix, followed by a node id. The value is a JSON list of strings; a node without errors has no key.
 const PREFIX: &str = "tern/file-problems/";
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The log has all of them, in full.
+/// Limits on what is reported. The log has all errors in full.
 const PROBLEMS_MAX: usize = 20;
 const PROBLEM_BYTES_MAX: usize = 1000;
 
-/// Keeps notifications and store up to date, until it is dropped.
+/// Keeps the notifications and the store up to date until the future is dropped.
 pub async fn tell_file_problems(app: Arc<App>) {
     let mut told: Vec<String> = Vec::new();
     loop {
@@ -36,7 +36,7 @@ pub async fn tell_file_problems(app: Arc<App>) {
     }
 }
 
-/// What a node has told last.
+/// The errors that a node reported last.
 pub fn of_node(meta: &MetaState, node: u64) -> Vec<String> {
     meta.kv.get(&format!("{PREFIX}{node}")).and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! `/-/healthy` and `/-/ready`, as load balancers and promtool ask.
+//! `/-/healthy` and `/-/ready`, for load balancers and promtool.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::http::App;
 use crate::http::failure::add_retry_after;
 use crate::rules::RuleSources;
 
-/// The process runs.
+/// Liveness: the process is running.
 pub async fn healthy() -> &'static str {
     "Tern is Healthy.\n"
 }
@@ -27,22 +27,22 @@ pub async fn ready(State(app): State<Arc<App>>) -> Response {
     "Tern is Ready.\n".into_response()
 }
 
-/// Every path, while the node starts.
+/// The response on every path while the node starts.
 pub async fn starting() -> Response {
     with_retry(not_ready("false"))
 }
 
-/// Every path that reads or writes data, while the node stops: a load balancer sees it and turns to another node.
+/// The response on every data path while the node shuts down, so that a load balancer switches to another node.
 pub fn stopping() -> Response {
     with_retry(not_ready("true"))
 }
 
-/// `GET /-/reload`, `GET /-/quit`: what changes something is not asked for by following a link.
+/// Rejects `GET /-/reload` and `GET /-/quit`: following a link must not change anything.
 pub async fn lifecycle_by_get() -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, "Only POST or PUT requests allowed").into_response()
 }
 
-/// `POST /-/quit` (needs `web.lifecycle`): as SIGTERM.
+/// `POST /-/quit` (needs `web.lifecycle`): shuts down like SIGTERM.
 pub async fn quit(State(app): State<Arc<App>>) -> Response {
     if !app.settings.web.lifecycle {
         return lifecycle_is_off();
@@ -52,10 +52,10 @@ pub async fn quit(State(app): State<Arc<App>>) -> Response {
     "Requesting termination... Goodbye!".into_response()
 }
 
-/// `POST /-/reload` (needs `web.lifecycle` or `alertmanager.config_file`): reads the files of scraping, rules and the alert manager again. The other settings are read once,
-/// at the start; of them this says whether the file still is what runs, so that a mistyped one is not found out by the next restart.
+/// `POST /-/reload` (needs `web.lifecycle` or `alertmanager.config_file`): reloads the scrape, rule and Alertmanager files. Other settings
+/// are read only at startup; the reload fails if they are invalid or have changed, so that a typo is found before the next restart.
 pub async fn reload(State(app): State<Arc<App>>) -> Response {
-    // Alertmanager needs no flag for this call, and the programs that watch its file rely on it.
+    // Alertmanager needs no flag for this call, and config reloaders rely on that.
     if !app.settings.web.lifecycle && app.settings.alertmanager.config_file.is_none() {
         return lifecycle_is_off();
     }
@@ -65,7 +65,7 @@ pub async fn reload(State(app): State<Arc<App>>) -> Response {
     }
 }
 
-/// What `POST /-/reload` and SIGHUP do. The error is for people; they are also told of it until a reload succeeds.
+/// Handles `POST /-/reload` and SIGHUP. The error is human-readable and stays in the notifications until a reload succeeds.
 pub async fn reload_files(app: &App) -> Result<(), String> {
     let result = try_reload(app).await;
     match &result {
@@ -77,9 +77,9 @@ pub async fn reload_files(app: &App) -> Result<(), String> {
 
 async fn try_reload(app: &App) -> Result<(), String> {
     let (settings, changed) = current_settings(app).map_err(|error| error.to_string())?;
-    // One that fails does not keep the others from being read.
+    // A file that fails to load does not prevent the others from loading.
     let sources = RuleSources { patterns: settings.rules.files, prometheus_config: app.settings.scraping.prometheus_config.clone() };
-    // The rules come last: whom a new one's alert is told to stands in the others.
+    // Rules are loaded last: the other files define where the alerts of a new rule are sent.
     let (scraper, alertmanager) = (app.scraper.reload().await, app.alertmanager.reload().await);
     let mut errors: Vec<String> = [scraper, app.rules.reload(&sources).await, alertmanager].into_iter().filter_map(Result::err).collect();
     errors.dedup();
@@ -89,7 +89,7 @@ async fn try_reload(app: &App) -> Result<(), String> {
     if changed.is_empty() { Ok(()) } else { Err(format!("restart the node to change {}", changed.join(", "))) }
 }
 
-/// The settings as a start would read them now, and the names of those that need one. Errs when the node would not start.
+/// Rereads the settings, and returns them with the names of those that need a restart. Fails if the node would not start with them.
 fn current_settings(app: &App) -> Result<(Settings, Vec<String>), ConfigError> {
     let now = app.layers.reread()?;
     let mut changed = app.layers.differences(&now);

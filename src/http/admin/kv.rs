@@ -1,8 +1,8 @@
 //! `/api/v1/kv/{key}`: small documents, replicated by the meta group, with versions and compare-and-set.
 //!
-//! A version grows with every change of a key and is never given twice, also over a deletion. `If-Match: "VERSION"` makes a write or a deletion
-//! depend on it, `If-None-Match: *` on there being nothing; when the condition does not hold the answer is 412 and nothing has changed. Reads are
-//! linearizable. A write that is answered 503 may have happened, or may still happen, once.
+//! A key's version increases with every change and is never reused, even after a deletion. `If-Match: "VERSION"` makes a write or deletion
+//! conditional on the version, `If-None-Match: *` on the key being absent; if the condition fails, the response is 412 and nothing changes.
+//! Reads are linearizable. A write that returns 503 may have been applied, or may be applied later, at most once.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::http::prometheus::envelope::small;
 use crate::http::transport::body::Received;
 use crate::http::transport::client::PeerAddress;
 
-/// Documents whose keys begin so are the server's own: rules, silences, alert state.
+/// Keys with this prefix are reserved for the server: rules, silences, alert state.
 const RESERVED: &str = "tern/";
 
 /// `GET /api/v1/kv/{key}`
@@ -39,7 +39,7 @@ pub async fn read(
     Ok(tagged(entry.version, &json!({"key": key, "version": entry.version, "value": value})))
 }
 
-/// `PUT /api/v1/kv/{key}`: the body, text, becomes the value.
+/// `PUT /api/v1/kv/{key}`: stores the body, which must be text, as the value.
 pub async fn write(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<PeerAddress>,
@@ -57,7 +57,7 @@ pub async fn write(
     change(&app, &key, conditions, KvChange::Put { key: key.clone(), value: value.into() }).await
 }
 
-/// `DELETE /api/v1/kv/{key}`: also when there is nothing.
+/// `DELETE /api/v1/kv/{key}`: succeeds even if the key does not exist.
 pub async fn delete(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<PeerAddress>,
@@ -70,7 +70,7 @@ pub async fn delete(
     change(&app, &key, conditions, KvChange::Delete { key: key.clone() }).await
 }
 
-/// Waits until this node has every document that was written before.
+/// Waits until this node has applied all earlier writes to the store.
 pub async fn catch_up(app: &App) -> Result<(), Failure> {
     let deadline = Instant::now() + app.settings.query.barrier_timeout;
     app.node.meta_barrier(deadline).await.map_err(|_| Failure::new(Kind::Unavailable, "no majority of the meta group can be reached"))

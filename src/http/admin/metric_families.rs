@@ -1,5 +1,5 @@
-//! Metric families of this node as protobuf's JSON form of `io.prometheus.client.MetricFamily`: 64-bit counts are texts,
-//! numbers that JSON does not have too, and a histogram's infinite bucket is left out, as clients of Prometheus do.
+//! This node's metric families in the protobuf JSON form of `io.prometheus.client.MetricFamily`. 64-bit counts and non-finite floats are
+//! strings, and a histogram's `+Inf` bucket is omitted, as in Prometheus' client libraries.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What operators and their tools call: health, the node's own metrics, the cluster's members, deleting, documents.
+//! Endpoints for operators and their tools: health, the node's own metrics, cluster membership, deletion and the key-value store.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -1,4 +1,4 @@
-//! `GET /api/v1/status/refused_samples`: what the cluster has not stored in the last day, by sender and cause.
+//! `GET /api/v1/status/refused_samples`: the samples that the cluster rejected in the last day, by sender and cause.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::prometheus::envelope::{self, Remarks};
 
-/// A sender counts as losing samples for this long after its last refusal.
+/// A sender is reported as losing samples for this long after its last rejected sample.
 const ONGOING_MS: i64 = 5 * 60_000;
-/// What one entry weighs in an answer, in values.
+/// Estimated number of JSON values in one entry of the response.
 const ENTRY_VALUES: usize = 60;
 
 pub async fn list(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {

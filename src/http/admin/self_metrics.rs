@@ -1,4 +1,4 @@
-//! `/metrics`: this node about itself.
+//! `/metrics`: this node's own metrics.
 
 use std::sync::Arc;
 
@@ -26,8 +26,7 @@ pub async fn page(State(app): State<Arc<App>>) -> Response {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page.into_text()).into_response()
 }
 
-/// `GET /api/v1/status/self_metrics`: the same as a list of metric families in protobuf's JSON form; those whose whole name
-/// matches `metric_name_pattern=`.
+/// `GET /api/v1/status/self_metrics`: the same metrics as families in protobuf JSON form. `metric_name_pattern=` must match the whole name.
 pub async fn families(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
     let pattern = params.get("metric_name_pattern").map(AnchoredRegex::new).transpose();
     let pattern = pattern.map_err(|error| Failure::bad_data(format!("invalid metric_name_pattern: {error}")))?;
@@ -36,7 +35,7 @@ pub async fn families(State(app): State<Arc<App>>, params: Params) -> Result<Res
     Ok(small(&wanted.map(family_json).collect()))
 }
 
-/// Of the files of scraping and rules together: Prometheus has them in one configuration.
+/// Reports scrape and rule files as one reload, because Prometheus has them in one configuration.
 fn write_reload(page: &mut Page, app: &App) {
     let (rules, (is_scraping_well, scraping_ms)) = (app.rules.last_reload(), app.scraper.last_reload());
     let is_well = rules.error.is_none() && is_scraping_well;
@@ -75,7 +74,7 @@ async fn collect(app: &App) -> Page {
     let engine = Arc::clone(&app.engine);
     match spawn_blocking(move || engine.stats()).await {
         Ok(Ok(stats)) => write_storage(&mut page, &stats),
-        // The page's other figures are needed most when the disk has a fault.
+        // Continue: the other metrics are needed most when the disk fails.
         Ok(Err(error)) => tracing::error!(%error, "read sizes of the engine"),
         Err(error) => tracing::error!(%error, "read sizes of the engine"),
     }
@@ -83,7 +82,7 @@ async fn collect(app: &App) -> Page {
     page
 }
 
-/// A family with one sample a group.
+/// A metric family with one sample per group.
 type GroupFigure = (&'static str, &'static str, fn(&wire::GroupStatus) -> f64);
 
 const GROUP_FIGURES: [GroupFigure; 7] = [
@@ -114,7 +113,7 @@ fn write_raft(page: &mut Page, status: &wire::NodeStatus) {
     }
 }
 
-/// A family with one sample a replica.
+/// A metric family with one sample per replica.
 type ShardFigure = (&'static str, &'static str, fn(&ShardStats) -> u64);
 
 const SHARD_FIGURES: [ShardFigure; 8] = [

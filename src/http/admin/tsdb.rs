@@ -1,7 +1,7 @@
-//! `/api/v1/admin/tsdb/*`: deleting, getting rid of what was deleted, and an image of this node's data.
+//! `/api/v1/admin/tsdb/*`: delete series, clean tombstones, and take a snapshot of this node's data.
 //!
-//! Off unless `web.enable_admin_api` says otherwise, as upstream; and then for those whom `web.admin` allows. Deleting is done on all
-//! nodes through the log; the other two are about the node that is asked.
+//! Disabled unless `web.enable_admin_api` is set, as in Prometheus, and restricted by `web.admin`. Deletion is replicated through the Raft
+//! log; the other two calls affect only the node that receives them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::http::transport::client::PeerAddress;
 use crate::query::shards::convert::matchers_to_disk;
 use crate::system::blocking::spawn_blocking;
 
-/// Snapshots lie here in the data directory.
+/// The subdirectory of the data directory that holds snapshots.
 const SNAPSHOTS: &str = "snapshots";
 
 /// `POST`, `PUT /api/v1/admin/tsdb/delete_series?match[]=&start=&end=`
@@ -54,7 +54,7 @@ pub async fn delete_series(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// `POST`, `PUT /api/v1/admin/tsdb/clean_tombstones`: what was deleted leaves this node's disk.
+/// `POST`, `PUT /api/v1/admin/tsdb/clean_tombstones`: removes deleted data from this node's disk.
 pub async fn clean_tombstones(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>) -> Result<Response, Failure> {
     permit(&app, peer)?;
     app.node.seal_all().await.map_err(|error| internal(&error))?;
@@ -64,9 +64,8 @@ pub async fn clean_tombstones(State(app): State<Arc<App>>, Extension(peer): Exte
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// `POST`, `PUT /api/v1/admin/tsdb/snapshot?skip_head=`: a copy of this node's data directory, made of links, under
-/// `snapshots/<name>`. A node started with that folder as its `data_dir` continues from there. With `skip_head` what waits in memory
-/// is not sealed before; it is in the copy's log then.
+/// `POST`, `PUT /api/v1/admin/tsdb/snapshot?skip_head=`: copies this node's data directory to `snapshots/<name>` with hard links. A node
+/// can be started with the copy as its `data_dir`. With `skip_head` the head is not sealed first; its samples are in the copy's Raft log.
 pub async fn snapshot(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, params: Params) -> Result<Response, Failure> {
     permit(&app, peer)?;
     let skip_head = match params.get("skip_head") {
@@ -78,7 +77,7 @@ pub async fn snapshot(State(app): State<Arc<App>>, Extension(peer): Extension<Pe
     }
     let name = snapshot_name(clock::now_ms(), rand::random());
     let folder = app.settings.data_dir.join(SNAPSHOTS);
-    // To its end, also when the client leaves.
+    // Spawned, so that it completes even if the client disconnects.
     tokio::spawn(write_snapshot(Arc::clone(&app), folder, name.clone())).await.map_err(|error| internal(&error))??;
     Ok(small(&json!({"name": name})))
 }
@@ -90,7 +89,7 @@ fn snapshot_name(now_ms: i64, random: u64) -> String {
     format!("{time}-{random:016x}")
 }
 
-/// Under another name until it is whole.
+/// Writes under a temporary name and renames when complete.
 async fn write_snapshot(app: Arc<App>, folder: PathBuf, name: String) -> Result<(), Failure> {
     let unfinished = folder.join(format!("{name}.unfinished"));
     std::fs::create_dir_all(&unfinished).map_err(|error| internal(&error))?;

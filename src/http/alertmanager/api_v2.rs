@@ -1,4 +1,5 @@
-//! Alertmanager's API version 2, for amtool, Grafana and Prometheus servers that send alerts. `alerting::manager::api` knows its calls.
+//! Alertmanager's API version 2, for amtool, Grafana and Prometheus servers that send alerts. `alerting::manager::api` implements the
+//! calls.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! `/alertmanager/api/v1/alerts`: the configuration over HTTP, in the shape of Mimir, which Grafana edits.
+//! `/alertmanager/api/v1/alerts`: the Alertmanager configuration API in Mimir's format, which Grafana edits.
 //!
-//! Secrets are not shown, so who changes a configuration writes them anew. It can name no files, for they would be those of the server.
+//! Secrets are hidden on read, so an update must supply them again. The configuration may not refer to files: they would be read on the
+//! server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::http::transport::body::Received;
 use crate::http::transport::client::PeerAddress;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// How secrets are shown.
+/// The placeholder for secrets.
 const HIDDEN: &str = "<secret>";
 
 #[derive(Serialize, Deserialize)]
@@ -40,7 +41,7 @@ pub async fn read(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAd
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
 
-/// `POST`: holds on all nodes at once, or changes nothing.
+/// `POST`: applies the configuration atomically on all nodes.
 pub async fn write(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, body: Received) -> Result<Response, Failure> {
     check(&app, peer)?;
     let body = body.at_most(BODY_BYTES_MAX)?;
@@ -49,14 +50,14 @@ pub async fn write(State(app): State<Arc<App>>, Extension(peer): Extension<PeerA
     Ok(StatusCode::CREATED.into_response())
 }
 
-/// `DELETE`: afterwards nobody is told but addresses that rules name.
+/// `DELETE`: afterwards notifications go only to addresses that rules specify.
 pub async fn delete(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>) -> Result<Response, Failure> {
     check(&app, peer)?;
     app.alertmanager.set_configuration(None).await.map_err(unavailable)?;
     Ok(StatusCode::OK.into_response())
 }
 
-/// Without accounts everybody has the role that this needs, so then `web.admin` says from where it is allowed.
+/// Without accounts every client has the required role, so `web.admin` restricts access by address instead.
 fn check(app: &App, peer: PeerAddress) -> Result<(), Failure> {
     if app.accounts.is_some() { Ok(()) } else { allow(app, peer) }
 }

@@ -1,6 +1,8 @@
-//! `GET /api/v1/alerts/history`: every time that an alert fired within the last weeks, who was told, with what result, and when next.
+//! `GET /api/v1/alerts/history`: each time an alert fired in the last weeks, which receivers were notified, the result, and when the next
+//! notification is due.
 //!
-//! `start=` and `end=` bound the time, `filter=` (repeated) takes matchers as Alertmanager's API does, `limit=` counts episodes.
+//! `start=` and `end=` set the time range, `filter=` (repeated) takes matchers as Alertmanager's API does, `limit=` limits the number of
+//! firing episodes.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What people and programs ask the alert manager over HTTP. Any node answers: it asks the one that runs the manager.
+//! The Alertmanager HTTP API. Any node accepts a request and forwards it to the node that runs the alert manager.
 
 pub mod api_v2;
 pub mod configuration;

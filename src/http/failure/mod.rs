@@ -1,4 +1,4 @@
-//! Why requests fail: a kind, a text, and the status code that belongs to the kind.
+//! Request errors: a kind, a message, and the status code of each kind.
 
 pub mod native;
 pub mod plain;
@@ -10,7 +10,7 @@ use formats::decode_error::DecodeError;
 use crate::ingest::write_report::WriteFailure;
 use crate::query::failure::QueryFailure;
 
-/// Seconds a sender should wait before it tries again when a shard has no quorum: about one election.
+/// Seconds a sender should wait before retrying when a shard has no quorum: about one election.
 pub const RETRY_AFTER_SECONDS: u32 = 2;
 
 const TEXT_BYTES_MAX: usize = 8 << 10;
@@ -22,23 +22,23 @@ pub enum Kind {
     BadData,
     /// The expression is valid but cannot be evaluated over these data.
     Execution,
-    /// The client went away.
+    /// The client disconnected.
     Canceled,
-    /// The query took longer than it may.
+    /// The query timed out.
     Timeout,
-    /// A fault of this node.
+    /// An internal error of this node.
     Internal,
-    /// No quorum, or too much under way; trying again later helps.
+    /// No quorum, or overload; retry later.
     Unavailable,
     /// The same in the search API; see [`Failure::for_search`].
     SearchUnavailable,
-    /// The body, or what it uncompresses to, is larger than allowed.
+    /// The body is too large, before or after decompression.
     TooLarge,
-    /// The body has an encoding or a type that is not read here.
+    /// The content encoding or content type is not supported.
     UnsupportedMediaType,
     /// The body came too slowly.
     SlowBody,
-    /// A setting does not allow the call. Upstream names it like the one above but answers 500.
+    /// A setting disables the call. Prometheus gives it the error type `unavailable`, but status 500.
     Disabled,
     NotFound,
 }
@@ -56,7 +56,7 @@ impl Kind {
         }
     }
 
-    /// The one table from failures to status codes, for all protocols.
+    /// Maps failures to status codes, for all protocols.
     pub fn status(self) -> StatusCode {
         match self {
             Kind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
@@ -73,7 +73,7 @@ impl Kind {
     }
 }
 
-/// Why a request fails. As an answer it has Prometheus' envelope; other protocols put it into a form of their own.
+/// A request error. It is sent in Prometheus' JSON envelope; other protocols convert it to their own format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub kind: Kind,
@@ -89,8 +89,8 @@ impl Failure {
         Failure::new(Kind::BadData, text)
     }
 
-    /// Grafana takes the error type `unavailable` from the search API for "there is no such API" and does not ask again until the
-    /// page is reloaded. So a passing failure has the type of Prometheus' own 503 there.
+    /// Grafana reads the error type `unavailable` from the search API as "not supported" and does not retry until the page is reloaded. So
+    /// a temporary failure there gets the error type of Prometheus' own 503.
     pub fn for_search(self) -> Failure {
         if self.kind == Kind::Unavailable { Failure { kind: Kind::SearchUnavailable, ..self } } else { self }
     }
@@ -147,7 +147,7 @@ impl IntoResponse for Failure {
     }
 }
 
-/// Error messages quote the request, which may have megabytes.
+/// Truncates an error message: it may quote a request of several megabytes.
 fn shortened(mut text: String) -> String {
     if text.len() > TEXT_BYTES_MAX {
         text = format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
@@ -160,7 +160,7 @@ pub fn is_native(path: &str) -> bool {
     ["/ingest/", "/query/", "/alerts/"].iter().any(|start| path.starts_with(start))
 }
 
-/// Tells senders that the same request may succeed soon.
+/// Tells senders to retry the request soon.
 pub fn add_retry_after(response: &mut Response) {
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(RETRY_AFTER_SECONDS));
 }

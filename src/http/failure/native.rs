@@ -22,7 +22,7 @@ impl NativeFailure {
         NativeFailure::new(StatusCode::BAD_REQUEST, error, hint)
     }
 
-    /// Of a write; `hint` shows what a body looks like.
+    /// The error of a write; `hint` shows an example body.
     pub fn of_write(failure: Failure, hint: &str) -> NativeFailure {
         let hint = match failure.kind {
             Kind::Unavailable => "send the same request again after Retry-After seconds; repeating a write is harmless",
@@ -42,7 +42,7 @@ impl From<Failure> for NativeFailure {
             Kind::Timeout => "ask for fewer series or a shorter range, or raise timeout=",
             _ => "see the server's log",
         };
-        // A wrong expression is the caller's mistake, whatever the Prometheus API calls it.
+        // An invalid expression is a client error, whatever its type in the Prometheus API.
         let status = if failure.kind == Kind::Execution { StatusCode::BAD_REQUEST } else { failure.kind.status() };
         NativeFailure::new(status, failure.text, hint)
     }

@@ -1,4 +1,4 @@
-//! Errors as a line of text, as remote read and federation answer them.
+//! Plain-text errors, as remote read and federation return them.
 
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};

@@ -1,4 +1,4 @@
-//! Answers of the native API: numbers as JSON numbers, times in seconds. `NaN`, `+Inf` and `-Inf`, which JSON lacks, are texts.
+//! Responses of the native API: values are JSON numbers, times are in seconds. `NaN`, `+Inf` and `-Inf` are strings.
 
 use std::io::{self, Write};
 
@@ -54,7 +54,7 @@ pub fn single(value: f64, time_ms: i64, warnings: &[String]) -> Vec<u8> {
     out
 }
 
-/// What alert rules compare: a float as it is, of a histogram its count.
+/// The value that alert rules compare: the float, or a histogram's count.
 pub fn number_of(sample: &Sample) -> f64 {
     match &sample.value {
         SampleValue::Float(value) => *value,
@@ -69,7 +69,7 @@ fn push_value_and_time(out: &mut Vec<u8>, value: f64, time_ms: i64) {
     push_timestamp(out, time_ms);
 }
 
-/// The name apart from the other labels, as the native API writes samples too.
+/// Writes the metric name separately from the other labels, as in the native write format.
 fn push_identity(out: &mut Vec<u8>, labels: &Labels) {
     if labels.has(METRIC_NAME) {
         out.extend_from_slice(b"\"metric\":");

@@ -4,7 +4,7 @@ use promql::matcher::{MatchOp, Matcher};
 
 use crate::query::patterns;
 
-/// Reads a selector's conditions; the error says what was expected where.
+/// Parses the matchers of a selector. The error says what was expected and where.
 pub fn parse(text: &str) -> Result<Vec<Matcher>, String> {
     let text = text.trim();
     if text.is_empty() {
@@ -49,7 +49,7 @@ fn one(text: &str) -> Result<(Matcher, &str), String> {
     Ok((matcher(op, &name, &value)?, rest.trim_start()))
 }
 
-/// A quoted text with backslash escapes, or a bare one up to a character that ends it.
+/// Reads a quoted string with backslash escapes, or an unquoted one up to a terminator.
 fn token(text: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), String> {
     let Some(quote) = text.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
         let end = text.find(ends).unwrap_or(text.len());

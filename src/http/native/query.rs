@@ -1,4 +1,4 @@
-//! `GET /query/range` and `GET /query/instant`: the native API's reads. Both become a PromQL expression.
+//! `GET /query/range` and `GET /query/instant`: the native API's reads. Both are translated to a PromQL expression.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::query::runner::{Answer, Query, Times};
 
 /// Without `start=`: the last hour.
 const RANGE_DEFAULT_MS: i64 = 3_600_000;
-/// Without `step=`: about this many points, but no closer than samples usually are.
+/// Without `step=`: about this many points, at least a typical scrape interval apart.
 const POINTS_DEFAULT: i64 = 240;
 const STEP_MIN_MS: i64 = 15_000;
 

@@ -1,4 +1,4 @@
-//! `/api/v1/status/account`: who asks and what they may do, so that a page can say why a button is off.
+//! `/api/v1/status/account`: the caller's account and permissions, so that the UI can explain why a button is disabled.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::http::admin::cluster::allow;
 use crate::http::prometheus::envelope::small;
 use crate::http::transport::client::PeerAddress;
 
-/// `GET /api/v1/status/account`; without accounts everybody has every role. `admin`: whether `web.admin` allows this address, and
-/// the role is there.
+/// `GET /api/v1/status/account`. Without accounts every client has every role. `admin` is true if the caller has that role and `web.admin`
+/// allows its address.
 pub async fn account(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<PeerAddress>,

@@ -1,5 +1,5 @@
-//! `/ui/changes`: tells pages that alerts, silences, rules or the nodes that answer have changed, as server-sent events, so that what one
-//! person does is seen by others at once, whichever node they look at.
+//! `/ui/changes`: server-sent events that notify the UI when alerts, silences, rules or the set of live nodes change, so that users on any
+//! node see each other's changes at once.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -18,18 +18,18 @@ use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::http::App;
 use crate::http::transport::answer;
 
-/// Pages that listen to this node at once; a further one asks again later, and looks by itself until then.
+/// Limit on concurrent listeners. A further page polls instead, and tries to connect again later.
 const LISTENERS_MAX: usize = 256;
 static LISTENERS: LazyLock<Arc<FairSemaphore<Client>>> = LazyLock::new(|| FairSemaphore::new(LISTENERS_MAX, 0));
 
-/// Documents of which a page wants to hear. That an alert goes on firing changes other ones.
+/// Key prefixes whose changes are reported. An alert that keeps firing changes only other keys.
 const WATCHED: [&str; 4] = ["tern/alertmanager/state/silence/", "tern/alertmanager/history/", "tern/rules/", "tern/evaluators"];
-/// Changes in between are told as one.
+/// Changes within this interval become one event.
 const EVERY: Duration = Duration::from_millis(500);
-/// Proxies close connections on which nothing is said.
+/// Keep-alive interval: proxies close idle connections.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(20);
 
-/// `GET /ui/changes`: an event for each change, until the node stops. 204 when too many listen.
+/// `GET /ui/changes`: an event for each change, until the node stops. 204 if there are too many listeners.
 pub async fn changes(State(app): State<Arc<App>>, Extension(client): Extension<Client>) -> Response {
     let Ok(place) = LISTENERS.acquire(client).await else { return StatusCode::NO_CONTENT.into_response() };
     let meta = app.node.watch_meta();
@@ -39,7 +39,7 @@ pub async fn changes(State(app): State<Arc<App>>, Extension(client): Extension<C
         let event = listener.next().await;
         Some((event, listener))
     });
-    // An empty comment sends the head at once, so that browsers know they are connected.
+    // An empty comment sends the headers at once, so that browsers know they are connected.
     let events = stream::iter([SILENCE]).chain(events).take_until(app.closing.clone().cancelled_owned());
     let head = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
     answer::events(head, events.map(Bytes::from_static))
@@ -50,7 +50,7 @@ const SILENCE: &[u8] = b":\n\n";
 
 struct Listener {
     meta: watch::Receiver<Arc<MetaState>>,
-    /// The newest version of what is watched, and how many documents there are.
+    /// The highest version among the watched keys, and their number.
     seen: (u64, usize),
     _place: Permit<Client>,
 }
@@ -70,7 +70,7 @@ impl Listener {
     }
 }
 
-/// Walks thousands of keys, so listeners share the result for half of their interval.
+/// Scans thousands of keys, so the result is cached for half an interval.
 fn newest(meta: &watch::Receiver<Arc<MetaState>>) -> (u64, usize) {
     static LAST: Mutex<Option<(Instant, (u64, usize))>> = Mutex::new(None);
     if let Some((_, found)) = LAST.lock().filter(|(at, _)| at.elapsed() < EVERY / 2) {

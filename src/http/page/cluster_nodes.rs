@@ -1,4 +1,4 @@
-//! `/api/v1/status/cluster?nodes=all`: beside this node's own view that of every member. A browser reaches one address only, often a
+//! `/api/v1/status/cluster?nodes=all`: the status of every member, in addition to this node's. A browser reaches only one address, often a
 //! load balancer's.
 
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::query::replicas::read_here;
 
-/// A node that needs longer counts as silent.
+/// A node that takes longer is reported as not responding.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// `GET /api/v1/status/cluster`

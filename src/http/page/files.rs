@@ -1,8 +1,6 @@
-//! The web page below `/ui/`: files that `make ui` has built from the folder `ui/` and that are part of this program. They are
-//! kept packed and sent so.
+//! The web UI under `/ui/`. `make ui` builds the files from `ui/`; they are embedded in the binary, and stored and served gzip-compressed.
 //!
-//! The page has no settings. Its addresses are relative, and `<base>` says how deep the address stands, so any path that a proxy
-//! puts in front works.
+//! The UI has no settings. Its URLs are relative and `<base>` points to its root, so it works behind a proxy with any path prefix.
 
 use std::io::Read;
 use std::sync::LazyLock;
@@ -18,17 +16,17 @@ use formats::time_text::{parse_duration, parse_time};
 
 use crate::http::params::Params;
 
-/// Names, which carry a hash of their content, and packed contents.
+/// File names, which include a content hash, and compressed contents.
 static FILES: &[(&str, &[u8])] = include!("../../../ui/dist/files.rs");
 const PAGE: &str = include_str!("../../../ui/dist/index.html");
-/// The same for Explore: it names the graph's code and the editor's as well, so that browsers ask for them at once.
+/// The HTML for Explore. It also references the graph and editor code, so that browsers fetch them at once.
 const EXPLORE: &str = include_str!("../../../ui/dist/explore.html");
-/// The same unpacked, for the rare client that does not accept gzip.
+/// The decompressed files, for the rare client that does not accept gzip.
 static UNPACKED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| FILES.iter().map(|(_, packed)| unpack(packed)).collect());
 /// Where the page's own `<base>` and nonce go.
 const HEAD: &str = "<!--head-->";
 
-/// For a node that starts as well: the page says so and waits.
+/// Also served while the node starts: the UI then shows that and waits.
 pub fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/", get(|| async { moved("ui/".to_string()) }))
@@ -39,7 +37,7 @@ pub fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
         .route("/ui/assets/{name}", get(asset))
 }
 
-/// Leads links of Prometheus' page to this one: `/query?g0.expr=…`, a path that belongs to InfluxDB's clients otherwise.
+/// Redirects links to Prometheus' UI (`/query?g0.expr=…`) to Tern's. Without that parameter, `/query` is InfluxDB's path.
 pub async fn answer_old_links(request: Request, next: Next) -> Response {
     let params = Params::from_query(request.uri().query().unwrap_or(""));
     match params.get("g0.expr") {
@@ -48,7 +46,7 @@ pub async fn answer_old_links(request: Request, next: Next) -> Response {
     }
 }
 
-/// The first panel's range and form with the queries of all panels.
+/// The Explore URL with the queries of all panels, and the range and display mode of the first.
 fn explore(params: &Params) -> String {
     let mut address = String::from("explore?");
     let mut add = |name: &str, value: &str| {
@@ -80,7 +78,7 @@ fn explore(params: &Params) -> String {
     address
 }
 
-/// A relative address, which holds behind every proxy.
+/// Redirects to a relative URL, which works behind any proxy.
 fn moved(to: String) -> Response {
     let Ok(to) = HeaderValue::try_from(to) else { return StatusCode::BAD_REQUEST.into_response() };
     (StatusCode::FOUND, [(header::LOCATION, to)]).into_response()
@@ -102,7 +100,7 @@ async fn page(uri: Uri) -> Response {
     with_common((headers, page.replacen(HEAD, &head, 1)).into_response())
 }
 
-/// From the page's address to the folder `ui/`.
+/// The relative path from the page's URL to `ui/`.
 fn base(path: &str) -> String {
     let below = path.split_once("/ui").map_or("", |(_, below)| below);
     match below.matches('/').count() {
@@ -114,7 +112,7 @@ fn base(path: &str) -> String {
 
 async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
     let Some(position) = FILES.iter().position(|(file, _)| *file == name) else {
-        // A page that was loaded before the node was updated asks for files of its own version.
+        // A page that was loaded before an upgrade requests files of the old version.
         return (StatusCode::NOT_FOUND, "no such file; load the page again\n").into_response();
     };
     let content_type = match name.rsplit_once('.') {

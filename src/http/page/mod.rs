@@ -1,4 +1,4 @@
-//! The web page, and the calls that it needs beside those of the other folders. Other clients may use them as well.
+//! The web UI, and the API calls that were added for it. Other clients may use them too.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -1,5 +1,5 @@
-//! `/api/v1/saved/{kind}/{name}`: what people keep for their team, queries and dashboards. Documents of the meta group, as
-//! [`kv`] has them, but for everybody: the role read reads them, the role write changes them.
+//! `/api/v1/saved/{kind}/{name}`: saved queries and dashboards, shared by all users. They are stored in the meta group like [`kv`]
+//! documents, but need only the read role to read and the write role to change.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use crate::http::prometheus::envelope::{Remarks, success, write_array};
 use crate::http::transport::body::Received;
 
 const KINDS: [&str; 2] = ["query", "dashboard"];
-/// Of letters, so that a name in any script may be written.
+/// In bytes of UTF-8. A name may be in any script.
 const NAME_BYTES_MAX: usize = 100;
-/// All documents together: the store also holds the state of alerts.
+/// Limit on all documents together: the store also holds alert state.
 const ALL_BYTES_MAX: usize = 32 << 20;
-/// What a document takes beside its value: its key, and its place in the store.
+/// Overhead of a document: its key and its entry in the store.
 const DOCUMENT_BYTES: usize = 1 << 10;
 const FOLDER: &str = "tern/saved/";
 
@@ -79,7 +79,7 @@ pub async fn write(
     kv::change(&app, &name, conditions, KvChange::Put { key, value: value.into() }).await
 }
 
-/// `DELETE /api/v1/saved/{kind}/{name}`: also when there is nothing.
+/// `DELETE /api/v1/saved/{kind}/{name}`: succeeds even if the document does not exist.
 pub async fn delete(
     State(app): State<Arc<App>>,
     Path((kind, name)): Path<(String, String)>,
@@ -97,7 +97,7 @@ fn named(kind: &str, name: &str) -> Result<String, Failure> {
     key(kind, name)
 }
 
-/// Keys hold plain letters only, so a name stands in them as hexadecimal digits.
+/// Keys allow only a few characters, so the name is hex-encoded.
 fn key(kind: &str, name: &str) -> Result<String, Failure> {
     if !KINDS.contains(&kind) {
         return Err(Failure::bad_data(format!("{kind:?} is none of {}", KINDS.join(", "))));

@@ -1,5 +1,5 @@
-//! The success envelope of the Prometheus API: `{"status":"success","data":…,"warnings":[…],"infos":[…]}`, written
-//! straight into the answer's stream.
+//! The success envelope of the Prometheus API: `{"status":"success","data":…,"warnings":[…],"infos":[…]}`, written directly to the response
+//! stream.
 
 use std::io::{self, Write};
 
@@ -10,21 +10,21 @@ use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::transport::answer;
 
-/// Remarks of one kind beyond this many are only counted.
+/// Warnings or infos beyond this number are only counted.
 const REMARKS_MAX: usize = 10;
 
-/// So few values are written sooner than another thread has woken up and told that it is done.
+/// Up to this many values are serialized inline, which is faster than switching to another thread.
 const VALUES_IN_PLACE: usize = 2048;
 
-/// What is said beside the data.
+/// The warnings and infos of a response.
 #[derive(Clone, Debug, Default)]
 pub struct Remarks {
     pub warnings: Vec<String>,
     pub infos: Vec<String>,
 }
 
-/// Answers with `data` as `write_data` writes it: on a blocking thread, unless there are so few `values` (numbers or texts) that
-/// the way there would take longer.
+/// Responds with the `data` that `write_data` writes. It runs on a blocking thread unless the number of `values` (numbers or strings) is
+/// small.
 pub async fn success<W>(read: Read, remarks: Remarks, values: usize, write_data: W) -> Result<Response, Failure>
 where
     W: Fn(&mut dyn Write) -> io::Result<()> + Send + 'static,
@@ -48,7 +48,7 @@ where
     Ok(written.await?)
 }
 
-/// Refuses to grow beyond an answer that is sent whole: few values may still be long texts.
+/// A buffer that fails beyond the size of a non-streamed response: a few values may still be long strings.
 struct SmallBody(Vec<u8>);
 
 impl Write for SmallBody {
@@ -74,7 +74,7 @@ pub fn write_array(out: &mut dyn Write, elements: impl IntoIterator<Item = serde
     out.write_all(b"]")
 }
 
-/// The same for small data that are at hand.
+/// A success response for small data that is already in memory.
 pub fn small(data: &serde_json::Value) -> Response {
     let mut response = head();
     *response.body_mut() = format!("{{\"status\":\"success\",\"data\":{data}}}").into();

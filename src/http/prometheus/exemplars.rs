@@ -26,7 +26,7 @@ use crate::query::label_queries::{LabelQuestion, Scope};
 /// OpenMetrics names the families of these types without the suffix that their series have.
 const SUFFIXES: [(MetricType, &str); 2] = [(MetricType::Counter, "_total"), (MetricType::Info, "_info")];
 
-/// `GET`, `POST /api/v1/query_exemplars`: of the series of every selector in the query.
+/// `GET`, `POST /api/v1/query_exemplars`: the exemplars of all series selected in the query.
 pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let start_ms = params.time("start")?.unwrap_or(EARLIEST_MS);
     let end_ms = params.time("end")?.unwrap_or(LATEST_MS);
@@ -42,8 +42,8 @@ pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderM
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let consistency = request::consistency(&app, &params, &headers)?;
-    // Grafana probes this call once, with milliseconds for seconds, and hides exemplars until the page is reloaded if it fails. Nothing
-    // can be stored so far ahead, so the answer needs no majority.
+    // Grafana probes this call once, with milliseconds for seconds, and hides exemplars until the page is reloaded if it fails. Nothing can
+    // be stored so far ahead, so the response needs no quorum.
     if start_ms > clock::now_ms().saturating_mul(2) {
         return Ok(envelope::small(&json!([])));
     }
@@ -67,8 +67,8 @@ fn exemplar_json(exemplar: &Exemplar) -> Value {
     json!({"labels": labels, "value": value_text(exemplar.value), "timestamp": time})
 }
 
-/// `GET /api/v1/metadata`. Unlike in Prometheus, a family of OpenMetrics is also listed under the name of its series, where Grafana
-/// looks for it.
+/// `GET /api/v1/metadata`. Unlike in Prometheus, an OpenMetrics family is also listed under the name of its series, where Grafana looks for
+/// it.
 pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let most = number(&params, "limit")?.unwrap_or(-1);
     let most_of_metric = number(&params, "limit_per_metric")?.unwrap_or(-1);
@@ -85,7 +85,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     if is_restricted || !suffixed.is_empty() {
         let names = metric_names(&app, &read, Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency }).await?;
         found.extend(suffixed.into_iter().filter(|(metric, _)| names.contains(metric.as_str())));
-        // Metadata has no labels. So where a request may see certain series only, it sees the metadata of their metrics.
+        // Metadata has no labels, so a request that is restricted to certain series gets the metadata of their metric names.
         found.retain(|metric, _| !is_restricted || names.contains(metric.as_str()));
     }
     found.retain(|name, _| metric.is_none_or(|metric| metric == name));
@@ -99,7 +99,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     envelope::success(read, remarks, values, write).await
 }
 
-/// Counters and infos under their names with the suffix, unless those have metadata of their own.
+/// Lists counter and info families under their suffixed names, unless those names have their own metadata.
 fn with_suffixes(found: &BTreeMap<String, Vec<Metadata>>) -> Vec<(String, Vec<Metadata>)> {
     let mut suffixed = Vec::new();
     for (metric_type, suffix) in SUFFIXES {
@@ -124,7 +124,7 @@ fn metadata_json(entry: &Metadata) -> Value {
     json!({"type": entry.metric_type.as_str(), "help": entry.help, "unit": entry.unit})
 }
 
-/// A number as upstream reads it here; negative ones are no limit.
+/// Parses a number as Prometheus does here; a negative number means no limit.
 fn number(params: &Params, name: &str) -> Result<Option<i64>, Failure> {
     let parse = |text: &str| text.parse().map_err(|_| Failure::bad_data(format!("{name} must be a number")));
     params.get(name).map(parse).transpose()

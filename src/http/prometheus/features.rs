@@ -1,5 +1,4 @@
-//! `/api/v1/features`: what this server can do, by Prometheus' categories and names, so that clients ask for nothing that is
-//! not there.
+//! `/api/v1/features`: the supported features, in Prometheus' categories and names, so that clients can avoid unsupported calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -36,7 +36,7 @@ pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     let series = app.queries.whole_series(consistency, read.admitted).await?;
     let settings = app.bulk_read_settings();
     let now_ms = clock::now_ms();
-    // What is exactly as old as the lookback is too old.
+    // A sample exactly as old as the lookback delta is excluded.
     let start_ms = now_ms - app.settings.query.lookback.as_millis() as i64 + 1;
     let mut head = [(header::CONTENT_TYPE, content_type)].into_response();
     answer::add_warnings(&mut head, &series.warnings);
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
     use crate::ingest::text_import::decode;
 
-    /// What one Tern federates, another one imports.
+    /// Another Tern can import the output of federation without loss.
     #[test]
     fn pages_read_back_to_the_same_bits() {
         let values = [0.0, -0.0, 0.1, 1e-5, 1e300, 5e-324, 123_456_789.0, f64::INFINITY];

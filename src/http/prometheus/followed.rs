@@ -1,9 +1,9 @@
-//! `Accept: application/x-ndjson` on a query: one that takes longer tells how far it is, on the same connection, so that this
-//! works behind a load balancer too.
+//! Progress reports for slow queries (`Accept: application/x-ndjson`). They are sent on the query's own connection, so they work behind a
+//! load balancer.
 //!
-//! What is answered soon is answered as always. Else come lines: `{"progress":{"series":8400,"seriesAll":12000}}` every 250 ms, then
-//! `{"freshness":"strong"}` (see [`super::freshness`]), and last the usual answer, which may be an error. Whoever closes the
-//! connection ends the query.
+//! A fast query gets the usual response. A slow one gets lines: `{"progress":{"series":8400,"seriesAll":12000}}` every 250 ms, then
+//! `{"freshness":"strong"}` (see [`super::freshness`]), and last the usual response, which may be an error. Closing the connection cancels
+//! the query.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::http::transport::answer::{deliver, events, pieces};
 use crate::query::progress::Progress;
 
 const LINES: &str = "application/x-ndjson";
-/// Until then nobody waits long enough to wonder.
+/// Queries that finish within this time get no progress reports.
 const PATIENCE: Duration = Duration::from_millis(300);
 const EVERY: Duration = Duration::from_millis(250);
 
@@ -34,7 +34,7 @@ pub fn is_wanted(headers: &HeaderMap) -> bool {
     headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).is_some_and(|accepted| accepted.contains(LINES))
 }
 
-/// `read` must not compress: the answer becomes a line of another one.
+/// `read` must not compress: the response becomes one line of the stream.
 pub async fn follow(
     read: Read,
     progress: Arc<Progress>,
@@ -44,13 +44,13 @@ pub async fn follow(
     if let Ok(response) = tokio::time::timeout(PATIENCE, &mut answer).await {
         return response;
     }
-    // In a task of its own the query ends, and gives its place back, also when the client does not read the lines.
+    // In its own task the query finishes and releases its slot even if the client does not read.
     let task = AbortOnDropHandle::new(tokio::spawn(async move { deliver(read.delivery, answer.await, read.admitted).await }));
     let lines = stream::unfold(Some(task), move |task| next_lines(task, Arc::clone(&progress)));
     events([(header::CONTENT_TYPE, LINES)], lines.flatten())
 }
 
-/// A line of progress, or all that remains. An answer that breaks off makes a last line that cannot be read, as it should be.
+/// The next progress line, or the rest of the response. A truncated response deliberately ends in a line that does not parse.
 async fn next_lines(task: Option<Task>, progress: Arc<Progress>) -> Option<(BoxStream<'static, Bytes>, Option<Task>)> {
     let line = |value: serde_json::Value| stream::iter([Bytes::from(format!("{value}\n"))]);
     let mut task = task?;

@@ -1,5 +1,5 @@
-//! `X-Tern-Freshness`, beside every answer about samples: what it is worth, in a form for programs. A header, because the
-//! description of Prometheus' API allows no other members in the body.
+//! `X-Tern-Freshness`: reports in machine-readable form how up to date a query result is. It is a header because Prometheus' API
+//! specification allows no additional fields in the body.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use crate::system::blocking::spawn_blocking;
 
 pub const HEADER: &str = "x-tern-freshness";
 
-/// `strong`, or `eventual; incomplete=2,5; newest=1795442400123`: the shards that may lack samples, and the time of the newest
-/// sample here.
+/// `strong`, or `eventual; incomplete=2,5; newest=1795442400123`: the shards that may lack samples, and the timestamp of this node's newest
+/// sample.
 pub async fn tell(response: &mut Response, app: &App, consistency: Consistency) {
     let text = match consistency {
         Consistency::Strong => "strong".to_string(),
@@ -31,7 +31,7 @@ pub async fn tell(response: &mut Response, app: &App, consistency: Consistency) 
     }
 }
 
-/// Looks at every series in memory.
+/// Scans every series in the head.
 async fn newest_here(app: &App) -> Option<i64> {
     let node = Arc::clone(&app.node);
     let totals = spawn_blocking(move || HeadTotals::collect(&node)).await.ok()?;

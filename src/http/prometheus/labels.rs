@@ -41,7 +41,7 @@ pub async fn values(
     texts(&app, read, &headers, &params, LabelQuestion::Values(name)).await
 }
 
-/// The same for `app.kubernetes.io/name` as people type it, or as a proxy has decoded it.
+/// Label values for a name with a slash, such as `app.kubernetes.io/name`, typed unescaped or decoded by a proxy.
 pub async fn values_of_name_with_slash(
     app: State<Arc<App>>,
     path: Result<Path<(String, String)>, PathRejection>,
@@ -97,7 +97,7 @@ pub async fn series(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
     envelope::success(read, remarks, values, move |out| write_series(out, &series)).await
 }
 
-/// A label becomes JSON once, and is copied for the other series that have it.
+/// Each distinct label is serialized once and copied for the other series that have it.
 fn write_series(out: &mut dyn Write, series: &SeriesList) -> io::Result<()> {
     let (mut texts, mut text_of) = (Vec::new(), vec![0..0; series.labels().len()]);
     let mut buffer = Vec::new();
@@ -121,7 +121,7 @@ fn write_series(out: &mut dyn Write, series: &SeriesList) -> io::Result<()> {
     out.write_all(&buffer)
 }
 
-/// `GET /api/v1/series/count`: of all series, or those of one selector.
+/// `GET /api/v1/series/count`: counts all series, or those that match one selector.
 pub async fn series_count(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let (start_ms, end_ms) = range(&params)?;
     let mut selectors = request::selectors(&app, &params)?;
@@ -136,12 +136,12 @@ pub async fn series_count(State(app): State<Arc<App>>, read: Read, headers: Head
     envelope::success(read, remarks, 1, move |out| write!(out, "[{count}]")).await
 }
 
-/// Without bounds everything. A range that ends before it begins holds nothing, as upstream.
+/// The time range, unbounded by default. A range that ends before it starts is empty, as in Prometheus.
 fn range(params: &Params) -> Result<(i64, i64), Failure> {
     Ok((params.time("start")?.unwrap_or(EARLIEST_MS), params.time("end")?.unwrap_or(LATEST_MS)))
 }
 
-/// One more than wanted tells whether any are left out.
+/// Fetching one more than the limit shows whether the result is truncated.
 fn one_more(limit: Option<usize>) -> usize {
     limit.map_or(usize::MAX, |limit| limit.saturating_add(1))
 }
@@ -153,11 +153,11 @@ fn remarks(mut warnings: Vec<String>, found: usize, limit: Option<usize>) -> Rem
     Remarks { warnings, infos: Vec::new() }
 }
 
-/// Of the largest character's code, 10FFFF.
+/// Hex digits of the largest code point, 10FFFF.
 const CODE_DIGITS_MAX: usize = 6;
 
-/// `U__http_2e_status` → `http.status`: how clients put names beyond the classic alphabet into a path. `None` when the
-/// name is not escaped, or not correctly, and stands for itself.
+/// `U__http_2e_status` → `http.status`: how clients escape UTF-8 names in a path. `None` if the name is not validly escaped; it is then
+/// used literally.
 pub fn unescape_name(escaped: &str) -> Option<String> {
     let mut rest = escaped.strip_prefix("U__")?;
     let mut name = String::with_capacity(rest.len());

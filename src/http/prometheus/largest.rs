@@ -1,5 +1,5 @@
-//! `keep=largest`: of an answer that `limit=` cuts, those with the largest newest values stay. In the order of labels, in which
-//! a limit cuts otherwise, the series that somebody looks for is rarely first.
+//! `keep=largest`: when `limit=` truncates a result, keeps the series whose latest values are largest. By default the limit cuts in label
+//! order, where the interesting series are rarely first.
 
 use promql::sample::SampleValue;
 use promql::value::Value;
@@ -7,7 +7,7 @@ use promql::value::Value;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
 
-/// Takes away what a limit would cut anyway, smallest first; the rest keeps its order. True when something went.
+/// Drops the smallest series beyond the limit and keeps the order of the rest. Returns whether any were dropped.
 pub fn keep(value: &mut Value, params: &Params, limit: Option<usize>) -> Result<bool, Failure> {
     match params.get("keep") {
         None => return Ok(false),

@@ -1,4 +1,4 @@
-//! The API that Prometheus' own clients, Grafana among them, read from.
+//! The Prometheus HTTP API, as Grafana and other clients use it.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

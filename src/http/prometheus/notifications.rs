@@ -1,5 +1,5 @@
-//! `/api/v1/notifications` and `/api/v1/notifications/live`: what the node wants people to know, as a list and as a stream
-//! of server-sent events.
+//! `/api/v1/notifications` and `/api/v1/notifications/live`: the node's notifications for its operators, as a list and as a stream of
+//! server-sent events.
 
 use std::sync::Arc;
 
@@ -25,22 +25,23 @@ pub async fn list(State(app): State<Arc<App>>) -> Response {
     small(&app.notifications.list().iter().map(notification_json).collect())
 }
 
-/// `GET /api/v1/notifications/live`: what holds now, then every change, until the node stops. 204 when too many listen.
+/// `GET /api/v1/notifications/live`: the active notifications, then every change, until the node stops. 204 if there are too many
+/// listeners.
 pub async fn live(State(app): State<Arc<App>>) -> Response {
     let Some((now, changes)) = app.notifications.listen() else { return StatusCode::NO_CONTENT.into_response() };
     let events = stream::iter(now).chain(until_closing(changes, app.closing.clone()));
-    // An empty comment sends the head at once, so that browsers know they are connected.
+    // An empty comment sends the headers at once, so that browsers know they are connected.
     let body = stream::iter([Bytes::from_static(b":\n\n")]).chain(events.map(|notification| event(&notification)));
     let head = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
     answer::events(head, body)
 }
 
-/// Before the node serves there is one thing to say.
+/// The only notification while the node starts.
 pub async fn list_while_starting() -> Response {
     small(&json!([{"text": "Tern is starting and replays its log.", "date": rfc3339(crate::clock::now_ms()), "active": true}]))
 }
 
-/// Changes as they come; those said before `closing` are all heard.
+/// Streams changes. All changes sent before `closing` are delivered.
 fn until_closing(changes: Receiver<Notification>, closing: CancellationToken) -> impl Stream<Item = Notification> {
     stream::unfold((changes, closing), |(mut changes, closing)| async {
         loop {
@@ -51,7 +52,7 @@ fn until_closing(changes: Receiver<Notification>, closing: CancellationToken) ->
             };
             match change {
                 Ok(notification) => return Some((notification, (changes, closing))),
-                // A listener this slow misses some, as upstream.
+                // A listener that lags this far misses changes, as in Prometheus.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return None,
             }

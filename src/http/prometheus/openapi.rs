@@ -1,5 +1,5 @@
-//! `/api/v1/openapi.yaml`: what is answered below `/api/v1`, for programs. The description is written by hand; the tests below hold it
-//! against the table of routes, and `tests/api/openapi.rs` against real answers.
+//! `/api/v1/openapi.yaml`: the OpenAPI description of `/api/v1`. It is written by hand; the tests below check it against the routes, and
+//! `tests/api/openapi.rs` against real responses.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -8,7 +8,7 @@ use crate::http::params::Params;
 use crate::version;
 
 const PATHS: &str = include_str!("openapi/paths.yaml");
-/// Paths that only OpenAPI 3.2 has words for: streams.
+/// Streaming paths, which only OpenAPI 3.2 can describe.
 const STREAM_PATHS: &str = include_str!("openapi/live.yaml");
 const COMPONENTS: &str = include_str!("openapi/components.yaml");
 
@@ -61,7 +61,7 @@ mod tests {
         operations.collect()
     }
 
-    /// The same out of the source of the table, for a router does not tell what it has.
+    /// The same, parsed from the source of the route table, because a router cannot list its routes.
     fn routed() -> BTreeSet<String> {
         let table = include_str!("../routes.rs");
         let pushes = table.lines().find(|line| line.contains("let pushes =")).expect("the methods of the push gateway");
@@ -101,7 +101,7 @@ mod tests {
         }
     }
 
-    /// Everything that is referred to is there, and nothing is there for nobody.
+    /// Every reference resolves, and every component is referenced.
     #[test]
     fn references_lead_somewhere() {
         let document = read(Edition::V3_2);

@@ -106,7 +106,7 @@ fn thousands(number: usize) -> String {
     groups.join(",")
 }
 
-/// What a request for a query brings.
+/// The parts of a query request.
 struct Call {
     client: ClientAddress,
     read: Read,
@@ -114,19 +114,19 @@ struct Call {
     params: Params,
 }
 
-/// With progress for those who want it.
+/// Runs the query, with progress reports if the client asked for them.
 async fn answer(app: Arc<App>, mut call: Call, times: Times, limit: Option<usize>) -> Result<Response, Failure> {
     let progress = Arc::<Progress>::default();
     if !followed::is_wanted(&call.headers) {
         return run(&app, call, times, limit, progress).await;
     }
-    // It becomes a line of another answer, so it must not be compressed on its own.
+    // The response becomes one line of a stream, so it must not be compressed separately.
     call.read.delivery.encoding = Encoding::Identity;
     let followed = Arc::clone(&progress);
     Ok(followed::follow(call.read.clone(), followed, async move { run(&app, call, times, limit, progress).await }).await)
 }
 
-/// Parameters are looked at in upstream's order, so that of several mistakes the same one is named.
+/// Parameters are validated in Prometheus' order, so that a request with several mistakes gets the same error.
 async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress: Arc<Progress>) -> Result<Response, Failure> {
     let Call { client, read, headers, params } = &call;
     let timeout = params.duration_ms("timeout")?.map(|ms| Duration::from_millis(ms.max(0).unsigned_abs()));
@@ -175,7 +175,7 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
     Ok(response)
 }
 
-/// Cuts the answer to `limit` series; true when any were cut.
+/// Truncates the result to `limit` series; returns whether any were dropped.
 fn truncate(value: &mut Value, limit: usize) -> bool {
     let (before, after) = match value {
         Value::Vector(samples) => {
@@ -193,7 +193,7 @@ fn truncate(value: &mut Value, limit: usize) -> bool {
     before > after
 }
 
-/// Everything to be said beside the data.
+/// The warnings and infos of the response.
 pub fn remarks(warnings: &[String], annotations: &Annotations, query: &str, truncated: bool) -> Remarks {
     let mut remarks = Remarks { warnings: warnings.to_vec(), infos: annotations.infos(query, 0) };
     remarks.warnings.extend(annotations.warnings(query, 0));

@@ -1,4 +1,4 @@
-//! Query answers as the Prometheus API writes them.
+//! Query results in the JSON format of the Prometheus API.
 
 use std::io::{self, Write};
 
@@ -12,7 +12,7 @@ use promql::value_type::ValueType;
 /// Bytes collected before they go to the stream.
 const PIECE_BYTES: usize = 32 * 1024;
 
-/// How many numbers and texts an answer holds; of histograms, which have many, it is told that they are too many.
+/// The number of values in a result. A result with histograms, which have many values each, always counts as large.
 pub fn values(value: &Value) -> usize {
     match value {
         Value::Scalar { .. } | Value::String { .. } => 1,
@@ -27,8 +27,8 @@ pub fn values(value: &Value) -> usize {
     }
 }
 
-/// `"resultType":…,"result":…`, without the braces around them, so that statistics can follow. With the step of its range in
-/// milliseconds, series with a value at many steps are columns: `{"metric":{…},"start":1795442400,"column":[1.5,null,2]}`, one number a step.
+/// `"resultType":…,"result":…`, without the braces around them, so that statistics can follow. With `column_step_ms`, dense series are
+/// written as columns: `{"metric":{…},"start":1795442400,"column":[1.5,null,2]}`, one number per step.
 pub fn write_result(out: &mut dyn Write, value: &Value, column_step_ms: Option<i64>) -> io::Result<()> {
     let mut buffer = Vec::new();
     buffer.extend_from_slice(b"\"resultType\":\"");
@@ -128,13 +128,13 @@ fn push_series(out: &mut Vec<u8>, series: &Series, column_step_ms: Option<i64>) 
     out.push(b'}');
 }
 
-/// Whether a column is shorter than a list of points. Of a series with two values far apart it would be thousands of times as long.
+/// Whether a column is shorter than a list of points. For a series with two distant points it would be thousands of times longer.
 fn fills_column(floats: &[(i64, f64)], step_ms: i64) -> bool {
     let (Some((first_ms, _)), Some((last_ms, _))) = (floats.first(), floats.last()) else { return false };
     (last_ms - first_ms) / step_ms < 4 * floats.len() as i64
 }
 
-/// `null` for steps without a value. JSON has no infinities, so they are texts.
+/// `null` for steps without a value. JSON has no infinities, so they are strings.
 fn push_column(out: &mut Vec<u8>, floats: &[(i64, f64)], step_ms: i64) {
     let mut before_ms = None;
     for &(time_ms, value) in floats {
@@ -215,7 +215,7 @@ pub fn push_pair(out: &mut Vec<u8>, name: &str, value: &str) {
     push_text(out, value);
 }
 
-/// A JSON text. Nearly all label texts need no escaping, which one pass over the bytes finds out.
+/// Writes a JSON string. Almost no label needs escaping, which one pass over the bytes detects.
 pub fn push_text(out: &mut Vec<u8>, text: &str) {
     if text.bytes().all(|byte| byte >= 0x20 && byte != b'"' && byte != b'\\') {
         out.push(b'"');

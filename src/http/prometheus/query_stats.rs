@@ -1,4 +1,4 @@
-//! `stats=` of the query calls: what is asked for, and the statistics as Prometheus writes them.
+//! The `stats=` parameter of queries, and the statistics in Prometheus' format.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub enum Stats {
 }
 
 impl Stats {
-    /// Upstream takes any text for `true` and warns of the others.
+    /// Like Prometheus, treats any unknown value as `true` and returns a warning for it.
     pub fn read(params: &Params) -> (Stats, Option<String>) {
         match params.get("stats") {
             None => (Stats::No, None),
@@ -31,13 +31,12 @@ impl Stats {
     }
 }
 
-/// `{"timings":…,"samples":…}`. Beside what Prometheus writes, `samples` has `bucketsRead` when some of the data were aggregates of
-/// samples that are no longer kept.
+/// `{"timings":…,"samples":…}`. In addition to Prometheus' fields, `samples` has `bucketsRead` when the query read downsampled data.
 pub fn write_stats(out: &mut dyn Write, answer: &Answer, buckets: u64) -> io::Result<()> {
     let seconds = |duration: Duration| duration.as_secs_f64();
     let totals = &answer.output.stats;
     let timings = &totals.timings;
-    // What Prometheus calls preparation is finding the series; here that is the read barrier and the plan.
+    // In Prometheus, preparation is the series lookup; here it is the read barrier and planning.
     let prepare = answer.barrier + timings.prepare;
     write!(
         out,

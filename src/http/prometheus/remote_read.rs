@@ -29,10 +29,10 @@ use crate::query::failure::QueryFailure;
 use crate::query::whole_series::WholeSeries;
 use crate::system::blocking::spawn_blocking;
 
-/// Prometheus' own bound of a request after decompression: matchers are short.
+/// Prometheus' limit for a decompressed request: matchers are short.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 
-/// What a request asks for, with what it adds to each selection.
+/// The queries of a request, and the matchers that are enforced on each.
 struct Selections {
     queries: Vec<ReadQuery>,
     conditions: Vec<Matcher>,
@@ -45,7 +45,7 @@ impl Selections {
     }
 }
 
-/// The layer that lets reads in has seen to it that this does not run on a thread which others need.
+/// May block: admission runs this handler on a blocking thread.
 pub async fn read(
     State(app): State<Arc<App>>,
     read: Read,
@@ -84,7 +84,7 @@ async fn samples(read: Read, series: WholeSeries, selections: Selections) -> Res
     delivery.encoding = Encoding::Identity;
     let written = answer::respond(delivery, head, move |out| {
         let _held = admitted;
-        // What is sent is given back piece by piece.
+        // Each piece is freed as soon as it is written.
         pieces.into_iter().try_for_each(|piece| Ok(out.write_all(&piece)?))
     });
     Ok(written.await?)

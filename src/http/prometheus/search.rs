@@ -1,5 +1,5 @@
-//! `/api/v1/search/{metric_names,label_names,label_values}` (the feature `search-api`): names and values for somebody who
-//! types, as lines of JSON: batches of results, then a line that says whether there are more.
+//! `/api/v1/search/{metric_names,label_names,label_values}` (the feature `search-api`): autocompletion of names and values, as NDJSON:
+//! batches of results, then a line that says whether there are more.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ const LIMIT_DEFAULT: usize = 100;
 const BATCH_DEFAULT: usize = 100;
 /// Every term is tried on every value.
 const TERMS_MAX: usize = 32;
-/// Bytes of a term. Each is compared with every name, letter by letter.
+/// Limit on the bytes of a term. Each term is compared with every name, character by character.
 const TERM_BYTES_MAX: usize = 1024;
 const RANGE_DEFAULT_MS: i64 = 3_600_000;
 
@@ -42,7 +42,7 @@ enum Order {
     ByScore,
 }
 
-/// What all three calls take.
+/// The parameters that the three calls share.
 struct Search {
     filter: Filter,
     order: Order,
@@ -119,7 +119,7 @@ impl Search {
         enforced_matchers::enforce(&mut selectors, app, params)?;
         let consistency = request::consistency(app, params, headers)?;
         let scope = Scope { selectors, start_ms: self.start_ms, end_ms: self.end_ms, consistency };
-        // The first values are the answer only when none is passed over and none comes before them.
+        // The lookup can stop at the limit only if nothing is filtered out and the order is not descending.
         let is_first = self.filter.finds_everything() && self.order != Order::Falling;
         let needed = if is_first { self.limit.saturating_add(1) } else { usize::MAX };
         let found = app.queries.labels(scope, &read.admitted, question, needed).await?;
@@ -140,7 +140,8 @@ impl Search {
         Ok(response)
     }
 
-    /// What is found with its score, in order, one more than wanted at most. `items` are sorted. Nothing is scored once `goes_on` is false.
+    /// The matching items with their scores, in order, at most one more than the limit. `items` must be sorted. Scoring stops once
+    /// `goes_on` returns false.
     fn choose(&self, items: Vec<Arc<str>>, goes_on: impl Fn() -> bool) -> Vec<(Arc<str>, f64)> {
         let scored = |item: Arc<str>| goes_on().then(|| self.filter.score(&item))?.map(|score| (item, score));
         let wanted = self.limit.saturating_add(1);
@@ -149,7 +150,7 @@ impl Search {
             Order::Falling => items.into_iter().rev().filter_map(scored).take(wanted).collect(),
             Order::ByScore => {
                 let mut results: Vec<_> = items.into_iter().filter_map(scored).collect();
-                // Stable: equal scores stay in the order of their texts. Scores are not negative, so their bits sort as they do.
+                // Stable: equal scores stay in alphabetical order. Scores are not negative, so their bits sort as they do.
                 results.sort_by_key(|(_, score)| Reverse(score.to_bits()));
                 results.truncate(wanted);
                 results
@@ -157,7 +158,7 @@ impl Search {
         }
     }
 
-    /// At least one batch, so that warnings are seen first; each is sent as it is written.
+    /// Writes at least one batch, so that warnings come first. Each batch is flushed at once.
     fn write(&self, out: &mut dyn Write, results: &[(Arc<str>, f64)], warnings: &[String], field: &str) -> io::Result<()> {
         let shown = &results[..results.len().min(self.limit)];
         let has_more = results.len() > self.limit;

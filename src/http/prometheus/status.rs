@@ -15,15 +15,15 @@ use crate::http::App;
 use crate::http::prometheus::envelope::small;
 use crate::version;
 
-/// `20260131-23:59:59`, which clients parse. Builds are reproducible and hold no date, so it is when the program's file was written.
+/// `20260131-23:59:59`, which clients parse. Builds are reproducible and hold no date, so this is the modification time of the executable.
 static BUILD_DATE: LazyLock<String> = LazyLock::new(|| {
     let written = std::env::current_exe().and_then(std::fs::metadata).and_then(|file| file.modified()).unwrap_or(UNIX_EPOCH);
     let seconds = written.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     rfc3339(seconds as i64 * 1000).replace(['-', 'Z'], "").replace('T', "-")
 });
 
-/// Clients switch features on by this version, so it is the level of the Prometheus API that Tern speaks. `features` makes Grafana take
-/// Tern for a Mimir, whose rules can be edited.
+/// Clients enable features by this version, so it is the version of the Prometheus API that Tern implements. `features` makes Grafana treat
+/// Tern as Mimir, whose rules can be edited.
 pub async fn build_info() -> Response {
     let mut fields = build_fields();
     fields["features"] = json!({"ruler_config_api": "true"});
@@ -66,7 +66,7 @@ pub async fn runtime_info(State(app): State<Arc<App>>) -> Response {
     }))
 }
 
-/// Settings that Prometheus has too, by the names of its flags.
+/// Settings that correspond to Prometheus flags, with the flags' names.
 const UPSTREAM_FLAGS: [(&str, &str); 15] = [
     ("data_dir", "storage.tsdb.path"),
     ("features", "enable-feature"),
@@ -85,7 +85,7 @@ const UPSTREAM_FLAGS: [(&str, &str); 15] = [
     ("log.level", "log.level"),
 ];
 
-/// `GET /api/v1/status/flags`: every setting under its own name, and those that Prometheus knows under its name as well.
+/// `GET /api/v1/status/flags`: every setting under its own name, and also under its Prometheus flag name if it has one.
 pub async fn flags(State(app): State<Arc<App>>) -> Response {
     let settings: Vec<(&str, &str)> = app.layers.iter().map(|(name, value, _)| (name, value)).collect();
     small(&json!(flags_of(&settings)))
@@ -105,8 +105,8 @@ pub async fn config(State(app): State<Arc<App>>) -> Response {
     small(&json!({"yaml": app.layers.yaml()}))
 }
 
-/// `GET /api/v1/status/walreplay`: a Raft log is replayed group by group, without a count that could be shown; this node's
-/// other pages answer when it is done.
+/// `GET /api/v1/status/walreplay`: always zeros, because Raft logs are replayed group by group without an overall count. The other
+/// endpoints respond once replay is done.
 pub async fn wal_replay() -> Response {
     small(&json!({"min": 0, "max": 0, "current": 0}))
 }

@@ -1,8 +1,7 @@
-//! `/api/v1/status/tsdb` and `/api/v1/status/tsdb/blocks`: how much there is and of what.
+//! `/api/v1/status/tsdb` and `/api/v1/status/tsdb/blocks`: cardinality and block statistics.
 //!
-//! The lists and the numbers of series are of the whole cluster (shards without a replica here are asked from peers); what
-//! is in memory (`chunkCount`, `minTime`, `maxTime`) and the blocks are this node's. The status pages answer without a
-//! majority too.
+//! The lists and series counts cover the whole cluster (shards without a local replica are queried on peers). The head statistics
+//! (`chunkCount`, `minTime`, `maxTime`) and the blocks are this node's. Both endpoints work without a quorum.
 
 use std::sync::Arc;
 
@@ -23,12 +22,12 @@ use crate::http::request;
 use crate::query::label_queries::Scope;
 use crate::query::top_series::HeadTotals;
 
-/// Entries of each list.
+/// The length of each list.
 const TOP_DEFAULT: usize = 10;
 const TOP_MAX: usize = 10_000;
 const DAY_MS: i64 = 86_400_000;
 
-/// `GET /api/v1/status/tsdb`; beside upstream's `limit`: VictoriaMetrics' `topN`, `date`, `match[]` and `focusLabel`.
+/// `GET /api/v1/status/tsdb`. Accepts Prometheus' `limit`, and VictoriaMetrics' `topN`, `date`, `match[]` and `focusLabel`.
 pub async fn tsdb(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let limit = limit(&params)?;
     let (start_ms, end_ms) = day(&params)?;
@@ -105,7 +104,7 @@ fn block_json(table: &TableInfo) -> Value {
     })
 }
 
-/// A table's identity in the form of a ULID: 48 bits of time, here that of its samples, and 80 bits of the rest.
+/// A table's id as a ULID: 48 bits for the start time of its samples, and 80 bits for the rest of its identity.
 fn block_id(table: &TableInfo) -> String {
     const DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
     let time = u128::from(table.start_ms.max(0).unsigned_abs() & ((1 << 48) - 1));

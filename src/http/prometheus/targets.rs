@@ -1,6 +1,6 @@
-//! What is scraped, in the whole cluster: `/api/v1/targets` and its kin, as Prometheus' own pages ask for them.
+//! The scrape targets of the whole cluster: `/api/v1/targets` and related endpoints, in Prometheus' format.
 //!
-//! Every node knows all targets; how they fare is asked of the nodes that scrape them.
+//! Every node knows all targets. Their health is fetched from the nodes that scrape them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ use crate::http::prometheus::envelope::{self, Remarks, small};
 use crate::query::patterns::PatternBudget;
 use crate::scrape::{Fate, Fates, Pool};
 
-/// Values of one target, roughly.
+/// Estimated number of JSON values per target.
 const TARGET_VALUES: usize = 40;
 
 /// `GET /api/v1/targets`: any `state=` is allowed, an unknown one shows nothing.
@@ -83,7 +83,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// Beside what Prometheus tells: the node that scrapes the target.
+/// Prometheus' fields, plus the node that scrapes the target.
 fn active(app: &App, job: &str, target: &Target, fates: &Fates) -> Value {
     let (scraper, fate) = fates.of(job, target.hash);
     let health = match fate {

@@ -1,4 +1,4 @@
-//! `/api/v1/rules`, `/api/v1/alerts`, `/api/v1/alertmanagers`: what Prometheus shows of rules.
+//! `/api/v1/rules`, `/api/v1/alerts`, `/api/v1/alertmanagers`: Prometheus' rule endpoints.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::http::prometheus::envelope::{Remarks, small, success};
 use crate::http::request;
 use crate::rules::GroupView;
 
-/// Numbers and texts of one rule, about; many are written on a thread of their own.
+/// Estimated number of JSON values per rule. Large responses are serialized on a blocking thread.
 const VALUES_A_RULE: usize = 20;
 
 /// `GET /api/v1/rules`
@@ -45,7 +45,7 @@ pub async fn rules(State(app): State<Arc<App>>, read: Read, params: Params) -> R
     .await
 }
 
-/// `rules`: positions of those that are shown.
+/// `rules` holds the indexes of the rules to include.
 fn group_json(view: &GroupView, rules: &[usize], excludes_alerts: bool) -> Value {
     let group = &view.group.group;
     let (unevaluated, json_of) = (RuleState::default(), if excludes_alerts { rule_json_without_alerts } else { rule_json });
@@ -103,7 +103,7 @@ impl Filter {
         })
     }
 
-    /// Positions of the rules of a group that pass.
+    /// The indexes of the group's rules that pass the filter.
     fn rules_of(&self, view: &GroupView) -> Vec<usize> {
         let group = &view.group.group;
         let is_named = |names: &[String], name: &str| names.is_empty() || names.iter().any(|known| known == name);
@@ -124,7 +124,7 @@ fn has_labels(rule: &Rule, selector: &[Matcher]) -> bool {
     selector.iter().all(|matcher| matcher.matches(label(&matcher.name)))
 }
 
-/// Which part of the groups is asked for.
+/// Pagination of rule groups.
 struct Page {
     limit: Option<usize>,
     token: Option<String>,
@@ -200,7 +200,7 @@ fn active_alerts(groups: &[GroupView]) -> impl Iterator<Item = &Alert> {
     groups.iter().flat_map(|view| &view.stored.state.rules).flat_map(|rule| &rule.alerts).filter(|alert| alert.is_active())
 }
 
-/// `GET /api/v1/alertmanagers`: those elsewhere.
+/// `GET /api/v1/alertmanagers`: the external Alertmanagers.
 pub async fn alertmanagers(State(app): State<Arc<App>>) -> Response {
     let shown = |urls: BTreeSet<String>| urls.into_iter().map(|url| json!({"url": url})).collect::<Vec<_>>();
     small(&json!({"activeAlertmanagers": shown(app.notifier.urls()), "droppedAlertmanagers": shown(app.notifier.dropped_urls())}))

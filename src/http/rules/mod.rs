@@ -1,6 +1,6 @@
-//! Rules over HTTP: what Prometheus' clients read, the ruler API that Grafana and mimirtool edit with, and the native API.
+//! The rule APIs: Prometheus' read endpoints, the ruler API that Grafana and mimirtool use for editing, and the native API.
 //!
-//! All of them answer alike on every node, for rules and their state are in the replicated store.
+//! Every node returns the same response, because rules and their state are in the replicated store.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

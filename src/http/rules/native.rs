@@ -71,7 +71,7 @@ fn failure(error: EditError) -> NativeFailure {
     }
 }
 
-/// As it was sent, with its id and what has become of it. None for groups of files and of the ruler API.
+/// A native rule as it was submitted, with its id and state. `None` for groups from files or the ruler API.
 fn rule_json(view: &GroupView) -> Option<Value> {
     let mut rule = view.group.native.clone()?;
     rule.notify = rule.notify.as_deref().map(shown_address);

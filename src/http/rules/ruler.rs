@@ -1,5 +1,5 @@
 //! The ruler API in Mimir's form: `/config/v1/rules[/{namespace}[/{group}]]`, in YAML. Grafana edits rules with it, mimirtool synchronises
-//! them. Groups of rule files are listed under their path, so that Grafana does not take them for deleted, and cannot be changed.
+//! them. Groups of rule files are listed under their path, so that Grafana does not consider them deleted, and are read-only.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::http::failure::plain::PlainFailure;
 use crate::http::transport::body::Received;
 use crate::rules::EditError;
 
-/// Grafana looks for these very words to find out whether rules can be edited.
+/// Grafana looks for this exact message to detect whether rules can be edited.
 const NO_GROUP: &str = "group does not exist";
 
 /// `GET /config/v1/rules`

@@ -1,4 +1,4 @@
-//! What all calls share: the groups as of now, and no secret among their labels.
+//! Shared by the rule endpoints: reads the current groups, and redacts secrets in their labels.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub async fn groups(app: &App) -> Result<Vec<GroupView>, Failure> {
     view(app, |_| true).await
 }
 
-/// Those of the native API alone.
+/// Only the groups of the native API.
 pub async fn native_groups(app: &App) -> Result<Vec<GroupView>, Failure> {
     view(app, |group| group.native.is_some()).await
 }
@@ -24,7 +24,7 @@ async fn view(app: &App, is_wanted: fn(&RuleGroup) -> bool) -> Result<Vec<GroupV
     app.rules.view(app.settings.query.barrier_timeout, is_wanted).await.map_err(|error| Failure::new(Kind::Unavailable, error))
 }
 
-/// Labels without the secret part of an address.
+/// Redacts the secret part of the notification URL in the labels.
 pub fn hide_address(labels: &mut BTreeMap<String, String>) {
     if let Some(address) = labels.get_mut(NOTIFY_LABEL) {
         *address = shown_address(address);

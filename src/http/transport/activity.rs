@@ -1,4 +1,4 @@
-//! What a connection is doing. Its timeouts follow from it, and which connection is closed when a new one needs the place.
+//! Tracks what a connection is doing. This determines its timeouts, and which connection is closed when the connection limit is reached.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub struct Activity {
 
 struct State {
     running: usize,
-    /// Running requests that wait for more of their bodies, and since when the latest does.
+    /// The number of requests that wait for body data, and when the latest began to wait.
     awaiting_body: (usize, Instant),
     had_requests: bool,
     has_streams: bool,
@@ -21,7 +21,7 @@ struct State {
     busy_since: Instant,
     quiet_since: Instant,
     head_since: Option<Instant>,
-    /// Since when the client takes nothing of what is sent.
+    /// When the client stopped reading.
     blocked_since: Option<Instant>,
 }
 
@@ -30,16 +30,16 @@ struct State {
 pub enum Phase {
     /// No request has arrived yet.
     New(Duration),
-    /// Between requests. `head`: for how long the next one has been arriving over HTTP/1.
+    /// Between requests. `head`: how long the headers of the next HTTP/1 request have been arriving.
     Idle { time: Duration, head: Option<Duration> },
-    /// The node waits for the client to send a body or to take an answer. `busy`: the age of the latest request.
+    /// The node waits for the client to send a body or to read a response. `busy`: the age of the latest request.
     Stalled { time: Duration, busy: Duration },
     /// The node works on a request, or has it in a queue.
     Busy(Duration),
 }
 
 impl Activity {
-    /// Of a connection that begins now.
+    /// The activity of a new connection.
     pub fn begin() -> Arc<Activity> {
         let now = Instant::now();
         let state = State {
@@ -55,7 +55,8 @@ impl Activity {
         Arc::new(Activity { state: Mutex::new(state) })
     }
 
-    /// A request has arrived; it runs until the result is dropped. `has_streams`: HTTP/2, where other frames than heads come as well.
+    /// Marks a request as running until the result is dropped. `has_streams` is set for HTTP/2, where incoming bytes need not start a
+    /// request.
     pub fn request(self: &Arc<Activity>, has_streams: bool) -> Running {
         let mut state = self.state.lock();
         state.running += 1;
@@ -65,14 +66,14 @@ impl Activity {
         Running(Arc::clone(self))
     }
 
-    /// A request waits for more of its body until the result is dropped.
+    /// Marks a request as waiting for body data until the result is dropped.
     pub fn await_body(self: &Arc<Activity>) -> AwaitingBody {
         let mut state = self.state.lock();
         state.awaiting_body = (state.awaiting_body.0 + 1, Instant::now());
         AwaitingBody(Arc::clone(self))
     }
 
-    /// Bytes have arrived.
+    /// Records that bytes have arrived.
     pub fn heard(&self) {
         let mut state = self.state.lock();
         if state.running == 0 && state.head_since.is_none() {
@@ -80,7 +81,7 @@ impl Activity {
         }
     }
 
-    /// The client has taken nothing since `since`; `None` when it takes something again.
+    /// Records that the client has read nothing since `since`; `None` when it reads again.
     pub fn set_blocked(&self, since: Option<Instant>) {
         let mut state = self.state.lock();
         state.blocked_since = since;
@@ -90,7 +91,7 @@ impl Activity {
     pub fn phase(&self, now: Instant) -> Phase {
         let state = self.state.lock();
         let busy = now - state.busy_since;
-        // For hyper a request has ended when the last of its answer waits to be sent.
+        // hyper considers a request finished once the end of its response is buffered.
         match (state.blocked_since, state.running) {
             (Some(since), _) => Phase::Stalled { time: now - since, busy },
             (None, 0) if !state.had_requests => Phase::New(now - state.quiet_since),
@@ -104,7 +105,7 @@ impl Activity {
     }
 }
 
-/// A request under way.
+/// A request in progress.
 pub struct Running(Arc<Activity>);
 
 impl Drop for Running {
@@ -116,7 +117,7 @@ impl Drop for Running {
     }
 }
 
-/// See [`Activity::await_body`].
+/// Marks a request as waiting for body data while it exists.
 pub struct AwaitingBody(Arc<Activity>);
 
 impl Drop for AwaitingBody {

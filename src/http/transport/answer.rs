@@ -1,8 +1,8 @@
-//! The one way out: every answer counts against the [`ReadBudget`] until it is sent. Large answers are written by a blocking thread while
-//! their client takes them, so that no answer is held in memory twice.
+//! Sends responses. Every response counts against the [`ReadBudget`] until it is sent. A blocking thread writes a large response while the
+//! client reads it, so that no response is in memory twice.
 //!
-//! A failure before the first piece becomes an ordinary error. Later the status has been sent, so the connection is cut: a client must
-//! never take a part for the whole.
+//! A failure before the first piece becomes an ordinary error response. After that the status has been sent, so the connection is aborted:
+//! a client must never mistake a partial response for a complete one.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -26,26 +26,26 @@ use crate::http::transport::read_budget::{AnswerReceiver, AnswerSender, ReadBudg
 use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
 
-/// Bytes a piece holds.
+/// The size of one piece of a streamed response.
 const PIECE_BYTES: usize = 32 << 10;
-/// The largest answer that is sent whole, with its length in its head.
+/// The largest response that is sent with a `Content-Length` instead of being streamed.
 pub const WHOLE_BYTES_MAX: usize = 128 << 10;
-/// How long an answer's head waits for its end, once there is a first piece.
+/// After the first piece, how long the headers are held back in case the response ends.
 const END_WAIT: Duration = Duration::from_millis(50);
 
-/// How an answer reaches its client.
+/// How a response is delivered to its client.
 #[derive(Clone)]
 pub struct Delivery {
     pub budget: Arc<ReadBudget>,
     pub client: Client,
-    /// The name of the places of which the request holds one.
+    /// The name of the slot pool in which the request holds a slot.
     pub places: &'static str,
     pub encoding: Encoding,
-    /// The client must have taken all but the last pieces by then.
+    /// By this time the client must have read all but the last pieces.
     pub deadline: Instant,
 }
 
-/// Where an answer is written.
+/// The writer for a response body.
 pub struct AnswerWriter {
     compressor: Compressor<Pieces>,
 }
@@ -86,7 +86,7 @@ impl Write for Pieces {
     }
 }
 
-/// Runs `write` on a blocking thread and answers with what it writes. `head` carries the status and headers.
+/// Runs `write` on a blocking thread and responds with its output. `head` carries the status and headers.
 pub async fn respond<W>(delivery: Delivery, mut head: Response, write: W) -> Result<Response, QueryFailure>
 where
     W: FnOnce(&mut AnswerWriter) -> Result<(), QueryFailure> + Send + 'static,
@@ -101,7 +101,7 @@ where
     let Some(first) = poll_fn(|context| receiver.poll_piece(context)).await.transpose()? else { return Ok(head) };
     encoding.name_in(head.headers_mut());
     head.extensions_mut().insert(Counted);
-    // Whether the answer ends here is known soon when it is small; a writer that flushes may let the next piece wait.
+    // A small response ends soon after its first piece. The wait is limited, because a writer that flushes may delay the next piece.
     let rest = tokio::time::timeout(END_WAIT, poll_fn(|context| receiver.poll_rest(WHOLE_BYTES_MAX, context))).await;
     *head.body_mut() = match rest {
         Ok(Some(rest)) => {
@@ -127,8 +127,8 @@ where
 #[derive(Clone)]
 struct Counted;
 
-/// Counts and compresses what a handler has returned, unless it came from [`respond`] or [`events`]. `place` is kept while a large
-/// answer waits for room, so that no more of them are in memory than there are places.
+/// Accounts for and compresses a handler's response, unless it came from [`respond`] or [`events`]. The slot `place` is held while a large
+/// response waits for budget, so that the number of slots limits how many are in memory.
 pub async fn deliver(mut delivery: Delivery, response: Response, place: impl Send + 'static) -> Response {
     if response.extensions().get::<Counted>().is_some() || response.body().is_end_stream() {
         return response;
@@ -157,22 +157,22 @@ pub async fn deliver(mut delivery: Delivery, response: Response, place: impl Sen
     }
 }
 
-/// What a handler has returned, and its body. Not for answers of [`respond`] or [`events`].
+/// Returns a handler's response and a copy of its body. Not for responses from [`respond`] or [`events`].
 pub async fn with_body(response: Response) -> (Response, Bytes) {
     let (parts, body) = response.into_parts();
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     (Response::from_parts(parts, Body::from(body.clone())), body)
 }
 
-/// An answer of short events that are made one at a time, when the connection asks for the next. The stream must hold no more than that,
-/// or only the [`pieces`] of a delivered answer.
+/// A response of short events, each produced when the connection asks for it. The stream must buffer no more than one event, apart from the
+/// [`pieces`] of a delivered response.
 pub fn events(head: impl IntoResponse, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     let mut response = head.into_response().map(|_| Body::from_stream(events.map(Ok::<_, Infallible>)));
     response.extensions_mut().insert(Counted);
     response
 }
 
-/// The body of a delivered answer, to be sent as a part of another one. It ends early where the answer is cut short.
+/// The body of a delivered response, for embedding in another one. It ends early if the response is aborted.
 pub fn pieces(response: Response) -> impl Stream<Item = Bytes> + Send {
     response.into_body().into_data_stream().scan((), |(), piece| std::future::ready(piece.ok()))
 }
@@ -198,7 +198,7 @@ impl Stream for AnswerBody {
     }
 }
 
-/// Says in headers what must be said of an answer's freshness: its body has no place for it.
+/// Adds warnings as `Warning` headers, for formats whose body cannot carry them.
 pub fn add_warnings(head: &mut Response, warnings: &[String]) {
     for warning in warnings {
         if let Ok(value) = HeaderValue::from_str(&format!("199 tern {warning:?}")) {

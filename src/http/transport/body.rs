@@ -1,5 +1,5 @@
-//! The two ways in for a request's body, both counted while it comes: [`Received`] whole before its handler runs, or as an [`Upload`]
-//! of samples.
+//! Reads request bodies, accounting for their memory as they arrive: [`Received`] is read completely before the handler runs, and
+//! [`Upload`] is the body of a sample write.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -20,10 +20,10 @@ use crate::http::transport::read_budget::{HeldBytes, OverReadBudget};
 use crate::ingest::budget::{OverBudget, Reservation};
 use crate::ingest::origin::Origin;
 
-/// Smaller pieces of a body are copied together: each would keep a whole buffer of the connection alive.
+/// Smaller pieces of a body are copied into one buffer: each would keep a whole connection buffer alive.
 const KEPT_PIECE_BYTES_MIN: usize = 4 << 10;
 
-/// Why a body could not be had.
+/// Why a body could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
     #[error("the request body is larger than {0} bytes (ingest.body_bytes); send smaller batches")]
@@ -43,7 +43,7 @@ pub enum BodyError {
 }
 
 impl BodyError {
-    /// By what is found among the error's causes.
+    /// Classifies the error by its chain of causes.
     fn of(error: &(dyn Error + 'static)) -> BodyError {
         too_slow(error).map_or_else(|| BodyError::Broken(error.to_string()), BodyError::TooSlow)
     }
@@ -61,7 +61,7 @@ impl From<BodyError> for Failure {
     }
 }
 
-/// The body of a request that is no write of samples. It counts against the read budget until the last clone is dropped.
+/// The body of any request but a sample write. It counts against the read budget until the last clone is dropped.
 #[derive(Clone, Default)]
 pub struct Received {
     bytes: Bytes,
@@ -82,7 +82,7 @@ impl Received {
         &self.bytes
     }
 
-    /// For handlers that take less than their lane does.
+    /// The body, for handlers whose size limit is lower than their lane's.
     pub fn at_most(&self, bytes_max: usize) -> Result<Bytes, BodyError> {
         if self.bytes.len() > bytes_max { Err(BodyError::TooLarge(bytes_max)) } else { Ok(self.bytes.clone()) }
     }
@@ -96,18 +96,18 @@ impl<S: Send + Sync> FromRequestParts<S> for Received {
     }
 }
 
-/// The body of a write of samples, not yet read. What is read of it counts against `ingest.bytes_in_flight_max` until this is dropped.
+/// The unread body of a sample write. Bytes read from it count against `ingest.bytes_in_flight_max` until this is dropped.
 pub struct Upload {
     pub origin: Arc<Origin>,
     pieces: BodyDataStream,
     reservation: Reservation,
     timeout: Duration,
-    /// The length that a gRPC message has announced.
+    /// The length from the gRPC message prefix.
     message_bytes: Option<usize>,
 }
 
 impl Upload {
-    /// Reads what stands before the message of a gRPC call, and answers whether that is compressed. The message is the body from now on.
+    /// Reads the prefix of a gRPC message and returns whether the message is compressed. Later reads return the message as the body.
     pub async fn begin_grpc_message(&mut self) -> Result<bool, BodyError> {
         let (mut prefix, mut rest) = (Vec::new(), Bytes::new());
         while prefix.len() < grpc::PREFIX_BYTES {
@@ -131,18 +131,18 @@ impl Upload {
         }
     }
 
-    /// Lets a body that was read be read once more. It then counts twice.
+    /// Makes a body readable again. It then counts twice against the budget.
     pub fn put_back(&mut self, body: Bytes) {
         self.pieces = Body::from(body).into_data_stream();
     }
 
-    /// The next piece of a body of any length; `None` behind the last. The caller says what it keeps of them, with [`Upload::hold`].
+    /// The next piece of a body of unlimited length; `None` at the end. The caller accounts for what it keeps with [`Upload::hold`].
     pub async fn next_piece(&mut self) -> Result<Option<Bytes>, BodyError> {
         let piece = tokio::time::timeout(self.timeout, self.pieces.next()).await.map_err(|_| BodyError::Timeout(self.timeout))?;
         piece.transpose().map_err(|error| BodyError::of(&error))
     }
 
-    /// Counts `bytes` in all for the caller's buffers.
+    /// Raises the reservation for the caller's buffers to `bytes` in total.
     pub fn hold(&mut self, bytes: usize) -> Result<(), BodyError> {
         Ok(self.reservation.grow_to(bytes)?)
     }
@@ -165,7 +165,7 @@ impl FromRequest<Arc<App>> for Upload {
     }
 }
 
-/// Reads a body to its end. `reserve` is asked for each piece before it is kept.
+/// Reads a body to its end. `reserve` is called for each piece before it is kept.
 async fn collect(
     body: &mut BodyDataStream,
     bytes_max: usize,

@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection.
+//! The address of a connection's client.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -27,7 +27,7 @@ impl PeerAddress {
     }
 }
 
-/// The same for handlers, where there is one.
+/// The peer address as an extractor for handlers; `None` if it is unknown.
 pub struct ClientAddress(pub Option<SocketAddr>);
 
 impl<S: Send + Sync> FromRequestParts<S> for ClientAddress {

@@ -1,6 +1,8 @@
-//! Places for connections. When all are taken, a new connection closes others, so that a load balancer's health check always gets in.
+//! The connection limit. When all slots are taken, a new connection evicts others, so that a load balancer's health check always gets
+//! through.
 //!
-//! An address that holds more than a quarter of the places loses its connections first. Among equals those go whose loss costs least.
+//! An address that holds more than a quarter of the slots loses its connections first. Otherwise the connections that are cheapest to lose
+//! are closed.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::http::transport::activity::{Activity, Phase};
 
-/// One of so many places is freed at once, for choosing takes a look at all connections.
+/// One slot in this many is freed at a time, because choosing scans all connections.
 const FREED_AT_ONCE: usize = 16;
 /// How long a new connection waits for others to close before it chooses again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// The time that a new connection gets for its first request before it may be closed, and after which a pause counts as one.
+/// The grace period before a new, idle or stalled connection counts as inactive.
 const GRACE: Duration = Duration::from_millis(50);
 
 /// The connections of a listener.
@@ -42,7 +44,7 @@ struct Connection {
     evicted: CancellationToken,
 }
 
-/// The place of one connection, until it is dropped.
+/// A connection's slot, released on drop.
 pub struct Place {
     pub activity: Arc<Activity>,
     /// Cancelled when the connection has to close.
@@ -52,15 +54,15 @@ pub struct Place {
     _permit: OwnedSemaphorePermit,
 }
 
-/// What closing a connection costs, the least first.
+/// The cost of closing a connection, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cost {
     Idle,
-    /// The client holds up its own request.
+    /// The request is waiting for the client.
     Stalled,
     /// Its next request may be on the way.
     JustAnswered,
-    /// A request is lost.
+    /// Closing it loses a request.
     Busy,
 }
 
@@ -69,7 +71,7 @@ impl Connections {
         Arc::new(Connections { places: Arc::new(Semaphore::new(count)), count, open: Mutex::default() })
     }
 
-    /// A place for a connection from `address` that begins now.
+    /// Takes a slot for a new connection from `address`.
     pub async fn enter(self: &Arc<Connections>, address: IpAddr) -> io::Result<Place> {
         let permit = loop {
             if self.places.available_permits() == 0 {
@@ -101,7 +103,7 @@ impl Connections {
             phases.iter().filter_map(|(phase, connection)| Some((rank(*phase, now - connection.opened)?, connection))).collect();
         ranked.sort_unstable_by_key(|(rank, _)| *rank);
         let Some(&((least, _), _)) = ranked.first() else { return };
-        // Many new connections will soon be idle or busy: that is worth waiting for.
+        // Many connections are new and will soon be idle or busy, so wait before choosing.
         if least > Cost::Idle && phases.iter().filter(|(phase, _)| matches!(phase, Phase::New(_))).count() > quarter {
             return;
         }
@@ -110,8 +112,8 @@ impl Connections {
     }
 }
 
-/// Connections are closed in this order; `None` while one is within its grace. Of those that wait the oldest goes first. Of requests
-/// the newest does, which is most likely still in a queue.
+/// The eviction order; `None` during a connection's grace period. Among waiting connections the oldest goes first. Among busy ones the
+/// newest goes first, because its request is most likely still queued.
 fn rank(phase: Phase, age: Duration) -> Option<(Cost, Duration)> {
     match phase {
         Phase::New(time) | Phase::Idle { time, .. } if time >= GRACE => Some((Cost::Idle, Duration::MAX - time)),
@@ -132,7 +134,7 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    /// Fills all places, from `127.0.0.N` for each number, a second apart.
+    /// Fills all slots, from `127.0.0.N` for each number, a second apart.
     async fn full(addresses: &[u8]) -> (Arc<Connections>, Vec<Place>) {
         let (connections, mut places) = (Connections::new(addresses.len()), Vec::new());
         for &number in addresses {
@@ -142,7 +144,7 @@ mod tests {
         (connections, places)
     }
 
-    /// Makes room, and closes the one connection that was chosen. Answers its number.
+    /// Makes room, closes the one evicted connection, and returns its id.
     fn evict(connections: &Connections, places: &mut Vec<Place>) -> u64 {
         connections.make_room();
         let evicted: Vec<_> = places.extract_if(.., |place| place.evicted.is_cancelled()).collect();

@@ -1,4 +1,4 @@
-//! How answers are compressed: what the client accepts, and the compressors.
+//! Response compression: content negotiation and the compressors.
 
 use std::io::{self, Write};
 
@@ -9,13 +9,13 @@ use flate2::write::{GzEncoder, ZlibEncoder};
 
 use crate::system::blocking::spawn_blocking;
 
-/// Zstandard at this level is as fast as gzip at its fastest and packs metrics a third tighter.
+/// Zstandard at this level is as fast as gzip at its fastest and compresses metrics a third better.
 const ZSTD_LEVEL: i32 = 1;
 
-/// Smaller answers are sent as they are: with their head they fit into the ten segments that a connection may send before it has
-/// heard from the other end (RFC 6928), so packing saves no round trip, and on a fast network it takes longer than sending.
+/// Smaller responses are not compressed: with their headers they fit into TCP's initial window of ten segments (RFC 6928), so compression
+/// saves no round trip, and on a fast network it takes longer than sending.
 const COMPRESS_FROM_BYTES: usize = 13 << 10;
-/// An answer of this size is packed sooner than another thread has woken up and told that it is done.
+/// Responses up to this size are compressed inline, which is faster than switching to another thread.
 const COMPRESS_IN_PLACE_BYTES_MAX: usize = 64 << 10;
 
 /// A `Content-Encoding` of answers.
@@ -28,7 +28,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// The first listed encoding that we have wins, as upstream; weights other than 0 are not compared.
+    /// Picks the first listed encoding that is supported, as Prometheus does. Weights other than 0 are ignored.
     pub fn negotiate(headers: &HeaderMap) -> Encoding {
         let listed = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
         for item in listed.flat_map(|value| value.split(',')) {
@@ -47,7 +47,7 @@ impl Encoding {
         Encoding::Identity
     }
 
-    /// Says in an answer's headers that its body has this encoding.
+    /// Sets the response headers for this encoding.
     pub fn name_in(self, headers: &mut HeaderMap) {
         vary(headers, "Accept-Encoding");
         let name = match self {
@@ -61,14 +61,14 @@ impl Encoding {
     }
 }
 
-/// Says, once, that the answer depends on a header of the request.
+/// Adds a request header to `Vary`, unless it is already listed.
 pub fn vary(headers: &mut HeaderMap, on: &'static str) {
     if !headers.get_all(header::VARY).iter().any(|value| value.as_bytes().eq_ignore_ascii_case(on.as_bytes())) {
         headers.append(header::VARY, HeaderValue::from_static(on));
     }
 }
 
-/// Compresses a body where that is worth it, and tells with what.
+/// Compresses a body if that is worthwhile, and returns the encoding used.
 pub async fn compress_whole(encoding: Encoding, body: Bytes) -> (Encoding, Bytes) {
     if encoding == Encoding::Identity || body.len() < COMPRESS_FROM_BYTES {
         return (Encoding::Identity, body);
@@ -79,7 +79,7 @@ pub async fn compress_whole(encoding: Encoding, body: Bytes) -> (Encoding, Bytes
         let body = body.clone();
         spawn_blocking(move || compressed(encoding, &body)).await.unwrap_or_else(|error| Err(io::Error::other(error)))
     };
-    // Sent as it is, it is right as well.
+    // If compression fails, send the body uncompressed.
     compressed.map_or((Encoding::Identity, body), |compressed| (encoding, compressed.into()))
 }
 

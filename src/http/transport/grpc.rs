@@ -1,7 +1,7 @@
 //! Unary gRPC calls of OpenTelemetry's services, on the HTTP listener.
 //!
-//! A call is an ordinary request: it passes the gate and its limits, and its handler answers with an HTTP status and bytes. Only at the
-//! very end does [`answer`] turn that into gRPC, so a refusal of the gate or of a starting node has the right `grpc-status` too.
+//! A call is an ordinary request: it passes the gate and its limits, and its handler returns an HTTP status and bytes. [`answer`] converts
+//! that to gRPC as the last step, so that a rejection by the gate or by a starting node also has the right `grpc-status`.
 //!
 //! <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>, <https://opentelemetry.io/docs/specs/otlp/#otlpgrpc-response>
 
@@ -17,25 +17,25 @@ use hyper::body::Frame;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use tonic::Code;
 
-/// Before each message: whether it is compressed, and its length in four bytes.
+/// The prefix of each message: a compression flag and a four-byte length.
 pub const PREFIX_BYTES: usize = 5;
 
 const CONTENT_TYPE: &str = "application/grpc";
 const STATUS: &str = "grpc-status";
-/// Far above what a call is answered with.
+/// Far larger than any response to a call.
 const ANSWER_BYTES_MAX: usize = 128 << 10;
-/// Of an error's text. Encoded it may be three times as long, and clients take 8 KiB of headers.
+/// Limit on an error message. Percent-encoding can triple its length, and clients accept 8 KiB of headers.
 const MESSAGE_BYTES_MAX: usize = 2 << 10;
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
-/// Whether the request is such a call. Those for traces and logs are, and are told that nothing implements them.
+/// Whether the request is an OpenTelemetry gRPC call. This includes traces and logs, which get `Unimplemented`.
 pub fn is_call(request: &Request) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     request.uri().path().starts_with("/opentelemetry.proto.")
         && content_type.is_some_and(|value| value.as_bytes().starts_with(CONTENT_TYPE.as_bytes()))
 }
 
-/// The body of an answer with 200 becomes the message; that of any other the text of the error. It must not be compressed.
+/// Converts a response to gRPC. With status 200 the body becomes the message, otherwise the error text. The body must not be compressed.
 pub async fn answer(response: Response) -> Response {
     let (mut head, body) = response.into_parts();
     let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
@@ -60,7 +60,7 @@ pub async fn answer(response: Response) -> Response {
     Response::from_parts(head, Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>)))))
 }
 
-/// OTLP's exporters try again after `Unavailable`, and drop their data after the others.
+/// OTLP exporters retry on `Unavailable`, and drop their data on other errors.
 fn code(status: StatusCode) -> Code {
     match status {
         StatusCode::OK => Code::Ok,

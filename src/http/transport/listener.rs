@@ -1,5 +1,5 @@
-//! Accepts connections, with TLS where there is a certificate, and serves them with HTTP/1.1 and HTTP/2, within the bounds of the
-//! settings, until told to stop; then lets running requests finish.
+//! Accepts connections, with TLS if a certificate is configured, and serves HTTP/1.1 and HTTP/2 within the configured limits. At shutdown
+//! it lets running requests finish.
 
 use std::error::Error;
 use std::io;
@@ -34,31 +34,31 @@ use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
 
-/// Idle HTTP/2 connections are probed this often, and dropped when the answer takes as long.
+/// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// After a failed accept (too many open files), the pause before the next.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections that may wait to be accepted; Linux cuts it to `net.core.somaxconn`.
+/// The listen backlog; Linux caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 4096;
-/// What the kernel takes of an answer beyond what is in flight. It would take megabytes, and ask for more only when a third of them is
-/// sent; until then a slow client would look like one that does not read.
+/// Limit on unsent bytes in the kernel's socket buffer. By default the kernel accepts megabytes and asks for more only after a third is
+/// sent, so a slow client would look like one that does not read.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
-/// Heads of answers are counted nowhere, and some quote the request.
+/// Limit on a response header value: headers are not accounted for, and some quote the request.
 const HEADER_VALUE_BYTES_MAX: usize = 8 << 10;
-/// A request's line (a query may stand in it) beside its headers.
+/// Room for the request line, which may contain a query, in addition to the headers.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// What all connections are served with.
+/// The state that all connections share.
 pub struct Web {
-    /// May be replaced at any time; a request is answered by the one that is there when it arrives.
+    /// May be replaced at any time; a request uses the router that is current when it arrives.
     pub router: Arc<ArcSwap<Router>>,
     pub settings: WebSettings,
     pub tls: Option<Arc<WebTls>>,
-    /// Bounds how often the log tells of them.
+    /// Rate-limits the log line about evicted connections.
     pub evictions: RateLimitedLog,
 }
 
-/// Listens with a long queue of connections that wait to be accepted: when it overflows, a health check waits for a second.
+/// Listens with a long backlog: if it overflows, a health check is delayed by a second.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
@@ -66,7 +66,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Serves until `stop` is cancelled and the running requests have ended or used up their time.
+/// Serves until `stop` is cancelled and the running requests have finished or timed out.
 pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let web = Arc::new(web);
     let graceful = GracefulShutdown::new();
@@ -113,7 +113,7 @@ fn start(stream: TcpStream, peer: SocketAddr, place: Place, web: Arc<Web>, watch
     });
 }
 
-/// All requests of one connection.
+/// Serves all requests of one connection.
 async fn converse<S>(
     stream: S,
     peer: SocketAddr,
@@ -176,7 +176,7 @@ fn oversized(settings: &WebSettings, request: &Request) -> Option<PlainFailure> 
     Some(PlainFailure::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text))
 }
 
-/// Times are kept by [`TimedStream`].
+/// Timeouts are enforced by [`TimedStream`].
 fn builder(settings: &WebSettings) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     let head_bytes = settings.header_bytes + LINE_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! Connections, bodies and answers, whatever is spoken over them.
+//! Connections, request bodies and responses, independent of the API.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

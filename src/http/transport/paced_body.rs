@@ -1,4 +1,4 @@
-//! A request's body that must keep coming: who sends less than a trickle is cut off, however long the body may take as a whole.
+//! Enforces a minimum transfer rate for request bodies, in addition to the timeout for the whole body.
 
 use std::error::Error;
 use std::future::Future;
@@ -14,15 +14,15 @@ use tokio::time::{Instant, Sleep};
 
 use crate::http::transport::activity::{Activity, AwaitingBody};
 
-/// Time in which anything may come slowly, and what must come on average after it.
+/// A grace period, and the minimum average rate after it.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     pub grace: Duration,
-    /// Bytes a second; 0: however little.
+    /// Bytes per second; 0 disables the check.
     pub bytes_per_second: usize,
 }
 
-/// A body came too slowly. Answer 408.
+/// A body came too slowly. The status is 408.
 #[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
 #[error(
     "the request body came too slowly: less than {bytes_per_second} bytes a second after {grace:?} (web.body_rate_min, web.body_timeout)"
@@ -32,7 +32,7 @@ pub struct TooSlow {
     bytes_per_second: usize,
 }
 
-/// Only the time counts in which this node waits for the sender.
+/// A body with a minimum rate. Only time spent waiting for the sender counts.
 pub struct PacedBody<B> {
     body: B,
     pace: Pace,
@@ -53,7 +53,7 @@ impl<B> PacedBody<B> {
         PacedBody { body, pace, bytes: 0, waited: Duration::ZERO, waiting: None, activity, awaiting: None }
     }
 
-    /// How long the sender may be waited for, by what has come.
+    /// The total waiting time allowed for the bytes received so far.
     fn allowance(&self) -> Option<Duration> {
         let rate = self.pace.bytes_per_second as u64;
         (rate > 0).then(|| self.pace.grace + Duration::from_millis(self.bytes.saturating_mul(1000) / rate))
@@ -106,7 +106,7 @@ where
     }
 }
 
-/// Whether this is why a body could not be read.
+/// Finds a [`TooSlow`] among the causes of an error.
 pub fn too_slow(error: &(dyn Error + 'static)) -> Option<TooSlow> {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -127,7 +127,7 @@ mod tests {
 
     const PACE: Pace = Pace { grace: Duration::from_secs(60), bytes_per_second: 1024 };
 
-    /// So many pieces, each after a pause.
+    /// A body of `pieces` pieces, each sent after a pause.
     fn sender(pieces: usize, bytes: usize, pause: Duration) -> PacedBody<Body> {
         let pieces = stream::unfold(0, move |sent| async move {
             (sent < pieces).then_some(())?;

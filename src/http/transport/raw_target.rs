@@ -1,8 +1,8 @@
-//! Percent-encodes what curl sends raw in the address of a request: `/api/v1/query?query=up{job="node"}>0`.
+//! Percent-encodes the characters that curl leaves unescaped in a request target: `/api/v1/query?query=up{job="node"}>0`.
 //!
-//! Go's server accepts that, and Prometheus' documentation has such examples; hyper answers 400 without a reason and has no switch for
-//! it. So the bytes are changed before hyper reads them. To find the request lines of a connection, this follows the framing of HTTP/1
-//! (RFC 9112, section 6). It decides nothing: at anything it is not sure of, HTTP/2 included, it passes the rest on unchanged.
+//! Go's server accepts them, and Prometheus' documentation has such examples; hyper returns 400 without a reason and has no option for it.
+//! So the bytes are rewritten before hyper reads them. To find the request lines, this module follows HTTP/1 framing (RFC 9112, section 6).
+//! It never rejects anything: when in doubt, and for HTTP/2, it passes the rest of the connection through unchanged.
 
 use std::io;
 use std::pin::Pin;
@@ -11,14 +11,14 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// So much of a line is looked at; enough for the headers that frame a body.
+/// How much of each line is inspected; enough for the headers that frame a body.
 const LINE_BYTES: usize = 48;
 
 /// A connection whose request targets arrive percent-encoded.
 pub struct EscapedTargets<S> {
     stream: S,
     framing: Framing,
-    /// The rest of a read that became longer; at most three times its size.
+    /// The part of a read that no longer fit after escaping; at most three times the read's size.
     waiting: Bytes,
 }
 
@@ -67,19 +67,19 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for EscapedTargets<S> {
     }
 }
 
-/// Where in a request the next byte stands.
+/// The position of the next byte within a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Place {
     #[default]
     Method,
     Target,
     Version,
-    /// With what the headers so far say about the body.
+    /// Holds the body framing from the headers so far.
     Header(Option<Body>),
-    /// With the bytes that are left.
+    /// Holds the number of remaining bytes.
     Body(u64),
     ChunkSize,
-    /// With the bytes that are left, the line end behind them included.
+    /// Holds the number of remaining bytes, including the line break after them.
     Chunk(u64),
     Trailer,
     Unknown,
@@ -94,12 +94,12 @@ enum Body {
 #[derive(Default)]
 struct Framing {
     place: Place,
-    /// The beginning of the present line.
+    /// The start of the current line.
     line: Vec<u8>,
 }
 
 impl Framing {
-    /// Follows `bytes` up to the first one that must be encoded, and answers how many come before it.
+    /// Consumes `bytes` up to the first one that must be escaped, and returns how many it consumed.
     fn pass(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
@@ -133,7 +133,7 @@ impl Framing {
         escaped
     }
 
-    /// How many of the bytes belong to the present line, and the place behind them.
+    /// Returns how many of the bytes belong to the current line, and the position after them.
     fn take_line(&mut self, bytes: &[u8]) -> (usize, Place) {
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let part = &bytes[..end.unwrap_or(bytes.len())];
@@ -153,7 +153,7 @@ impl Framing {
             Place::Header(Some(Body::Chunked)) if is_empty => Place::ChunkSize,
             Place::Header(Some(Body::Bytes(bytes))) if is_empty => Place::Body(bytes),
             Place::Header(None) if is_empty => Place::Method,
-            // Behind trailers nothing is changed any more: where they end is for hyper alone to say.
+            // After trailers nothing more is rewritten: only hyper decides where they end.
             Place::Trailer if self.line == b"\r" => Place::Method,
             Place::Header(body) => match (self.line.strip_prefix(b"content-length:"), self.line.strip_prefix(b"transfer-encoding:")) {
                 (None, None) => Place::Header(body),

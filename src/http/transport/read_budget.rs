@@ -1,8 +1,8 @@
-//! One bound for the bytes that a node holds for its clients: requests as they come, and answers that wait to be sent. Each client has
-//! a share of it (see [`Shares`]). The bodies of writes have a budget of their own.
+//! A limit on the memory that a node uses for incoming requests and unsent responses. Each client has a share of it (see [`Shares`]). Write
+//! bodies have a separate budget.
 //!
-//! The queues of unsent answers live here, because one of them has to go when a client needs room: the answer that has stalled for the
-//! longest time, of that client or of one that holds more. So clients that ask and do not read cannot keep others from being answered.
+//! The queues of unsent responses are kept here so that one can be dropped when a client needs room: the response that has stalled longest,
+//! among those of that client and of clients that use more. So clients that do not read their responses cannot block others.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -15,20 +15,21 @@ use parking_lot::{Condvar, Mutex};
 use crate::fairness::{Client, Shares};
 use crate::query::failure::QueryFailure;
 
-/// What a request or an answer takes beside its own bytes: its task, and the state of its stream.
+/// Memory overhead of a request or response: its task and its stream state.
 pub const REQUEST_BYTES: usize = 8 << 10;
-/// What one answer may have waiting before its writer waits too. Usual answers fit: their writer is done before the client has read them.
+/// How much of one response may be queued before its writer blocks. Typical responses fit, so their writer finishes before the client has
+/// read them.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
-/// A client that takes nothing for this long is given up when others need the room. The kernel takes 64 KiB at a time
-/// (`listener::UNSENT_BYTES_MAX`), so a client has to read about 32 KiB a second.
+/// A response whose client reads nothing for this long is dropped when others need the room. The kernel accepts 64 KiB at a time
+/// (`listener::UNSENT_BYTES_MAX`), so a client must read about 32 KiB per second.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// How often a writer that waits for room looks for stalled clients.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One a node.
+/// The budget; one per node.
 pub struct ReadBudget {
     state: Mutex<State>,
-    /// Something was sent, or given up.
+    /// Signalled when bytes were sent or a response was dropped.
     room: Condvar,
 }
 
@@ -36,27 +37,27 @@ struct State {
     shares: Shares,
     answers: HashMap<u64, Unsent>,
     last_id: u64,
-    /// When stalled writers were last looked for, by the name of their places: thousands of waiting requests ask for that.
+    /// The time of the last check for stalled writers, by slot pool. Thousands of queued requests trigger that check.
     looked: HashMap<&'static str, Instant>,
 }
 
-/// An answer on its way to its client.
+/// A response that is being sent.
 struct Unsent {
     client: Client,
-    /// The name of the places of which its writer holds one.
+    /// The name of the slot pool in which its writer holds a slot.
     places: &'static str,
     /// Whether a piece was queued.
     has_begun: bool,
     pieces: VecDeque<Bytes>,
-    /// Of `pieces`, and of those that the connection has taken and not sent.
+    /// The size of `pieces`, plus the pieces that the connection has taken but not sent.
     bytes: usize,
-    /// When the client took something last.
+    /// When the client last read something.
     taken: Instant,
     end: Option<Result<(), QueryFailure>>,
     reader: Option<Waker>,
 }
 
-/// More bytes than allowed are held for others; later there will be room again.
+/// The budget is used up by other requests; retry later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this client's requests and unread answers need more than its share of {0} bytes (query.bytes_in_flight_max); try again")]
 pub struct OverReadBudget(usize);
@@ -67,7 +68,7 @@ impl From<OverReadBudget> for QueryFailure {
     }
 }
 
-/// Bytes of a request that are held until this is dropped.
+/// Bytes reserved for a request until this is dropped.
 pub struct HeldBytes {
     budget: Arc<ReadBudget>,
     client: Client,
@@ -85,13 +86,13 @@ impl ReadBudget {
         self.state.lock().shares.used()
     }
 
-    /// None yet; see [`HeldBytes::grow`].
+    /// An empty reservation; enlarge it with [`HeldBytes::grow`].
     pub fn held(self: &Arc<Self>, client: &Client) -> HeldBytes {
         HeldBytes { budget: Arc::clone(self), client: client.clone(), bytes: 0 }
     }
 
-    /// Counts a small answer until the connection has sent it. Errs when the client's share has no room for it; one of up to
-    /// [`REQUEST_BYTES`] takes the room of its request.
+    /// Accounts for a small response until it is sent. Fails if the client's share has no room for it. A response of up to
+    /// [`REQUEST_BYTES`] reuses the reservation of its request.
     pub fn count(self: &Arc<Self>, client: &Client, answer: Bytes) -> Result<Bytes, OverReadBudget> {
         let mut held = self.held(client);
         if answer.len() > REQUEST_BYTES {
@@ -103,7 +104,7 @@ impl ReadBudget {
         Ok(Bytes::from_owner(SmallAnswer { answer, _held: held }))
     }
 
-    /// Begins an answer: one end is written to, the other one is read by the connection.
+    /// Starts a streamed response: the handler writes to the sender, and the connection reads from the receiver.
     pub fn answer(self: &Arc<Self>, client: &Client, places: &'static str) -> (AnswerSender, AnswerReceiver) {
         let mut state = self.state.lock();
         state.last_id += 1;
@@ -122,7 +123,7 @@ impl ReadBudget {
         (AnswerSender { budget: Arc::clone(self), id }, AnswerReceiver { budget: Arc::clone(self), id })
     }
 
-    /// Frees one of these `places`, if an answer that is still being written in one has stalled.
+    /// Frees a slot in the pool `places` by dropping a stalled response that is still being written, if there is one.
     pub fn give_up_stalled_writer(&self, places: &'static str) {
         let mut state = self.state.lock();
         if state.looked.get(places).is_some_and(|looked| looked.elapsed() < LOOK_INTERVAL / 10) {
@@ -147,7 +148,7 @@ impl ReadBudget {
 }
 
 impl State {
-    /// Gives up a stalled answer of this client, or of one that holds more.
+    /// Drops a stalled response of this client, or of a client that uses more.
     fn make_room_for(&mut self, client: &Client) -> bool {
         let own = self.shares.of(client);
         self.give_up_stalled(|answer, shares| shares.of(&answer.client) >= own)
@@ -172,14 +173,14 @@ impl State {
     }
 }
 
-/// Where the pieces of an answer are put. When it is dropped without [`AnswerSender::end`], its writer died and the client is cut off.
+/// The writing end of a response. If it is dropped without [`AnswerSender::end`], the writer has died and the response is aborted.
 pub struct AnswerSender {
     budget: Arc<ReadBudget>,
     id: u64,
 }
 
 impl AnswerSender {
-    /// Waits for room, but not beyond the deadline. Blocks.
+    /// Queues a piece. Blocks until there is room or the deadline passes.
     pub fn send(&self, piece: Vec<u8>, deadline: Instant) -> Result<(), QueryFailure> {
         let (length, budget) = (piece.len(), &self.budget);
         let (mut state, since) = (budget.state.lock(), Instant::now());
@@ -187,10 +188,10 @@ impl AnswerSender {
             let State { shares, answers, .. } = &mut *state;
             let Some(answer) = answers.get_mut(&self.id).filter(|answer| answer.end.is_none()) else { return Err(gone()) };
             let is_full = shares.used() > 0 && !shares.fits(&answer.client, answer.bytes, length);
-            // Of an answer that has begun one piece may always be under way, else it might never end.
+            // A response that has started may always have one piece in flight; otherwise it might never finish.
             if (answer.has_begun && answer.bytes == 0) || (!is_full && answer.bytes + length <= UNSENT_BYTES_MAX) {
                 if answer.bytes == 0 {
-                    // Until now there was nothing to take.
+                    // The client had nothing to read until now.
                     answer.taken = Instant::now();
                 }
                 answer.has_begun = true;
@@ -206,7 +207,7 @@ impl AnswerSender {
             if Instant::now() >= deadline {
                 return Err(QueryFailure::Timeout("the client took longer than the read may".to_string()));
             }
-            // By now all that had stalled is given up.
+            // By now all stalled responses have been dropped.
             if !answer.has_begun && since.elapsed() > 2 * STALLED_AFTER {
                 return Err(OverReadBudget(shares.capacity()).into());
             }
@@ -219,7 +220,7 @@ impl AnswerSender {
         }
     }
 
-    /// Nothing more comes: the answer is whole, or cut short. The first end counts.
+    /// Ends the response, as complete or aborted. Only the first call has an effect.
     pub fn end(&self, outcome: Result<(), QueryFailure>) {
         let mut state = self.budget.state.lock();
         let Some(answer) = state.answers.get_mut(&self.id).filter(|answer| answer.end.is_none()) else { return };
@@ -236,14 +237,15 @@ impl Drop for AnswerSender {
     }
 }
 
-/// Where the connection takes the pieces from. When it is dropped the client has gone.
+/// The reading end of a response. It is dropped when the client disconnects.
 pub struct AnswerReceiver {
     budget: Arc<ReadBudget>,
     id: u64,
 }
 
 impl AnswerReceiver {
-    /// The next piece, which counts until it is dropped, that is sent; `None` behind the last. An error: the answer is not whole.
+    /// The next piece, which counts against the budget until it is sent and dropped; `None` at the end. An error means the response is
+    /// incomplete.
     pub fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, QueryFailure>>> {
         let mut state = self.budget.state.lock();
         let Some(answer) = state.answers.get_mut(&self.id) else { return Poll::Ready(Some(Err(gone()))) };
@@ -267,7 +269,7 @@ impl AnswerReceiver {
         }
     }
 
-    /// Ready when it is known whether the rest of the answer is no larger than this: that rest, or `None`.
+    /// Returns the rest of the response if it is at most `bytes_max`, otherwise `None`. Pending until that is known.
     pub fn poll_rest(&mut self, bytes_max: usize, context: &mut Context<'_>) -> Poll<Option<Vec<u8>>> {
         let mut state = self.budget.state.lock();
         let Some(answer) = state.answers.get_mut(&self.id) else { return Poll::Ready(None) };
@@ -323,7 +325,7 @@ impl AsRef<[u8]> for SmallAnswer {
 }
 
 impl HeldBytes {
-    /// Errs when there is no room. A request that is alone gets it in any case: it must not be refused forever.
+    /// Fails if there is no room. A request that is the budget's only user always succeeds, so that it is not rejected forever.
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverReadBudget> {
         let mut state = self.budget.state.lock();
         while !state.shares.fits(&self.client, self.bytes, bytes) && state.shares.used() > self.bytes {
@@ -412,7 +414,7 @@ mod tests {
     fn small_answers_that_are_not_read_stop_only_their_client() {
         let budget = ReadBudget::new(1 << 20);
         let (deaf, mut unread) = (Client::numbered(1), Vec::new());
-        // Requests that were let in together end together.
+        // Requests that were admitted together end together.
         unread.extend((0..100).filter_map(|_| budget.count(&deaf, vec![1; 100_000].into()).ok()));
         while budget.held(&deaf).grow(REQUEST_BYTES).is_ok() {
             unread.push(budget.count(&deaf, vec![1; 1000].into()).expect("in the room of its request"));

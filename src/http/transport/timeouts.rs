@@ -1,8 +1,8 @@
-//! How long a connection may stay without getting on: the head of a request, the pause before the next one, an answer that
-//! nobody takes. (A body's pace is watched where it is read, in `paced_body`.)
+//! Connection timeouts: for request headers, for idle time between requests, and for a response that the client does not read.
+//! (`paced_body` checks the rate of request bodies.)
 //!
-//! hyper's own timeout of heads covers neither the first bytes of a connection nor HTTP/2, and does not tell a slow head from a quiet
-//! connection; so this stands beneath it, between the socket and hyper.
+//! hyper's header timeout covers neither the first bytes of a connection nor HTTP/2, and does not distinguish slow headers from an idle
+//! connection. So this layer sits between the socket and hyper.
 
 use std::future::Future;
 use std::io;
@@ -19,22 +19,22 @@ use tokio::time::{Instant, Sleep};
 
 use crate::http::transport::activity::{Activity, Phase, Running};
 
-/// While a request runs, its connection is looked at no more often.
+/// The minimum interval between checks of a connection while a request runs.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// How long each may take.
+/// The timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// From the first byte of a request to the end of its head; for the first request, from the connection on.
+    /// From the first byte of a request to the end of its headers; for the first request, from the start of the connection.
     pub head: Duration,
-    /// From an answer to the next request.
+    /// From a response to the next request.
     pub idle: Duration,
-    /// For the other end to take some of an answer.
+    /// For the client to read some of a response.
     pub write: Duration,
 }
 
 impl Timeouts {
-    /// Until when something must come, as far as is known now. A request that runs may end at once, and so may an answer that is being sent.
+    /// The earliest time at which the connection can time out. A running request or a response being sent may finish at any moment.
     fn deadline(&self, activity: &Activity) -> Instant {
         let now = Instant::now();
         match activity.phase(now) {
@@ -45,7 +45,7 @@ impl Timeouts {
     }
 }
 
-/// An answer's body that keeps its request running until it is sent or given up.
+/// A response body that marks its request as running until it is sent or dropped.
 pub struct RunningBody<B> {
     body: B,
     _running: Running,
@@ -74,14 +74,14 @@ impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for RunningBody<B> {
     }
 }
 
-/// A socket that fails when its time is up.
+/// A socket that fails on timeout.
 pub struct TimedStream<S> {
     stream: S,
     activity: Arc<Activity>,
     timeouts: Timeouts,
     read_alarm: Alarm,
     write_alarm: Alarm,
-    /// Since when the other end takes nothing.
+    /// When the client stopped reading.
     stuck_since: Option<Instant>,
 }
 
@@ -90,7 +90,7 @@ impl<S> TimedStream<S> {
         TimedStream { stream, activity, timeouts, read_alarm: Alarm::default(), write_alarm: Alarm::default(), stuck_since: None }
     }
 
-    /// What writing came to; without progress for too long it is an error.
+    /// Passes a write result through, or fails if writing has made no progress for too long.
     fn written<T>(&mut self, context: &mut Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if result.is_ready() {
             if self.stuck_since.take().is_some() {
@@ -108,8 +108,7 @@ impl<S> TimedStream<S> {
     }
 }
 
-/// A timer that is made when it is first needed. When its time is put off it rings all the same, and is set anew only then: times are
-/// put off with every request.
+/// A lazily created timer. When the deadline is postponed, which happens with every request, the timer still fires and is reset only then.
 #[derive(Default)]
 struct Alarm {
     sleep: Option<Pin<Box<Sleep>>>,
@@ -190,7 +189,7 @@ mod tests {
         (far, TimedStream::new(near, Arc::clone(&activity), PATIENCE), activity)
     }
 
-    /// Reads until it fails; how long that took.
+    /// Reads until an error, and returns how long that took.
     async fn given_up(near: &mut TimedStream<DuplexStream>) -> Duration {
         let begun = Instant::now();
         let mut buffer = [0; 16];

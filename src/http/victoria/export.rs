@@ -1,4 +1,4 @@
-//! `GET`, `POST /api/v1/export` and `/api/v1/export/csv`: whole series out of the store, as VictoriaMetrics gives them.
+//! `GET`, `POST /api/v1/export` and `/api/v1/export/csv`: exports whole series in VictoriaMetrics' formats.
 
 use std::io::Write;
 use std::sync::Arc;

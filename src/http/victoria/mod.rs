@@ -1,4 +1,4 @@
-//! Reads that VictoriaMetrics' clients know: exports, and the queries that run or cost most.
+//! VictoriaMetrics' read endpoints: exports, active queries and top queries.
 
 pub mod export;
 pub mod status_queries;

@@ -1,5 +1,5 @@
-//! `/api/v1/status/active_queries` and `/api/v1/status/top_queries`: what this node evaluates now, and what cost it most
-//! lately, and which metrics are asked for. The fields are VictoriaMetrics'.
+//! `/api/v1/status/active_queries` and `/api/v1/status/top_queries`: this node's running queries, its most expensive recent ones, and which
+//! metrics are queried. The fields are VictoriaMetrics'.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -78,8 +78,8 @@ pub async fn top(State(app): State<Arc<App>>, read: Read, params: Params) -> Res
     .await
 }
 
-/// `GET /api/v1/status/metric_names_stats?limit=1000&le=N&match_pattern=`: the metrics that exist with how often queries of
-/// this node have asked for each since its start, the least wanted first.
+/// `GET /api/v1/status/metric_names_stats?limit=1000&le=N&match_pattern=`: all metric names, with how often each was queried on this node
+/// since startup, least queried first.
 pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let limit = params.limit("limit")?.unwrap_or(NAMES_DEFAULT);
     let requests_max = params.limit("le")?.map(|requests| requests as u64);

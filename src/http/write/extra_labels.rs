@@ -1,4 +1,4 @@
-//! `extra_label=NAME=VALUE` of imports: labels for everything in a body.
+//! `extra_label=NAME=VALUE` on imports: labels added to every series in the body.
 
 use formats::url_labels::{AddressProblem, extra_label};
 

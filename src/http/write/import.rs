@@ -1,8 +1,8 @@
-//! `POST /api/v1/import` and `/api/v1/import/csv`: exports, and data of other systems, into the store.
+//! `POST /api/v1/import` and `/api/v1/import/csv`: imports exported data and data from other systems.
 //!
-//! Both may be of any length: a body passes through in blocks of whole lines, each written (and acknowledged by every shard) before
-//! the next is read, so memory is bounded and a slow cluster slows its sender. Lines that cannot be stored are named at the end.
-//! When a block fails, the blocks before it stay, and sending all again is harmless.
+//! The body may be of any length. It is processed in blocks of whole lines, each acknowledged by every shard before the next is read, so
+//! memory is bounded and a slow cluster applies backpressure. Rejected lines are reported at the end. If a block fails, earlier blocks stay
+//! written, and resending everything is safe.
 
 use std::sync::Arc;
 
@@ -33,10 +33,10 @@ use crate::ingest::write_report::WriteReport;
 const JSON_HINT: &str = "send lines of {\"metric\":{\"__name__\":\"up\"},\"values\":[1],\"timestamps\":[1700000000000]}";
 const CSV_HINT: &str = "send rows, and say what their columns hold: ?format=1:label:host,2:metric:load,3:time:unix_s";
 
-/// The largest window of zstd, and what one step of a decompressor makes.
+/// The largest zstd window, plus the output of one decompression step.
 const DECOMPRESSOR_BYTES: usize = 10 << 20;
 
-/// How a block of lines becomes columns; the number is that of its first line.
+/// Decodes a block of lines into columns. The number is the line number of the block's first line.
 type DecodeBlock = Arc<dyn Fn(&[u8], usize, &mut SampleColumns) -> Result<(), DecodeError> + Send + Sync>;
 
 /// `POST /api/v1/import`
@@ -61,7 +61,7 @@ pub async fn csv(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body
     stream(&app, &headers, body, format).await.map_err(refused_early)
 }
 
-/// An answer given before the body has come whole: what is left of it would be taken for the next request.
+/// Responds before the body is fully read, and closes the connection: the unread rest would be parsed as the next request.
 fn refused_early(failure: NativeFailure) -> Response {
     let mut response = failure.into_response();
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -76,7 +76,7 @@ struct Format {
     hint: &'static str,
 }
 
-/// Passes a body through, block by block. It ends when the client leaves: this future is dropped then.
+/// Imports a body block by block. If the client disconnects, this future is dropped.
 async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Format) -> Result<Response, NativeFailure> {
     let failed = |error: DecodeError| NativeFailure::of_write(error.into(), format.hint);
     let interrupted = |error: BodyError| NativeFailure::of_write(error.into(), "what came before is written; send all again");
@@ -88,7 +88,7 @@ async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Form
     while let Some(piece) = upload.next_piece().await.map_err(interrupted)? {
         let mut rest = &piece[..];
         while !rest.is_empty() {
-            // A buffer that grows is there twice for a moment, and so is a block that is cut off.
+            // A growing buffer briefly exists twice, and so does a block that is split off.
             upload.hold(working_bytes + 2 * (lines.pending().len() + piece.len())).map_err(interrupted)?;
             let taken = decompressor.step(rest, lines.pending()).map_err(failed)?;
             rest = &rest[taken..];

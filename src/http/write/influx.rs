@@ -1,8 +1,7 @@
-//! InfluxDB's write calls, versions 1 and 2, and what their clients ask beside them.
+//! InfluxDB's write API, versions 1 and 2, and the other calls that its clients make.
 //!
-//! Good points are stored beside bad ones. The answer is then 400 with InfluxDB's words `partial write: … dropped=N`, by which clients
-//! know that they must not send the batch again. Errors have the form that clients of the version read: `{"error": …}` for 1,
-//! `{"code": …, "message": …}` for 2.
+//! Valid points are stored even if others are invalid. The response is then 400 with InfluxDB's message `partial write: … dropped=N`, which
+//! tells clients not to retry the batch. Errors use the format of the API version: `{"error": …}` for 1, `{"code": …, "message": …}` for 2.
 
 use std::sync::Arc;
 
@@ -22,7 +21,7 @@ use crate::http::write::request::{LAST_WINS, content_encoding, write};
 use crate::ingest::write_report::WriteReport;
 use crate::version;
 
-/// The version that clients are told, since some look at it before they write.
+/// The version reported to clients, some of which check it before they write.
 const INFLUX_VERSION: &str = "1.8.0";
 
 /// Which error form the client reads.
@@ -61,7 +60,7 @@ pub async fn write_v1(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap,
     handle(&app, Api::One, &uri, &headers, body).await
 }
 
-/// `POST /api/v2/write?org=&bucket=&precision=`; organisation and bucket become no label.
+/// `POST /api/v2/write?org=&bucket=&precision=`; organisation and bucket are ignored.
 pub async fn write_v2(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap, body: Upload) -> Response {
     handle(&app, Api::Two, &uri, &headers, body).await
 }
@@ -97,7 +96,7 @@ async fn try_write(app: &App, uri: &Uri, headers: &HeaderMap, body: Upload) -> R
     written.await
 }
 
-/// `/query?q=`: clients ask for the databases, and create theirs, before they write. Nothing else is answered.
+/// `/query?q=`: clients list databases and create theirs before they write. No other statement is supported.
 pub async fn query(State(app): State<Arc<App>>, params: Params) -> Response {
     let statement = params.get("q").unwrap_or("").trim().trim_end_matches(';').to_ascii_uppercase();
     let words: Vec<&str> = statement.split_whitespace().collect();

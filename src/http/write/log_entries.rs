@@ -1,7 +1,7 @@
-//! The headers of answers to writes, and the answer of Tern's own formats.
+//! Response headers for writes, and the response for Tern's own write formats.
 //!
-//! `X-Tern-Log` names the log entries that hold what was written, `SHARD/TERM/INDEX SHARD/TERM/INDEX …`; with `/debug/log` a tester can
-//! read them back from every node. `X-Tern-Warning` names what is not stored although the answer is a success.
+//! `X-Tern-Log` lists the Raft log entries of the write, `SHARD/TERM/INDEX SHARD/TERM/INDEX …`; with `/debug/log` a tester can read them
+//! back from every node. `X-Tern-Warning` reports samples that were dropped although the request succeeded.
 
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -14,7 +14,7 @@ const HEADER: &str = "x-tern-log";
 /// Proxies refuse long headers.
 const WARNING_CHARS_MAX: usize = 1000;
 
-/// 204, or 400 with what is not stored; `hint` shows what a body looks like.
+/// Responds with 204, or with 400 and the rejected samples; `hint` shows an example body.
 pub fn answer(report: &WriteReport, hint: &str) -> Response {
     let mut response = match report.partial_write(is_error) {
         Some(text) => NativeFailure::bad_request(text, hint).into_response(),
@@ -24,7 +24,7 @@ pub fn answer(report: &WriteReport, hint: &str) -> Response {
     response
 }
 
-/// Adds the headers to an answer. A write of nothing has no entries.
+/// Adds the headers to a response. An empty write has no entries.
 pub fn name(response: &mut Response, report: &WriteReport) {
     if let Some(value) = text(report).and_then(|text| HeaderValue::try_from(text).ok()) {
         response.headers_mut().insert(HEADER, value);

@@ -1,4 +1,4 @@
-//! Writes: one protocol = one file.
+//! Write endpoints, one file per protocol.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

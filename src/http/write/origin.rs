@@ -1,4 +1,4 @@
-//! Names the origin of each write request, and records requests that are refused before their samples reach the writer.
+//! Identifies the sender of each write request, and records requests that are refused before their samples reach the writer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
 
-/// Around every handler that takes an `Upload`, behind the gate.
+/// Middleware, inside the gate, for every handler that takes an `Upload`.
 pub async fn track(log: Arc<RefusalLog>, protocol: Protocol, mut request: Request, next: Next) -> Response {
     let Some(client) = request.extensions().get::<Client>().cloned() else { return next.run(request).await };
     let user_agent = request.headers().get(header::USER_AGENT).map_or_else(String::new, |value| excerpt(value.as_bytes()));
@@ -23,7 +23,7 @@ pub async fn track(log: Arc<RefusalLog>, protocol: Protocol, mut request: Reques
     request.extensions_mut().insert(Arc::clone(&origin));
     let response = next.run(request).await;
     let status = response.status();
-    // Senders repeat after 408 and 429.
+    // Senders retry after 408 and 429.
     let is_final = status.is_client_error() && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status);
     if !is_final || origin.last_refusal(Duration::MAX).is_some() {
         return response;

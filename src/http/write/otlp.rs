@@ -1,8 +1,8 @@
 //! `POST /v1/metrics`: OpenTelemetry metrics over HTTP, as protobuf or JSON; and the same over gRPC.
 //!
-//! Answers follow <https://opentelemetry.io/docs/specs/otlp/#otlphttp-response>: `ExportMetricsServiceResponse` with 200, in the
-//! request's encoding, and a `Status` with every error. Points that cannot be stored are left out and named in a partial success;
-//! when none could be stored the request is answered 400. Only 503 asks the sender to try again.
+//! Responses follow <https://opentelemetry.io/docs/specs/otlp/#otlphttp-response>: `ExportMetricsServiceResponse` with 200, in the
+//! request's encoding, and a `Status` with every error. Points that cannot be stored are dropped and reported as a partial success; when
+//! none could be stored the status is 400. Only 503 asks the sender to retry.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::http::transport::body::Upload;
 use crate::http::write::request::{FIRST_WINS, content_encoding, write};
 use crate::ingest::write_report::WriteReport;
 
-/// How a request, and so its answer, is written.
+/// The encoding of a request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Protobuf,
@@ -77,7 +77,7 @@ impl Form {
             Form::Protobuf => Success { partial }.encode_to_vec(),
             Form::Json => match partial {
                 None => b"{}".to_vec(),
-                // 64-bit integers are texts in protobuf's JSON.
+                // 64-bit integers are strings in protobuf's JSON.
                 Some(Partial { rejected_data_points, error_message }) => {
                     let rejected = rejected_data_points.to_string();
                     json!({"partialSuccess": {"rejectedDataPoints": rejected, "errorMessage": error_message}}).to_string().into_bytes()
@@ -111,7 +111,7 @@ pub async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap, body: Uplo
     }
 }
 
-/// `MetricsService/Export`. The listener turns the answer into gRPC's form (`transport::grpc`).
+/// `MetricsService/Export`. The listener converts the response to gRPC (`transport::grpc`).
 pub async fn export(State(app): State<Arc<App>>, headers: HeaderMap, mut body: Upload) -> Result<Response, PlainFailure> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     if !matches!(text("content-type"), Some("application/grpc" | "application/grpc+proto")) {
@@ -134,7 +134,7 @@ async fn try_write(app: &App, form: Form, encoding: &str, body: Upload) -> Resul
             Form::Json => Bytes::from(otlp::json::to_protobuf(&body)?),
         };
         otlp::translate::decode(&body, &translation, lookback, &start_times, columns)?;
-        // The labels are spelled out in the columns; nothing points into the body.
+        // The columns hold copies of the labels; nothing points into the body.
         Ok(Bytes::new())
     });
     written.await
@@ -147,7 +147,7 @@ fn answer(form: Form, report: &WriteReport) -> Response {
     }
 }
 
-/// What the sender is told beside its success; one without rejected points is a warning. Errs with the reasons when nothing was stored.
+/// The partial success to report; without rejected points it is a warning. Fails with the reasons if nothing was stored.
 fn partial_success(report: &WriteReport) -> Result<Option<Partial>, String> {
     let Some(refused) = report.refusals.summary(|_| true) else { return Ok(None) };
     if report.stored() == 0 && report.refusals.errors().is_some_and(|errors| errors.samples > 0) {

@@ -1,5 +1,5 @@
-//! The paths of a Pushgateway: `PUT`, `POST` and `DELETE /metrics/job/JOB/NAME/VALUE/…`, and the same below `/api/v1/import/prometheus`,
-//! where VictoriaMetrics has them. There a body with timestamps is imported as it is, and no group is kept of it.
+//! The Pushgateway API: `PUT`, `POST` and `DELETE /metrics/job/JOB/NAME/VALUE/…`, and the same under `/api/v1/import/prometheus`, where
+//! VictoriaMetrics has them. There a body with timestamps is imported as it is, and no group is created.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::push::{Body, Grouping, Method, PushFailure, Request};
 
 const IMPORT_PREFIX: &str = "/api/v1/import/prometheus";
 
-/// Answers 200 to a push and 202 to a deletion, which is all that client libraries take for success. Errors are a line of text.
+/// Responds with 200 to a push and 202 to a deletion, the only statuses that client libraries accept as success. Errors are plain text.
 pub async fn change(
     State(app): State<Arc<App>>,
     method: http::Method,
@@ -69,8 +69,8 @@ pub async fn change(
     Ok(StatusCode::OK.into_response())
 }
 
-/// The labels of the path as it was sent, in which an encoded slash belongs to a value. Those of `extra_label` belong to the group's name
-/// and win, the first of a name over later ones: a proxy keeps its tenants from each other's groups with them.
+/// The grouping key from the raw path, in which an encoded slash is part of a value. Labels from `extra_label` are added to the key and
+/// take precedence, the first of each name winning: a proxy uses them to isolate its tenants' groups.
 fn grouping(path: &str, params: &Params) -> Result<Grouping, PlainFailure> {
     let decoded = path.trim_matches('/').split('/').map(|part| percent_decode_str(part).decode_utf8().map(|part| part.into_owned()));
     let parts: Vec<String> = decoded.collect::<Result<_, _>>().map_err(|error| PlainFailure::bad_request(format!("the path: {error}")))?;

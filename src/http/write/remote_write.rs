@@ -1,8 +1,8 @@
 //! `POST /api/v1/write`: Prometheus remote write 1.0 and 2.0, with the headers and status codes senders rely on.
 //!
-//! Differences from Prometheus that a sender can see: samples out of order are accepted; when a sample conflicts with a
-//! stored one (same time, other value) the request is answered 400 but its other samples stay written, for the log
-//! that replicates them is not rolled back. Repeating any request is harmless.
+//! Differences from Prometheus that a sender can see: samples out of order are accepted; when a sample conflicts with a stored one (same
+//! time, other value) the status is 400 but its other samples stay written, because the log that replicates them is not rolled back.
+//! Retrying any request is safe.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ enum Version {
 }
 
 impl Version {
-    /// By the content type; none at all means 1.0.
+    /// The protocol version from the content type; 1.0 if there is none.
     fn negotiate(headers: &HeaderMap) -> Option<Version> {
         let Some(value) = headers.get(header::CONTENT_TYPE) else { return Some(Version::One) };
         let mut parts = value.to_str().ok()?.split(';').map(str::trim);
@@ -37,7 +37,7 @@ impl Version {
             "" | "application/x-protobuf" => {}
             _ => return None,
         }
-        // Every parameter is looked at, as upstream: one that is no NAME=VALUE makes the whole type unreadable.
+        // As in Prometheus, every parameter is checked: one that is not NAME=VALUE makes the content type invalid.
         parts.try_fold(Version::One, |version, part| {
             let (name, value) = part.split_once('=').filter(|(_, value)| !value.contains('='))?;
             match (name, value.trim_matches('"')) {
@@ -96,7 +96,7 @@ async fn write_as(app: &App, version: Version, headers: &HeaderMap, body: Upload
     written.await.map_err(|failure| PlainFailure::from(failure).into_response())
 }
 
-/// Snappy unless named otherwise: the protocol knows nothing else, zstd is what vmagent prefers.
+/// Snappy by default, the only encoding in the specification. zstd is accepted because vmagent prefers it.
 fn encoding_of(headers: &HeaderMap) -> Result<&'static str, String> {
     match headers.get(header::CONTENT_ENCODING).map(HeaderValue::as_bytes) {
         None | Some(b"" | b"snappy") => Ok("snappy"),
@@ -110,7 +110,7 @@ fn answer(version: Version, report: &WriteReport) -> (Response, Written) {
     // The shards do not say which of the samples conflicted; without conflicts this is exact.
     let histograms = report.histograms.min(stored);
     let written = Written { samples: stored - histograms, histograms, exemplars: report.outcome.exemplars };
-    // Senders of 1.0 expect a success beside series with bad labels, as from Prometheus; `X-Tern-Warning` names them.
+    // 1.0 senders expect success even if some series have invalid labels, as with Prometheus; `X-Tern-Warning` reports those series.
     let is_told = |cause| is_error(cause) && (version == Version::Two || cause != RefusalCause::InvalidLabels);
     let mut reasons = Vec::from_iter(report.partial_write(is_error).filter(|_| report.refusals.summary(is_told).is_some()));
     if version == Version::Two && report.outcome.exemplars_out_of_order > 0 {

@@ -1,4 +1,4 @@
-//! The way of every write whose body is read as a whole: take the body, uncompress it, decode it, write it.
+//! The common path of all non-streaming writes: read the body, decompress, decode, write.
 
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
@@ -13,18 +13,18 @@ use crate::http::transport::body::Upload;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::WriteRules;
 
-/// The newest write of a sample counts.
+/// The last write of a sample wins.
 pub const LAST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: true, has_pairs: true };
 
-/// Another value at a known time is refused.
+/// A different value for an existing timestamp is rejected.
 pub const FIRST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, has_pairs: true };
 
-/// A compressed body up to this size is uncompressed where it arrived if it stays small: a hop to another thread would cost more, and
-/// there it would wait behind large ones.
+/// A compressed body up to this size is decompressed inline if the result is small too: switching threads would cost more, and it would
+/// queue behind large bodies.
 const SMALL_BYTES: usize = 4 << 10;
 const SMALL_DECOMPRESSED_BYTES: usize = 64 << 10;
 
-/// Writes one request. `decode` fills the columns and answers with the bytes that they point into.
+/// Writes one request. `decode` fills the columns and returns the bytes that they point into.
 pub async fn write<D>(app: &App, encoding: &str, mut upload: Upload, rules: WriteRules, decode: D) -> Result<WriteReport, Failure>
 where
     D: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
@@ -39,7 +39,7 @@ where
     Ok(app.writer.write((&upload.origin).into(), body, claimed_bytes, rules, parse).await?)
 }
 
-/// The body with its encoding, which is none when it was uncompressed here.
+/// Returns the body and its remaining encoding, which is none if it was decompressed here.
 fn decompress_small(encoding: &str, body: Bytes) -> (String, Bytes) {
     if body.len() <= SMALL_BYTES
         && let Ok(plain) = compression::decompress(encoding, body.clone(), SMALL_DECOMPRESSED_BYTES)
