@@ -1,11 +1,11 @@
-# Tern's configuration: every setting, its default, what it means and its unit. This file is also what the binary
-# itself starts from (`tern config` prints it), so nothing here can differ from what runs.
+# Tern's configuration: every setting with its default, meaning and unit. The binary takes its defaults from this file (`tern config` prints
+# it).
 #
-# Order: these defaults < your file (--config FILE) < environment < flags. A setting `query.timeout` is the variable
-# TERN_QUERY_TIMEOUT and the flag --query-timeout. A file need only hold what it changes.
+# Precedence: these defaults < your file (--config FILE) < environment < flags. The setting `query.timeout` is the variable
+# TERN_QUERY_TIMEOUT and the flag --query-timeout. Your file only needs the settings that it changes.
 # Durations: 500ms, 30s, 2m, 1h30m, 15d. Sizes: bytes or 64KiB, 32MiB, 2GiB.
 
-# Folder with everything this node keeps: the Raft log, samples, its identity. Created when missing.
+# Directory for this node's data: the Raft log, samples and the node's identity. Created if missing.
 data_dir: ./data
 
 # Address for HTTP: ingest, queries, administration, /metrics.
@@ -18,66 +18,67 @@ grpc: ""
 advertise_http: ""
 advertise_grpc: ""
 
-# This node's number in `peers`, from 1. Needed with `peers` only; a joining node is given its number.
+# This node's id in `peers`, from 1. Needed only with `peers`; a joining node is assigned its id.
 node_id: 0
 
-# The first members of a new cluster, the same on each: ID=GRPC_ADDRESS/HTTP_ADDRESS,… Empty: one node alone.
+# The initial members of a new cluster, identical on each: ID=GRPC_ADDRESS/HTTP_ADDRESS,… Empty: a single node.
 # Example: 1=10.0.0.1:9301/10.0.0.1:9201,2=10.0.0.2:9301/10.0.0.2:9201,3=10.0.0.3:9301/10.0.0.3:9201
 peers: ""
 
-# A running cluster that this new node shall join: the HTTP address of any member, or, where HTTP needs TLS or credentials, members as
+# A running cluster for this new node to join: the HTTP address of any member or, if HTTP requires TLS or credentials, a list of members as
 # in peers. Empty: do not join.
 join: ""
 
-# Prometheus' configuration file, unchanged: its scrape_configs are shared out over all nodes. Read at the start, on SIGHUP and by
-# POST /-/reload; the newest that any node was given holds for all, so give the same file to each. Files that it names for discovery
-# (file_sd_configs), certificates and passwords must lie on every node. `tern check config FILE` checks it.
+# An unmodified Prometheus configuration file; its scrape_configs are distributed over all nodes. Read at startup, on SIGHUP and on POST
+# /-/reload. The newest file on any node applies to the whole cluster, so give each node the same one. Files that it refers to
+# (file_sd_configs, certificates, passwords) must exist on every node. Validate it with `tern check config FILE`.
 prometheus_config: ""
 
-# Targets to scrape without any file, every minute: HOST:PORT (at /metrics) or a URL, with commas between them. An answer without a known
-# Content-Type is read as text. Example: localhost:9100,http://localhost:9901/stats/prometheus
+# Targets to scrape every minute without a configuration file, comma-separated: HOST:PORT (at /metrics) or a URL. A response without a known
+# Content-Type is parsed as the text format. Example: localhost:9100,http://localhost:9901/stats/prometheus
 scrape: ""
 
-# Parts that are off unless named here, separated by commas, by the names of Prometheus' --enable-feature:
+# Optional features to enable, comma-separated, named as in Prometheus' --enable-feature:
 # promql-experimental-functions, promql-extended-range-selectors, promql-binop-fill-modifiers,
 # promql-delayed-name-removal, search-api.
 features: ""
 
-# ---- The cluster. Its shards and replicas are what a new one starts with; later changes have no effect on a running one ----
+# ---- Cluster. The numbers of shards and replicas apply when a cluster is created; changing them later has no effect ----
 cluster:
-  # Shards (Raft groups that series are spread over) for each first member. One core at a time applies a shard's log, but each shard has
-  # messages and log entries of its own, so more of them make writes slower. auto: 1, and at least 3 in the whole cluster.
+  # Shards (Raft groups over which series are spread) per initial member. A shard's log is applied by one core at a time, but each shard has
+  # its own messages and log entries, so more shards make writes slower. auto: 1, and at least 3 in the whole cluster.
   shards_per_node: auto
-  # Replicas of each shard, at most one on a node: 3 survives one failed node, 5 survives two.
+  # Replicas of each shard, at most one per node: 3 tolerates one failed node, 5 tolerates two.
   replication_factor: 3
-  # Replicas of a node that has not answered for this long move to others, as far as there are nodes without one and most nodes answer. When
-  # the node comes back, replicas move to it again. Each move copies a shard. 0s: never. Changes take effect with the next start.
+  # After a node has been unreachable for this long, its replicas move to nodes that have no replica of the shard, provided that a majority
+  # is reachable. When the node returns, replicas move back to it. Each move copies a shard. 0s: never. A change needs a restart.
   replace_after: 10m
-  # true: nodes may speak to each other in the clear over addresses other than loopback. Whoever reaches grpc can then read, write and
-  # take part in votes, so only for networks that nobody else is on. false: without tls.node_… a node refuses to start there.
+  # true: allow plaintext traffic between nodes on addresses other than loopback. Anyone who can reach grpc can then read, write and vote,
+  # so use it only on trusted networks. false: without tls.node_… a node refuses to start on such an address.
   insecure: false
 
 # ---- TLS; all files are PEM ----
 tls:
-  # Between nodes: the authority that all nodes' certificates come from, this node's certificate (then those that lead to the authority)
-  # and its key. The certificate's subject alternative names must hold DNS:node-ID.tern for this node's id; a node that has yet to join
-  # may ask for its id with any certificate of the authority. Each cluster needs an authority of its own. Empty: in the clear.
+  # Between nodes: the CA that issues all node certificates, this node's certificate (followed by any intermediates) and its key. The
+  # certificate's subject alternative names must include DNS:node-ID.tern with this node's id; a node that has not joined yet may request
+  # its id with any certificate from the CA. Each cluster needs its own CA. Empty: plaintext.
   node_ca: ""
   node_certificate: ""
   node_key: ""
-  # For users: certificate and key of the address http, then spoken to with https (HTTP/1.1 and HTTP/2). Empty: HTTP without TLS.
+  # Certificate and key for serving HTTPS (HTTP/1.1 and HTTP/2) on the address http. Empty: plain HTTP.
   web_certificate: ""
   web_key: ""
-  # The authority of certificates that users must show. Empty: they need none.
+  # The CA for client certificates, which are then required. Empty: not required.
   web_client_ca: ""
-  # These files and auth.file are looked at this often; what has changed is used for connections and requests that begin after that. What
-  # is unusable is logged and changes nothing.
+  # How often these files and auth.file are checked for changes. Changes apply to new connections and requests. An invalid file is logged
+  # and ignored.
   reload_interval: 10s
 
-# ---- Who may do what over HTTP ----
+# ---- HTTP authentication and authorization ----
 auth:
-  # File of accounts, which holds hashes only. Empty: everybody may do everything. Roles: read (queries, status, /metrics), write (samples, alerts and silences),
-  # admin (members, deletion, /debug, /-/quit and /-/reload; and everything else). Clients send basic authentication or a bearer token.
+  # The accounts file, which contains only hashes. Empty: no authentication. Roles: read (queries, status, /metrics), write (samples, alerts
+  # and silences), admin (members, deletion, /debug, /-/quit, /-/reload and everything else). Clients use basic authentication or a bearer
+  # token.
   #   users:
   #     - name: grafana
   #       password: $argon2id$v=19$m=19456,t=2,p=1$…    from `tern hash-password`, which reads it from standard input
@@ -87,100 +88,101 @@ auth:
   #       sha256: 9f86d081884c7d65…    from `tern hash-token`; a token is long and random: openssl rand -hex 32
   #       roles: [read, write]
   file: ""
-  # Whether /-/healthy and /-/ready answer without credentials.
+  # Whether /-/healthy and /-/ready work without credentials.
   open_health: true
-  # Passwords checked at once, each with 19 MiB and 20 ms of a core, and how many may wait; beyond that 503. A right one is remembered.
+  # Concurrent password checks, each taking 19 MiB and 20 ms of CPU, and how many may be queued; further requests get 503. Correct passwords
+  # are cached.
   password_concurrency: 2
   password_queue: 64
 
-# ---- Agreement ----
+# ---- Raft ----
 raft:
-  # How often a leader says that it is alive. Shorter finds a dead leader sooner and costs more messages.
+  # The interval between a leader's heartbeats. A shorter one detects a dead leader sooner and costs more messages.
   heartbeat: 75ms
-  # A follower that hears nothing for the longer of these times and a random time between them asks to become leader.
+  # A follower starts an election when it has not heard from the leader for the maximum plus a random time between minimum and maximum.
   election_timeout_min: 275ms
   election_timeout_max: 550ms
-  # Writes to a shard that has eight log entries under way wait for this long at most, or up to this size, to become one entry.
+  # When a shard has eight log entries in flight, further writes are merged into one entry, for at most this time and up to this size.
   merge_wait: 10ms
   merge_bytes: 1MiB
-  # Bytes of writes under way on this node. Beyond it writes are answered 503 with Retry-After.
+  # Maximum bytes of writes in flight on this node. Further writes get 503 with Retry-After.
   in_flight_bytes: 64MiB
-  # A node that has not heard of a leader for this long answers writes and strong reads 503 with Retry-After, because it is on the
-  # smaller side of a partition. At least twice election_timeout_max.
+  # A node that has had no leader for this long assumes that it is on the minority side of a partition, and rejects writes and strong reads
+  # with 503 and Retry-After. At least twice election_timeout_max.
   quorum_wait: 1800ms
-  # Sealed log kept, a shard, so that a node that was away catches up from the log instead of copying the whole shard.
+  # Raft log kept per shard after sealing, so that a returning node can catch up from the log instead of copying the whole shard.
   log_retain_bytes: 128MiB
-  # Leadership is spread evenly over the nodes after the cluster was calm for this long. 0s: never.
+  # Leaders are spread evenly over the nodes once the cluster has been stable for this long. 0s: never.
   balance_after: 10s
-  # This often a node has the replicas of one shard that it leads compare digests of their samples, for as many series as take 0.1 s to read.
-  # One that differs from the majority fetches the shard anew. 0s: never.
+  # At this interval a node picks one shard that it leads and has its replicas compare digests of their samples, for as many series as take
+  # 0.1 s to read. A replica that differs from the majority fetches the shard again. 0s: never.
   consistency_check_interval: 1m
-  # Threads for agreement and node-to-node traffic, apart from HTTP so that parsing never delays heartbeats.
+  # Threads for Raft and traffic between nodes, separate from HTTP so that parsing never delays heartbeats.
   threads: 2
 
 # ---- Disk ----
 storage:
-  # Samples older than this are refused, and those that are there become aggregates, a day at a time. Give all nodes the same times: a day is
-  # aggregated when it is too old for a shard's leader and a majority of its replicas, and a series leaves the
-  # index only when a node that keeps samples longest leads its shard.
+  # Retention of raw samples. Older samples are rejected, and stored ones are downsampled a day at a time. Use the same retentions on all
+  # nodes: a day is downsampled when it has expired on a shard's leader and on a majority of its replicas, and a series is removed from the
+  # index only while a node with the longest retention leads its shard.
   retention: 15d
-  # How long the aggregates (count, sum, min, max, first, last, increase) over five minutes and over an hour are kept. Queries use them where
-  # raw samples are gone. 0s: none; without both, old samples are deleted and not returned.
+  # Retention of the five-minute and one-hour aggregates (count, sum, min, max, first, last, increase). Queries use them where raw samples
+  # have expired. 0s: no aggregates; if both are 0s, old samples are simply deleted.
   retention_5m: 90d
   retention_1h: 365d
-  # Series that are kept for a shorter time, one selector to a line, the same on all nodes. Samples that are older when they arrive are left out without
-  # an error. Those that are there are deleted day by day (UTC), with their aggregates, so some stay up to a day longer. Example:
+  # Shorter retentions for selected series, one selector per line, identical on all nodes. Samples that are already older on arrival are
+  # dropped without an error. Stored samples and their aggregates are deleted by UTC day, so some stay up to a day longer. Example:
   # - '{env="dev"} 2d'
   retention_by_selector: ""
   # Memory for RocksDB's blocks and indexes, shared by all shards.
   block_cache: 256MiB
-  # Samples waiting in memory, one shard: from this size (with millions of series, up to four times as much), or this age, they are sealed to disk and
-  # the log is purged.
+  # A shard's in-memory samples are sealed to disk, and its log is purged, when they reach this size (up to four times as much with millions
+  # of series) or this age.
   head_bytes: 256MiB
   head_age: 15m
-  # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays.
+  # A shard is also sealed when its unsealed Raft log reaches this size. This limits what a restart has to replay.
   log_bytes: 1GiB
-  # Exemplars that each shard keeps, about 200 bytes each; the oldest go first. Set it alike on all nodes. 0: none.
+  # Exemplars kept per shard, about 200 bytes each; the oldest are dropped first. Use the same value on all nodes. 0: none.
   exemplars_max: 16384
-  # After the start, and then this long after it has finished, everything on the disk is read and its checksums are compared,
-  # not faster than so many bytes a second. What is damaged is fetched from other nodes. 0s: never.
+  # A scrub reads all data on disk and verifies its checksums, at no more than this many bytes per second. It runs after startup, and again
+  # this long after each scrub ends. Damaged data is fetched from other nodes. 0s: never.
   scrub_interval: 1d
   scrub_bytes_per_second: 16MiB
-  # With less room than this on the disk the node answers writes 503 with Retry-After and hands its leaderships over; with less
-  # than half of it, it also follows its leaders only in small things. Queries, deletions, expiry and elections go on, and all
-  # the rest when there is room again. 0: a twentieth of the disk, at least 1GiB and at most 10GiB.
+  # With less free disk space than this, the node rejects writes with 503 and Retry-After and transfers its leaderships; with less than half
+  # of it, it also accepts only small log entries from its leaders. Queries, deletions, expiry and elections continue, and the rest resumes
+  # when space is free again. 0: a twentieth of the disk, at least 1GiB and at most 10GiB.
   free_bytes_min: 0
-  # Size of a file that holds room in reserve: removed when there is less than a quarter of the above. 0: none.
+  # Size of a file that reserves disk space. It is deleted when free space drops below a quarter of free_bytes_min. 0: none.
   reserve_bytes: 64MiB
 
 # ---- Writes ----
 ingest:
-  # Size of a request's body, and of what it decompresses to.
+  # Maximum size of a request body, before and after decompression.
   body_bytes: 32MiB
   decompressed_bytes: 128MiB
-  # Bytes of all write requests being worked on: bodies, what they decompress to, and what is parsed. One client gets three
-  # quarters of it. Beyond that writes are answered 503 with Retry-After.
+  # Memory for all write requests in progress: bodies, decompressed bodies and parsed samples. One client may use three quarters of it.
+  # Further writes get 503 with Retry-After.
   bytes_in_flight_max: 1GiB
-  # How long a write waits in all before it is answered 503 with Retry-After (without a leader, only raft.quorum_wait).
+  # Total time that a write may wait before it gets 503 with Retry-After (without a leader, only raft.quorum_wait).
   timeout: 10s
-  # Write requests being worked on at once; further ones wait, and beyond ten times as many of one client they get 503.
+  # Maximum concurrent write requests. Further ones are queued; a client with more than ten times as many queued gets 503.
   concurrency: 64
-  # Samples further in the future than this are refused.
+  # Samples further in the future than this are rejected.
   future_limit: 10m
-  # Series whose id this node remembers at most, so that labels need not be sorted and hashed again. The table grows with the series that live, by
-  # about 32 bytes each.
+  # Maximum number of series ids that this node caches, so that labels need not be sorted and hashed again. The cache grows with the active
+  # series, by about 32 bytes each.
   series_cache_entries: 32000000
-  # Series with samples of today that the cluster takes. Beyond it new ones are refused, but for `up`, `scrape_…` and `ALERTS`;
-  # the series that are known go on. 0: as many as come.
+  # Maximum number of series with samples today in the cluster. Beyond it new series are rejected, except `up`, `scrape_…` and `ALERTS`;
+  # existing series are unaffected. 0: no limit.
   series_max: 0
-  # Series with samples of today (UTC) and none of yesterday that the cluster takes. Beyond it new ones are refused in the same way. It does not hold
-  # on a cluster's first day. 0: as many as come.
+  # Maximum number of series with samples today (UTC) but none yesterday. Beyond it new series are rejected in the same way. It does not
+  # apply on a cluster's first day. 0: no limit.
   new_series_max: 0
-  # The same for the series of a selector, one to a line: how many with samples of today the cluster takes. Example:
+  # Maximum number of series with samples today that match a selector, one selector per line. Example:
   # - '{team="search"} 200000'
   series_max_by_selector: ""
-  # Two Prometheus servers that scrape the same targets and write here: the shortest scrape interval of theirs. Each series' own interval is learnt
-  # from its samples. Of each scrape the sample that comes first is stored, so what one server misses the other one has. 0s: both are stored.
+  # Deduplication for an HA pair of Prometheus servers that write here: set it to their shortest scrape interval. Each series' own interval
+  # is learnt from its samples. The first sample to arrive for each scrape is stored, so one server fills the other's gaps. 0s: disabled.
   dedup_interval: 0s
   # The external label in which the two differ; series are stored without it. No target may have a label of this name.
   dedup_label: __replica__
@@ -190,202 +192,206 @@ otlp:
   # UnderscoreEscapingWithSuffixes: http.server.duration in s is http_server_duration_seconds. Also
   # UnderscoreEscapingWithoutSuffixes, NoUTF8EscapingWithSuffixes (http.server.duration_seconds), NoTranslation.
   translation_strategy: UnderscoreEscapingWithSuffixes
-  # Attributes of the resource that become labels of all its series, separated by commas. Others stand in target_info only.
+  # Resource attributes that become labels of all the resource's series, comma-separated. Others appear only in target_info.
   promote_resource_attributes: ""
-  # Instead of those: all attributes, except those listed in the second.
+  # Alternatively, promote all attributes except those in ignore_resource_attributes.
   promote_all_resource_attributes: false
   ignore_resource_attributes: ""
-  # target_info also has service.name, service.namespace and service.instance.id, which are in job and instance.
+  # Keep service.name, service.namespace and service.instance.id in target_info, although they are also in job and instance.
   keep_identifying_resource_attributes: false
   # Histograms with explicit bounds become native histograms with custom buckets instead of _bucket, _sum and _count.
   convert_histograms_to_nhcb: false
   # Name, version, schema URL and attributes of the instrumentation scope become labels otel_scope_….
   # false: only for a metric that several scopes of one request have.
   promote_scope_metadata: false
-  # With underscore escaping: an attribute _x becomes key_x; several underscores in a row stay several.
+  # With underscore escaping: an attribute _x becomes key_x; consecutive underscores are preserved.
   label_name_underscore_sanitization: true
   label_name_preserve_multiple_underscores: true
   # Sums and histograms of delta temporality are stored as they come, without a type: query them with sum_over_time.
-  # false: they are refused, with the settings that make the sender cumulative.
+  # false: they are rejected, and the error names the settings that make the sender cumulative.
   accept_delta: false
 
 # ---- InfluxDB line protocol ----
 influx:
-  # Stands between measurement and field in a metric's name: cpu and usage become cpu_usage.
+  # The separator between measurement and field in a metric name: cpu and usage become cpu_usage.
   separator: _
-  # What SHOW DATABASES answers, separated by commas. Some clients want to see the database they are set up for.
+  # What SHOW DATABASES returns, comma-separated. Some clients require their database to be listed.
   databases: ""
 
 # ---- Push gateway: /metrics/job/JOB/… ----
 push:
   # How often the series of all pushed groups are written again, as if they were scraped. Keep it well below query.lookback.
   interval: 15s
-  # How long a group stays after its last push, unless that push says ?expire=. 0s: until it is deleted.
+  # How long a group is kept after its last push, unless that push has ?expire=. 0s: until it is deleted.
   expire: 0s
-  # All groups together: a series takes about 40 bytes beside its labels, a group 1 KiB at least. One client gets three quarters of it.
+  # Maximum size of all groups together: about 40 bytes per series plus its labels, and at least 1 KiB per group. One client may use three
+  # quarters of it.
   bytes_max: 32MiB
 
 # ---- Queries ----
 query:
-  # strong: an answer holds every sample acknowledged before the query began. eventual: what this node has,
-  # also without a quorum. A request may choose with ?consistency= or the header X-Tern-Consistency.
+  # strong: a result includes every sample acknowledged before the query began. eventual: whatever this node has, even without a quorum. A
+  # request may choose with ?consistency= or the header X-Tern-Consistency.
   consistency: strong
-  # The most a query may take; a request may ask for less with timeout=.
+  # Maximum duration of a query; a request may lower it with timeout=.
   timeout: 2m
-  # How long a strong query waits for a majority to confirm that its data are the newest; then it is answered 503 (without a
-  # leader, after raft.quorum_wait).
+  # How long a strong query waits for a quorum to confirm that its data is up to date before it gets 503 (without a leader, only
+  # raft.quorum_wait).
   barrier_timeout: 5s
-  # Queries evaluated at once; 0: twice the cores. Further ones wait within their timeout, each client in turn. Here and in every other concurrency
-  # setting of requests a quarter more are reserved for clients that have none running. As many again try whether a waiting query is done in 0.1 s.
+  # Maximum concurrent queries; 0: twice the cores. Further ones are queued until their timeout, and clients take turns. Here and in every
+  # other concurrency setting for requests, an extra quarter is reserved for clients with no running request. Another quarter gives queued
+  # queries a 0.1 s attempt, so that cheap ones finish early.
   concurrency: 0
   # Samples one query may hold in memory.
   samples_max: 50000000
-  # Memory one query may hold on a node: series being read, groups, matrices, label sets. A range query that needs more is evaluated in parts, a few steps at a
-  # time, if its steps do not depend on one another.
+  # Memory one query may use on a node: series being read, groups, matrices, label sets. A range query that needs more is evaluated a few
+  # steps at a time, if its steps are independent.
   memory_bytes: 256MiB
-  # Bytes held for clients: requests as they come (but for samples), and all answers that have not been taken yet. One client gets three quarters of it.
-  # Beyond that the client that has taken nothing for the longest time (two seconds at least) is given up; without one, new requests get 503.
+  # Memory for incoming requests (except sample writes) and unsent responses. One client may use three quarters of it. Beyond that, the
+  # response whose client has read nothing for longest (at least two seconds) is aborted; if there is none, new requests get 503.
   bytes_in_flight_max: 256MiB
-  # Points of one series in a range query's answer.
+  # Maximum points per series in the result of a range query.
   points_max: 11000
-  # How far an instant value looks back for the newest sample.
+  # The lookback delta: how far back an instant selector looks for the newest sample.
   lookback: 5m
-  # Length of a query's text. One regular expression may have 256 KiB at most, an address 64 KiB (send long queries by POST), format_query 64 KiB.
+  # Maximum length of a query. A regular expression is limited to 256 KiB, a URL to 64 KiB (send long queries by POST), and format_query to
+  # 64 KiB.
   text_bytes: 1MiB
-  # Series that /api/v1/series and the label calls may look at without a limit= of their own; 0: no bound.
+  # Maximum series that /api/v1/series and the label endpoints may read when the request has no limit=. 0: no limit.
   series_max: 1000000
   # Queries that take longer are logged with their text and stages. 0s: none.
   slow_log: 5s
-  # Memory for answers of range queries that took at least so long: when a dashboard asks again, only new steps are evaluated, and those that late
-  # samples or deletions have touched. A request may ask for everything anew with nocache=1. 0: none.
+  # The size of the range query result cache, and how long a query must take to be cached. When a dashboard repeats a query, only new steps
+  # and those changed by late samples or deletions are evaluated. nocache=1 bypasses the cache. 0: disabled.
   remembered_bytes: 64MiB
   remembered_after: 5ms
-  # Finished queries remembered for /api/v1/status/top_queries. Texts are shared and cut at 1 KiB. 0: none.
+  # Finished queries kept for /api/v1/status/top_queries. Equal texts are stored once, and truncated at 1 KiB. 0: none.
   history: 20000
 
 # ---- Reads of whole series: remote read, federation, export ----
 bulk_read:
-  # How many run at once; further ones wait.
+  # Maximum concurrent reads; further ones are queued.
   concurrency: 10
-  # The most one may take, the time of a slow client included.
+  # Maximum duration of a read, including the time spent waiting for a slow client.
   timeout: 1h
-  # Remote read without streaming: the most samples in one answer, and bytes of the compressed answer, which waits in
-  # memory until it is whole. Streamed answers have no such bounds.
+  # Remote read without streaming: maximum samples per response, and maximum size of the compressed response, which is buffered in memory.
+  # Streamed responses have no such limits.
   samples_max: 50000000
   answer_bytes: 256MiB
   # Streamed remote read: the largest frame.
   frame_bytes: 1MiB
-  # Series in one federation answer.
+  # Maximum series in one federation response.
   federate_series_max: 1000000
 
-# ---- Scraping: what is scraped is said by prometheus_config and scrape ----
+# ---- Scraping. The targets are set by prometheus_config and scrape ----
 scraping:
-  # What targets answer, unpacked and parsed, and samples of them that wait for a shard without a leader, may take so much memory together.
-  # One target may take three quarters of it. A scrape that does not fit fails, and is counted in tern_scrapes_lost_total.
+  # Memory for scrape responses, decompressed and parsed, and for scraped samples that wait for a shard without a leader. One target may use
+  # three quarters of it. A scrape that does not fit fails, and is counted in tern_scrapes_lost_total.
   bytes_in_flight_max: 256MiB
-  # The targets that one section of service discovery finds may take so much memory before relabelling: 2 KiB each, and their labels.
-  # Kubernetes, which lists everything, may take eight times as much. A larger list is refused, and the one before stays.
+  # Memory for the targets of one service discovery section before relabelling: 2 KiB each, plus their labels. Kubernetes, which lists
+  # everything, may use eight times as much. A larger list is rejected and the previous one is kept.
   discovery_bytes_max: 256MiB
 
-# Labels that /federate and remote read add to series that lack them, so that many systems can be told apart:
-# NAME=VALUE,… Example: region=eu,replica=a. They win over global.external_labels of prometheus_config, which are added too.
+# Labels that /federate and remote read add to series that lack them, to distinguish this cluster from others: NAME=VALUE,… Example:
+# region=eu,replica=a. global.external_labels of prometheus_config are added too; these take precedence.
 external_labels: ""
 
 # ---- Rules: recorded series and alerts ----
 rules:
-  # Rule files as Prometheus reads them, separated by commas; patterns such as /etc/tern/rules/*.yml are allowed. They are read at the start, by
-  # SIGHUP and by POST /-/reload, and hold for the whole cluster: give all nodes the same files. The node whose files changed last is believed.
+  # Prometheus rule files, comma-separated; globs such as /etc/tern/rules/*.yml are allowed. They are read at startup, on SIGHUP and on POST
+  # /-/reload, and apply to the whole cluster, so give all nodes the same files. The node whose files changed last wins.
   files: ""
-  # For groups without an interval of their own, and for subqueries without a step where prometheus_config has no global.evaluation_interval.
+  # The default interval of rule groups. Also the default subquery step, unless prometheus_config has global.evaluation_interval.
   evaluation_interval: 1m
-  # How far back the queries of groups lie that do not say it themselves.
+  # The default query_offset of rule groups: how far in the past their queries are evaluated.
   query_offset: 0s
-  # Queries of rules that this node evaluates at once, beside those of users; 0: half the cores.
+  # Maximum concurrent rule queries on this node, in addition to user queries; 0: half the cores.
   concurrency: 0
-  # The alerts and recorded series of all groups that this node evaluates may take so much memory. One group may take three quarters of it. A
-  # rule that does not fit shows an error, and its alerts stay as they were.
+  # Memory for the alerts and recorded series of all groups that this node evaluates. One group may use three quarters of it. A rule that
+  # does not fit reports an error, and its alerts stay unchanged.
   memory_bytes: 1GiB
 
 # ---- Alerts ----
 alerting:
-  # Alertmanagers elsewhere that are told of all alerts, separated by commas: http://alertmanager-1:9093,https://example.com/prefix
-  # Those of the section alerting in prometheus_config are told too.
+  # External Alertmanagers that receive all alerts, comma-separated: http://alertmanager-1:9093,https://example.com/prefix
+  # Those in the alerting section of prometheus_config receive them too.
   alertmanagers: ""
   # Credentials and TLS for them, in the form of promtool's --http.config.file: basic_auth, authorization, tls_config. Empty: none.
   http_config: ""
-# ---- Alert manager: runs on one node at a time, on another within seconds when that fails ----
+# ---- Alert manager: runs on one node at a time, and fails over to another within seconds ----
 alertmanager:
-  # Alertmanager's configuration file, unchanged, with the templates it names. Read at the start, on SIGHUP and by POST /-/reload; the newest
-  # that any node was given holds for all, so give the same file to each. Files with secrets that it names are read on the node that
-  # notifies. Empty: nobody is told but the addresses that rules name.
+  # An unmodified Alertmanager configuration file, with the templates that it refers to. Read at startup, on SIGHUP and on POST /-/reload.
+  # The newest file on any node applies to the whole cluster, so give each node the same one. Secret files that it refers to are read on the
+  # node that sends the notification. Empty: notifications go only to URLs that rules specify.
   config_file: ""
-  # true: notifications may also go to link-local addresses (169.254.0.0/16, fe80::/10) and those where clouds give out credentials.
+  # true: also allow notifications to link-local addresses (169.254.0.0/16, fe80::/10) and cloud metadata endpoints.
   allow_link_local: false
-  # The most that one request or mail may take, unless its receiver has a timeout of its own. Who needs longer to answer is told again.
+  # Timeout of one request or email, unless its receiver sets its own. A notification that times out is retried.
   timeout: 1m
-  # Notifications on their way at once; further ones wait. A quarter more are reserved for receivers that have none on its way.
+  # Maximum concurrent notifications; further ones are queued. An extra quarter is reserved for receivers with none in flight.
   concurrency: 64
-  # How long /api/v1/alerts/history goes back.
+  # Retention of /api/v1/alerts/history.
   history: 30d
 
 # ---- HTTP ----
 web:
-  # Where people reach this cluster, for links in alerts and notifications: https://tern.example. Empty: the node's own address.
+  # The URL under which users reach this cluster, for links in alerts and notifications: https://tern.example. Empty: the node's own
+  # address.
   external_url: ""
-  # Without accounts and TLS a node answers browsers only at an IP address, localhost, its host name, the names of external_url and of its members, and these,
-  # with commas between them; * is any. That stops DNS rebinding. Programs may use any name.
+  # Additional host names, comma-separated; * allows any. Against DNS rebinding, a node without accounts and TLS serves browsers only at an
+  # IP address, localhost, its host name, the names in external_url and of the members, and these. Other clients may use any name.
   hosts: ""
-  # Load balancers whose header X-Forwarded-For is believed: addresses or networks (10.0.0.0/24) with commas between them. Concurrency and memory are shared
-  # among clients by address and account; without this setting all who come through a load balancer have its address.
+  # Load balancers whose X-Forwarded-For header is trusted: addresses or networks (10.0.0.0/24), comma-separated. Concurrency and memory are
+  # shared among clients by address and account; without this setting, all clients behind a load balancer have its address.
   trusted_proxies: ""
-  # Names of the one tenant in VictoriaMetrics' paths (/insert/0/…) and in the header X-Scope-OrgID at Mimir's and Cortex' paths, with commas between
-  # them. Other tenants are refused. All names here share the same series; * takes any.
+  # Accepted names of the single tenant, comma-separated, in VictoriaMetrics' paths (/insert/0/…) and in the X-Scope-OrgID header on Mimir's
+  # and Cortex' paths. Other tenants are rejected. All names share the same series; * accepts any.
   tenant: 0,anonymous,fake
-  # Connections at once. A further one takes the place of an idle one, else of one whose client has stalled, else of the newest request. An address with
-  # more than a quarter of them loses its connections first.
+  # Maximum concurrent connections. A further one evicts an idle connection, else one whose client has stalled, else the one with the newest
+  # request. An address with more than a quarter of the connections loses them first.
   connections: 1024
-  # A connection's first request, and the head of each later one from its first byte on, must be there within this time.
+  # Timeout for request headers: from the start of the connection for its first request, and from the first byte for later ones.
   header_timeout: 10s
-  # Bytes of a request's headers and their number; beyond either it is answered 431. (A query in the address does not count.)
+  # Maximum size and number of a request's headers; beyond either the response is 431. The URL's query string does not count.
   header_bytes: 16KiB
   headers_max: 100
   # A connection without a request for this long is closed.
   idle_timeout: 5m
-  # A body that is read as a whole must be there within this time. Imports take as long as they take.
+  # Timeout for reading a request body. Streaming imports have no overall timeout.
   read_timeout: 5m
-  # How long a body may come slower than the rate that follows, in bytes a second, before it is answered 408. 0: as slowly as it likes.
+  # After body_timeout, a body that arrives slower than body_rate_min bytes per second on average gets 408. A rate of 0 disables this.
   body_timeout: 60s
   body_rate_min: 1KiB
-  # An answer of which nothing is taken for this long is given up.
+  # A response is aborted if the client reads nothing of it for this long.
   write_timeout: 2m
-  # HTTP/2: requests at once on one connection, and requests that were reset before they began, at which it is closed.
+  # HTTP/2: maximum concurrent requests per connection, and how many requests may be reset before they start until the connection is closed.
   http2_streams: 100
   http2_resets: 20
-  # Who may use /api/v1/admin/*, /api/v1/kv/* and /debug/*: loopback (connections from this host), any, none. To a node everything that a
-  # proxy on the same host passes on comes from this host: such a proxy has to keep these paths to itself, as deploy/haproxy.cfg does.
+  # Who may use /api/v1/admin/*, /api/v1/kv/* and /debug/*: loopback (connections from this host), any, none. Requests through a proxy on
+  # the same host count as loopback, so such a proxy must block these paths, as deploy/haproxy.cfg does.
   admin: loopback
-  # Whether /api/v1/admin/tsdb/* (delete_series, clean_tombstones, snapshot) answers, to whom web.admin allows.
+  # Enables /api/v1/admin/tsdb/* (delete_series, clean_tombstones, snapshot) for the clients that web.admin allows.
   enable_admin_api: false
-  # Whether POST /-/quit stops this node and POST /-/reload reads the rule files, and checks the configuration file, again.
-  # A node with alertmanager.config_file always takes POST /-/reload, as Alertmanager does.
+  # Enables POST /-/quit, which stops this node, and POST /-/reload, which reloads the scrape and rule files and checks this file.
+  # A node with alertmanager.config_file always accepts POST /-/reload, as Alertmanager does.
   lifecycle: false
-  # Pages whose scripts may read answers of queries and status calls: a regular expression for the whole origin,
-  # such as https?://(grafana|intern)\.example. None: write a pattern that matches nothing, such as -.
+  # Origins whose scripts may read query and status responses: a regular expression for the whole origin, such as
+  # https?://(grafana|intern)\.example. To allow none, use a pattern that matches nothing, such as -.
   cors_origin: ".*"
-  # For a proxy that passes its own path on, such as /tern: everything answers below it too. A proxy that takes it off needs nothing.
+  # A path prefix, such as /tern, under which all routes are served as well, for a proxy that does not strip it.
   route_prefix: ""
-  # Results that one call of /api/v1/search/* may ask for; 0: no bound.
+  # Maximum results that one call of /api/v1/search/* may request; 0: no limit.
   search_limit: 10000
-  # Browsers that may listen on /api/v1/notifications/live at once; further ones get 204.
+  # Maximum concurrent listeners on /api/v1/notifications/live; further ones get 204.
   notification_subscribers: 16
-  # Threads that answer HTTP; 0: one a core.
+  # Threads that serve HTTP; 0: one per core.
   threads: 0
-  # On SIGTERM: leaders are handed over and running requests may take this long to finish.
+  # On SIGTERM, leaderships are transferred and running requests get this long to finish.
   shutdown_timeout: 10s
 
 # ---- The node's own log, on standard error ----
 log:
-  # error, warn, info, or directives such as warn,tern=info. openraft warns of every call to a dead node, many a second.
+  # error, warn, info, or directives such as warn,tern=info. openraft warns about every call to a dead node, many times per second.
   level: info,openraft=error
   # text or json.
   format: text

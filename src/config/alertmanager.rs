@@ -1,4 +1,4 @@
-//! Settings of the built-in alert manager. Whom it tells what stands in Alertmanager's own file.
+//! Settings of the built-in alert manager. Routes and receivers are in the Alertmanager configuration file.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use super::{ConfigError, value};
 
 #[derive(Clone, Debug)]
 pub struct AlertmanagerSettings {
-    /// Alertmanager's configuration; none: receivers are addresses that rules name.
+    /// The Alertmanager configuration file. Without one, notifications go only to URLs that rules specify.
     pub config_file: Option<PathBuf>,
-    /// Whether notifications may go to link-local addresses and those of a cloud's metadata.
+    /// Whether notifications may go to link-local addresses and cloud metadata endpoints.
     pub allow_link_local: bool,
-    /// For one request or mail, unless the receiver says otherwise.
+    /// Timeout of one request or email, unless the receiver sets its own.
     pub timeout: Duration,
-    /// Notifications sent at once.
+    /// The maximum number of concurrent notifications.
     pub concurrency: usize,
     /// How long the history of alerts is kept.
     pub history: Duration,

@@ -1,4 +1,4 @@
-//! Settings of reads that give out whole series: remote read, federation, export.
+//! Settings of reads that return whole series: remote read, federation, export.
 
 use std::time::Duration;
 

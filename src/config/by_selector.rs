@@ -1,4 +1,4 @@
-//! Settings that hold for the series of a selector: one to a line, the selector first and then the value, as in `{env="dev"} 2d`.
+//! Settings that apply to the series of a selector: one per line, the selector followed by the value, as in `{env="dev"} 2d`.
 
 use std::collections::HashSet;
 
@@ -9,14 +9,14 @@ use storage::{MatchOp, SeriesMatcher, labels};
 /// One line of such a setting.
 #[derive(Clone, Debug)]
 pub struct BySelector<T> {
-    /// As it was written.
+    /// The selector's original text.
     pub selector: String,
     pub matchers: Vec<SeriesMatcher>,
     pub value: T,
 }
 
 impl<T> BySelector<T> {
-    /// Whether it holds for the series with these canonical label bytes.
+    /// Whether the selector matches the series with these canonical label bytes.
     pub fn covers(&self, canonical: &[u8]) -> bool {
         self.matchers.iter().all(|matcher| matcher.matches(labels::get(canonical, matcher.name()).unwrap_or_default()))
     }

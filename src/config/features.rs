@@ -1,6 +1,6 @@
-//! Parts of Tern that are off unless asked for, by the names of Prometheus' `--enable-feature`.
+//! Optional features, named as in Prometheus' `--enable-feature`.
 
-/// What is switched on.
+/// The enabled features.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Features {
     pub experimental_functions: bool,

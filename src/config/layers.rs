@@ -1,4 +1,4 @@
-//! The four layers of settings laid over each other, each value remembering where it came from.
+//! The four layers of settings: defaults, file, environment and flags. Each value records its origin.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,7 +32,7 @@ impl fmt::Display for Origin {
 pub struct Layers {
     manual: Manual,
     values: BTreeMap<String, (String, Origin)>,
-    /// The file that was laid over the defaults.
+    /// The configuration file, if one was applied.
     file: Option<PathBuf>,
 }
 
@@ -47,7 +47,7 @@ impl Layers {
         self.lay_text(path, &std::fs::read_to_string(path).map_err(fault)?)
     }
 
-    /// As [`Self::lay_file`], with what stands in the file.
+    /// Like [`Self::lay_file`], given the file's contents.
     pub fn lay_text(&mut self, path: &Path, yaml: &str) -> Result<(), ConfigError> {
         let origin = path.display().to_string();
         let settings = flatten(yaml).map_err(|cause| ConfigError::File { path: origin.clone(), cause })?;
@@ -58,7 +58,7 @@ impl Layers {
         Ok(())
     }
 
-    /// These layers with the configuration file as it is now; what the environment and flags say stays.
+    /// Rereads the configuration file. Values from the environment and flags are kept.
     pub fn reread(&self) -> Result<Layers, ConfigError> {
         let mut now = Layers::defaults(Manual::read());
         if let Some(path) = &self.file {
@@ -75,7 +75,7 @@ impl Layers {
         self.values.iter().filter(differs).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Takes the `TERN_…` variables it knows; others are left alone, they may belong to a supervisor.
+    /// Applies the known `TERN_…` variables. Unknown ones are ignored: they may belong to a supervisor.
     pub fn lay_environment(&mut self, read: impl Fn(&str) -> Option<String>) {
         for entry in &self.manual.entries {
             let variable = entry.variable();
@@ -125,11 +125,11 @@ impl Layers {
         self.values.iter().map(|(name, (value, origin))| (name.as_str(), value.as_str(), origin))
     }
 
-    /// The settings in force as a configuration file. Comments say where those came from that are no defaults.
+    /// The effective settings as a configuration file. Comments give the origin of non-default values.
     pub fn yaml(&self) -> String {
         let mut text = String::new();
         let mut section = "";
-        // Top-level settings first: in a file they may not stand below a section.
+        // Top-level settings first: in YAML they must not end up inside a section.
         let (inner, top): (Vec<_>, Vec<_>) = self.iter().partition(|(name, _, _)| name.contains('.'));
         for (name, value, origin) in top.into_iter().chain(inner) {
             let value = serde_json::Value::from(value);

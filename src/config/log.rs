@@ -1,4 +1,4 @@
-//! What a node writes to its log, and in which form.
+//! The level and format of the node's log.
 
 use super::ConfigError;
 use super::layers::Layers;

@@ -2,7 +2,7 @@
 
 use yaml::{Kind, Node};
 
-/// What `tern config` prints and what the binary starts from.
+/// The default configuration file: the source of all defaults, and what `tern config` prints.
 pub const DEFAULT_FILE: &str = include_str!("../../deploy/tern.yaml");
 
 /// One setting, as the default file describes it.
@@ -54,7 +54,7 @@ impl Manual {
         self.entries.iter().find(|entry| entry.name == name)
     }
 
-    /// The known name that looks most like a mistyped one.
+    /// The known name that is closest to a mistyped one.
     pub fn nearest(&self, name: &str) -> &str {
         let distance = |entry: &&Entry| strsim::levenshtein(&entry.name, name);
         self.entries.iter().min_by_key(distance).map_or("", |entry| &entry.name)

@@ -1,5 +1,5 @@
-//! Settings. The commented default file `deploy/tern.yaml` is the one source of names, defaults and help texts; a user's
-//! file, the environment and flags are laid over it, and [`Settings`] is the typed result.
+//! Settings. The commented default file `deploy/tern.yaml` is the one source of names, defaults and help texts; a user's file, the
+//! environment and flags override it, and [`Settings`] is the typed result.
 //!
 //! Every error names the setting, where its value came from, and what to write instead.
 
@@ -33,7 +33,7 @@ pub use security::AuthSettings;
 pub use settings::{AdminAccess, Consistency, IngestSettings, Join, Peer, QuerySettings, SeriesLimitSettings, Settings, WebSettings};
 pub use storage::{ScrubSettings, SpaceSettings};
 
-/// A setting that cannot be used, with the remedy in its text.
+/// An invalid setting. The message says how to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("setting {name} = {value:?} ({origin}): {problem}")]

@@ -1,4 +1,4 @@
-//! The push gateway.
+//! Settings of the Pushgateway.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use super::{ConfigError, value};
 pub struct PushSettings {
     /// How often the series of all groups are written again.
     pub interval: Duration,
-    /// How long a group stays after a push that does not say. Zero: until it is deleted.
+    /// How long a group is kept after a push without `?expire=`. Zero: until it is deleted.
     pub expire: Duration,
-    /// Of all groups together, uncompressed.
+    /// Limit on the uncompressed size of all groups together.
     pub bytes_max: usize,
 }
 

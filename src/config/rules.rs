@@ -1,4 +1,4 @@
-//! Settings of rules, and of the Alertmanagers elsewhere that are told of alerts.
+//! Settings of rules, and of the external Alertmanagers that receive alerts.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,12 +12,12 @@ pub struct RuleSettings {
     pub files: Vec<String>,
     pub evaluation_interval: Duration,
     pub query_offset: Duration,
-    /// Resolved: never zero.
+    /// Never zero: the default is already resolved.
     pub concurrency: usize,
-    /// For the alerts and recorded series of all groups that this node evaluates.
+    /// Memory limit for the alerts and recorded series of all groups that this node evaluates.
     pub memory_bytes: usize,
     pub alertmanagers: Vec<AlertmanagerAddress>,
-    /// The file with credentials and authorities for them.
+    /// The file with credentials and TLS settings for those Alertmanagers.
     pub alertmanager_http_config: Option<PathBuf>,
 }
 
@@ -27,7 +27,7 @@ pub struct AlertmanagerAddress {
     pub is_secure: bool,
     /// `HOST:PORT`
     pub authority: String,
-    /// What stands before `/api/v2/alerts`; empty or `/prefix`.
+    /// The path before `/api/v2/alerts`; empty or `/prefix`.
     pub path_prefix: String,
 }
 

@@ -1,4 +1,4 @@
-//! What this node scrapes. How is written in Prometheus' own file.
+//! Scrape settings of this node. The scrape jobs themselves are in the Prometheus configuration file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,11 +12,11 @@ use super::{ConfigError, value};
 pub struct ScrapeSettings {
     /// Prometheus' configuration file.
     pub prometheus_config: Option<PathBuf>,
-    /// Addresses that are scraped without any file, as they were written. Each is a valid [`PlainTarget`].
+    /// Targets that are scraped without a configuration file, as written. Each is a valid [`PlainTarget`].
     pub targets: Vec<String>,
-    /// What targets answer, and samples of them that wait for a shard.
+    /// Memory limit for scrape responses, and for scraped samples that wait for a shard.
     pub bytes_in_flight_max: usize,
-    /// What the targets of one section of service discovery may take.
+    /// Memory limit for the targets of one service discovery section.
     pub discovery_bytes_max: usize,
 }
 
@@ -43,7 +43,7 @@ pub struct PlainTarget {
 }
 
 impl PlainTarget {
-    /// Reads `HOST:PORT` or a URL. Without a path, or with the `/` that browsers add, `/metrics` is meant.
+    /// Reads `HOST:PORT` or a URL. Without a path, or with the `/` that browsers add, the path is `/metrics`.
     pub fn parse(text: &str) -> Result<PlainTarget, String> {
         let wrong = || "not an address; write HOST:PORT or http://HOST:PORT/PATH, and commas between several".to_owned();
         let url = ["http", "https"].into_iter().find_map(|scheme| Some((scheme, text.strip_prefix(scheme)?.strip_prefix("://")?)));

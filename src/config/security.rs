@@ -1,4 +1,4 @@
-//! Settings of TLS and of who may do what.
+//! Settings of TLS, authentication and authorization.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::layers::Layers;
 use super::{ConfigError, value};
 
-/// Who may do what.
+/// Authentication settings.
 #[derive(Clone, Debug)]
 pub struct AuthSettings {
-    /// Accounts; none: everybody may do everything.
+    /// The accounts file; `None` disables authentication.
     pub file: Option<PathBuf>,
-    /// Whether health is told to everybody.
+    /// Whether the health endpoints work without credentials.
     pub open_health: bool,
-    /// Passwords checked at once, and how many may wait.
+    /// The number of concurrent password checks, and how many may be queued.
     pub password_concurrency: usize,
     pub password_queue: usize,
 }
@@ -29,12 +29,12 @@ impl AuthSettings {
     }
 }
 
-/// Where the certificates are.
+/// The certificate files.
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
-    /// Between nodes; none: in the clear.
+    /// For traffic between nodes; `None` means plaintext.
     pub node: Option<NodeTlsFiles>,
-    /// For users; none: HTTP without TLS.
+    /// For the HTTP server; `None` means plain HTTP.
     pub web: Option<WebTlsFiles>,
     pub reload_interval: Duration,
 }
@@ -50,7 +50,7 @@ pub struct NodeTlsFiles {
 pub struct WebTlsFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// Whose certificates users must show; none: they need none.
+    /// The CA for client certificates; `None` if they are not required.
     pub client_authority: Option<PathBuf>,
 }
 

@@ -23,15 +23,15 @@ use super::security::{AuthSettings, TlsSettings};
 use super::storage::StorageSettings;
 use super::{ConfigError, value};
 
-/// gRPC listens this many ports above HTTP unless told otherwise.
+/// gRPC listens this many ports above HTTP by default.
 const GRPC_PORT_OFFSET: u16 = 100;
 
-/// Which samples an answer must hold.
+/// Which samples a query result must include.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
     /// Everything acknowledged before the query began; needs a quorum.
     Strong,
-    /// What this node has.
+    /// Whatever this node has; needs no quorum.
     Eventual,
 }
 
@@ -53,7 +53,7 @@ pub enum AdminAccess {
     Nobody,
 }
 
-/// A first member of a new cluster.
+/// An initial member of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub id: u64,
@@ -61,18 +61,18 @@ pub struct Peer {
     pub http: String,
 }
 
-/// How a new node finds the cluster that it shall join.
+/// How a new node finds the cluster to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Join {
-    /// Through the HTTP address of a member, which must answer without TLS and credentials.
+    /// Through the HTTP address of a member, which must be reachable without TLS and credentials.
     Ask(String),
-    /// Members that are known.
+    /// Through a list of known members.
     Members(Vec<Peer>),
 }
 
 #[derive(Clone, Debug)]
 pub struct ClusterSettings {
-    /// None: as many as suit the first members.
+    /// `None`: chosen from the number of initial members.
     pub shards_per_node: Option<u32>,
     pub replication_factor: u32,
     /// None: never.
@@ -89,7 +89,7 @@ pub struct RaftSettings {
     pub in_flight_bytes: usize,
     pub quorum_wait: Duration,
     pub log_retain_bytes: usize,
-    /// None: leadership stays where elections put it.
+    /// `None`: leaders are never rebalanced.
     pub balance_after: Option<Duration>,
     pub consistency_check_interval: Option<Duration>,
     pub threads: usize,
@@ -108,30 +108,30 @@ pub struct IngestSettings {
     pub dedup: DedupSettings,
 }
 
-/// How many series the cluster takes.
+/// Limits on the number of series in the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct SeriesLimitSettings {
-    /// 0: as many as come.
+    /// 0: no limit.
     pub series_max: usize,
-    /// New ones in an hour; 0: as many as come.
+    /// Limit on series that are new today (UTC); 0: no limit.
     pub new_series_max: usize,
     pub by_selector: Vec<BySelector<usize>>,
 }
 
-/// Pairs of Prometheus servers that write the same.
+/// Deduplication of samples from HA pairs of Prometheus servers.
 #[derive(Clone, Debug)]
 pub struct DedupSettings {
     /// The external label in which the two differ.
     pub label: Arc<str>,
-    /// The shortest time between two scrapes of a target. Zero: both are stored.
+    /// The shortest time between two scrapes of a target. Zero disables deduplication.
     pub interval: Duration,
 }
 
 #[derive(Clone, Debug)]
 pub struct InfluxSettings {
-    /// Between a measurement and a field in a metric's name.
+    /// The separator between measurement and field in a metric name.
     pub separator: String,
-    /// What `SHOW DATABASES` answers.
+    /// What `SHOW DATABASES` returns.
     pub databases: Vec<String>,
 }
 
@@ -140,21 +140,21 @@ pub struct QuerySettings {
     pub consistency: Consistency,
     pub timeout: Duration,
     pub barrier_timeout: Duration,
-    /// Resolved: never zero.
+    /// Never zero: the default is already resolved.
     pub concurrency: usize,
     pub samples_max: usize,
     pub memory_bytes: usize,
-    /// What all reads hold together for their clients.
+    /// The read budget: memory for all requests and unsent responses.
     pub bytes_in_flight_max: usize,
     pub points_max: usize,
     pub lookback: Duration,
     pub text_bytes: usize,
     pub series_max: usize,
     pub slow_log: Duration,
-    /// For answers of range queries, and how long one must have taken.
+    /// The size of the range query cache, and the minimum duration of a query that is cached.
     pub remembered_bytes: usize,
     pub remembered_after: Duration,
-    /// Finished queries remembered for the list of the heaviest ones.
+    /// How many finished queries are kept for the list of top queries.
     pub history: usize,
 }
 
@@ -167,7 +167,7 @@ pub struct WebSettings {
     pub idle_timeout: Duration,
     pub read_timeout: Duration,
     pub body_timeout: Duration,
-    /// Bytes a second; 0: however little.
+    /// Bytes per second; 0 disables the check.
     pub body_rate_min: usize,
     pub write_timeout: Duration,
     pub http2_streams: u32,
@@ -176,22 +176,22 @@ pub struct WebSettings {
     pub enable_admin_api: bool,
     /// Whether `/-/quit` and `/-/reload` work.
     pub lifecycle: bool,
-    /// Must match a page's whole origin for its scripts to read answers.
+    /// Must match a page's whole origin for its scripts to read responses.
     pub cors_origin: AnchoredRegex,
-    /// Names under which browsers reach a node without accounts, beside those that it knows; in lower case. `*` is any.
+    /// Additional host names, in lower case, under which browsers may reach a node without accounts. `*` allows any.
     pub hosts: Vec<String>,
-    /// Whose header `X-Forwarded-For` is believed.
+    /// Proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<IpNet>,
-    /// What other systems' paths and headers may call the one tenant. `*` is any.
+    /// The names accepted for the single tenant in other systems' paths and headers. `*` accepts any.
     pub tenant: Vec<String>,
-    /// Empty, or a path that everything answers below too.
+    /// Empty, or a path prefix under which all routes are served as well.
     pub route_prefix: String,
-    /// Without a slash at its end. None: the node's own address.
+    /// Has no trailing slash. `None`: the node's own address.
     pub external_url: Option<String>,
-    /// Results of one search; 0: no bound.
+    /// Limit on the results of one search; 0: no limit.
     pub search_limit: usize,
     pub notification_subscribers: usize,
-    /// Resolved: never zero.
+    /// Never zero: the default is already resolved.
     pub threads: usize,
     pub shutdown_timeout: Duration,
 }
@@ -272,7 +272,7 @@ impl Settings {
         (!own.grpc.ends_with(&format!(":{}", self.grpc.port()))).then_some(&own.grpc)
     }
 
-    /// Where people reach this cluster, for links, without a slash at the end.
+    /// The cluster's external URL, for links, without a trailing slash.
     pub fn external_url(&self) -> String {
         let scheme = if self.tls.web.is_some() { "https" } else { "http" };
         let own = || format!("{scheme}://{}{}", self.advertise_http, self.web.route_prefix);
@@ -280,7 +280,7 @@ impl Settings {
     }
 }
 
-/// Refuses settings with which this node would speak in the clear with others that are not on the same machine.
+/// Rejects settings under which this node would exchange plaintext with nodes on other machines.
 fn check_encrypted(layers: &Layers, settings: &Settings) -> Result<(), ConfigError> {
     let is_alone = settings.peers.len() < 2 && settings.join.is_none();
     let address = settings.grpc.ip();

@@ -7,13 +7,13 @@ use super::{ConfigError, Layers, value};
 
 #[derive(Clone, Debug)]
 pub struct StorageSettings {
-    /// Of raw samples.
+    /// Retention of raw samples.
     pub retention: Duration,
-    /// Of aggregates over five minutes; zero: there are none.
+    /// Retention of five-minute aggregates; zero disables them.
     pub retention_5m: Duration,
-    /// Of aggregates over an hour; zero: there are none.
+    /// Retention of one-hour aggregates; zero disables them.
     pub retention_1h: Duration,
-    /// For series that are kept for a shorter time than others.
+    /// Shorter retentions for selected series.
     pub retention_by_selector: Vec<BySelector<Duration>>,
     pub block_cache: usize,
     pub head_bytes: usize,
@@ -26,7 +26,7 @@ pub struct StorageSettings {
 
 #[derive(Clone, Copy, Debug)]
 pub struct SpaceSettings {
-    /// 0: a part of the disk.
+    /// 0: a fraction of the disk size.
     pub free_bytes_min: u64,
     pub reserve_bytes: u64,
 }
@@ -69,7 +69,7 @@ impl StorageSettings {
         })
     }
 
-    /// How old data can be that queries find.
+    /// The longest retention: the age of the oldest data that queries can return.
     pub fn history(&self) -> Duration {
         self.retention.max(self.retention_5m).max(self.retention_1h)
     }

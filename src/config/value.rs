@@ -1,4 +1,4 @@
-//! Texts of settings as values. Each error says what a good value looks like.
+//! Parses the values of settings. Each error shows an example of a valid value.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -63,7 +63,7 @@ pub fn count_above_zero(text: &str) -> Result<usize, String> {
     }
 }
 
-/// A file; none where the text is empty.
+/// A path; `None` for an empty string.
 pub fn optional_path(text: &str) -> Result<Option<PathBuf>, String> {
     Ok((!text.is_empty()).then(|| PathBuf::from(text)))
 }
@@ -75,13 +75,13 @@ pub fn socket_address(text: &str) -> Result<SocketAddr, String> {
     found.next().ok_or_else(|| problem.to_string())
 }
 
-/// An address other nodes dial; the name is kept, so that it may move.
+/// An address that other nodes dial. The host name is not resolved here, so its IP address may change.
 pub fn dial_address(text: &str) -> Result<String, String> {
     let good = text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0));
     if good { Ok(text.to_string()) } else { Err("not an address; write HOST:PORT, e.g. 10.0.0.1:9301".to_string()) }
 }
 
-/// Where people reach a server, without a slash at the end.
+/// A URL without a trailing slash; `None` for an empty string.
 pub fn optional_url(text: &str) -> Result<Option<String>, String> {
     match text.trim_end_matches('/') {
         "" => Ok(None),
@@ -90,7 +90,7 @@ pub fn optional_url(text: &str) -> Result<Option<String>, String> {
     }
 }
 
-/// Items with commas between them; none for an empty text.
+/// A comma-separated list, which may be empty.
 pub fn list<T>(text: &str, item: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(item).collect()
 }

@@ -1,7 +1,7 @@
-//! One bound for the bytes of all write requests together: many large ones at once must not take the node's memory.
+//! A limit on the memory of all write requests together, so that many large ones cannot exhaust the node's memory.
 //!
-//! Whoever holds bytes of a request has a [`Reservation`] for them, which gives them back when it goes. Nobody waits: what does not
-//! fit is refused, and the sender comes again.
+//! Whatever holds a request's bytes has a [`Reservation`] for them, which is released on drop. Nothing waits: a request that does not fit
+//! is rejected, and the sender retries.
 
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ pub struct ByteBudget {
     shares: Mutex<Shares>,
 }
 
-/// More bytes are under way than allowed; later there will be room again.
+/// Too many bytes are in flight; retry later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("writes under way exceed this client's share of {0} bytes (ingest.bytes_in_flight_max); try again")]
 pub struct OverBudget(usize);
 
-/// Bytes that are held. Never more than the client's share of the budget, but for the one request that is alone: a large one must not be
-/// refused forever.
+/// Reserved bytes. They never exceed the client's share of the budget, unless this is the only request: a large one must not be rejected
+/// forever.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<ByteBudget>,
@@ -33,7 +33,7 @@ impl ByteBudget {
         Arc::new(ByteBudget { shares: Mutex::new(Shares::new(bytes_max)) })
     }
 
-    /// An empty one that counts against the client's share; see [`Reservation::grow`].
+    /// An empty reservation in the client's share; enlarge it with [`Reservation::grow`].
     pub fn reservation(self: &Arc<Self>, client: Client) -> Reservation {
         Reservation { budget: Arc::clone(self), client, bytes: 0 }
     }

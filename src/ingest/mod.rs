@@ -1,6 +1,7 @@
-//! Ingest: the columns that `formats` makes of a request become Raft entries.
+//! Ingestion: turns the columns that `formats` decodes from a request into Raft entries.
 //!
-//! A request walks: [`writer`] (a place, a thread to be parsed on) → its decoder → [`router`] (shards and series ids) → [`shard_encoder`].
+//! A request passes through: [`writer`] (a slot, and a thread for parsing) → its decoder → [`router`] (shards and series ids) →
+//! [`shard_encoder`].
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::fairness::Client;
 
-/// The ways by which samples come in.
+/// The ways in which samples are ingested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
     Scrape,
@@ -45,15 +45,15 @@ impl Protocol {
     }
 }
 
-/// One request, target or rule. Refused samples are recorded under it.
+/// One request, target or rule. Rejected samples are recorded under it.
 #[derive(Debug)]
 pub struct Origin {
     pub protocol: Protocol,
-    /// Whose share of the node the write uses.
+    /// The client whose share of the node's resources the write uses.
     pub client: Client,
-    /// The user agent of a request; the whole name of a target or rule.
+    /// The user agent of a request; the full name of a target or rule.
     name: String,
-    /// What was refused last, and when.
+    /// The time and message of the last rejection.
     last_refusal: Mutex<Option<(Instant, String)>>,
 }
 
@@ -62,7 +62,7 @@ impl Origin {
         Origin { protocol, client, name, last_refusal: Mutex::default() }
     }
 
-    /// For people: `user agent at 10.0.0.7 (vmagent)`, or the target or rule.
+    /// A readable name: `user agent at 10.0.0.7 (vmagent)`, or the target or rule.
     pub fn sender(&self) -> String {
         match &self.client {
             Client::Node => self.name.clone(),
@@ -79,22 +79,22 @@ impl Origin {
         *self.last_refusal.lock() = None;
     }
 
-    /// What was refused last, unless that is longer ago than `within`.
+    /// The message of the last rejection, unless it is older than `within`.
     pub fn last_refusal(&self, within: Duration) -> Option<String> {
         self.last_refusal.lock().as_ref().filter(|(at, _)| at.elapsed() <= within).map(|(_, text)| text.clone())
     }
 }
 
-/// Whom the series of a write belong to. Without an origin, refusals are reported to the caller but not recorded.
+/// The origins of the series in a write. Without an origin, rejections are reported to the caller but not recorded.
 #[derive(Clone, Default)]
 pub struct Origins {
     origins: Vec<Arc<Origin>>,
-    /// The first series of each but the first.
+    /// The index of the first series of each origin after the first.
     starts: Vec<usize>,
 }
 
 impl Origins {
-    /// The series from this number on belong to `origin`. The first one also gets all refusals of the decoder, and conflicts.
+    /// Assigns the series from `first_series` on to `origin`. Decoder rejections and conflicts are attributed to the first origin.
     pub fn push(&mut self, origin: &Arc<Origin>, first_series: usize) {
         if self.origins.last().is_some_and(|last| Arc::ptr_eq(last, origin)) {
             return;
@@ -103,17 +103,17 @@ impl Origins {
         self.origins.push(Arc::clone(origin));
     }
 
-    /// One for each part.
+    /// One origin per part of the write.
     pub fn all(&self) -> &[Arc<Origin>] {
         &self.origins
     }
 
-    /// The first series of each part but the first.
+    /// The index of the first series of each part after the first.
     pub fn part_starts(&self) -> Vec<usize> {
         self.starts.clone()
     }
 
-    /// Whose share of the node the write uses.
+    /// The client whose share of the node's resources the write uses.
     pub fn client(&self) -> &Client {
         self.origins.first().map_or(&Client::Node, |origin| &origin.client)
     }

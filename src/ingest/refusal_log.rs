@@ -1,7 +1,8 @@
-//! The one record of samples that came to this node and were not stored, whichever way they came.
+//! Records all samples that this node received but did not store, for every protocol.
 //!
-//! It has an entry for each sender and cause, and totals for each protocol and cause. Log lines, metrics, `/api/v1/status/refused_samples`,
-//! the `lastError` of targets and `tern admin status` are made of it. It is kept in memory; totals are exact, entries are bounded.
+//! It has an entry per sender and cause, and totals per protocol and cause. Log lines, metrics, `/api/v1/status/refused_samples`, the
+//! `lastError` of targets and `tern admin status` are derived from it. It is kept in memory; totals are exact, the number of entries is
+//! limited.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,20 +21,20 @@ use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusals::{RefusalCause, RefusalSummary, Refusals};
 use crate::self_metrics::{Page, SelfMetrics};
 
-/// When there are more, the client with the most entries loses its oldest one.
+/// Beyond this, the client with the most entries loses its oldest one.
 const ENTRIES_MAX: usize = 1000;
-/// An entry is forgotten this long after its last refusal.
+/// An entry expires this long after its last rejection.
 const KEPT_MS: i64 = 24 * 3_600_000;
-/// Of senders and examples, in characters.
+/// Limit on the length of senders and examples, in characters.
 const TEXT_CHARS_MAX: usize = 600;
-/// An entry is logged when it is made, and again after this time if it goes on.
+/// An entry is logged when it is created, and again at this interval while rejections continue.
 const LOG_AGAIN_MS: i64 = 10 * 60_000;
-/// Lines of the log in a minute, of all entries together.
+/// Limit on log lines per minute, across all entries.
 const LOG_LINES_MAX: u32 = 30;
-/// A node that needs longer is named as silent.
+/// A node that takes longer is reported as not responding.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Each cause with its name in metrics and answers, and what to change.
+/// Each cause with its name in metrics and responses, and how to fix it.
 const CAUSES: [(RefusalCause, &str, &str); 13] = [
     (RefusalCause::Malformed, "malformed", "Correct what the example quotes."),
     (RefusalCause::InvalidLabels, "invalid_labels", "Rename or drop the label at the sender."),
@@ -50,7 +51,7 @@ const CAUSES: [(RefusalCause, &str, &str); 13] = [
     (RefusalCause::Warning, "warning", "No sample is refused; the example says what to change."),
 ];
 
-/// One a node.
+/// The record of rejected samples; one per node.
 pub struct RefusalLog {
     metrics: Arc<SelfMetrics>,
     state: Mutex<State>,
@@ -59,9 +60,9 @@ pub struct RefusalLog {
 #[derive(Default)]
 struct State {
     entries: HashMap<Client, HashMap<(Protocol, String, RefusalCause), Entry>>,
-    /// Samples and requests.
+    /// The numbers of samples and of requests.
     totals: BTreeMap<(Protocol, RefusalCause), (u64, u64)>,
-    /// A minute since 1970, and the lines that were logged in it.
+    /// The current minute since the Unix epoch, and the number of lines logged in it.
     logged: (i64, u32),
 }
 
@@ -84,7 +85,7 @@ impl RefusalLog {
         &self.metrics
     }
 
-    /// Records the refusals of a write; `origins` has one for each of its parts.
+    /// Records the rejections of a write; `origins` has one element per part.
     pub fn record(&self, origins: &[Arc<Origin>], refusals: &Refusals) {
         for (part, cause, group) in refusals.groups() {
             if let (Some(origin), Some(example)) = (origins.get(part), group.reasons.first()) {
@@ -93,7 +94,7 @@ impl RefusalLog {
         }
     }
 
-    /// `example` names one of them, with its series and value where these are known.
+    /// Records rejected samples. `example` describes one of them, with its series and value if known.
     pub fn record_samples(&self, origin: &Origin, cause: RefusalCause, samples: u64, example: &str) {
         let ingest = &self.metrics.ingest;
         match cause {
@@ -109,7 +110,7 @@ impl RefusalLog {
         self.enter(origin, cause, (samples, 0), example, clock::now_ms());
     }
 
-    /// Records a request or scrape of which nothing is stored, and whose samples could not be counted.
+    /// Records a request or scrape that was rejected as a whole, and whose samples could not be counted.
     pub fn record_request(&self, origin: &Origin, cause: RefusalCause, reason: &str) {
         origin.note_refusal(shortened(reason));
         self.enter(origin, cause, (0, 1), reason, clock::now_ms());
@@ -169,7 +170,7 @@ impl RefusalLog {
         entries.collect()
     }
 
-    /// The entries of all nodes, joined by protocol, sender and cause, and the nodes that did not answer.
+    /// The entries of all nodes, merged by protocol, sender and cause, and the nodes that did not respond.
     pub async fn of_cluster(&self, node: &Node) -> (Vec<wire::Refusal>, Vec<NodeId>) {
         let members = node.status().members;
         let others = members.iter().filter(|member| member.state != "removed" && member.node_id != node.id());
@@ -194,7 +195,7 @@ impl RefusalLog {
         }
     }
 
-    /// What other nodes ask.
+    /// The gRPC service through which other nodes read the entries.
     pub fn server(self: &Arc<Self>) -> IngestServer<RefusalLog> {
         IngestServer::from_arc(Arc::clone(self))
     }
@@ -210,7 +211,7 @@ impl State {
             && let Some(oldest) = own.iter().min_by_key(|(_, entry)| entry.last_ms).map(|(key, _)| key.clone())
         {
             own.remove(&oldest);
-            // Each client would keep the room of its largest size.
+            // Otherwise each client would keep its peak capacity.
             own.shrink_to(2 * own.len());
         }
         self.entries.retain(|_, own| !own.is_empty());
@@ -225,12 +226,12 @@ impl Ingest for RefusalLog {
 }
 
 async fn ask(node: &Node, other: NodeId) -> Option<Vec<wire::Refusal>> {
-    // Four bytes a character, a sender and an example.
+    // Each entry has a sender and an example, at up to four bytes per character.
     let mut client = IngestClient::new(node.channel(other).ok()?).max_decoding_message_size(ENTRIES_MAX * (8 * TEXT_CHARS_MAX + 256));
     Some(tokio::time::timeout(ANSWER_TIMEOUT, client.refusals(wire::RefusalsRequest {})).await.ok()?.ok()?.into_inner().refusals)
 }
 
-/// One entry for each protocol, sender and cause; who has lost most comes first.
+/// Merges entries by protocol, sender and cause, and sorts the largest losses first.
 fn joined(entries: impl Iterator<Item = wire::Refusal>) -> Vec<wire::Refusal> {
     let mut all: BTreeMap<(String, String, String), wire::Refusal> = BTreeMap::new();
     for mut entry in entries {
@@ -255,7 +256,7 @@ fn name_and_advice(cause: RefusalCause) -> (&'static str, &'static str) {
     (name, advice)
 }
 
-/// One line of bounded length: it is shown in terminals.
+/// Truncates to one line of limited length, for display in terminals.
 fn shortened(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }

@@ -1,5 +1,5 @@
-//! What of one write is not stored, and why. A few refusals of each cause are kept in words; the others are counted, since a request can
-//! hold millions of them.
+//! The rejected samples of one write, and the reasons. A request can have millions, so only a few messages per cause are kept and the rest
+//! are counted.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,31 +9,31 @@ pub use formats::columns::RefusalCause;
 /// Reasons that are kept for each part and cause.
 const REASONS_MAX: usize = 3;
 
-/// All refusals of a write. A joint write has several parts, one for each sender.
+/// All rejections of a write. A combined write has several parts, one per sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusals {
-    /// The first series of each part but the first.
+    /// The index of the first series of each part after the first.
     part_starts: Vec<usize>,
     groups: BTreeMap<(usize, RefusalCause), RefusalGroup>,
 }
 
-/// The refusals of one part for one cause.
+/// The rejections of one part for one cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RefusalGroup {
     pub samples: u64,
-    /// The first different ones; never empty.
+    /// The first distinct reasons; never empty.
     pub reasons: Vec<String>,
     /// How often a reason was offered.
     offered: usize,
 }
 
-/// Whether the sender is answered with an error. Other causes lose nothing that the cluster was meant to keep, and are warnings.
+/// Whether the sender gets an error. The other causes are warnings: they lose nothing that the cluster was meant to keep.
 pub fn is_error(cause: RefusalCause) -> bool {
     !matches!(cause, RefusalCause::Expired | RefusalCause::Downsampled | RefusalCause::InvalidExemplar | RefusalCause::Warning)
 }
 
 impl Refusals {
-    /// `part_starts`: the first series of each part but the first, ascending.
+    /// `part_starts`: the index of the first series of each part after the first, ascending.
     pub fn with_parts(part_starts: Vec<usize>) -> Refusals {
         Refusals { part_starts, groups: BTreeMap::new() }
     }
@@ -49,7 +49,7 @@ impl Refusals {
         }
     }
 
-    /// Adds the refusals of a later write of the same sender.
+    /// Adds the rejections of a later write from the same sender.
     pub fn extend(&mut self, later: &Refusals) {
         for (_, cause, group) in later.groups() {
             for (at, reason) in group.reasons.iter().enumerate() {
@@ -58,7 +58,7 @@ impl Refusals {
         }
     }
 
-    /// With the number of their part.
+    /// All groups, with the index of their part.
     pub fn groups(&self) -> impl Iterator<Item = (usize, RefusalCause, &RefusalGroup)> {
         self.groups.iter().map(|((part, cause), group)| (*part, *cause, group))
     }
@@ -67,7 +67,7 @@ impl Refusals {
         self.groups().any(|(_, own, _)| own == cause)
     }
 
-    /// Those whose cause is wanted; `None` if there are none.
+    /// Summarizes the rejections whose cause passes `is_wanted`; `None` if there are none.
     pub fn summary(&self, is_wanted: impl Fn(RefusalCause) -> bool) -> Option<RefusalSummary> {
         let groups = || self.groups().filter(|(_, cause, _)| is_wanted(*cause));
         let reasons: Vec<&str> = groups().flat_map(|(.., group)| &group.reasons).map(String::as_str).collect();
@@ -76,13 +76,13 @@ impl Refusals {
         (!reasons.is_empty()).then(|| RefusalSummary { samples, reasons: reasons.join("; ") + more })
     }
 
-    /// Those that the sender is answered an error for.
+    /// Summarizes the rejections for which the sender gets an error.
     pub fn errors(&self) -> Option<RefusalSummary> {
         self.summary(is_error)
     }
 }
 
-/// Refusals for an answer.
+/// A summary of rejections, for a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusalSummary {
     pub samples: u64,

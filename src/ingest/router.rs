@@ -1,10 +1,10 @@
-//! The gateway's CPU work on one parsed request: every series gets a shard and an id, every sample goes into its shard's
-//! batch. Three tight passes over the whole request, so that cache misses of one series overlap with the next:
+//! Routes one parsed request: assigns each series a shard and an id, and appends each sample to its shard's batch. It makes three tight
+//! passes over the whole request, so that the CPU cache misses of consecutive series overlap:
 //!
 //! 1. *cache*: hash each series' raw label bytes, look it up;
-//! 2. *resolve*, only for those the cache does not know: sort, validate, canonical hash, shard, and the id in bulk from the
-//!    local replica of the shard. Series that nobody knows yet travel with their labels;
-//! 3. *append*: samples into one [`ShardEncoder`] a shard, each batch encoded once.
+//! 2. *resolve*, for cache misses only: sort and validate the labels, compute the canonical hash and the shard, and look up the ids in bulk
+//!    in the local replica. New series are sent with their labels;
+//! 3. *append*: samples into one [`ShardEncoder`] per shard, each batch encoded once.
 
 mod exemplars;
 
@@ -26,17 +26,17 @@ use crate::ingest::series_limit::NO_ROOM;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use exemplars::Exemplars;
 
-/// Series that are looked up together: about as many as a core can wait for at a time.
+/// Series that are prefetched together: about as many memory loads as a core can have outstanding.
 const FETCHED_AT_ONCE: usize = 16;
 
 const TOO_OLD: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
 const TOO_FAR_IN_FUTURE: &str = "out of bounds: the timestamp is too far in the future (ingest.future_limit)";
 const EXPIRED: &str = "older than this series is kept (storage.retention_by_selector)";
 
-/// Where a series that is not routed stands in `locations`.
+/// The entry in `locations` for a rejected series.
 const REFUSED: SeriesLocation = SeriesLocation { shard: u32::MAX, series: UNKNOWN_SERIES };
 
-/// Timestamps a request may carry; both ends are allowed.
+/// The inclusive range of timestamps that a request may contain.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     pub oldest_ms: i64,
@@ -50,27 +50,27 @@ struct Resolved {
     keys: Vec<u128>,
     hashes: Vec<SeriesHash>,
     shards: Vec<ShardId>,
-    /// Ends of each one's canonical bytes in `bytes`.
+    /// The end offset of each series' canonical bytes in `bytes`.
     ends: Vec<u32>,
     bytes: Vec<u8>,
 }
 
-/// One request on its way to the shards. Also remembers enough to send a shard's part again with labels.
+/// One request, routed to its shards. Keeps enough to resend a shard's part with labels.
 pub struct Routed {
     columns: SampleColumns,
     body: Bytes,
     locations: Vec<SeriesLocation>,
     resolved: Resolved,
     bounds: Bounds,
-    /// Series whose oldest time is later than that of all, in their order.
+    /// Series with a shorter retention, in series order, each with its oldest accepted timestamp.
     kept_shorter: Vec<(u32, i64)>,
-    /// For each series the server of an HA pair that it is from, or 0; empty without deduplication.
+    /// For each series, the HA replica that sent it, or 0; empty without deduplication.
     ha_replicas: Vec<u32>,
     ha_interval_ms: u32,
     pub refusals: Refusals,
 }
 
-/// Hashes of series whose shard has no replica here, for a lookup at a node that has one.
+/// Hashes of series whose shard has no local replica, for a lookup on a node that has one.
 pub struct ShardLookup {
     pub shard: ShardId,
     pub hashes: Vec<SeriesHash>,
@@ -78,7 +78,7 @@ pub struct ShardLookup {
     at: Vec<usize>,
 }
 
-/// What routing needs to know about the cluster; one revision of it.
+/// A snapshot of the cluster state that routing needs.
 #[derive(Clone, Copy)]
 pub struct Topology {
     pub hash_key: HashKey,
@@ -86,7 +86,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The shard that keeps the metadata of a metric; none for a name that no series can have.
+    /// The shard that stores the metadata of a metric; `None` for an invalid name.
     pub fn shard_of_metric(&self, metric: &str) -> Option<ShardId> {
         let mut canonical = Vec::new();
         labels::canonicalize(&mut vec![(METRIC_NAME, metric)], &mut canonical).ok()?;
@@ -95,7 +95,7 @@ impl Topology {
 }
 
 impl Routed {
-    /// Pass 1. Errors when a request with new series turns out to be malformed.
+    /// Pass 1. Fails if a request with new series turns out to be malformed.
     pub fn new(columns: SampleColumns, body: Bytes, bounds: Bounds, cache: &SeriesCache, secret: u64) -> Result<Routed, DecodeError> {
         let (locations, resolved, kept_shorter, ha_replicas, refusals) = Default::default();
         let mut routed = Routed { columns, body, locations, resolved, bounds, kept_shorter, ha_replicas, ha_interval_ms: 0, refusals };
@@ -109,7 +109,7 @@ impl Routed {
         Ok(routed)
     }
 
-    /// Begins the refusals with those of the decoder. See [`Refusals::with_parts`].
+    /// Initializes the rejections with those of the decoder. See [`Refusals::with_parts`].
     pub fn begin_refusals(&mut self, part_starts: Vec<usize>) {
         self.refusals = Refusals::with_parts(part_starts);
         for refused in &self.columns.refused {
@@ -121,7 +121,7 @@ impl Routed {
         }
     }
 
-    /// Refuses a whole series.
+    /// Rejects a whole series.
     fn refuse(&mut self, cause: RefusalCause, series: usize, reason: impl FnOnce() -> String) {
         self.locations[series] = REFUSED;
         let samples = self.columns.samples(series);
@@ -129,7 +129,7 @@ impl Routed {
         self.refusals.add(cause, series, samples.len() as u64, described);
     }
 
-    /// Refuses the samples of a series whose times are wrong, if it has any. Answers whether it has.
+    /// Rejects the samples of a series whose timestamps are `is_wrong`, and returns whether there were any.
     fn refuse_times(&mut self, cause: RefusalCause, series: usize, is_wrong: impl Fn(i64) -> bool, reason: &str) -> bool {
         let mut wrong = self.columns.samples(series).filter(|sample| is_wrong(self.columns.timestamps[*sample]));
         let Some(first) = wrong.next() else { return false };
@@ -155,13 +155,13 @@ impl Routed {
         }
     }
 
-    /// Whether a key holds more than labels. None that the cache knows does.
+    /// Whether the decoder wrongly presumed that a key contains only labels. Keys found in the cache need no check.
     fn presumes_too_much(&self) -> bool {
         let key = |series: &u32| self.columns.key(&self.body, *series as usize);
         self.columns.presumes() && !self.resolved.series.iter().map(key).all(v1::are_labels)
     }
 
-    /// Pass 2. `lookup` asks the local replica of a shard and says whether there is one.
+    /// Pass 2. `lookup` queries the local replica of a shard and returns whether there is one.
     pub fn resolve(
         &mut self,
         cache: &SeriesCache,
@@ -237,7 +237,8 @@ impl Routed {
         foreign
     }
 
-    /// Remembers the ids of series that this request has brought, as far as `lookup` knows them by now; the next request need not sort their labels again.
+    /// Caches the ids of the series that this request created, as far as `lookup` knows them by now, so that the next request need not sort
+    /// their labels again.
     pub fn remember_new(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
         let is_new = |series: &u32| self.locations[*series as usize].series == UNKNOWN_SERIES;
         if self.resolved.series.iter().any(is_new) {
@@ -266,7 +267,7 @@ impl Routed {
         parts
     }
 
-    /// Takes the ids that a replica knew, in the order of `part.hashes`.
+    /// Records the ids that a replica returned, in the order of `part.hashes`.
     pub fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
         let mut learnt = Vec::with_capacity(ids.len());
         for (&at, &series_id) in part.at.iter().zip(ids) {
@@ -288,7 +289,8 @@ impl Routed {
         cache.insert(learnt);
     }
 
-    /// Refuses new series for which `enter` finds no room; it answers whose limit is reached. Those of `silent` shards may be known there.
+    /// Rejects new series for which `enter` fails with the limit that was reached. Series of the `silent` shards, whose lookup failed, are
+    /// skipped: they may already exist.
     pub fn limit_newcomers(&mut self, silent: &[ShardId], mut enter: impl FnMut(ShardId, SeriesHash, &[u8]) -> Result<(), String>) {
         for at in 0..self.resolved.series.len() {
             let series = self.resolved.series[at] as usize;
@@ -304,10 +306,10 @@ impl Routed {
         }
     }
 
-    /// Refuses samples outside of the bounds. Comes after all that refuses whole series, so that no sample counts twice.
+    /// Rejects samples outside the bounds. Runs after everything that rejects whole series, so that no sample is counted twice.
     pub fn refuse_out_of_bounds(&mut self) {
         let Bounds { oldest_ms, newest_ms } = self.bounds;
-        // One branch-free pass over the column; looking for the culprits is for the rare request that has some.
+        // One branch-free pass over the column; the offending samples are located only in the rare request that has any.
         let in_bounds = self.columns.timestamps.iter().fold(true, |all, &t| all & (t >= oldest_ms) & (t <= newest_ms));
         if in_bounds {
             return;
@@ -320,8 +322,8 @@ impl Routed {
         }
     }
 
-    /// Leaves out samples that are too old for their series (`storage.retention_by_selector`): nobody would delete them when they come after
-    /// their day was deleted. Labels are read only of series with samples that may be too old.
+    /// Drops samples that are older than their series' retention (`storage.retention_by_selector`): if they arrived after their day was
+    /// deleted, nothing would delete them. Labels are read only for series with samples that may be too old.
     pub fn leave_out_expired(&mut self, rules: &[BySelector<Duration>], now_ms: i64) {
         let oldest_ms = |rule: &BySelector<Duration>| now_ms.saturating_sub(rule.value.as_millis() as i64);
         let Some(earliest_ms) = rules.iter().map(oldest_ms).max() else { return };
@@ -337,7 +339,7 @@ impl Routed {
                 continue;
             }
             let Some(oldest_ms) = rules.iter().filter(|rule| rule.covers(&canonical)).map(oldest_ms).max() else { continue };
-            // What is too old for all series has its own refusal.
+            // Samples beyond the global retention are rejected separately.
             if self.refuse_times(RefusalCause::Expired, series, |t| t < oldest_ms && bounds.contain(t), EXPIRED) {
                 self.kept_shorter.push((series as u32, oldest_ms));
             }
@@ -351,8 +353,8 @@ impl Routed {
         }
     }
 
-    /// Pass 3: everything that was not refused, for each shard one batch, or several when it would be large. Of the metadata only
-    /// what `is_news` wants.
+    /// Pass 3: encodes everything that was not rejected, in one batch per shard, or several if it is large. Includes only the metadata for
+    /// which `is_news` is true.
     pub fn encode(&self, policy: ConflictPolicy, topology: Topology, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
         let mut encoders: Vec<ShardEncoder> = (0..topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
         let check = [RefusalCause::TooOld, RefusalCause::TooFarInFuture].into_iter().any(|cause| self.refusals.has(cause))
@@ -363,7 +365,7 @@ impl Routed {
             let is_resolved = self.resolved.series.get(next_resolved).is_some_and(|&at| at as usize == series);
             let at = next_resolved;
             next_resolved += usize::from(is_resolved);
-            // A refused series stands at a shard beyond the last.
+            // A rejected series has a shard number beyond the last.
             let Some(encoder) = encoders.get_mut(location.shard as usize) else { continue };
             self.name_ha_replica(series, encoder);
             let range = self.columns.samples(series);
@@ -402,7 +404,7 @@ impl Routed {
         encoders.into_iter().flat_map(ShardEncoder::finish).collect()
     }
 
-    /// A shard's part again, every series with its labels: the answer to ids the shard did not know.
+    /// Encodes a shard's part again with the labels of every series, after the shard reported unknown ids.
     pub fn encode_with_labels(&self, shard: ShardId, policy: ConflictPolicy) -> Vec<ShardBatch> {
         let mut encoder = ShardEncoder::new(shard, policy);
         let exemplars = Exemplars::new(self);
@@ -436,7 +438,7 @@ impl Routed {
         &self.columns
     }
 
-    /// Gives the columns back for the next request.
+    /// Returns the columns for reuse by the next request.
     pub fn into_columns(self) -> SampleColumns {
         self.columns
     }
@@ -628,7 +630,7 @@ mod tests {
         assert_eq!((definitions, columns.values), (1, vec![3.0]), "only the good one is written");
     }
 
-    /// `formats` tells what is presumed of a request, and when it must be decoded again.
+    /// `formats` describes what the decoder presumes about a request, and when it must be decoded again.
     #[test]
     fn a_new_series_with_two_samples_keeps_both() {
         // "x" with the samples (1500, 1.0) and one of 2023, whose last looks like the only one of a series.
@@ -679,7 +681,8 @@ mod tests {
         assert_eq!(decoded(&routed.encode(ConflictPolicy::Reject, TOPOLOGY, |_| true)).1.targets, [3]);
     }
 
-    /// What each pass costs a sample, series all known: `cargo test --release -p tern router::tests::speed -- --ignored --nocapture`.
+    /// Measures the cost per sample of each pass when all series are known: `cargo test --release -p tern router::tests::speed -- --ignored
+    /// --nocapture`.
     #[test]
     #[ignore = "prints figures, checks nothing"]
     fn speed() {

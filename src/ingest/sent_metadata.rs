@@ -1,7 +1,7 @@
-//! Which metadata was sent to the shards lately, so that the same is not sent with every request.
+//! Tracks which metadata was recently sent to the shards, so that it is not sent with every request.
 //!
-//! Bounded by two generations: what is sent goes into the newer one; when it is full, or old, it becomes the older one and that is
-//! forgotten. So everything is sent again now and then, and a shard that had no room for it gets another chance.
+//! Two generations bound the memory: entries go into the newer one, and when that is full or old it replaces the older one. So all metadata
+//! is resent occasionally, and a shard that had no room for it gets another chance.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -12,10 +12,10 @@ use storage::Metadata;
 
 /// Entries of one generation.
 const GENERATION_MAX: usize = 64 * 1024;
-/// A generation takes in no more after this time.
+/// A generation is rotated after this time.
 const GENERATION_AGE: Duration = Duration::from_secs(3600);
 
-/// See the module's story.
+/// Hashes of recently sent metadata, in two generations.
 pub struct SentMetadata {
     hasher: RandomState,
     generations: Mutex<Generations>,
@@ -33,14 +33,14 @@ impl SentMetadata {
         SentMetadata { hasher: RandomState::new(), generations: Mutex::new(generations) }
     }
 
-    /// Whether the shard has it.
+    /// Whether this metadata was sent recently.
     pub fn knows(&self, metadata: &Metadata) -> bool {
         let hash = self.hasher.hash_one(metadata);
         let generations = self.generations.lock();
         generations.newer.contains(&hash) || generations.older.contains(&hash)
     }
 
-    /// The shards have acknowledged these.
+    /// Records metadata that the shards have acknowledged.
     pub fn remember(&self, sent: &[Metadata]) {
         if sent.is_empty() {
             return;
@@ -60,7 +60,7 @@ impl SentMetadata {
         }
     }
 
-    /// The shards are other ones now.
+    /// Clears both generations, because the shards have changed.
     pub fn forget(&self) {
         let mut generations = self.generations.lock();
         generations.rotate();

@@ -1,14 +1,13 @@
 //! Raw label bytes → (shard, series id), so that a series seen before needs neither sorting nor canonical hashing.
 //!
-//! The key is a 128-bit hash of the labels' bytes as the sender wrote them, keyed with a secret of this process: a
-//! sender that orders labels in two ways merely has two entries, and nobody outside can construct collisions. 80 of its bits are kept, so that two of
-//! ten million series are taken for one another with a chance of 10^-10 in the life of a process.
+//! The key is a 128-bit hash of the labels' bytes as the sender wrote them, keyed with a secret of this process: a sender that orders
+//! labels in two ways merely has two entries, and nobody outside can construct collisions. 80 of its bits are kept, so that two of ten
+//! million series collide with a probability of 10^-10 in the life of a process.
 //!
-//! The table takes no locks. A slot is two words: the location with 16 bits of the key, and 64 more bits XORed with a mix of the first word. A
-//! reader that sees a slot half-written finds a key that does not match, which is a miss. Slots sit four to a
-//! cache line, and a key may be in one of two lines, so a lookup costs one memory access or two, and in a loop over a
-//! request's series those accesses overlap. The table grows with the series that live ([`SeriesCache::make_room`]); in a full one
-//! a newcomer takes the location of another one.
+//! The table takes no locks. A slot is two words: the location with 16 bits of the key, and 64 more bits XORed with a mix of the first
+//! word. A reader that sees a slot half-written finds a key that does not match, which is a miss. Slots sit four to a cache line, and a key
+//! may be in one of two lines, so a lookup costs one memory access or two, and in a loop over a request's series those accesses overlap.
+//! The table grows with the number of active series ([`SeriesCache::make_room`]); when it is full, a new entry evicts another.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -39,7 +38,7 @@ struct ShortKey {
 
 #[derive(Default)]
 struct Slot {
-    /// From the lowest bit: the series and one, the shard, the key's low part. 0: empty.
+    /// From the lowest bit: the series id plus one, the shard, the key's low part. 0: empty.
     location: AtomicU64,
     key: AtomicU64,
 }
@@ -90,10 +89,10 @@ impl SeriesCache {
         table.is_crowded() && table.slots() < self.slots_max
     }
 
-    /// Grows as far as so many living series need it. What else is in the table are dead ones, which others push out.
+    /// Grows the table to fit `living` active series. The other entries are inactive series, and get evicted.
     pub fn make_room(&self, living: usize) {
         let enough = (living * CROWDED.1 / CROWDED.0 + 1).next_power_of_two();
-        // Otherwise somebody makes room already.
+        // Another thread is already growing the table.
         let Some(_growing) = self.growing.try_lock() else { return };
         while self.is_crowded() && self.table.load().slots() < enough {
             self.grow();
@@ -118,7 +117,7 @@ impl SeriesCache {
 }
 
 impl SeriesCacheView {
-    /// Brings the lines of these keys into the processor's cache, all at once; looking them up one by one would wait for each.
+    /// Prefetches the cache lines of these keys together; separate lookups would each wait for memory.
     #[inline]
     pub fn fetch(&self, keys: &[u128]) {
         let touch = |line: &Line| line.slots[0].location.load(Ordering::Relaxed);
@@ -172,7 +171,7 @@ impl Table {
             let roomy = lines[usize::from(second > first)];
             let empty = roomy.slots.iter().find(is_empty);
             self.used.fetch_add(usize::from(empty.is_some()), Ordering::Relaxed);
-            // Bits of the key that say nothing about the line pick the victim.
+            // The victim is chosen by key bits that are independent of the line.
             empty.unwrap_or(&lines[usize::from(key.low & 1)].slots[usize::from(key.low >> 1) % SLOTS_A_LINE])
         });
         slot.write(key, location);
@@ -222,7 +221,7 @@ mod tests {
     #[test]
     fn what_was_inserted_is_found_and_nothing_else() {
         let cache = SeriesCache::new(1 << 20);
-        // The second round is a sender's next scrape: it brings back what was pushed out before the table had grown.
+        // The second round is a sender's next scrape: it restores the entries that were evicted before the table had grown.
         for _ in 0..2 {
             for chunk in 0..100u64 {
                 cache.insert((chunk * 1000..(chunk + 1) * 1000).map(|number| (key(number), location(number))));

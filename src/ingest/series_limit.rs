@@ -1,5 +1,5 @@
-//! How many series the cluster takes, in all, as newcomers of a day, and by selector. When somebody puts an id of each request into a label, newcomers are
-//! refused, and the series that are there go on.
+//! Limits on the cluster's series: in total, new per day, and by selector. If a sender puts a request id into a label, its new series are
+//! rejected and existing series are unaffected.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use storage::{Shard, UNKNOWN_SERIES};
 use crate::clock;
 use crate::config::{BySelector, SeriesLimitSettings};
 
-/// Stands for the id of a series that is new and has no room. No shard has so many.
+/// The id that marks a new series beyond the limits. No shard has this many series.
 pub const NO_ROOM: SeriesId = UNKNOWN_SERIES - 1;
 
-/// Who had a sample in this time lives; what counts are the days (UTC) that it touches.
+/// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const LIVES_MS: i64 = 3_600_000;
 
-/// Each shard has its share of each limit: series are spread evenly.
+/// The series limits. Each shard gets an equal share of each, because series are spread evenly.
 #[derive(Debug, Default)]
 pub struct SeriesLimits {
     settings: SeriesLimitSettings,
@@ -27,7 +27,8 @@ impl SeriesLimits {
         SeriesLimits { settings }
     }
 
-    /// Replaces `ids` by the ids of some series of a shard, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new one, [`NO_ROOM`] for one beyond the limits for all.
+    /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`NO_ROOM`] for one
+    /// beyond the cluster-wide limits.
     pub fn look_up(&self, replica: &Shard, shards: u32, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) {
         replica.lookup(hashes, ids);
         let SeriesLimitSettings { series_max, new_series_max, .. } = self.settings;
@@ -45,7 +46,7 @@ impl SeriesLimits {
         {
             room = room.min(share(new_series_max).saturating_sub(newcomers as usize));
         }
-        // A series may stand in a request many times.
+        // A series may occur in a request many times.
         let mut entered = HashSet::new();
         for (id, hash) in ids.iter_mut().zip(hashes).filter(|(id, _)| **id == UNKNOWN_SERIES) {
             if entered.len() < room {
@@ -61,19 +62,19 @@ impl SeriesLimits {
         !self.settings.by_selector.is_empty()
     }
 
-    /// The room that newcomers of one request find. A shard that is elsewhere is taken to be as full as the one here.
+    /// The room left under each selector's limit, for one request. A shard without a local replica is assumed to be as full as a local one.
     pub fn rooms<'a>(&'a self, replica_of: impl Fn(ShardId) -> Option<Arc<Shard>> + 'a, shards: u32) -> Rooms<'a> {
         let any = move |shard| replica_of(shard).or_else(|| (0..shards).find_map(&replica_of));
         Rooms { limits: &self.settings.by_selector, replica_of: Box::new(any), shards, rooms: HashMap::new(), entered: HashSet::new() }
     }
 }
 
-/// How many series one shard may have, so that all together have no more than the limit; at least one.
+/// One shard's share of a cluster-wide limit; at least one.
 fn share_of(limit: usize, shards: u32) -> usize {
     (limit / shards.max(1) as usize).max(1)
 }
 
-/// See [`SeriesLimits::rooms`].
+/// The room left for new series under each selector's limit, during one request.
 pub struct Rooms<'a> {
     limits: &'a [BySelector<usize>],
     replica_of: Box<dyn Fn(ShardId) -> Option<Arc<Shard>> + 'a>,
@@ -84,7 +85,7 @@ pub struct Rooms<'a> {
 }
 
 impl Rooms<'_> {
-    /// Takes a place for a new series, once; else answers the selector that has none left.
+    /// Counts a new series, once. Fails with the selector whose limit is reached.
     pub fn enter(&mut self, shard: ShardId, hash: SeriesHash, canonical: &[u8]) -> Result<(), &str> {
         if self.entered.contains(&hash) {
             return Ok(());

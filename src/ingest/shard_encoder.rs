@@ -1,5 +1,5 @@
-//! One shard's part of a request as one batch, or as several when it is large: a log entry should not be much larger than a
-//! megabyte, and a write must fit into the bytes that may be in flight.
+//! Encodes one shard's part of a request as one batch, or several if it is large: a log entry should not be much larger than a megabyte,
+//! and a write must fit into the in-flight limit.
 
 use bytes::Bytes;
 use formats::columns::Staged;
@@ -69,7 +69,7 @@ impl ShardEncoder {
         }
     }
 
-    /// Samples of a series that the shard learns with this batch.
+    /// Appends samples of a new series, which this batch defines.
     pub fn push_new<'a>(&mut self, labels: &[u8], samples: impl Iterator<Item = (&'a i64, &'a f64)>) {
         let mut defined = None;
         for (&t, &v) in samples {
@@ -88,7 +88,7 @@ impl ShardEncoder {
         }
     }
 
-    /// Samples, histograms among them, of a series whose id is known.
+    /// Appends float and histogram samples of a series whose id is known.
     pub fn push_known_mixed<'a>(&mut self, series: SeriesId, samples: impl Iterator<Item = (i64, Staged<'a>)>) {
         for (timestamp_ms, value) in samples {
             match value {
@@ -102,7 +102,7 @@ impl ShardEncoder {
         }
     }
 
-    /// Samples, histograms among them, of a series that the shard learns with this batch.
+    /// Appends float and histogram samples of a new series, which this batch defines.
     pub fn push_new_mixed<'a>(&mut self, labels: &[u8], samples: impl Iterator<Item = (i64, Staged<'a>)>) {
         let mut defined = None;
         for (timestamp_ms, value) in samples {
@@ -141,7 +141,7 @@ impl ShardEncoder {
         }
     }
 
-    /// Exemplars of a series that the shard has learnt with the samples before, in this batch or an earlier one.
+    /// Appends exemplars of a new series whose samples were appended before, in this batch or an earlier one.
     pub fn push_new_exemplars<'a>(&mut self, labels: &[u8], exemplars: impl Iterator<Item = &'a Exemplar>) {
         let mut defined = None;
         for exemplar in exemplars {
@@ -153,7 +153,7 @@ impl ShardEncoder {
         }
     }
 
-    /// What is said about a metric.
+    /// Appends the metadata of a metric.
     pub fn push_metadata(&mut self, metadata: &Metadata) {
         self.builder.push_metadata(metadata);
         self.flush_if_exemplars_fill_it();

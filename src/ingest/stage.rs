@@ -1,19 +1,19 @@
-//! Where requests are parsed: small ones at once, large ones aside, so that they do not hold others up.
+//! Chooses where a request is parsed: small ones inline, large ones on a blocking thread, so that they do not delay others.
 
-/// Requests up to this size, uncompressed, are parsed where they arrived: a hop to another thread would cost more.
+/// Requests up to this size, uncompressed, are parsed inline: switching threads would cost more.
 const INLINE_BYTES: usize = 64 * 1024;
 
 /// Where a request is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// On the thread that it arrived at.
+    /// On the current thread.
     Here,
-    /// On a blocking thread, and not more of them at once than there are cores.
+    /// On a blocking thread, at most one per core at a time.
     Aside,
 }
 
 impl Stage {
-    /// By the size of what must be parsed, not of what was sent: some hundred bytes can mean megabytes.
+    /// Chooses by the uncompressed size: a few hundred bytes can expand to megabytes.
     pub fn of(claimed_bytes: Option<usize>) -> Stage {
         match claimed_bytes {
             Some(bytes) if bytes <= INLINE_BYTES => Stage::Here,

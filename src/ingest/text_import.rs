@@ -1,6 +1,6 @@
-//! Imports of the text format and of OpenMetrics: the reader that scrapes use, into the columns of one request.
+//! Imports the text format and OpenMetrics into the columns of one request, with the parser that scraping uses.
 //!
-//! Nearly all series stand in the body as the write path can take them, so their labels are not looked at here.
+//! Almost all series appear in the body in a form that the write path accepts directly, so their labels are not parsed here.
 
 use formats::columns::{KeyForm, SERIES_MAX, SampleColumns};
 use formats::decode_error::{DecodeError, excerpt};
@@ -23,7 +23,7 @@ struct Import<'a> {
     body: &'a [u8],
     now_ms: i64,
     columns: &'a mut SampleColumns,
-    /// Where the series that is read stands in the body.
+    /// The offset of the current series in the body.
     place: usize,
     is_full: bool,
 }
@@ -36,7 +36,7 @@ impl Import<'_> {
 }
 
 impl Sink for Import<'_> {
-    /// Each sample follows its series at once.
+    /// Not needed: each sample directly follows its series.
     type Handle = ();
     const SEES_TEXTS: bool = true;
     const SKIPS_LINES: bool = true;
@@ -70,7 +70,7 @@ impl Sink for Import<'_> {
             Value::Float(value) => self.columns.push_sample(timestamp_ms, value),
             Value::Histogram(histogram) => self.columns.push_histogram(timestamp_ms, histogram),
         }
-        // Those of a histogram on one line come again with each of its buckets.
+        // The exemplars of a single-line histogram are repeated with each of its buckets.
         for (taken, exemplar) in sample.exemplars.iter().enumerate() {
             if !self.columns.has_room_for_exemplar(self.body.len()) {
                 self.columns.exemplars_refused += sample.exemplars.len() - taken;
@@ -103,7 +103,7 @@ mod tests {
 
     const NOW: i64 = 1_700_000_000_123;
 
-    /// Each takes gigabytes, or minutes, without a bound.
+    /// Without limits, each of these bodies would take gigabytes or minutes.
     #[test]
     fn a_small_body_stays_small() {
         let quantiles = vec!["1:1"; 50_000].join(",");

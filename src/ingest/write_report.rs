@@ -1,4 +1,4 @@
-//! What became of a write: the report of what its shards took, or why it is not acknowledged.
+//! The result of a write: what its shards stored, or why it was not acknowledged.
 
 use std::fmt;
 
@@ -10,29 +10,29 @@ use storage::labels::ShardId;
 use crate::ingest::budget::OverBudget;
 use crate::ingest::refusals::{RefusalCause, Refusals};
 
-/// Of the reasons why shards are unavailable.
+/// Limit on the combined error messages of unavailable shards.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// What became of a request that was written.
+/// The result of an acknowledged write.
 #[derive(Clone, Debug, Default)]
 pub struct WriteReport {
-    /// Of all shards together.
+    /// The sum over all shards.
     pub outcome: PartOutcome,
-    /// What is not stored.
+    /// The rejected samples.
     pub refusals: Refusals,
     /// Histograms among the samples that were sent to their shards.
     pub histograms: u64,
-    /// The log entries that hold what was written, the last of each shard.
+    /// The last log entry of the write in each shard.
     pub entries: Vec<ShardEntry>,
 }
 
 impl WriteReport {
-    /// Samples that are stored now, also those that were there already.
+    /// The number of samples that are now stored, including duplicates.
     pub fn stored(&self) -> u64 {
         self.outcome.accepted + self.outcome.duplicates
     }
 
-    /// `partial write: 7 stored, 2 samples are not stored: …`, if samples were refused for a wanted cause.
+    /// `partial write: 7 stored, 2 samples are not stored: …`, if samples were rejected for a cause that passes `is_wanted`.
     pub fn partial_write(&self, is_wanted: impl Fn(RefusalCause) -> bool) -> Option<String> {
         let refused = self.refusals.summary(is_wanted)?;
         Some(if self.stored() == 0 { refused.to_string() } else { format!("partial write: {} stored, {refused}", self.stored()) })
@@ -60,23 +60,22 @@ impl fmt::Display for ShardEntry {
     }
 }
 
-/// Why nothing, or not everything, was acknowledged.
+/// Why a write was not acknowledged. Parts of it may have been stored.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteFailure {
-    /// The sender's fault: 400, 413 or 415.
+    /// A client error: 400, 413 or 415.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// No quorum, or too much under way: 503 with Retry-After. Parts may have been written; sending again is harmless.
+    /// No quorum, or overload: 503 with Retry-After. Parts may have been written; retrying is safe.
     #[error("{0}")]
     Unavailable(String),
-    /// A fault of this node: 500.
+    /// An internal error: 500.
     #[error("{0}")]
     Internal(String),
 }
 
 impl WriteFailure {
-    /// What several shards of a request came to: all that are unavailable are named, unless there are very many. A fault of this node is told
-    /// before them.
+    /// Combines the failures of several shards. All unavailable shards are listed, up to a size limit. An internal error takes precedence.
     pub fn and(self, other: WriteFailure) -> WriteFailure {
         match (self, other) {
             (WriteFailure::Unavailable(first), WriteFailure::Unavailable(second)) if first.len() < REASON_BYTES_MAX => {
@@ -94,7 +93,7 @@ impl From<OverBudget> for WriteFailure {
     }
 }
 
-/// Adds what another batch came to.
+/// Adds the outcome of another batch.
 pub fn merge(into: &mut PartOutcome, outcome: PartOutcome) {
     into.accepted += outcome.accepted;
     into.duplicates += outcome.duplicates;
@@ -109,8 +108,7 @@ pub fn merge(into: &mut PartOutcome, outcome: PartOutcome) {
     }
 }
 
-/// The shard says of every sample what became of it: the last line of the promise that nothing is acknowledged which the
-/// replicas have not taken.
+/// Whether the shard accounted for every sample. This is the last check that nothing is acknowledged which the replicas did not apply.
 pub fn is_accounted(outcome: &PartOutcome, samples: u64) -> bool {
     outcome.accepted + outcome.duplicates + outcome.conflicts + outcome.unknown_series == samples
 }

@@ -1,8 +1,7 @@
-//! The gateway: takes one request's bytes to an acknowledged write on every shard it touches.
+//! The write gateway: turns the body of one request into an acknowledged write on every shard that it touches.
 //!
-//! Decompressing, decoding, routing and encoding are one job on a blocking thread (small requests are done where they
-//! arrived); at most as many such jobs run as there are cores, so that parsing cannot starve anything else. Then one write
-//! a shard is under way in parallel, and the shards' outcomes are merged into one report.
+//! Decompressing, decoding, routing and encoding run as one job on a blocking thread (inline for small requests). At most one job runs per
+//! core, so that parsing cannot starve other work. Then all shards are written in parallel, and their outcomes are merged into one report.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,40 +34,40 @@ use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_acco
 use crate::peers::Peers;
 use crate::self_metrics::SelfMetrics;
 
-/// Bytes of all `SampleColumns` that are kept for coming requests.
+/// Limit on the bytes of all `SampleColumns` that are pooled for reuse.
 const POOLED_BYTES_MAX: usize = 64 << 20;
-/// SampleColumns kept for coming requests.
+/// Limit on the number of pooled `SampleColumns`.
 const POOLED_MAX: usize = 64;
-/// Requests that may wait for a place, for each one that has a place. One client gets three quarters of them.
+/// Queue length per slot. One client may use three quarters of the queue.
 const WAITING_FACTOR: usize = 14;
-/// A lookup of series ids at another node must not hold up the write for longer; without it labels are sent.
+/// Timeout for looking up series ids on another node. On timeout the series are sent with their labels.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 const HA_SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// What routing takes for each series that the cache does not know: places, keys, hashes.
+/// Memory that routing needs for each cache miss: indexes, keys, hashes.
 const ROUTING_BYTES: usize = 64;
 
-/// Of a request with more new series the next one finds the ids, on a thread that may take its time.
+/// If a request has more new series than this, their ids are left for the next request to look up on a blocking thread.
 const REMEMBERED_MAX: usize = 4096;
 
 const DOWNSAMPLED: &str = "they fall into hours of which their series have aggregates already: these stay as they are; to replace them, delete the time range first";
 const DISK_FULL: &str = "the disk of this node is nearly full (storage.free_bytes_min); try again, or another node";
 
-/// How a protocol wants its writes done. With all of them, what can be stored is stored, whatever else is refused.
+/// How a protocol's writes are handled. Under all rules, valid samples are stored even if others are rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteRules {
     pub conflicts: ConflictPolicy,
-    /// Whether a sample that meets another value is lost. It is not where two nodes may have scraped the same moment.
+    /// Whether a conflict with a different value counts as a lost sample. It does not where two nodes may have scraped the same timestamp.
     pub reports_conflicts: bool,
-    /// Whether the sender may be one of two that write the same (`ingest.dedup_interval`).
+    /// Whether the sender may be one of an HA pair (`ingest.dedup_interval`).
     pub has_pairs: bool,
 }
 
 /// How long samples are kept.
 pub struct Retention {
-    /// What is older is refused.
+    /// Older samples are rejected.
     pub longest: Duration,
-    /// Series that are kept for a shorter time: what is older is left out.
+    /// Series with a shorter retention. Their older samples are dropped without an error.
     pub by_selector: Vec<BySelector<Duration>>,
 }
 
@@ -76,7 +75,7 @@ fn too_many_writes() -> WriteFailure {
     WriteFailure::Unavailable("too many writes under way (ingest.concurrency); try again".to_string())
 }
 
-/// One a node.
+/// The write gateway; one per node.
 pub struct Writer {
     node: Arc<Node>,
     peers: Peers,
@@ -86,17 +85,17 @@ pub struct Writer {
     cache: SeriesCache,
     limits: Arc<SeriesLimits>,
     sent_metadata: SentMetadata,
-    /// Of this process, so that collisions of the raw hash cannot be prepared.
+    /// A per-process key, so that senders cannot construct collisions of the raw label hash.
     secret: u64,
     /// The incarnations that the cached ids belong to.
     incarnations: Mutex<Vec<u64>>,
     columns: Mutex<Vec<SampleColumns>>,
     budget: Arc<ByteBudget>,
-    /// A client's small requests queue apart from its large ones.
+    /// The write slots. A client's small and large requests queue separately.
     places: Arc<FairSemaphore<(Client, Stage)>>,
-    /// Jobs that may parse at once.
+    /// Limits concurrent parse jobs.
     parsers: Arc<FairSemaphore<Client>>,
-    /// Whose blocking threads parse. Those that evaluate queries have a lower priority, which costs writes a tenth of their speed.
+    /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
     parser_runtime: Handle,
     refusals: Arc<RefusalLog>,
 }
@@ -118,7 +117,7 @@ impl Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
             sent_metadata: SentMetadata::new(),
             places: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
-            // Only requests that have a place wait here.
+            // Only requests that have a slot wait here.
             parsers: FairSemaphore::new(cores, usize::MAX),
             parser_runtime,
             secret: rand::random(),
@@ -134,18 +133,18 @@ impl Writer {
         }
     }
 
-    /// What all requests may hold together; bodies count against it before they come here.
+    /// The memory budget of all write requests. Bodies count against it before they reach the writer.
     pub fn budget(&self) -> &Arc<ByteBudget> {
         &self.budget
     }
 
-    /// Where refused samples are recorded; for those that never come here.
+    /// The record of rejected samples, for callers that reject samples before they reach the writer.
     pub fn refusals(&self) -> &Arc<RefusalLog> {
         &self.refusals
     }
 
-    /// Writes one request, and records what it refuses. `parse` turns the raw body into columns and answers with the uncompressed body, which the
-    /// columns point into; `claimed_bytes` is how large that will be, if the body says.
+    /// Writes one request and records its rejected samples. `parse` decodes the raw body into columns and returns the uncompressed body,
+    /// which the columns point into. `claimed_bytes` is the uncompressed size, if the body declares it.
     pub async fn write<P>(
         self: &Arc<Self>,
         origins: Origins,
@@ -169,7 +168,7 @@ impl Writer {
         let result = self.write_in_place(&origins, body, claimed_bytes, rules, parse, deadline).await;
         match (&result, origins.all()) {
             (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
-            // The sender tries again, and what is refused is recorded then.
+            // The sender retries, and rejections are recorded then.
             (Err(WriteFailure::Unavailable(_)), _) => self.metrics.ingest.requests_unavailable.add(1),
             (Err(WriteFailure::Decode(error)), [origin]) => self.refusals.record_request(origin, error.cause(), &error.to_string()),
             (Err(_), _) => {}
@@ -224,7 +223,8 @@ impl Writer {
         report
     }
 
-    /// Nodes say what they read within moments after a cluster is founded. Until then the samples of a pair would be stored twice.
+    /// Waits until all nodes have reported the log format they support, moments after a cluster is founded. Until then an HA pair's samples
+    /// would be stored twice.
     async fn wait_for_ha_support(&self) -> Result<(), WriteFailure> {
         let mut meta = self.node.watch_meta();
         let deadline = tokio::time::Instant::now() + HA_SUPPORT_TIMEOUT;
@@ -254,11 +254,11 @@ impl Writer {
             return self.parse_and_route_now(reservation, body, part_starts, topology, rules, parse);
         }
         let parser = self.parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
-        // What the body decompresses to is counted before it is there.
+        // Reserve the decompressed size before decompressing.
         reservation.grow(claimed_bytes.unwrap_or(0).min(self.settings.decompressed_bytes))?;
         let writer = Arc::clone(self);
         let job = self.parser_runtime.spawn_blocking(move || {
-            // Until the work ends, not until its client has gone.
+            // Held until the job ends, even if the client disconnects.
             let _parser = parser;
             writer.parse_and_route_now(reservation, body, part_starts, topology, rules, parse)
         });
@@ -290,7 +290,7 @@ impl Writer {
         self.metrics.ingest.parse.observe(parsed - start);
         let body_bytes = body.len();
         let needed = |columns: &SampleColumns| body_bytes + columns.bytes() + columns.series_count() * ROUTING_BYTES;
-        // Columns are counted when they are there: few requests are parsed at once, and each decoder has its own bounds.
+        // Columns are accounted for after decoding: few requests are parsed at once, and each decoder has its own limits.
         if let Err(error) = reservation.grow_to(needed(&columns)) {
             self.keep(columns);
             return Err(error.into());
@@ -300,7 +300,7 @@ impl Writer {
         let mut routed = Routed::new(columns, body, self.bounds(), &self.cache, self.secret)?;
         routed.begin_refusals(part_starts);
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
-        // One that was decoded again may hold more.
+        // A request that was decoded again may need more.
         if let Err(error) = reservation.grow_to(needed(routed.columns())) {
             self.keep(routed.into_columns());
             return Err(error.into());
@@ -321,19 +321,19 @@ impl Writer {
         Ok((routed, foreign, reservation))
     }
 
-    /// About how many series the cluster has: they are spread evenly over the shards.
+    /// Estimates the number of series in the cluster from the local replicas: series are spread evenly over the shards.
     fn living_series(&self, topology: Topology) -> usize {
         let replicas: Vec<_> = (0..topology.shards).filter_map(|shard| self.node.replica(shard)).collect();
         let series: u64 = replicas.iter().map(|replica| replica.series_count()).sum();
         match replicas.len() {
             // Without a replica nothing is known.
             0 => self.settings.series_cache_entries,
-            // Of a pair of servers each has labels of its own.
+            // Each server of an HA pair sends its own label sets.
             known => series as usize * topology.shards as usize / known * if self.settings.dedup.interval.is_zero() { 1 } else { 2 },
         }
     }
 
-    /// Asks for all shards at once. Without an answer the series simply travel with their labels; answers these shards.
+    /// Looks up ids for all remote shards in parallel, and returns the shards that did not respond. Their series are sent with labels.
     async fn look_up_elsewhere(&self, routed: &mut Routed, foreign: &[ShardLookup]) -> Vec<ShardId> {
         let lookups = foreign.iter().map(|part| tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(part.shard, &part.hashes)));
         let answers = join_all(lookups).await;
@@ -384,8 +384,8 @@ impl Writer {
         failure.map_or(Ok(report), Err)
     }
 
-    /// Deletes on all shards what the log holds before. When some shards cannot be reached the others have deleted already, and
-    /// deleting again is harmless.
+    /// Deletes samples on all shards; it affects writes that precede it in the log. If some shards are unreachable, the others have already
+    /// deleted, and retrying is safe.
     pub async fn delete(&self, deletions: &[Deletion]) -> Result<(), WriteFailure> {
         let deadline = Instant::now() + self.settings.timeout;
         let topology = self.topology()?;
@@ -402,7 +402,7 @@ impl Writer {
         outcomes.await.into_iter().collect()
     }
 
-    /// A shard's batches one after the other: the later sample of a request wins. The entry is that of the last of them.
+    /// Commits a shard's batches in order, so that the later sample of a request wins. Returns the log entry of the last batch.
     async fn commit_shard(
         &self,
         routed: &Routed,
@@ -431,7 +431,7 @@ impl Writer {
                 merge(&mut again, outcome);
                 last = Some(ShardEntry { shard, entry });
             }
-            // Everything of this shard has been sent again, so this alone counts.
+            // The shard's whole part was resent, so only this outcome counts.
             return Ok((again, last));
         }
         Ok((total, last))
@@ -447,7 +447,7 @@ impl Writer {
         }
     }
 
-    /// Counts what the shards have stored, and adds what they have not to the refusals.
+    /// Counts the stored samples in the metrics, and adds those that the shards rejected to the report.
     fn count(&self, report: &mut WriteReport, rules: WriteRules) {
         let WriteReport { outcome, refusals, .. } = report;
         if !rules.reports_conflicts {

@@ -1,4 +1,4 @@
-//! Every read is let in before anything of it is parsed: it gets a place among the running ones, and a time in which it has to end.
+//! Admission control for reads: before a read is parsed, it gets a slot and a deadline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::query::failure::QueryFailure;
 
-/// Reads that may wait for a place, for each one that has a place.
+/// Queue length per slot.
 const WAITING_FACTOR: usize = 500;
 
-/// Bounds how many reads run at once, and how long each may. Places are shared among clients, see [`FairSemaphore`].
+/// Limits the number of concurrent reads and their duration. Slots are shared fairly among clients; see [`FairSemaphore`].
 pub struct Admission {
     places: Arc<FairSemaphore<Client>>,
     timeout: Duration,
-    /// What waits, for error messages: `queries (query.concurrency)`.
+    /// The queue's name for error messages: `queries (query.concurrency)`.
     name: &'static str,
 }
 
-/// A read that was let in. Its place is free again when the last copy is dropped, so whoever works for the read keeps one.
+/// An admitted read. Its slot is released when the last clone is dropped, so every task that works for the read keeps one.
 #[derive(Clone)]
 pub struct Admitted {
     place: Arc<Permit<Client>>,
@@ -32,7 +32,7 @@ impl Admission {
         Admission { places: FairSemaphore::new(concurrency, concurrency * WAITING_FACTOR), timeout, name }
     }
 
-    /// Places for short attempts at reads that wait in an [`Admission`] of this `concurrency`. A client's newest read goes first.
+    /// Slots for short attempts at reads that are queued in an [`Admission`] of this `concurrency`. A client's newest read goes first.
     pub fn for_attempts(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
         Admission { places: FairSemaphore::newest_first(concurrency.div_ceil(4), concurrency * WAITING_FACTOR), timeout, name }
     }
@@ -41,7 +41,7 @@ impl Admission {
         self.name
     }
 
-    /// Waits for a place, as long as the read may take in all. Errs at once when the client's share of the queue is full.
+    /// Waits for a slot, up to the read's timeout. Fails at once if the client's share of the queue is full.
     pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();
         match tokio::time::timeout(self.timeout, self.places.acquire(client.clone())).await {
@@ -58,18 +58,18 @@ impl Admitted {
         self.place.queue_id()
     }
 
-    /// When the read has to end.
+    /// The deadline of the read.
     pub fn deadline(&self) -> Instant {
         self.began + self.timeout
     }
 
-    /// The same when its sender asks for less time.
+    /// The deadline, shortened to the client's timeout if that is lower.
     pub fn deadline_within(&self, asked: Option<Duration>) -> Instant {
         self.began + asked.map_or(self.timeout, |asked| asked.min(self.timeout))
     }
 }
 
-/// Raises the flag when dropped before [`Cancel::done`]: the handler's future is dropped when its client goes.
+/// Sets the cancel flag if dropped before [`Cancel::done`]. A handler's future is dropped when its client disconnects.
 pub struct Cancel {
     flag: Arc<AtomicBool>,
     is_done: bool,

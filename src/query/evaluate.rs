@@ -1,4 +1,4 @@
-//! A piece of another node's query, evaluated over one local replica.
+//! Evaluates a part of another node's query over one local replica.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -20,9 +20,9 @@ use crate::self_metrics::SelfMetrics;
 /// One replica as the engine's data source; it has one part.
 pub struct ShardSource {
     pub replica: Arc<Shard>,
-    /// For the query there are no samples before this.
+    /// The query ignores samples before this time.
     pub oldest_ms: i64,
-    /// Of the whole query, for each of its selectors.
+    /// Enforced matchers, added to every selector of the query.
     pub conditions: Vec<Matcher>,
     pub metrics: Arc<SelfMetrics>,
 }
@@ -40,7 +40,7 @@ impl Source for ShardSource {
     }
 }
 
-/// Evaluates and sends frame after frame. It ends early when `cancel` is raised: the client has gone.
+/// Evaluates and sends the result frame by frame. Stops early when `cancel` is set because the client disconnected.
 pub fn send_evaluated(
     engine: &Engine,
     source: &ShardSource,
@@ -53,7 +53,7 @@ pub fn send_evaluated(
         let frame = wire::EvaluateFrame { frame: frame.into() };
         sender.blocking_send(Ok(frame)).map_err(|_| QueryError::Source(SourceError::Canceled("the client has gone".to_string())))
     };
-    // It errs only when nobody listens, and then there is nobody to tell.
+    // This fails only if the receiver is gone, so there is nobody to report to.
     let _ = engine.evaluate_part(source, subplan, &limits, &send);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Exemplars and metadata over all shards: what `/api/v1/query_exemplars` and `/api/v1/metadata` answer.
+//! Exemplars and metadata over all shards, for `/api/v1/query_exemplars` and `/api/v1/metadata`.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -19,7 +19,7 @@ use crate::query::shards::remote::source_error;
 use crate::query::shards::source::ClusterSource;
 use crate::system::blocking::spawn_blocking;
 
-/// Which exemplars are meant: those of the series of any selector.
+/// Selects the exemplars of all series that match any selector.
 #[derive(Clone, Debug)]
 pub struct ExemplarScope {
     pub selectors: Vec<Vec<Matcher>>,
@@ -42,7 +42,7 @@ impl Runner {
         Ok(Found { answer, warnings })
     }
 
-    /// What is known about one metric, or about all; by metric, of each the latest first.
+    /// The metadata of one metric or of all, grouped by metric, latest first.
     pub async fn metadata(
         &self,
         metric: Option<String>,
@@ -58,7 +58,7 @@ impl Runner {
         Ok((by_metric, warnings))
     }
 
-    /// Runs `of_shard` for every shard on a blocking thread and puts the answers behind each other.
+    /// Runs `of_shard` for every shard on a blocking thread and concatenates the results.
     async fn of_all_shards<T, F>(
         &self,
         consistency: Consistency,
@@ -118,7 +118,7 @@ fn series_from_wire(series: wire::SeriesExemplars) -> SeriesExemplars {
     (labels_from_canonical(&series.labels), series.exemplars.into_iter().map(exemplar).collect())
 }
 
-/// For a peer's answer; `labels` are the canonical bytes of the series.
+/// Converts for a response to a peer; `labels` are the canonical bytes of the series.
 pub fn series_to_wire(labels: Vec<u8>, exemplars: Vec<Exemplar>) -> wire::SeriesExemplars {
     let exemplar = |exemplar: Exemplar| wire::Exemplar {
         timestamp_ms: exemplar.timestamp_ms,
@@ -151,7 +151,7 @@ fn metadata_from_wire(entry: wire::MetricMetadata) -> Metadata {
     Metadata { metric: entry.metric, metric_type, help: entry.help, unit: entry.unit }
 }
 
-/// For a peer's answer.
+/// Converts for a response to a peer.
 pub fn metadata_to_wire(entry: Metadata) -> wire::MetricMetadata {
     wire::MetricMetadata { metric: entry.metric, metric_type: entry.metric_type as u32, help: entry.help, unit: entry.unit }
 }

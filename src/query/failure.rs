@@ -1,4 +1,4 @@
-//! Why a query has no answer, in the terms of the caller.
+//! The ways in which a query can fail.
 
 use std::io;
 
@@ -7,26 +7,26 @@ use promql::source::SourceError;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryFailure {
-    /// The text or a parameter is wrong; the text says where.
+    /// The query or a parameter is invalid; the message says where.
     #[error("{0}")]
     BadQuery(String),
     /// Valid, but cannot be evaluated over these data.
     #[error("{0}")]
     Execution(String),
-    /// No quorum, no replica within reach, or too many queries: trying again may help.
+    /// No quorum, no reachable replica, or too many queries; a retry may succeed.
     #[error("{0}")]
     Unavailable(String),
     #[error("{0}")]
     Timeout(String),
-    /// The client has gone.
+    /// The client disconnected.
     #[error("{0}")]
     Canceled(String),
-    /// A fault of this node.
+    /// An internal error of this node.
     #[error("{0}")]
     Internal(String),
 }
 
-/// Of an answer that is being written: its writer fails with a [`QueryFailure`] when the client has gone.
+/// Unwraps the [`QueryFailure`] with which a response writer fails when the client has disconnected.
 impl From<io::Error> for QueryFailure {
     fn from(error: io::Error) -> QueryFailure {
         let text = error.to_string();
@@ -54,7 +54,7 @@ impl From<QueryError> for QueryFailure {
             QueryError::Canceled(_) => QueryFailure::Canceled(text),
             QueryError::Invalid(_) => QueryFailure::BadQuery(text),
             QueryError::TooManySamples(_) | QueryError::TooMuchMemory(_) | QueryError::Execution(_) => QueryFailure::Execution(text),
-            // Upstream calls every failure of the storage "execution"; only what a retry can mend is told apart.
+            // Prometheus reports every storage error as "execution"; only retryable errors get another type here.
             QueryError::Source(SourceError::Failed(_)) => QueryFailure::Execution(text),
             QueryError::Source(source) => source.into(),
         }

@@ -1,7 +1,7 @@
-//! Range queries that would take too much memory.
+//! Splits range queries that would use too much memory.
 //!
-//! An operation of two vectors holds the series of both sides at all steps. Where no step depends on another one (see [`step_wise`]), half of the steps
-//! need about half of the memory. So the halves are evaluated one after the other, and halved again if need be; the answer is the same.
+//! A binary operation on vectors holds the series of both sides at all steps. If the steps are independent (see [`step_wise`]), half of the
+//! steps need about half of the memory. So the halves are evaluated in turn, and halved again if needed; the result is the same.
 
 use promql::ast::Expr;
 use promql::engine::{Engine, QueryError, QueryOptions, QueryOutput};
@@ -10,12 +10,12 @@ use promql::value::{Series, Value};
 
 use crate::query::step_wise;
 
-/// What a series and a point of an answer take, roughly.
+/// Approximate memory of a series and of a point in a result.
 const SERIES_BYTES: usize = 256;
 const POINT_BYTES: usize = 16;
 
-/// The answer at all steps from the first to the last time, in milliseconds. `TooMuchMemory` means that a single step, or the answer itself, needs more than the
-/// engine grants.
+/// Evaluates all steps from `start_ms` to `end_ms`. `TooMuchMemory` means that a single step, or the result itself, exceeds the engine's
+/// limit.
 pub fn evaluate_range(
     engine: &Engine,
     source: &dyn Source,
@@ -24,7 +24,7 @@ pub fn evaluate_range(
     options: &QueryOptions,
 ) -> Result<QueryOutput, QueryError> {
     let mut output: Option<QueryOutput> = None;
-    // What is still to be evaluated, the earliest steps last.
+    // A stack of the remaining ranges, with the earliest on top.
     let mut ranges = vec![(start_ms, end_ms)];
     let mut phase = "";
     while let Some((start_ms, end_ms)) = ranges.pop() {
@@ -56,14 +56,14 @@ pub fn evaluate_range(
     output.ok_or_else(|| QueryError::Execution("nothing was evaluated".to_owned()))
 }
 
-/// Memory of a series of an answer, roughly.
+/// Approximate memory of one series of a result.
 pub fn bytes_of(series: &Series) -> usize {
     let labels: usize = series.labels.iter().map(|label| label.name.len() + label.value.len()).sum();
     let histograms: usize = series.histograms.iter().map(|(_, histogram)| histogram.size_in_samples() * POINT_BYTES).sum();
     SERIES_BYTES + labels + series.floats.len() * POINT_BYTES + histograms
 }
 
-/// The steps of `after` behind those of `before`. Both are sorted by labels, and so is the answer.
+/// Appends the steps of `after` to those of `before`. Both are sorted by labels, and so is the result.
 pub fn joined(before: Vec<Series>, after: Vec<Series>) -> Vec<Series> {
     let mut all = Vec::with_capacity(before.len().max(after.len()));
     let mut after = after.into_iter().peekable();

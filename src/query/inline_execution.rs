@@ -1,7 +1,7 @@
-//! Work so quick that it is done on the thread on which it was asked for: the way to a blocking thread and back costs more.
+//! Runs very short work inline, where switching to a blocking thread and back would cost more than the work.
 //!
-//! How long work took the last time says whether it is quick. It is given little time there, and is begun again on a blocking
-//! thread when it needs more.
+//! Work counts as quick if it was quick the last time. Inline it gets a short deadline, and is restarted on a blocking thread if it needs
+//! longer.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
 
-/// What took longer is not quick the next time. A few times what two changes of threads cost.
+/// Work that took longer is not run inline next time. This is a few times the cost of two thread switches.
 const QUICK: Duration = Duration::from_millis(1);
-/// How long work may hold up the thread that others need as well.
+/// How long inline work may block the async worker.
 const IN_PLACE_MAX: Duration = Duration::from_millis(10);
-/// How many pieces of work are remembered; one that falls into another's place takes it.
+/// The size of the hash table of quick work. A colliding entry replaces the old one.
 const PLACES: usize = 4096;
 
-/// Which work was quick the last time; one a node.
+/// Remembers which work was quick the last time; one per node.
 pub struct InlineExecution {
     hasher: RandomState,
     /// Hashes of names; 0 for none.
@@ -31,13 +31,13 @@ impl Default for InlineExecution {
 }
 
 impl InlineExecution {
-    /// What stands for the name of some work.
+    /// The hash that identifies a piece of work.
     pub fn hash(&self, name: impl Hash) -> u64 {
         self.hasher.hash_one(name)
     }
 
-    /// Does `work`, which is told when to end with [`QueryFailure::Timeout`], on this thread if it `may` stay here and was quick the last
-    /// time work with this hash was done; else on a blocking thread.
+    /// Runs `work` inline if `may` is set and work with this hash was quick the last time, otherwise on a blocking thread. `work` receives
+    /// the time at which it must fail with [`QueryFailure::Timeout`].
     pub async fn run<T, F>(&self, hash: u64, may: bool, deadline: Instant, work: F) -> Result<T, QueryFailure>
     where
         T: Send + 'static,
@@ -68,7 +68,7 @@ impl InlineExecution {
     fn learn(&self, hash: u64, took: Duration) {
         match took <= QUICK {
             true => self.place(hash).store(hash, Ordering::Relaxed),
-            // Another's place is left alone.
+            // An entry of other work is left unchanged.
             false => drop(self.place(hash).compare_exchange(hash, 0, Ordering::Relaxed, Ordering::Relaxed)),
         }
     }

@@ -1,5 +1,4 @@
-//! Series and labels over all shards: what `/api/v1/series`, `/labels` and `/label/<name>/values` answer, and what status
-//! pages count.
+//! Series and label lookups over all shards, for `/api/v1/series`, `/labels`, `/label/<name>/values` and the status pages.
 
 mod series_list;
 
@@ -25,10 +24,10 @@ use crate::query::shards::source::ClusterSource;
 
 pub use series_list::SeriesList;
 
-/// So many texts are not worth looking for repetitions before all have come.
+/// Below this many strings, duplicates are removed only at the end.
 const UNITED_FROM: usize = 100_000;
 
-/// Which series are meant: those of any of the selectors; without a selector all of them.
+/// Selects the series that match any selector, or all series if there is none.
 #[derive(Clone, Debug)]
 pub struct Scope {
     pub selectors: Vec<Vec<Matcher>>,
@@ -45,14 +44,14 @@ pub enum LabelQuestion {
     Values(String),
 }
 
-/// An answer, and what must be said about its freshness.
+/// A result, with warnings about its freshness.
 pub struct Found<T> {
     pub answer: T,
     pub warnings: Vec<String>,
 }
 
 impl Scope {
-    /// The same for the same selectors, whatever the times.
+    /// A key that identifies the selectors, independent of the time range.
     fn name(&self) -> Vec<(&str, MatchOp, &str)> {
         let matchers = self.selectors.iter().flatten();
         matchers.map(|matcher| (&*matcher.name, matcher.op, &*matcher.value)).collect()
@@ -87,7 +86,7 @@ impl Runner {
         self.inquire(scope, admitted, "series count", |inquiry| inquiry.series_count()).await
     }
 
-    /// Lets `answer` look at the shards. It should end soon after the client has gone. `asked` names it beside the scope, for
+    /// Runs `answer` over the shards; it should stop soon after the client disconnects. `asked` and the scope identify the work for
     /// [`crate::query::inline_execution`].
     pub async fn inquire<T, F>(&self, mut scope: Scope, admitted: &Admitted, asked: impl Hash, answer: F) -> Result<Found<T>, QueryFailure>
     where
@@ -116,7 +115,7 @@ impl Runner {
     }
 }
 
-/// One question about series and labels, on a thread that may block.
+/// One series or label lookup, on a thread that may block.
 pub struct Inquiry<'a> {
     source: &'a ClusterSource,
     scope: &'a Scope,
@@ -125,14 +124,13 @@ pub struct Inquiry<'a> {
 }
 
 impl Inquiry<'_> {
-    /// Sorted, without repetitions: what `of_shard` answers for every selector and shard. What several selectors have in common is held
-    /// once.
+    /// The sorted, deduplicated union of what `of_shard` returns for every selector and shard.
     fn unite(&self, of_shard: impl Fn(&[Matcher], u32) -> Result<Vec<Arc<str>>, SourceError>) -> Result<Vec<Arc<str>>, SourceError> {
         let mut united = Vec::new();
         let mut sorted = 0;
         self.of_shards(of_shard, |texts| {
             united.extend(texts);
-            // Each time twice as many have come, so that sorting costs little more than once.
+            // Sort each time the size has doubled, so that the total cost is little more than one sort.
             if united.len() > UNITED_FROM.max(2 * sorted) {
                 sort_and_dedup(&mut united);
                 sorted = united.len();
@@ -253,7 +251,7 @@ impl Inquiry<'_> {
 }
 
 fn sort_and_dedup(texts: &mut Vec<Arc<str>>) {
-    // Stable, since that makes use of the order within each shard.
+    // A stable sort, because it exploits the sorted run of each shard.
     texts.sort();
     texts.dedup();
 }
@@ -263,7 +261,7 @@ fn wire_limit(limit: usize) -> u64 {
     if limit == usize::MAX { 0 } else { limit as u64 }
 }
 
-/// Adds up what several shards say about the same text.
+/// Sums the counts of equal strings from several shards.
 fn sum_by_text(mut counts: Vec<(Arc<str>, u64)>) -> Vec<(Arc<str>, u64)> {
     counts.sort_unstable();
     counts.dedup_by(|next, kept| {
@@ -276,7 +274,7 @@ fn sum_by_text(mut counts: Vec<(Arc<str>, u64)>) -> Vec<(Arc<str>, u64)> {
     counts
 }
 
-/// Sorted, the first `limit`; also what a peer is answered with.
+/// The first `limit` names or values of one replica, sorted. Also serves peers.
 pub fn labels_of_replica(
     replica: &Shard,
     matchers: &[storage::SeriesMatcher],

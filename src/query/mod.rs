@@ -1,7 +1,8 @@
 //! Reading: PromQL and labels over all shards of the cluster.
 //!
-//! A query walks: [`admission`] → [`runner`] (parse, read barrier) → `promql`'s engine → (trait `Source`) [`shards::source`] → for each
-//! shard `local` or `remote` → storage. [`peer_service`] is the other end of `remote`, where [`evaluate`] runs pieces of other nodes' queries.
+//! A query passes through: [`admission`] → [`runner`] (parse, read barrier) → `promql`'s engine → (trait `Source`) [`shards::source`] → for
+//! each shard `local` or `remote` → storage. [`peer_service`] is the other end of `remote`, where [`evaluate`] runs parts of other nodes'
+//! queries.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

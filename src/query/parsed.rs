@@ -1,5 +1,5 @@
-//! Queries that were read lately. Dashboards ask the same texts again and again, and a text with regular expressions takes longer to
-//! read than many a query to evaluate; the tree keeps them compiled, for the language and for the disk.
+//! A cache of parsed queries. Dashboards repeat the same queries, and compiling regular expressions often takes longer than evaluation. The
+//! cached tree keeps them compiled, both for PromQL and for the storage index.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use promql::ast::Expr;
 
-/// When the trees take more than this, all are forgotten.
+/// The cache is cleared when it exceeds this size.
 const BYTES_MAX: usize = 16 << 20;
-/// What a tree takes for each byte of its text, generously.
+/// A generous estimate of a tree's memory per byte of query text.
 const BYTES_A_LETTER: usize = 64;
 
-/// One a node: all its texts are read with the same options.
+/// The cache; one per node, so all queries are parsed with the same options.
 #[derive(Default)]
 pub struct ParsedQueries {
     known: Mutex<Known>,
@@ -29,7 +29,7 @@ impl ParsedQueries {
         self.known.lock().trees.contains_key(text)
     }
 
-    /// The tree of a text, which `parse` makes when it is not known. What cannot be read is not remembered.
+    /// Returns the cached tree, or calls `parse` and caches the result. Errors are not cached.
     pub fn get<E>(&self, text: &str, parse: impl FnOnce() -> Result<Expr, E>) -> Result<Arc<Expr>, E> {
         if let Some(tree) = self.known.lock().trees.get(text) {
             return Ok(Arc::clone(tree));
@@ -49,7 +49,7 @@ impl ParsedQueries {
     }
 }
 
-/// The disk's form of a pattern is about as large as the language's.
+/// A regular expression is compiled twice, for PromQL and for storage, to about the same size.
 fn bytes_of(text: &str, tree: &Expr) -> usize {
     let selectors = tree.selectors();
     let patterns = selectors.iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());

@@ -1,7 +1,7 @@
-//! A bound for the memory that the regular expressions of one request take. A few bytes of a pattern can mean megabytes of automaton.
+//! Limits the memory of one request's regular expressions. A pattern of a few bytes can compile to megabytes.
 //!
-//! A query may be long because of its strings (Grafana's "All" names every pod), not because of its structure: the numbers of tokens
-//! and of patterns are bounded too, for the time of parsing and evaluating grows with them.
+//! A query may be long because of its strings (Grafana's "All" lists every pod), but not because of its structure: the numbers of tokens
+//! and patterns are limited too, because parsing and evaluation time grows with them.
 
 use std::collections::HashMap;
 
@@ -15,15 +15,15 @@ use crate::query::failure::QueryFailure;
 
 /// Bytes of compiled patterns.
 pub const BYTES_MAX: usize = 32 << 20;
-/// So few patterns are bounded by their own limits.
+/// This many patterns are not measured: their individual size limits suffice.
 const UNMEASURED: usize = 3;
-/// What a pattern counts as that cannot be compiled.
+/// The size charged for a pattern that fails to compile.
 const REFUSED_BYTES: usize = BYTES_MAX / 8;
 const PATTERNS_MAX: usize = 4096;
-/// Of one text.
+/// Limit on the tokens of one query.
 const TOKENS_MAX: usize = 64 << 10;
 
-/// What the patterns of one request take together.
+/// The total memory of one request's patterns.
 #[derive(Default)]
 pub struct PatternBudget {
     seen: usize,
@@ -32,9 +32,9 @@ pub struct PatternBudget {
     known: HashMap<String, usize>,
 }
 
-/// A parenthesis or brace that is open.
+/// An open parenthesis or brace.
 enum Bracket {
-    /// With the position of the present argument, from 0.
+    /// Holds the index of the current argument.
     LabelReplace {
         argument: usize,
     },
@@ -49,8 +49,8 @@ impl Bracket {
 }
 
 impl PatternBudget {
-    /// Counts the patterns of matchers and of `label_replace` before a text is parsed. Each is compiled alone, so that no more than one is in memory.
-    /// What is wrong with the text, its parser will say.
+    /// Charges the patterns of matchers and of `label_replace` before a query is parsed. They are compiled one at a time, so only one is in
+    /// memory. Syntax errors are left to the parser.
     pub fn take(&mut self, text: &str) -> Result<(), QueryFailure> {
         let mut lexer = Lexer::new(text, Language::Expression);
         let mut open: Vec<Bracket> = Vec::new();
@@ -96,7 +96,7 @@ impl PatternBudget {
                 let pattern = unquote(literal)
                     .ok()
                     .and_then(|pattern| AnchoredRegex::new(&pattern).or_else(|_| AnchoredRegex::for_matching(&pattern)).ok());
-                // Refusing a pattern can take as long as compiling the largest one.
+                // Rejecting a pattern can take as long as compiling the largest one.
                 let bytes = pattern.map_or(REFUSED_BYTES, |pattern| pattern.memory_bytes());
                 self.known.insert(literal.to_owned(), bytes);
                 bytes

@@ -1,4 +1,4 @@
-//! The other end of `remote`: answers gateways that hold no replica of a shard this node has.
+//! The server side of `remote`: serves reads for nodes that have no replica of a shard that this node has.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -39,19 +39,19 @@ use crate::system::blocking::spawn_blocking;
 
 /// A frame is sent when it holds this much.
 const FRAME_BYTES: usize = 256 * 1024;
-/// Frames that wait for a slow client before reading waits too.
+/// How many frames are buffered for a slow client before reading pauses.
 const FRAMES_WAITING: usize = 4;
-/// A failover takes one to two seconds; a longer wait for a majority helps nobody.
+/// A failover takes one to two seconds, so waiting longer for a quorum does not help.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A question is a few matchers or hashes.
+/// Limit on a request, which holds a few matchers or hashes.
 const QUESTION_BYTES_MAX: usize = 64 << 20;
 
-/// Serves before the node it asks exists: the node starts with its routes. Until then peers are told to come back.
+/// The gRPC query service. It is created before the node, which needs it to start; until the node is attached, peers are told to retry.
 #[derive(Clone)]
 pub struct PeerService {
     node: Arc<OnceCell<Arc<Node>>>,
     engine: Arc<Engine>,
-    /// Bounds how many pieces of queries are evaluated at once; what they wait for is a core. Their gateways bound how many wait.
+    /// Limits concurrent evaluations of query parts, which are CPU-bound. The calling nodes limit how many are queued.
     places: Arc<FairSemaphore<u64>>,
     metrics: Arc<SelfMetrics>,
     series_limits: Arc<SeriesLimits>,
@@ -82,7 +82,7 @@ impl PeerService {
         self.node.get().ok_or_else(|| Status::unavailable("the node is starting"))
     }
 
-    /// The local replica, as fresh as asked.
+    /// Opens the local replica at the requested consistency.
     async fn open(&self, selection: Option<wire::Selection>) -> Result<Selected, Status> {
         let selection = selection.ok_or_else(|| Status::invalid_argument("a selection is missing"))?;
         let node = self.node()?;
@@ -100,7 +100,7 @@ impl PeerService {
     }
 }
 
-/// Reads what a peer sent. Compiling its patterns takes longer than the threads that carry heartbeats may be held up.
+/// Converts a peer's matchers on a blocking thread: compiling their patterns would delay the threads that carry heartbeats.
 async fn compile<W, T>(sent: Vec<W>, read: fn(&[W]) -> Result<T, SourceError>) -> Result<T, Status>
 where
     W: Send + 'static,
@@ -151,7 +151,7 @@ impl Query for PeerService {
         let place = place.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
         let source = ShardSource { replica, oldest_ms: start_ms, conditions, metrics: Arc::clone(&self.metrics) };
         let engine = Arc::clone(&self.engine);
-        // Lives as long as the stream: until the client has gone or has everything.
+        // Lives as long as the stream: until the client disconnects or has read everything.
         let cancel = Cancel::new();
         let flag = cancel.flag();
         let frames = stream_blocking(move |sender| {

@@ -1,4 +1,4 @@
-//! How far a query is: the series that it has read, of those that it has selected. Shards without a replica here are not counted.
+//! The progress of a query: how many of the selected series it has read. Shards without a local replica are not counted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ impl Progress {
         (self.read.load(Ordering::Relaxed), self.selected.load(Ordering::Relaxed))
     }
 
-    /// Aggregates read in the place of samples that are no longer kept.
+    /// The number of aggregates read from downsampled data.
     pub fn buckets(&self) -> u64 {
         self.buckets.load(Ordering::Relaxed)
     }

@@ -1,8 +1,8 @@
-//! Answers of range queries that are asked again and again: a dashboard that shows an hour asks each minute for one more step.
+//! A cache of range query results: a dashboard that shows an hour repeats its query every minute with one new step.
 //!
-//! An answer is kept with a mark of each shard. When it is asked for again, the shards tell from which time on samples have changed since
-//! ([`storage::Shard::changed_since`]); steps before that are taken from it, and only the others are evaluated. So late samples and deletions are seen at once,
-//! and an answer is the same to the bit with and without memory.
+//! A result is cached with a change mark from each shard. When the query is repeated, the shards report the earliest timestamp that has
+//! changed since ([`storage::Shard::changed_since`]). Earlier steps come from the cache and only the rest is evaluated. So late samples and
+//! deletions are visible at once, and results are bit-identical with and without the cache.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,30 +19,30 @@ use crate::query::replicas::Replicas;
 use crate::query::step_wise;
 use crate::query::tracking::times::Times;
 
-/// No answer may take a greater part of the memory.
+/// One result may use at most one part in this many of the cache.
 const SHARE_MAX: usize = 8;
-/// What an answer takes beside its texts and series.
+/// Memory overhead of a result, apart from its query text and series.
 const ANSWER_BYTES: usize = 1024;
 
-/// A query as far as its answer depends on it.
+/// Everything about a query that its result depends on.
 pub struct Question<'a> {
     pub text: &'a str,
     pub expression: &'a Expr,
     pub times: Times,
     pub lookback_ms: i64,
     pub subquery_step_ms: i64,
-    /// Samples before this are hidden, whether they are there or not.
+    /// Samples before this time are hidden, even if they are still stored.
     pub oldest_ms: i64,
 }
 
-/// What answers of the same steps have in common.
+/// The cache key: queries with the same key have aligned steps.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Name {
     text: Arc<str>,
     step_ms: i64,
-    /// Of the first step; steps are the same when this is.
+    /// The first step modulo the step size. Steps align when this is equal.
     phase_ms: i64,
-    /// From the first to the last step: panels with the same query over an hour and a day do not take each other's place.
+    /// The length of the range, so that panels with the same query over an hour and over a day do not evict each other.
     span_ms: i64,
     lookback_ms: i64,
     subquery_step_ms: i64,
@@ -52,7 +52,7 @@ struct Answer {
     /// The first and the last step.
     start_ms: i64,
     end_ms: i64,
-    /// One of each shard, from before the evaluation.
+    /// One mark per shard, taken before the evaluation.
     marks: Vec<ChangeMark>,
     series: Vec<Series>,
     bytes: usize,
@@ -60,37 +60,37 @@ struct Answer {
 
 #[derive(Default)]
 struct Known {
-    /// With when each was used last, counted in uses.
+    /// Each result with the value of `uses` at its last use.
     answers: HashMap<Name, (Arc<Answer>, u64)>,
     by_use: BTreeMap<u64, Name>,
     bytes: usize,
     uses: u64,
 }
 
-/// One a node.
+/// The result cache; one per node.
 pub struct RememberedAnswers {
     known: Mutex<Known>,
     bytes_max: usize,
-    /// Answers that took less are had as fast by evaluating them.
+    /// Results that took less time to evaluate are not worth caching.
     took_min: Duration,
 }
 
-/// One query on its way: what is known of its answer, and what is to be remembered.
+/// The cache state of one running query: the cached part of its result, and what is needed to cache the new result.
 pub struct Recall {
     name: Name,
     times: (i64, i64),
     marks: Vec<ChangeMark>,
-    /// With the last step of it that still holds.
+    /// The cached result, and its last step that is still valid.
     known: Option<(Arc<Answer>, i64)>,
 }
 
 impl RememberedAnswers {
-    /// With `bytes_max` 0 nothing is remembered.
+    /// A `bytes_max` of 0 disables the cache.
     pub fn new(bytes_max: usize, took_min: Duration) -> RememberedAnswers {
         RememberedAnswers { known: Mutex::default(), bytes_max, took_min }
     }
 
-    /// Looks a query up, behind its read barrier. `None`: it has to be evaluated, and its answer is not one to remember.
+    /// Looks up a query after its read barrier. `None` if the query cannot be cached.
     pub fn recall(&self, question: &Question, replicas: &Replicas) -> Option<Recall> {
         let Times::Range { start_ms, end_ms, step_ms } = question.times else { return None };
         if self.bytes_max == 0 || step_ms <= 0 {
@@ -99,7 +99,7 @@ impl RememberedAnswers {
         let first_ms = start_ms.checked_sub(step_wise::reach_ms(question.expression, question.lookback_ms)?)?;
         let shards = (0..replicas.shards()).map(|shard| replicas.local(shard).filter(|replica| !replica.is_remainder()));
         let shards: Vec<_> = shards.collect::<Option<_>>()?;
-        // Where samples leave one by one, or have become aggregates, a step depends on its neighbours and on the time of the question.
+        // Where samples are expiring or have been downsampled, a step depends on its neighbours and on the time of the query.
         if first_ms < question.oldest_ms || shards.iter().any(|shard| shard.has_rollups_since(first_ms)) {
             return None;
         }
@@ -137,7 +137,7 @@ impl RememberedAnswers {
         Some(Arc::clone(answer))
     }
 
-    /// Puts what was evaluated behind what was known, and remembers both. `output` is `None` when there was nothing to evaluate.
+    /// Appends the evaluated steps to the cached ones and caches the result. `output` is `None` if nothing had to be evaluated.
     pub fn complete(&self, recall: Recall, output: Option<QueryOutput>, took: Duration) -> QueryOutput {
         let Recall { name, times: (start_ms, end_ms), marks, known } = recall;
         let is_whole = output.is_none();
@@ -151,7 +151,7 @@ impl RememberedAnswers {
         if let Some((answer, last_ms)) = known {
             *series = joined(&answer.series, (start_ms, last_ms), std::mem::take(series));
         }
-        // Annotations tell of samples, and nobody knows of which.
+        // Results with annotations are not cached: it is unknown which steps caused them.
         if !is_whole && output.annotations.is_empty() && (was_known || took >= self.took_min) {
             self.remember(name, (start_ms, end_ms), marks, series);
         }
@@ -186,7 +186,7 @@ impl Recall {
         self.known.is_some()
     }
 
-    /// What is still to be evaluated; `None`: nothing.
+    /// The steps that still have to be evaluated; `None` if all are cached.
     pub fn rest(&self) -> Option<Times> {
         let (start_ms, end_ms) = self.times;
         let step_ms = self.name.step_ms;
@@ -195,7 +195,7 @@ impl Recall {
     }
 }
 
-/// Steps of `before` from the first to the last time, and `after` behind them.
+/// The steps of `before` from `first_ms` to `last_ms`, followed by `after`.
 fn joined(before: &[Series], (first_ms, last_ms): (i64, i64), after: Vec<Series>) -> Vec<Series> {
     let cut = before.iter().map(|one| Series {
         labels: one.labels.clone(),

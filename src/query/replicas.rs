@@ -1,6 +1,6 @@
-//! Which shards a query reads from this node's own replicas, decided once. A replica is read only if it is the same one
-//! before and after its read barrier: a shard may be moved to this node while a query runs, and a replica that has just
-//! been opened is empty. Everything else is read from peers, who do the same.
+//! Which shards a query reads from this node's own replicas, decided once. A replica is read only if it is the same one before and after
+//! its read barrier: a shard may be moved to this node while a query runs, and a replica that has just been opened is empty. All other
+//! shards are read from peers, which apply the same rule.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,14 +14,14 @@ use crate::config::Consistency;
 use crate::query::failure::QueryFailure;
 use crate::self_metrics::SelfMetrics;
 
-/// One entry a shard; `None`: ask a peer. Cheap to copy.
+/// One entry per shard; `None` means the shard is read from a peer. Cheap to clone.
 #[derive(Clone)]
 pub struct Replicas {
     local: Arc<[Option<Arc<Shard>>]>,
 }
 
 impl Replicas {
-    /// As fresh as the consistency asks; what cannot be promised comes back as warnings.
+    /// Passes the read barrier that the consistency level requires. Possibly missing data is reported as warnings.
     pub async fn read_barrier(
         node: &Node,
         consistency: Consistency,
@@ -33,7 +33,7 @@ impl Replicas {
             return Err(QueryFailure::Unavailable("the cluster is still forming; try again".to_string()));
         }
         if consistency == Consistency::Eventual {
-            // Cut off from the others, a damaged replica is all there is.
+            // Without a quorum, a damaged replica is the only data available.
             let is_cut_off = !node.hears_majority();
             let what_is_here = |shard| match node.is_damaged(shard) && node.shard_map().holds(node.id(), shard) {
                 true => node.remains(shard).filter(|_| is_cut_off),
@@ -46,7 +46,7 @@ impl Replicas {
         let start = Instant::now();
         let fresh = join_all((0..shards).map(|shard| async move {
             match node.is_damaged(shard) && node.has_others() {
-                // The others have it whole.
+                // Peers have an intact copy.
                 true => Ok(None),
                 false => fresh_replica(node, shard, start + timeout).await,
             }
@@ -63,7 +63,7 @@ impl Replicas {
         }
     }
 
-    /// Whether a replica that was taken for whole has been found damaged since, while others may have it whole.
+    /// Whether a replica that was considered intact has since been found damaged, while peers may have an intact copy.
     pub fn have_new_damage(&self, node: &Node) -> bool {
         let is_new = |shard: ShardId| self.local(shard).is_some_and(|replica| !replica.is_remainder()) && node.is_damaged(shard);
         node.has_others() && (0..self.shards()).any(is_new)
@@ -73,7 +73,7 @@ impl Replicas {
         self.local.len() as u32
     }
 
-    /// Nothing has to be asked of a peer.
+    /// Whether every shard is read locally.
     pub fn are_all_local(&self) -> bool {
         self.local.iter().all(Option::is_some)
     }
@@ -83,8 +83,7 @@ impl Replicas {
     }
 }
 
-/// The local replica after a read barrier; `None` when there is none, or another one than before the barrier, whatever that
-/// one's barrier answered.
+/// The local replica after a read barrier. `None` if there is none or if it was replaced during the barrier, whatever the barrier's result.
 pub async fn fresh_replica(node: &Node, shard: ShardId, deadline: Instant) -> Result<Option<Arc<Shard>>, ReadError> {
     let Some(before) = full_replica(node, shard) else { return Ok(None) };
     let confirmed = node.barrier(shard, deadline.into()).await;
@@ -94,22 +93,21 @@ pub async fn fresh_replica(node: &Node, shard: ShardId, deadline: Instant) -> Re
     }
 }
 
-/// The local replica, unless it is a newcomer that is still being filled, which the shard map does not name: peers answer
-/// sooner than it will.
+/// The local replica, unless it is still being filled and not yet in the shard map: peers can respond sooner.
 pub fn full_replica(node: &Node, shard: ShardId) -> Option<Arc<Shard>> {
     node.replica(shard).filter(|_| node.shard_map().holds(node.id(), shard))
 }
 
-/// Shards that an eventual read finds here. For the others it asks peers, now one, now another.
+/// The shards that an eventual read serves locally. It reads the others from varying peers.
 pub fn read_here(node: &Node) -> Vec<ShardId> {
     (0..node.shard_map().shard_count()).filter(|&shard| !node.is_damaged(shard) && full_replica(node, shard).is_some()).collect()
 }
 
-/// A leader of several replicas hears from a majority several times in this time; one that does not is cut off. Longer than
-/// any wait for a disk that is merely slow.
+/// A leader that has not heard from a majority for this long is considered partitioned. This covers several heartbeats and any wait for a
+/// merely slow disk.
 const QUORUM_AGE_MS_MAX: u64 = 1_500;
 
-/// Shards whose local replica hears of no leader, or leads without a majority.
+/// Shards whose local replica has no leader, or is the leader without a quorum.
 fn leaderless(node: &Node) -> Vec<ShardId> {
     let groups = node.status().groups.into_iter();
     groups.filter(|group| group.group != raft::META_GROUP && !is_led(group)).map(|group| (group.group - 1) as ShardId).collect()
@@ -130,7 +128,7 @@ fn stale_warnings(node: &Node) -> Vec<String> {
     (!shards.is_empty()).then(warning).into_iter().collect()
 }
 
-/// When most nodes are away, all shards fail alike: one sentence says so.
+/// When most nodes are down, all shards fail the same way; this reports that in one sentence.
 fn failures_text(failures: &[&ReadError]) -> String {
     let without_majority = |failure: &&ReadError| match failure {
         ReadError::NoQuorum { shard } => Some(*shard),

@@ -32,14 +32,14 @@ use crate::query::tracking::name_use::NameUse;
 pub use crate::query::tracking::times::Times;
 use crate::self_metrics::SelfMetrics;
 
-/// So much of a slow query is logged.
+/// A slow query's text is logged up to this length.
 const LOGGED_BYTES_MAX: usize = 16 << 10;
 
 /// A query that has been parsed.
 pub struct Query {
     pub text: String,
     pub expression: Arc<Expr>,
-    /// What every selector of it must meet too.
+    /// Enforced matchers, added to every selector.
     pub conditions: Vec<Matcher>,
     pub times: Times,
     pub consistency: Consistency,
@@ -48,16 +48,16 @@ pub struct Query {
     /// See [`QueryOptions::count_first_value`].
     pub count_first_value: bool,
     pub stats: StatsDetail,
-    /// Whether nothing may be taken from an earlier answer.
+    /// Whether to bypass the result cache.
     pub no_cache: bool,
-    /// Who asks, for the list of running queries.
+    /// The client's address, for the list of active queries.
     pub client: Option<SocketAddr>,
 }
 
-/// What a query answers, and how long each stage took.
+/// The result of a query, and how long each stage took.
 pub struct Answer {
     pub output: QueryOutput,
-    /// About consistency; the output's annotations come on top.
+    /// Warnings about consistency, in addition to the output's annotations.
     pub warnings: Vec<String>,
     pub waited: Duration,
     /// How long the read barrier took.
@@ -65,8 +65,8 @@ pub struct Answer {
     pub evaluated: Duration,
 }
 
-/// A query on its way. Whatever evaluates it keeps a copy, so that its place is given back when the work ends, not when the client stops
-/// waiting.
+/// A running query. Every task that evaluates it keeps a reference, so that its slot is released when the work ends, not when the client
+/// stops waiting.
 struct Work {
     query: Query,
     subquery_step_ms: i64,
@@ -76,10 +76,10 @@ struct Work {
     _active: Entry,
 }
 
-/// The step of subqueries that name none; it changes with the configuration.
+/// The default step of subqueries; it changes with the configuration.
 pub type SubqueryStep = Box<dyn Fn() -> Duration + Send + Sync>;
 
-/// Runs queries; one a node.
+/// Runs queries; one per node.
 pub struct Runner {
     engine: Arc<Engine>,
     parser: ParserOptions,
@@ -93,7 +93,7 @@ pub struct Runner {
     inline: InlineExecution,
     remembered: RememberedAnswers,
     settings: QuerySettings,
-    /// How old data can be that queries find.
+    /// The age of the oldest data that queries can return.
     retention: Duration,
     metrics: Arc<SelfMetrics>,
 }
@@ -138,7 +138,7 @@ impl Runner {
         Runner { subquery_step, ..self }
     }
 
-    /// Reads a query's text.
+    /// Parses a query, or returns it from the cache.
     pub fn parse(&self, text: &str) -> Result<Arc<Expr>, QueryFailure> {
         self.parsed.get(text, || {
             PatternBudget::default().take(text)?;
@@ -146,29 +146,29 @@ impl Runner {
         })
     }
 
-    /// Whether the text was read lately, so that reading it takes no time.
+    /// Whether the query is in the parse cache.
     pub fn has_parsed(&self, text: &str) -> bool {
         self.parsed.has(text)
     }
 
-    /// Reads a selector as `match[]=` holds it. `patterns` counts for all selectors of a request.
+    /// Parses a selector from `match[]=`. `patterns` is shared by all selectors of a request.
     pub fn parse_selector(&self, text: &str, patterns: &mut PatternBudget) -> Result<Vec<Matcher>, QueryFailure> {
         patterns.take(text)?;
         let matchers = promql::parser::parse_metric_selector(text, self.parser);
         matchers.map_err(|error| QueryFailure::BadQuery(error.to_string()))
     }
 
-    /// Evaluates a query that was let in.
+    /// Evaluates an admitted query.
     pub async fn run(&self, query: Query, admitted: Admitted) -> Result<Answer, QueryFailure> {
         self.run_followed(query, admitted, Arc::default()).await
     }
 
-    /// The same over replicas whose read barrier the caller has passed, for many queries that are asked together.
+    /// Evaluates over replicas whose read barrier the caller has already passed, so that many queries can share one barrier.
     pub async fn run_over(&self, query: Query, admitted: Admitted, replicas: Replicas) -> Result<Answer, QueryFailure> {
         self.run_tracked(query, admitted, Arc::default(), Some(replicas)).await
     }
 
-    /// [`Self::run`] for somebody who wants to know how far it is.
+    /// Like [`Self::run`], and reports its progress.
     pub async fn run_followed(&self, query: Query, admitted: Admitted, progress: Arc<Progress>) -> Result<Answer, QueryFailure> {
         self.run_tracked(query, admitted, progress, None).await
     }
@@ -221,8 +221,8 @@ impl Runner {
             Some(times) => self.evaluate(&work, times, replicas.clone(), deadline).await.map(Some),
             None => Ok(None),
         };
-        // This query was the first to read a damaged file. The replica is known as damaged now, so its samples come from elsewhere. The file may
-        // hold other shards too, which are found one at a time.
+        // This query was the first to read a damaged file. The replica is now marked as damaged, so the retry reads from peers. The file
+        // may also hold other shards, which are found one at a time.
         while output.is_err() && !is_given && replicas.have_new_damage(&self.node) {
             (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
             recall = None;
@@ -238,7 +238,7 @@ impl Runner {
         Ok(Answer { output, warnings, waited: admitted.waited, barrier, evaluated })
     }
 
-    /// What is remembered of the answer. Who is shown only some series gets an answer of his own.
+    /// Looks up the result cache. Queries with enforced matchers, `no_cache` or `count_first_value` bypass it.
     fn recall(&self, work: &Work, replicas: &Replicas) -> Option<Recall> {
         let Work { query, subquery_step_ms, .. } = work;
         let Query { text, expression, times, lookback_ms, .. } = query;
@@ -276,11 +276,11 @@ impl Runner {
         self.inline.run(name, is_local, deadline, evaluate).await
     }
 
-    /// See [`Replicas::read_barrier`]; takes no longer than the query itself may.
+    /// Calls [`Replicas::read_barrier`], limited by the query's deadline.
     pub async fn read_barrier(&self, consistency: Consistency, deadline: Instant) -> Result<(Replicas, Vec<String>), QueryFailure> {
         let timeout = self.settings.barrier_timeout.min(deadline.saturating_duration_since(Instant::now()));
         let fresh = Replicas::read_barrier(&self.node, consistency, timeout, &self.metrics).await;
-        // A barrier that had no time left says nothing about the majority.
+        // If the query ran out of time, report a timeout rather than a missing quorum.
         fresh.map_err(|failure| if Instant::now() < deadline { failure } else { timed_out() })
     }
 
@@ -300,7 +300,7 @@ impl Runner {
         }
     }
 
-    /// Older samples do not exist for a query.
+    /// Queries ignore samples older than this.
     fn oldest_ms(&self) -> i64 {
         clock::earliest_now_ms().saturating_sub(self.retention.as_millis() as i64)
     }
@@ -321,7 +321,7 @@ impl Runner {
         &self.names
     }
 
-    /// The language as this node speaks it.
+    /// The PromQL features enabled on this node.
     pub fn parser(&self) -> ParserOptions {
         self.parser
     }

@@ -1,16 +1,16 @@
-//! Which names and values look like what somebody types, and how much: the scores of Prometheus' search API.
+//! Fuzzy matching of names and values against search terms, with the scores of Prometheus' search API.
 //!
 //! A score is 1 for the best match and falls towards 0. Several terms are alternatives; the best of their scores counts.
 
-/// Of a longer value only the beginning is searched: a score costs the square of the length.
+/// Only this much of a value is searched: scoring is quadratic in the length.
 const SEARCHED_BYTES_MAX: usize = 4 << 10;
 
-/// How a term may differ from what it finds.
+/// The fuzzy matching algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fuzziness {
-    /// The term's characters must come in their order, with gaps.
+    /// The term's characters must appear in order; gaps are allowed.
     Subsequence,
-    /// The term must be contained, or be similar by Jaro and Winkler's measure.
+    /// The value must contain the term, or be similar to it by Jaro-Winkler similarity.
     JaroWinkler,
 }
 
@@ -29,7 +29,7 @@ impl Fuzziness {
 pub struct Filter {
     terms: Vec<Term>,
     fuzziness: Fuzziness,
-    /// From 0 to 1: worse matches are none.
+    /// The minimum score of a match, from 0 to 1.
     score_min: f64,
     ignores_case: bool,
 }
@@ -41,7 +41,7 @@ struct Term {
 }
 
 impl Filter {
-    /// Without a term that is not empty everything is found.
+    /// Without a non-empty term, everything matches.
     pub fn new<'a>(terms: impl Iterator<Item = &'a str>, fuzziness: Fuzziness, score_min: f64, ignores_case: bool) -> Filter {
         let terms = terms.filter(|term| !term.is_empty()).map(|term| {
             let text = if ignores_case { term.to_lowercase() } else { term.to_string() };
@@ -86,7 +86,7 @@ impl Filter {
     }
 }
 
-/// 1 at the beginning of the value, down to 0.1 at its end.
+/// The score of a substring match: 1 at the start of the value, down to 0.1 at its end.
 fn contained(term: &Term, value: &str, length: usize) -> Option<f64> {
     let at = value.find(&term.text)?;
     let before = value[..at].chars().count();
@@ -94,17 +94,17 @@ fn contained(term: &Term, value: &str, length: usize) -> Option<f64> {
     Some(if before == 0 { 1.0 } else { 1.0 - 0.9 * before as f64 / before_max as f64 })
 }
 
-/// What is not the term itself stays below 1, however good.
+/// Keeps the score of an inexact match below 1.
 const INEXACT_SCALE: f64 = 0.999;
 
-/// Runs of neighbouring matches count by the square of their length, gaps by their share of the text; the best beginning wins.
+/// Runs of consecutive matches add the square of their length, and gaps subtract their share of the text. The best start position wins.
 fn subsequence(term: &[char], text: &[char]) -> Option<f64> {
     if term == text {
         return Some(1.0);
     }
     let first = *term.first()?;
     let starts = (0..text.len()).filter(|&start| text[start] == first);
-    // When the rest is not found behind one beginning it is behind no later one.
+    // If the term is not found from one start position, it is not found from any later one.
     let scores = starts.map_while(|start| runs_from(term, text, start));
     let best = scores.max_by(f64::total_cmp)?;
     Some(best / (term.len() * term.len()) as f64 * INEXACT_SCALE)
@@ -134,7 +134,7 @@ fn runs_from(term: &[char], text: &[char], start: usize) -> Option<f64> {
     Some(score - share(text.len() - at) * 0.5)
 }
 
-/// Jaro's similarity, raised for a common beginning as Winkler proposed.
+/// Jaro similarity with Winkler's bonus for a common prefix.
 fn jaro_winkler(one: &[char], other: &[char]) -> f64 {
     const PREFIX_MAX: usize = 4;
     const PREFIX_WEIGHT: f64 = 0.1;

@@ -1,7 +1,8 @@
-//! Which queries have an answer at each step that depends on that step alone, and on samples before it. Only of those can steps be remembered.
+//! Decides whether each step of a query depends only on its own timestamp and on earlier samples. Only such queries can be cached step by
+//! step.
 //!
-//! Whatever is in doubt is refused: it is evaluated anew each time. Among others that is everything whose series could lose what tells them apart: the
-//! engine judges that over all steps of a range, as Prometheus does.
+//! In case of doubt a query is not step-wise, and is evaluated in full each time. That includes every query whose series could lose the
+//! labels that distinguish them: like Prometheus, the engine checks for such duplicates across all steps of a range.
 
 use promql::ast::{Expr, Extension, Span, VectorSelector};
 use promql::function_signatures::Function;
@@ -9,7 +10,7 @@ use promql::labels::METRIC_NAME;
 use promql::matcher::MatchOp;
 use promql::operator::{AggregateOp, BinaryOp};
 
-/// How far before a step the samples may lie that it depends on, in milliseconds, at most; `None`: it depends on more.
+/// An upper bound, in milliseconds, on how far back a step reads samples; `None` if the query is not step-wise.
 pub fn reach_ms(expression: &Expr, lookback_ms: i64) -> Option<i64> {
     let mut reach_ms = Some(0_i64);
     let mut unions = 0;
@@ -32,7 +33,7 @@ pub fn reach_ms(expression: &Expr, lookback_ms: i64) -> Option<i64> {
             }
             _ => Some(0),
         };
-        // All together, though some stand side by side: more than enough.
+        // Sums all ranges, even those that are not nested, which overestimates safely.
         reach_ms = reach_ms.zip(own).and_then(|(all, own)| all.checked_add(own));
     });
     reach_ms.filter(|_| unions == outer_unions(expression))
@@ -45,18 +46,19 @@ fn reach_of(selector: &VectorSelector) -> Option<i64> {
     back(&selector.offset).filter(|_| is_plain)
 }
 
-/// A length of time that is known and does not look ahead.
+/// The span in milliseconds, if it is constant and not negative.
 fn back(span: &Span) -> Option<i64> {
     span.millis().filter(|millis| (0..=i64::MAX / 1024).contains(millis))
 }
 
-/// Functions that know the range, tell series apart by all steps, or change their labels.
+/// Functions that depend on the query's range, compare series across all steps, or change labels.
 fn looks_around(function: Function) -> bool {
     use Function::*;
     matches!(function, Start | End | Range | Step | Info | LabelReplace | LabelJoin | Sort | SortDesc | SortByLabel | SortByLabelDesc)
 }
 
-/// How many `or` there are whose series are the answer itself. Below an operation that drops names, series of both sides could become the same.
+/// Counts the `or` operators at the top of the expression. Below an operation that drops the metric name, series from both sides could
+/// become identical.
 fn outer_unions(expression: &Expr) -> usize {
     match expression {
         Expr::Paren(paren) => outer_unions(&paren.expr),

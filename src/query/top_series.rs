@@ -1,5 +1,5 @@
-//! Which metrics, labels and label pairs have the most series: what `/api/v1/status/tsdb` answers. Counted over all shards
-//! of the cluster, name by name, so that never more than one label's values are held at once.
+//! Which metrics, labels and label pairs have the most series, for `/api/v1/status/tsdb`. Counted over all shards of the cluster, name by
+//! name, so that never more than one label's values are held at once.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -21,15 +21,15 @@ pub struct TopSeries {
     pub label_pairs: u64,
     pub series_by_metric: Vec<(String, u64)>,
     pub values_by_label: Vec<(String, u64)>,
-    /// Bytes of a label's different values; each is held once a shard, however many series have it.
+    /// The total size of a label's distinct values. A shard stores each value once, however many series have it.
     pub bytes_by_label: Vec<(String, u64)>,
     /// Entries are `name=value`.
     pub series_by_pair: Vec<(String, u64)>,
-    /// Of the one label that was asked about, its values.
+    /// Series counts by value of the `focusLabel`.
     pub series_by_focus_value: Vec<(String, u64)>,
 }
 
-/// What waits in the memory of this node's replicas.
+/// Totals of the head blocks of this node's replicas.
 #[derive(Debug, Default)]
 pub struct HeadTotals {
     pub pieces: u64,
@@ -97,10 +97,10 @@ impl HeadTotals {
     }
 }
 
-/// The largest of many numbers with their names; among equal ones the name that comes first.
+/// Keeps the largest numbers with their names. Ties go to the alphabetically first name.
 struct Largest {
     limit: usize,
-    /// The least of them on top.
+    /// A min-heap.
     heap: BinaryHeap<Reverse<(u64, Reverse<String>)>>,
 }
 
@@ -109,7 +109,7 @@ impl Largest {
         Largest { limit, heap: BinaryHeap::new() }
     }
 
-    /// `name` is made only when the number has a chance.
+    /// `name` is called only if the number can make the list.
     fn push(&mut self, number: u64, name: impl FnOnce() -> String) {
         if self.heap.len() >= self.limit {
             if self.heap.peek().is_none_or(|Reverse((least, _))| number < *least) {

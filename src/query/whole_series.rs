@@ -1,7 +1,7 @@
-//! Reads whole series of the cluster, by labels: all shards and all selectors united, each series once.
+//! Reads whole series from the cluster, sorted by labels and merged across all shards and selectors, each series once.
 //!
-//! It is opened in two stages. The read barrier is asynchronous and is passed once ([`Runner::whole_series`]); selecting and reading
-//! block, and happen on the thread that writes the answer ([`WholeSeries::select`]).
+//! It is opened in two stages. The read barrier is asynchronous and is passed once ([`Runner::whole_series`]); selecting and reading block,
+//! and happen on the thread that writes the response ([`WholeSeries::select`]).
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,14 +20,14 @@ use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::RemoteCursor;
 use crate::query::shards::source::ClusterSource;
 
-/// Each holds about a megabyte of samples on their way.
+/// Limit on selectors for a remote shard: each buffers about a megabyte of samples.
 const REMOTE_SELECTORS_MAX: usize = 100;
 
 /// A read of whole series, with the replicas that it reads.
 pub struct WholeSeries {
     source: ClusterSource,
     pub warnings: Vec<String>,
-    /// Its place is free when the read ends.
+    /// Keeps the slot until the read ends.
     _admitted: Admitted,
 }
 
@@ -48,7 +48,7 @@ impl WholeSeries {
         let mut cursors = Vec::new();
         if start_ms <= end_ms {
             let matchers = selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>();
-            // The language takes patterns that the disk refuses, such as very long ones.
+            // PromQL accepts patterns that storage rejects, such as very long ones.
             let matchers = matchers.map_err(|error| QueryFailure::BadQuery(error.to_string()))?;
             for shard in 0..source.replicas.shards() {
                 match source.replicas.local(shard) {
@@ -63,7 +63,7 @@ impl WholeSeries {
         Ok(SeriesStream::over(cursors, source.deadline)?)
     }
 
-    /// One cursor a selector: a peer is asked for one selector at a time.
+    /// One cursor per selector, because a request to a peer has one selector.
     fn remote(&self, shard: ShardId, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Vec<Cursor>, QueryFailure> {
         if selectors.len() > REMOTE_SELECTORS_MAX {
             return Err(QueryFailure::BadQuery(format!(
@@ -94,9 +94,9 @@ impl Cursor {
     }
 }
 
-/// Gives out the series of several cursors by labels.
+/// Merges the series of several cursors in label order.
 pub struct SeriesStream {
-    /// Each with the series that it gives out next; those that have none are gone.
+    /// Each cursor with its next series. Exhausted cursors are removed.
     heads: Vec<(StoredSeries, Cursor)>,
     deadline: Instant,
 }

@@ -1,7 +1,7 @@
-//! Which exemplars of a request go to the shards.
+//! Selects the exemplars of a request that are sent to the shards.
 //!
-//! A series comes to be by a sample, so that limits count it. Prometheus sends each exemplar as a series of its own without samples;
-//! that is stored if the series exists already, or gets a sample elsewhere in the request.
+//! Only a sample creates a series, so that series limits count it. Prometheus sends each exemplar as a separate series without samples; it
+//! is stored if the series already exists or has a sample elsewhere in the request.
 
 use std::collections::HashSet;
 
@@ -31,7 +31,7 @@ impl<'a> Exemplars<'a> {
         Exemplars { routed, sampled }
     }
 
-    /// Those of a series within its bounds, oldest first: a shard takes them in that order only, and clients list them by value.
+    /// The exemplars of a series within its time bounds, oldest first: a shard accepts only that order, and clients list them by value.
     pub fn of(&self, series: usize) -> impl Iterator<Item = &'a Exemplar> + use<'a> {
         let all = &self.routed.columns.exemplars;
         let start = all.partition_point(|(owner, _)| (*owner as usize) < series);

@@ -1,5 +1,5 @@
-//! The series of a scope by their labels. Hundreds of thousands of series are made of some thousands of labels, so each label is held,
-//! compared and written once.
+//! A sorted list of label sets. Hundreds of thousands of series share a few thousand labels, so each label is stored, compared and
+//! serialized once.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -19,9 +19,9 @@ use crate::query::shards::convert::matchers_to_disk;
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::cut_short;
 
-/// Series whose labels are read in one go: samples that arrive meanwhile wait for the index.
+/// How many series' labels are read under one index lock, which blocks ingestion.
 const SERIES_AT_ONCE: usize = 10_000;
-/// From so many series on it is worth a thread to read shards at the same time.
+/// The minimum number of series per thread when shards are read in parallel.
 const SERIES_PER_THREAD_MIN: usize = 20_000;
 
 /// Name and value.
@@ -30,11 +30,11 @@ type Label = (Arc<str>, Arc<str>);
 /// Series in the order of their labels.
 #[derive(Debug, Default)]
 pub struct SeriesList {
-    /// Each once, sorted.
+    /// The distinct labels, sorted.
     labels: Vec<Label>,
-    /// Places in `labels`: those of a series rise.
+    /// Indexes into `labels`, ascending within each series.
     places: Vec<u32>,
-    /// Where in `places` each series has its own.
+    /// The range of each series in `places`.
     series: Vec<Range<usize>>,
 }
 
@@ -55,17 +55,17 @@ impl SeriesList {
         list
     }
 
-    /// As many places as fit stand together in one number, which decides nearly always.
+    /// Packs as many leading label indexes as fit into one integer, which decides almost every comparison.
     fn sort_and_dedup(&mut self) {
         let places = &self.places;
         let bits = (usize::BITS - self.labels.len().leading_zeros()).max(1);
         let key = |series: &Range<usize>| {
-            // From 1 on: 0 is the end of a set.
+            // Shifted by one, because 0 marks the end of a label set.
             let first = places[series.clone()].iter().map(|place| place + 1).chain(std::iter::repeat(0)).take((u128::BITS / bits) as usize);
             first.fold(0, |key: u128, place| key << bits | u128::from(place))
         };
         let mut keyed: Vec<(u128, Range<usize>)> = self.series.drain(..).map(|series| (key(&series), series)).collect();
-        // Stable, since that makes use of the order within each shard.
+        // A stable sort, because it exploits the sorted run of each shard.
         keyed.sort_by(|(left_key, left), (right_key, right)| {
             left_key.cmp(right_key).then_with(|| places[left.clone()].cmp(&places[right.clone()]))
         });
@@ -87,13 +87,13 @@ impl SeriesList {
         &self.labels
     }
 
-    /// For each series its labels by name, as places in `labels`.
+    /// For each series its labels by name, as indexes into `labels`.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u32]> {
         self.series.iter().map(|series| &self.places[series.clone()])
     }
 }
 
-/// All labels in order, and for each table which of them its own are.
+/// Returns all distinct labels in order, and for each table the indexes of its labels in that list.
 fn rank(tables: &[LabelTable]) -> (Vec<Label>, Vec<Vec<u32>>) {
     let of_table = |(number, table): (usize, &LabelTable)| (0..table.labels.len()).map(move |place| (number, place));
     let mut all: Vec<(usize, usize)> = tables.iter().enumerate().flat_map(of_table).collect();
@@ -111,7 +111,7 @@ fn rank(tables: &[LabelTable]) -> (Vec<Label>, Vec<Vec<u32>>) {
 }
 
 impl Inquiry<'_> {
-    /// At most `limit` series are collected for each selector from each shard. Shards have none in common, so they are read at the same time.
+    /// At most `limit` series are collected for each selector from each shard. Shards share no series, so they are read in parallel.
     pub(super) fn series(&self, limit: usize) -> Result<SeriesList, SourceError> {
         if self.scope.start_ms > self.scope.end_ms {
             return Ok(SeriesList::default());
@@ -122,7 +122,7 @@ impl Inquiry<'_> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = cores.min(selected.len()).min(series / SERIES_PER_THREAD_MIN).max(1);
         let queue = Mutex::new(selected.into_iter());
-        // Its own function: in the head of `while let` the lock would be held until the shard is read.
+        // A closure, because in the condition of `while let` the lock would be held until the shard is read.
         let next = || queue.lock().next();
         let work = || {
             let mut tables = Vec::new();
@@ -141,7 +141,7 @@ impl Inquiry<'_> {
             Ok(tables)
         };
         let tables: Vec<Result<Vec<LabelTable>, SourceError>> = std::thread::scope(|scope| {
-            // Without another thread this one does all.
+            // If no thread can be spawned, this one does all the work.
             let others: Vec<_> = (1..threads).map_while(|_| std::thread::Builder::new().spawn_scoped(scope, work).ok()).collect();
             let own = work();
             let others = others.into_iter().map(|other| other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
@@ -165,7 +165,7 @@ impl Inquiry<'_> {
         Ok(Some((replica, united)))
     }
 
-    /// The same as canonical labels, from a node that has a replica.
+    /// The series of a remote shard as canonical labels, from a node that has a replica.
     fn series_elsewhere(&self, shard: u32, limit: usize) -> Result<Vec<Bytes>, SourceError> {
         let mut united = Vec::new();
         for selector in &self.scope.selectors {
@@ -181,7 +181,7 @@ impl Inquiry<'_> {
     }
 }
 
-/// What several selectors have in common is held once.
+/// Merges `more` into `united`, keeping series that several selectors match only once.
 fn unite_sorted<T: Ord>(united: &mut Vec<T>, more: Vec<T>) {
     if united.is_empty() {
         *united = more;
@@ -208,7 +208,7 @@ fn table_of(series: &[Bytes]) -> LabelTable {
     table
 }
 
-/// The whole answer of one peer; one without its last frame is no answer.
+/// Collects a peer's whole response. Fails if the last frame is missing.
 async fn collect_series(mut frames: impl Stream<Item = Result<wire::SeriesFrame, Status>> + Unpin) -> Result<Vec<Bytes>, Status> {
     let mut series = Vec::new();
     while let Some(frame) = frames.try_next().await? {

@@ -1,4 +1,4 @@
-//! The language's matchers, labels and pieces of queries, the disk's, and the wire's, one as the other.
+//! Converts matchers, labels and query parts between the types of PromQL, storage and the wire.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub fn matchers_to_disk<'a>(matchers: impl IntoIterator<Item = &'a language::Mat
     matchers.into_iter().map(disk_matcher_of).collect()
 }
 
-/// The language's matcher keeps the disk's form of its pattern.
+/// The PromQL matcher caches the storage form of its regular expression.
 fn disk_matcher_of(matcher: &language::Matcher) -> Result<SeriesMatcher, SourceError> {
     let name = &*matcher.name;
     match matcher.op {
@@ -60,7 +60,7 @@ pub fn matchers_to_wire(matchers: &[language::Matcher]) -> Vec<wire::Matcher> {
         .collect()
 }
 
-/// The matchers that every selector of a query must pass too.
+/// The enforced matchers, which are added to every selector of a query.
 pub fn conditions_from_wire(sets: &[wire::MatcherSet]) -> Result<Vec<language::Matcher>, SourceError> {
     sets.iter().flat_map(|set| &set.matchers).map(language_matcher).collect()
 }
@@ -79,14 +79,14 @@ fn disk_matcher(name: &str, op: MatchOp, value: &str) -> Result<SeriesMatcher, S
     SeriesMatcher::new(name, op, value).map_err(|error| SourceError::Failed(error.to_string()))
 }
 
-/// Added to the version of a question with conditions, so that a node that would overlook them refuses it.
+/// Added to the version of a request with enforced matchers, so that a node that would ignore them rejects it.
 const WITH_CONDITIONS: u32 = 1 << 16;
 
 fn subplan_version(sets: &[wire::MatcherSet]) -> u32 {
     if sets.is_empty() { SUBPLAN_VERSION } else { SUBPLAN_VERSION + WITH_CONDITIONS }
 }
 
-/// The question to a peer that holds the shard of `selection`.
+/// The request to a peer that holds the shard of `selection`.
 pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions: &[language::Matcher]) -> wire::EvaluateRequest {
     let parser = subplan.query.parser;
     let conditions = Vec::from_iter((!conditions.is_empty()).then(|| wire::MatcherSet { matchers: matchers_to_wire(conditions) }));
@@ -116,7 +116,7 @@ pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions
     }
 }
 
-/// None: of another version. Bounds on the text are this node's.
+/// `None` if the request has another version. This node's own limits apply to the query text.
 pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
     if request.version != subplan_version(&request.conditions) {
         return None;
@@ -145,7 +145,7 @@ pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
     })
 }
 
-/// Shares the texts; both keep labels sorted by name, unique and without empty values.
+/// Shares the strings; both keep labels sorted by name, unique and without empty values.
 pub fn labels_from_disk(labels: SeriesLabels) -> Labels {
     Labels::from_sorted(labels.into_pairs().into_iter().map(|(name, value)| Label { name, value }).collect())
 }
@@ -155,7 +155,7 @@ pub fn canonical_from_disk(labels: &SeriesLabels) -> Vec<u8> {
     canonical(labels.iter().map(|(name, value)| (&**name, &**value)))
 }
 
-/// The same of labels that the language has.
+/// The same for PromQL labels.
 pub fn canonical_from_language(labels: &Labels) -> Vec<u8> {
     canonical(labels.iter().map(|label| (&*label.name, &*label.value)))
 }
@@ -221,7 +221,7 @@ mod tests {
         let conditional = subplan_to_wire(&subplan, wire::Selection::default(), &conditions);
         assert_eq!(conditions_from_wire(&conditional.conditions).expect("valid"), conditions);
         assert!(conditional.version != SUBPLAN_VERSION && subplan_from_wire(&conditional).is_some());
-        // What a node makes of it that does not know the field.
+        // What a node sees that does not know the field.
         let overlooked = wire::EvaluateRequest { conditions: Vec::new(), ..conditional };
         assert!(subplan_from_wire(&overlooked).is_none());
     }

@@ -1,4 +1,4 @@
-//! Native histograms on their way from the disk to the engine, on this node and between nodes.
+//! Converts native histograms from storage to the engine's form, on this node and between nodes.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use storage::Histogram;
 use storage::histogram::chunk::Sample;
 use storage::histogram::{self as disk, Counts, ResetHint};
 
-/// Converts the histograms of one series: positions among its samples, which rise.
+/// Converts the histograms of one series, each with its ascending position among the series' samples.
 ///
-/// The hints are those that Prometheus' storage would give: "no reset" of a counter's sample that continues the one directly before it,
-/// else "unknown", which functions decide by comparison. It never says "reset", for `a + b` has no result where the hints contradict each
-/// other. Here that hint remains only where the sender reports a reset that no comparison would find.
+/// The counter reset hints are those that Prometheus' storage would give: "no reset" for a counter sample that continues the previous one,
+/// otherwise "unknown", which functions resolve by comparison. Prometheus' storage never says "reset", because `a + b` has no result where
+/// the hints contradict each other. Here that hint is kept only where the sender reports a reset that no comparison would find.
 pub fn to_engine(histograms: impl Iterator<Item = (u32, Histogram)>, into: &mut Vec<(u32, Arc<FloatHistogram>)>) {
     for (position, histogram) in histograms {
         let mut float = float_histogram(histogram);
@@ -45,7 +45,7 @@ fn float_histogram(histogram: Histogram) -> FloatHistogram {
     };
     FloatHistogram {
         counter_reset_hint: match histogram.reset_hint {
-            // What a sender says about the sample before is about a sample it sent, which need not be the one before here.
+            // The sender's hint refers to the previous sample that it sent, which need not be the previous one here.
             ResetHint::Unknown | ResetHint::NotReset => CounterResetHint::Unknown,
             ResetHint::Reset => CounterResetHint::Reset,
             ResetHint::Gauge => CounterResetHint::Gauge,
@@ -85,7 +85,7 @@ pub fn take_out(histograms: &mut Vec<(u32, Histogram)>, timestamps: &mut Vec<i64
     taken
 }
 
-/// Puts histograms, which are in the order of time, among the floats of a series.
+/// Merges time-ordered histograms into the floats of a series.
 pub fn put_in(samples: Vec<Sample>, buffer: &mut SeriesBuffer) {
     let (timestamps, values) = (std::mem::take(&mut buffer.timestamps), std::mem::take(&mut buffer.values));
     let mut floats = timestamps.into_iter().zip(values).peekable();

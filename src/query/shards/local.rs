@@ -14,21 +14,21 @@ use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
 use crate::self_metrics::SelfMetrics;
 
-/// Ranges, or without one steps, from this length on are answered from aggregates over an hour, where raw samples are gone.
+/// For ranges of at least this length (or steps, without a range), downsampled data is read from the one-hour aggregates.
 const HOURS_SUFFICE_MS: i64 = 12 * 3_600_000;
 
-/// Reads the selected series in the order of the disk.
+/// Reads the selected series in disk order.
 pub struct LocalCursor {
     shard: Arc<Shard>,
     reader: Reader,
     resolution: Resolution,
-    /// The only labels that are looked at; None for all.
+    /// The labels that the query needs; `None` for all.
     label_names: Option<Arc<[Arc<str>]>>,
-    /// Of the series before, if only some are looked at.
+    /// The labels of the previous series, if only some labels are needed.
     labels_before: Labels,
-    /// All that were selected, shared by the cursors that were split off.
+    /// All selected series, shared with the cursors that were split off.
     selected: Arc<[SeriesId]>,
-    /// Where this one's are among them.
+    /// The part of `selected` that this cursor has yet to read.
     left: Range<usize>,
     start_ms: i64,
     end_ms: i64,
@@ -37,8 +37,8 @@ pub struct LocalCursor {
 }
 
 impl LocalCursor {
-    /// The series that pass all matchers. Both ends of the range are inclusive. Where raw samples are gone,
-    /// there are buckets of the resolution that suffices for what the query makes of the series.
+    /// Selects the series that match all matchers. Both ends of the range are inclusive. Where raw samples have expired, it reads rollup
+    /// buckets at a resolution that suffices for the query.
     pub fn open(
         shard: Arc<Shard>,
         matchers: &[SeriesMatcher],
@@ -81,17 +81,17 @@ impl LocalCursor {
         Ok(None)
     }
 
-    /// Which samples of the series that came last are histograms.
+    /// The histograms among the samples of the last series read.
     pub fn histograms(&mut self) -> &mut Vec<(u32, Histogram)> {
         self.reader.histograms()
     }
 
-    /// What older samples of that series amount to.
+    /// The rollup buckets of the last series read.
     pub fn buckets(&self) -> &[RollupBucket] {
         self.reader.buckets()
     }
 
-    /// Where only some of the histograms are left.
+    /// The time ranges in which its histograms were downsampled to one per bucket.
     pub fn thinned(&self) -> &[rollup::Thinned] {
         self.reader.thinned()
     }
@@ -100,13 +100,13 @@ impl LocalCursor {
         &self.shard
     }
 
-    /// Those labels of a series that are looked at.
+    /// The labels of a series that the query needs.
     fn labels(&mut self, series: SeriesId) -> Option<Labels> {
         let Some(names) = &self.label_names else { return self.shard.labels(series).map(labels_from_disk) };
         let before = self.labels_before.as_slice();
         let labels = self.shard.labels_with(series, |labels| {
             let mut labels = labels.filter(|(name, _)| names.contains(name));
-            // Neighbours come from the same place, so they are often alike.
+            // Neighbouring series come from the same source, so these labels are often equal.
             let mut same = 0;
             let other = labels.find(|(name, value)| {
                 let is_same = before.get(same).is_some_and(|label| Arc::ptr_eq(&label.value, value) && Arc::ptr_eq(&label.name, name));
@@ -127,7 +127,7 @@ impl LocalCursor {
 }
 
 impl Drop for LocalCursor {
-    /// Counted once, so that cores do not fight over the counter.
+    /// Updates the metric once, to avoid contention on the counter.
     fn drop(&mut self) {
         self.metrics.query.samples_read.add(self.samples_read);
     }
@@ -138,7 +138,7 @@ impl SeriesCursor for LocalCursor {
         buffer.clear();
         let labels = loop {
             let Some(id) = self.next_into(&mut buffer.timestamps, &mut buffer.values)? else { return Ok(false) };
-            // One without labels was removed meanwhile: all its samples have expired.
+            // A series without labels was removed meanwhile: all its samples have expired.
             if let Some(labels) = self.labels(id) {
                 break labels;
             }
@@ -179,13 +179,13 @@ pub fn thinned_to_engine(thinned: &rollup::Thinned) -> Thinned {
     Thinned { from_ms, until_ms, distance_ms }
 }
 
-/// The resolution that suffices for what a query makes of a selection.
+/// The coarsest rollup resolution that suffices for the query.
 fn resolution_for(hints: &SelectHints) -> Resolution {
     let length_ms = if hints.range_ms == 0 { hints.step_ms } else { hints.range_ms };
     if length_ms >= HOURS_SUFFICE_MS { Resolution::Hour } else { Resolution::FiveMinutes }
 }
 
-/// A bucket in the engine's words.
+/// Converts a rollup bucket to the engine's type.
 pub fn bucket_to_engine(bucket: &RollupBucket) -> SampleBucket {
     let RollupBucket { first_ms, last_ms, aggregates } = *bucket;
     let Aggregates { count, sum, min, max, first, last, increase, resets } = aggregates;

@@ -1,9 +1,9 @@
-//! Whole series in the order of their labels, as remote read, federation and exports give them out. The order makes answers
-//! the same whatever node gives them, and lets several shards and selectors be united one series at a time.
+//! Reads whole series sorted by labels, for remote read, federation and exports. The order makes responses identical on every node, and
+//! allows merging shards and selectors one series at a time.
 //!
-//! A disk holds series in another order, and jumping about in it for each series would read every block many times. So a
-//! cursor takes the next few series by labels, reads these in the order of the disk, and gives them out by labels. What is
-//! held in memory is the labels of the selection (their texts are shared with the index) and one such handful of samples.
+//! Series are stored in another order, and seeking to each one would read every block many times. So a cursor takes the next few series by
+//! labels, reads them in disk order, and returns them in label order. It keeps in memory the labels of the selection (their strings are
+//! shared with the index) and the samples of one such batch.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -20,18 +20,18 @@ use crate::query::shards::histograms;
 use crate::query::shards::local::read_failed;
 use crate::self_metrics::SelfMetrics;
 
-/// About how much is read ahead of what was given out.
+/// The approximate size of the read-ahead.
 const AHEAD_BYTES: usize = 4 << 20;
-/// Series read at once: at first, while their size is not known, and at most.
+/// Series per batch: initially, while their size is unknown, and at most.
 const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
-/// Labels are collected by so many series at a time, for the index is locked meanwhile.
+/// Labels are collected in batches of this many series, because the index is locked meanwhile.
 const LABELS_AT_ONCE: usize = 4096;
 
 /// A selected series that has not been read.
 struct Waiting {
     labels: Labels,
-    /// Place in the order of the disk.
+    /// The position in disk order.
     rank: usize,
     id: SeriesId,
 }
@@ -41,10 +41,10 @@ pub struct OrderedCursor {
     reader: Reader,
     start_ms: i64,
     end_ms: i64,
-    /// By labels.
+    /// Sorted by labels.
     waiting: std::vec::IntoIter<Waiting>,
     ready: VecDeque<StoredSeries>,
-    /// How many series are read at once next.
+    /// The size of the next batch.
     take: usize,
     samples_read: u64,
     metrics: Arc<SelfMetrics>,
@@ -112,13 +112,13 @@ impl OrderedCursor {
 }
 
 impl Drop for OrderedCursor {
-    /// Counted once, so that cores do not fight over the counter.
+    /// Updates the metric once, to avoid contention on the counter.
     fn drop(&mut self) {
         self.metrics.query.samples_read.add(self.samples_read);
     }
 }
 
-/// Where raw samples are gone, the last one of each bucket is still known.
+/// Where raw samples have expired, prepends the last sample of each rollup bucket.
 fn put_last_samples_before(buckets: &[RollupBucket], timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
     if buckets.is_empty() {
         return;
@@ -130,7 +130,7 @@ fn put_last_samples_before(buckets: &[RollupBucket], timestamps: &mut Vec<i64>, 
     (*timestamps, *values) = samples.into_iter().unzip();
 }
 
-/// In the order in which a reader reads them best, as far as one selector tells it.
+/// The union of the selectors' series. For a single selector it is in the best order for reading.
 fn union(shard: &Shard, selectors: &[Vec<SeriesMatcher>], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>, SourceError> {
     let mut selections = selectors.iter().map(|matchers| shard.select(matchers, start_ms, end_ms).map_err(read_failed));
     let mut united = selections.next().transpose()?.unwrap_or_default();
@@ -143,7 +143,8 @@ fn union(shard: &Shard, selectors: &[Vec<SeriesMatcher>], start_ms: i64, end_ms:
     Ok(united)
 }
 
-/// So many series as fill the allowance if they are like those just read, and not many times more: they may be larger.
+/// The size of the next batch: enough series like the last ones to fill the read-ahead, but at most four times as many, since they may be
+/// larger.
 fn next_take(series: usize, bytes: usize) -> usize {
     let fitting = AHEAD_BYTES * series / bytes.max(1);
     fitting.min(series * 4).clamp(1, AHEAD_SERIES_MAX)

@@ -1,6 +1,5 @@
-//! Series of a shard that another node holds, streamed over gRPC into the engine's buffer. The engine is synchronous and
-//! runs on a blocking thread, so frames come through a channel that a task of the runtime fills; the channel's bound is
-//! what slows a fast peer down.
+//! Series of a shard that another node holds, streamed over gRPC into the engine's buffer. The engine is synchronous and runs on a blocking
+//! thread, so frames come through a channel that a task of the runtime fills; the channel's capacity applies backpressure to a fast peer.
 
 use std::time::Instant;
 
@@ -24,19 +23,19 @@ const FRAMES_WAITING: usize = 4;
 
 type Frame = Result<wire::SamplesFrame, Status>;
 
-/// Reads the answer of one peer.
+/// Reads the response of one peer.
 pub struct RemoteCursor {
     shard: ShardId,
     base_ms: i64,
     frames: mpsc::Receiver<Frame>,
     series: std::vec::IntoIter<wire::SeriesSamples>,
     thinned: Vec<Thinned>,
-    /// The last frame has come. A stream also ends when its sender dies, and then what came is not all.
+    /// Whether the last frame has arrived. A stream also ends when its sender dies, and is then incomplete.
     is_complete: bool,
 }
 
 impl RemoteCursor {
-    /// Asks in the background; the first `next` waits for the first frame.
+    /// Sends the request in the background; the first `next` waits for the first frame.
     pub fn open(peers: &Peers, runtime: &Handle, selection: wire::Selection) -> RemoteCursor {
         RemoteCursor::ask(peers, runtime, selection, false)
     }
@@ -66,7 +65,7 @@ impl RemoteCursor {
         Ok(Some(StoredSeries { labels, timestamps, values, histograms }))
     }
 
-    /// Fills in the floats, and answers the histograms.
+    /// Fills in the floats, and returns the histograms.
     fn decode(&self, series: &wire::SeriesSamples, buffer: &mut SeriesBuffer) -> Result<Vec<Sample>, SourceError> {
         buffer.labels = labels_from_canonical(&series.labels);
         for chunk in &series.chunks {
@@ -88,7 +87,7 @@ impl RemoteCursor {
         Ok(samples)
     }
 
-    /// The next series of the frames; `None` behind the last.
+    /// The next series of the frames; `None` at the end.
     fn receive(&mut self) -> Result<Option<wire::SeriesSamples>, SourceError> {
         loop {
             if let Some(series) = self.series.next() {
@@ -125,7 +124,7 @@ impl SeriesCursor for RemoteCursor {
     }
 }
 
-/// Asks the nodes that hold the shard, and passes on the frames of the one that answers.
+/// Tries the nodes that hold the shard, and forwards the frames of the one that responds.
 async fn pump(peers: Peers, selection: wire::Selection, by_labels: bool, sender: mpsc::Sender<Frame>) {
     let answer = peers.ask(selection.shard, |mut client| {
         let request = wire::SamplesRequest { selection: Some(selection.clone()), by_labels };
@@ -134,7 +133,7 @@ async fn pump(peers: Peers, selection: wire::Selection, by_labels: bool, sender:
     pass_on(answer.await, &sender).await;
 }
 
-/// Ends early when the engine has gone. Whether all has come is seen by the reader of the frames.
+/// Forwards frames until the stream ends or the engine stops reading. The reader checks whether the stream was complete.
 async fn pass_on<T>(answer: Result<Response<Streaming<T>>, Status>, sender: &mpsc::Sender<Result<T, Status>>) {
     let mut stream = match answer {
         Ok(answer) => answer.into_inner(),
@@ -151,14 +150,14 @@ async fn pass_on<T>(answer: Result<Response<Streaming<T>>, Status>, sender: &mps
     }
 }
 
-/// The frames of a peer that evaluates a piece of the query.
+/// The frames of a peer that evaluates a part of the query.
 pub struct RemoteFrames {
     shard: ShardId,
     frames: mpsc::Receiver<Result<wire::EvaluateFrame, Status>>,
 }
 
 impl RemoteFrames {
-    /// Asks in the background.
+    /// Sends the request in the background.
     pub fn open(peers: &Peers, runtime: &Handle, shard: ShardId, question: wire::EvaluateRequest) -> RemoteFrames {
         let (sender, frames) = mpsc::channel(FRAMES_WAITING);
         let peers = peers.clone();
@@ -172,7 +171,7 @@ impl RemoteFrames {
         RemoteFrames { shard, frames }
     }
 
-    /// The next frame. Which one is the last, the frames say themselves.
+    /// The next frame. The last frame is marked in its content.
     pub fn next(&mut self) -> Result<PartFrame, SourceError> {
         match self.frames.blocking_recv() {
             Some(Ok(frame)) => Ok(PartFrame::Bytes(frame.frame.into())),
@@ -188,7 +187,7 @@ pub fn deadline_ms(deadline: Instant) -> u32 {
     u32::try_from(deadline.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(u32::MAX)
 }
 
-/// What is said of a stream that ended without its last frame.
+/// The error for a stream that ended without its last frame.
 pub fn cut_short() -> Status {
     Status::unavailable("the peer's answer was cut short; try again")
 }

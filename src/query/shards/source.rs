@@ -1,6 +1,6 @@
-//! The cluster as the engine's data source: one cursor a shard, over the local replica where there is one, else over a
-//! peer's; and what the engine would make of a peer's series, the peer is asked to do itself. Samples older than retention
-//! do not exist for a query, although they leave the disk a day at a time.
+//! The cluster as the engine's data source: one cursor per shard, over the local replica if there is one, otherwise over a peer's. Where
+//! possible, evaluation is pushed down to the peer. Queries ignore samples beyond the retention, although those are deleted only a day at a
+//! time.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -27,13 +27,13 @@ pub struct ClusterSource {
     pub peers: Peers,
     pub runtime: Handle,
     pub metrics: Arc<SelfMetrics>,
-    /// What a peer must ensure; the local replicas have passed their barrier.
+    /// The consistency that peers must provide; the local replicas have already passed their barrier.
     pub consistency: Consistency,
     pub oldest_ms: i64,
     pub deadline: Instant,
-    /// What every selector of the query must meet too.
+    /// Enforced matchers, added to every selector.
     pub conditions: Vec<Matcher>,
-    /// Tells peers the queries of one client from those of another.
+    /// Lets peers distinguish the queries of different clients.
     pub client: u64,
     pub progress: Arc<Progress>,
 }
@@ -84,7 +84,7 @@ impl ClusterSource {
         Box::new(RemoteCursor::open(&self.peers, &self.runtime, self.selection(shard, matchers, start_ms, request.end_ms)))
     }
 
-    /// The question to a peer about one shard.
+    /// The request to a peer about one shard.
     pub fn selection(&self, shard: ShardId, matchers: Vec<wire::Matcher>, start_ms: i64, end_ms: i64) -> wire::Selection {
         let consistency = match self.consistency {
             Consistency::Strong => wire::Consistency::Strong,
@@ -102,7 +102,7 @@ impl ClusterSource {
     }
 }
 
-/// A shard that a peer was asked to evaluate; its series, when the peer does not know how.
+/// A shard whose evaluation was pushed down to a peer. Falls back to reading its series if the peer cannot evaluate it.
 struct RemotePart<'a> {
     source: &'a ClusterSource,
     request: SelectRequest,

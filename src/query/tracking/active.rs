@@ -27,7 +27,7 @@ pub struct ActiveQueries {
     running: Mutex<BTreeMap<u64, ActiveQuery>>,
 }
 
-/// A query's place in the list, until its work has ended, which may be after its client has gone.
+/// A query's entry in the list. It lasts until the work ends, which may be after the client has disconnected.
 pub struct Entry {
     list: Arc<ActiveQueries>,
     id: u64,

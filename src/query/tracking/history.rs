@@ -1,7 +1,7 @@
-//! The queries that ran lately, to find the ones that cost most: `/api/v1/status/top_queries`.
+//! Recent queries, to find the most expensive ones: `/api/v1/status/top_queries`.
 //!
-//! A bounded list of the last ones. Equal texts are held once, and long ones are cut, so that the bound on their number is
-//! also one on memory: 20 000 different texts of a kibibyte are 20 MiB.
+//! The list has a fixed length. Equal query texts are stored once and long ones are truncated, so memory is bounded too: 20 000 different
+//! texts of 1 KiB take 20 MiB.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Of a longer text, the beginning.
+/// Longer query texts are truncated.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// One query that has ended.
@@ -21,7 +21,7 @@ struct FinishedQuery {
     ended: Instant,
 }
 
-/// What all runs of the same text over the same length of time took.
+/// The totals of all runs of one query text over one range length.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heavy {
     pub text: Arc<str>,
@@ -37,7 +37,7 @@ impl Heavy {
     }
 }
 
-/// See the module's story.
+/// The most recently finished queries, up to a fixed number.
 pub struct QueryHistory {
     capacity: usize,
     records: Mutex<FinishedQueries>,
@@ -70,7 +70,7 @@ impl QueryHistory {
         records.list.push_back(FinishedQuery { text, range_seconds, took, ended: Instant::now() });
     }
 
-    /// Everything that ended within `age`, each text and range once, in no order.
+    /// Totals of the queries that finished within `age`, one per text and range length, in no order.
     pub fn since(&self, age: Duration) -> Vec<Heavy> {
         let mut sums: HashMap<(Arc<str>, u64), (u32, Duration)> = HashMap::new();
         for record in self.records.lock().list.iter().rev().take_while(|record| record.ended.elapsed() <= age) {
@@ -94,7 +94,7 @@ impl FinishedQueries {
 
     fn drop_oldest(&mut self) {
         let Some(oldest) = self.list.pop_front() else { return };
-        // Held by this record and by the set of texts, that is by no other record.
+        // Referenced only by this record and the set of texts, so no other record uses it.
         if Arc::strong_count(&oldest.text) == 2 {
             self.texts.remove(&oldest.text);
         }

@@ -1,4 +1,4 @@
-//! Which queries run, which ran lately, and which metrics they ask for.
+//! Tracks active queries, recent queries, and which metrics they select.
 
 pub mod times;
 pub mod active;

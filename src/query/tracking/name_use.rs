@@ -1,5 +1,4 @@
-//! How often queries of this node asked for which metric, to find the metrics that nobody looks at:
-//! `/api/v1/status/metric_names_stats`.
+//! Counts how often each metric is queried on this node, to find unused metrics: `/api/v1/status/metric_names_stats`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ pub struct NameUse {
 }
 
 impl NameUse {
-    /// Counts the names that the query's selectors spell out.
+    /// Counts the metric names that the query's selectors give literally.
     pub fn record(&self, query: &Expr, now_ms: i64) {
         let mut names = self.names.lock();
         for name in query.selectors().into_iter().filter_map(name_of) {

@@ -7,7 +7,7 @@ pub enum Times {
 }
 
 impl Times {
-    /// Of the whole range and of a step, in milliseconds; two instants have the same.
+    /// The lengths of the range and of a step, in milliseconds; both are 0 for an instant query.
     pub fn lengths_ms(&self) -> (i64, i64) {
         match self {
             Times::At(_) => (0, 0),
