@@ -1,10 +1,9 @@
-//! Taking a YAML map apart field by field.
+//! Reads a YAML map field by field.
 
 use promql::literal::parse_duration_ms;
 use yaml::{Key, Node, YamlError};
 
-/// The fields of a map. Every field that may stand there is asked for once; [`Fields::finish`] refuses the
-/// others.
+/// The fields of a map. The caller takes each allowed field once; [`Fields::finish`] rejects the others.
 ///
 /// ```
 /// use alerting::fields::Fields;
@@ -22,7 +21,7 @@ pub struct Fields<'n> {
     known: Vec<&'static str>,
 }
 
-/// Keys that have a meaning at some depth of a rule file: fields, and the usual label and annotations.
+/// Keys that are valid at some level of a rule file: fields, and the usual label and annotations.
 const RULE_FILE_KEYS: &str =
     "interval query_offset limit rules alert record expr for keep_firing_for labels annotations severity summary description runbook_url";
 
@@ -45,12 +44,13 @@ impl<'n> Fields<'n> {
         self.entries.iter().find(|(key, _)| key.name == name).map(|(_, value)| value)
     }
 
-    /// Refuses the first field that was not asked for.
+    /// Rejects the first field that was not taken.
     pub fn finish(self) -> Result<(), YamlError> {
         self.unknown().next().map_or(Ok(()), |key| Err(self.refusal(key)))
     }
 
-    /// Refuses a known field that is misspelt or at the wrong depth. Other unknown fields may be of a later version: they go to `left_out`.
+    /// Rejects a known field that is misspelt or at the wrong level. Other unknown fields may come from a later version, and are added to
+    /// `left_out`.
     pub fn finish_leaving_out(self, left_out: &mut Vec<YamlError>) -> Result<(), YamlError> {
         let is_misplaced = |key: &Key| RULE_FILE_KEYS.split(' ').any(|name| name == key.name);
         if let Some(key) = self.unknown().find(|key| is_misplaced(key) || key.misspells(&self.known).is_some()) {

@@ -1,11 +1,11 @@
-//! Rules, alerts and notifications as Prometheus and Alertmanager have them.
+//! Rules, alerts and notifications, compatible with Prometheus and Alertmanager.
 //!
-//! Everything here is a function of its arguments: time is one of them (Unix milliseconds), nothing is read from a clock, a disk or
-//! a network (but the name of the local time zone, once), and nothing waits. The server drives it and keeps the states in the replicated log.
+//! This crate is pure: time is an argument (Unix milliseconds), nothing is read from a clock, disk or network (except the local time zone,
+//! once), and nothing blocks. The server drives it and keeps its state in the replicated log.
 //!
-//! The walk of an alert: `rules` reads rule files; for each slot of a group the driver runs the query of each rule and hands the
-//! result to `rules::step`, which answers the new state, the alerts to tell and the samples to write. `manager` takes the alerts,
-//! finds their routes and groups, and says who is to be told what and when; `template` writes the texts.
+//! The path of an alert: `rules` parses rule files. At each evaluation time (slot) of a group, the driver runs each rule's query and passes
+//! the result to `rules::step`, which returns the new state, the alerts to send and the samples to write. `manager` routes and groups the
+//! alerts and decides which receiver is notified when; `template` renders the messages.
 //!
 //! Modules stand from the bottom up; a module imports only modules listed above it.
 

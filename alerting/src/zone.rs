@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use jiff::tz::TimeZone;
 
-/// The zone of this process (`TZ`, else `/etc/localtime`, else UTC), read once. It is the one thing that this crate asks its machine.
+/// The zone of this process (`TZ`, else `/etc/localtime`, else UTC), read once. It is the only thing that this crate reads from the system.
 static LOCAL: LazyLock<Zone> =
     LazyLock::new(|| Zone { rules: TimeZone::try_system().unwrap_or(TimeZone::UTC), is_called_local: std::env::var_os("TZ").is_none() });
 
@@ -12,7 +12,7 @@ static LOCAL: LazyLock<Zone> =
 #[derive(Clone, Debug, PartialEq)]
 pub struct Zone {
     pub(crate) rules: TimeZone,
-    /// Go calls the local zone so unless `TZ` names it.
+    /// Go names the local zone `Local` unless `TZ` is set.
     is_called_local: bool,
 }
 
@@ -28,7 +28,7 @@ impl Zone {
         LOCAL.clone()
     }
 
-    /// As Go's `time.LoadLocation`: an IANA name such as `Europe/Paris`, `Local`, or `UTC`, which "" means too. Errs for other names.
+    /// As Go's `time.LoadLocation`: an IANA name such as `Europe/Paris`, `Local`, or `UTC` (also ""). Fails for other names.
     pub fn named(name: &str) -> Result<Zone, String> {
         match name {
             "" | "UTC" => Ok(Zone::UTC),
@@ -37,7 +37,7 @@ impl Zone {
         }
     }
 
-    /// Empty for a mere offset.
+    /// Empty for a fixed offset.
     pub fn name(&self) -> &str {
         if self.is_called_local { "Local" } else { self.rules.iana_name().unwrap_or_default() }
     }

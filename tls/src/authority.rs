@@ -1,4 +1,4 @@
-//! Makes certificates: an authority of a cluster's own, and what it issues.
+//! Creates a certificate authority for a cluster, and issues certificates from it.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// Certificates are good from a day ago, because clocks differ, and for ten years.
+/// Certificates are valid from a day ago, because clocks differ, and for ten years.
 const BACKDATED: Duration = Duration::from_secs(86_400);
 const LIFETIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 
@@ -24,7 +24,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// A new authority of this name, and what has to be kept of it. `now`: since 1970.
+    /// Creates an authority, and returns it with its certificate and key. `now` is the time since the Unix epoch.
     pub fn create(name: &str, now: Duration) -> Result<(Authority, Issued), String> {
         let key = KeyPair::generate().map_err(fault)?;
         let parameters = authority(name, now)?;
@@ -33,13 +33,13 @@ impl Authority {
         Ok((Authority { issuer: Issuer::new(parameters, key), now }, issued))
     }
 
-    /// One that was created under this name, from its key in PEM.
+    /// Opens an authority that was created under this name, from its PEM key.
     pub fn open(name: &str, key: &str, now: Duration) -> Result<Authority, String> {
         let key = KeyPair::from_pem(key).map_err(|_| "holds no private key in PEM (-----BEGIN PRIVATE KEY-----)".to_owned())?;
         Ok(Authority { issuer: Issuer::new(authority(name, now)?, key), now })
     }
 
-    /// For these DNS names and IP addresses; good for servers and for clients.
+    /// Issues a certificate for these DNS names and IP addresses, valid for servers and clients.
     pub fn issue(&self, name: &str, subjects: Vec<String>) -> Result<Issued, String> {
         let key = KeyPair::generate().map_err(fault)?;
         let mut parameters = CertificateParams::new(subjects).map_err(fault)?;

@@ -1,4 +1,4 @@
-//! The fields of a certificate that `webpki` does not show: its times and what it may be used for (RFC 5280, 4.1 and 4.2).
+//! The fields of a certificate that `webpki` does not expose: its validity period and allowed uses (RFC 5280, 4.1 and 4.2).
 
 use yasna::tags::TAG_UTCTIME;
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, Tag};
@@ -13,15 +13,15 @@ const KNOWN_EXTENSIONS: [u64; 12] = [14, 15, 17, 19, 30, 31, 32, 33, 35, 36, 37,
 /// `keyCertSign` in the first byte of the key usage.
 const SIGNS_CERTIFICATES: u8 = 0b100;
 
-/// What a certificate says about itself. Nothing of it is verified.
+/// The fields of a certificate, unverified.
 #[derive(Debug, Default)]
 pub struct Fields {
-    /// Where `tbsCertificate`, the signed part, stands in the DER.
+    /// The range of `tbsCertificate`, the signed part, in the DER.
     pub signed: std::ops::Range<usize>,
     /// Seconds since 1970.
     pub not_before: i64,
     pub not_after: i64,
-    /// Where the byte of `CA:TRUE` stands in the DER.
+    /// The offset of the `CA:TRUE` byte in the DER.
     pub authority_flag: Option<usize>,
     /// How many intermediate certificates may follow below it.
     pub path_length: Option<u64>,
@@ -32,7 +32,7 @@ pub struct Fields {
 }
 
 impl Fields {
-    /// Errs if `der` is no X.509 certificate.
+    /// Fails if `der` is not an X.509 certificate.
     pub fn read(der: &[u8]) -> ASN1Result<Fields> {
         let mut fields = Fields::default();
         yasna::parse_der(der, |certificate| {
@@ -79,7 +79,7 @@ impl Fields {
             let critical = parts.read_optional(|critical| critical.read_bool())?;
             Ok((id, critical, parts.next().read_with_buffer(|value| value.read_bytes())?))
         })?;
-        // An id with numbers beyond 64 bits is valid, and none of ours.
+        // An id with numbers beyond 64 bits is valid, but not a known extension.
         let id = yasna::parse_der(&id, |id| id.read_oid()).map(|id| id.components().clone()).unwrap_or_default();
         let is_known = matches!(id[..], [2, 5, 29, number] if KNOWN_EXTENSIONS.contains(&number));
         self.has_unknown_critical_extension |= critical == Some(true) && !is_known;
@@ -121,7 +121,7 @@ fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
     })
 }
 
-/// Where `part`, a slice of `whole`, ends in it.
+/// The offset in `whole` at which its subslice `part` ends.
 fn end_in(whole: &[u8], part: &[u8]) -> usize {
     part.as_ptr_range().end.addr() - whole.as_ptr().addr()
 }

@@ -1,4 +1,4 @@
-//! TLS of a client: of scrapes, notifications and every other request to a server, and of `tern admin`.
+//! Client-side TLS for scrapes, notifications, other outgoing requests and `tern admin`.
 
 use std::io;
 use std::pin::Pin;
@@ -18,9 +18,9 @@ use tokio_rustls::TlsConnector;
 use crate::material;
 use crate::server_verifier::{NoVerifier, ServerVerifier};
 
-/// A `tls_config` of Prometheus, with what its files hold.
+/// A Prometheus `tls_config`, with the contents of its files.
 pub struct ClientSettings {
-    /// Certificates in PEM. None: those that the machine trusts, or that `SSL_CERT_FILE` and `SSL_CERT_DIR` name.
+    /// Trusted CA certificates in PEM. `None`: the system's, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub authorities: Option<Vec<u8>>,
     /// Certificate and key in PEM, for servers that ask for one.
     pub own: Option<(Vec<u8>, Vec<u8>)>,
@@ -29,14 +29,14 @@ pub struct ClientSettings {
     pub insecure_skip_verify: bool,
 }
 
-/// Whom a client trusts, and what it shows. Cheap to clone.
+/// A client's trusted authorities and its own certificate. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientTls {
     connector: TlsConnector,
 }
 
 impl ClientTls {
-    /// May read the machine's authorities from its disk. Errors name the setting, never what it holds.
+    /// May read the system's CA certificates from disk. Errors name the setting, never its value.
     pub fn new(settings: &ClientSettings) -> Result<ClientTls, String> {
         let versions = [settings.allows_tls12.then_some(&TLS12), settings.allows_tls13.then_some(&TLS13)];
         let versions: Vec<_> = versions.into_iter().flatten().collect();
@@ -52,7 +52,8 @@ impl ClientTls {
         Ok(ClientTls { connector: Arc::new(config).into() })
     }
 
-    /// Makes sure that the other end may use this host name or IP address. `protocols` are offered by ALPN, the preferred one first.
+    /// Performs the handshake and verifies the server's certificate for `host`, a name or IP address. `protocols` are offered by ALPN,
+    /// preferred first.
     pub async fn connect<S>(&self, stream: S, host: &str, protocols: &[&str]) -> Result<ClientStream<S>, String>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -76,7 +77,7 @@ fn verifier(settings: &ClientSettings) -> Result<Arc<dyn ServerCertVerifier>, St
     Ok(Arc::new(verifier))
 }
 
-/// Takes a certificate of version 1 too, as `openssl x509 -req` makes them: whether that will do is up to the server.
+/// Also accepts version 1 certificates, as `openssl x509 -req` creates them; the server decides whether they are valid.
 fn own(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
     let chain = material::chain(certificate).map_err(|problem| format!("cert: {problem}"))?;
     let key = material::key(key).map_err(|problem| format!("key: {problem}"))?;
@@ -106,8 +107,8 @@ fn in_words(error: &io::Error) -> String {
 
 /// An encrypted connection to a server.
 ///
-/// A server that closes without `close_notify`, as Python's do, has ended the stream all the same. The protocol above must notice a
-/// message that is cut off; HTTP does wherever it gives a length.
+/// A close without `close_notify`, as Python servers do it, counts as the end of the stream. The protocol above must detect a truncated
+/// message; HTTP does whenever it gives a length.
 pub struct ClientStream<S>(tokio_rustls::client::TlsStream<S>);
 
 impl<S> ClientStream<S> {

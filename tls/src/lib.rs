@@ -1,12 +1,12 @@
-//! Who is on the other end: TLS for connections between nodes, from users, and to other servers. The only crate that knows rustls.
+//! TLS for connections between nodes, from users, and to other servers. Only this crate uses rustls.
 //!
 //! A node's certificate names the ids that the node may use ([`node_name`]); both ends of a connection between nodes check the other's
-//! against one certificate authority. A connection is made with what the files held when it began ([`Watched`]), so a new certificate
-//! needs no restart; connections that are open stay open.
+//! against one certificate authority. A connection uses the files' contents at the time it is opened ([`Watched`]), so a new certificate
+//! needs no restart; open connections are unaffected.
 //!
-//! [`Authority`] makes certificates for who has none (`tern init`).
+//! [`Authority`] creates certificates for users who have none (`tern init`).
 //!
-//! What this crate does not do: it decides nothing about what someone may do, and knows neither HTTP nor gRPC.
+//! This crate does no authorization, and knows neither HTTP nor gRPC.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 #![forbid(unsafe_code)]

@@ -1,4 +1,4 @@
-//! Certificates and keys out of PEM files. Errors never show what a file holds.
+//! Parses certificates and keys from PEM files. Errors never include a file's contents.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// A certificate with those that lead to its authority, the end's first.
+/// A certificate chain, leaf first.
 pub fn chain(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| format!("not a certificate in PEM: {error}"))?;
@@ -33,12 +33,12 @@ pub fn roots(pem: &[u8]) -> Result<Arc<RootCertStore>, String> {
     Ok(Arc::new(roots))
 }
 
-/// Demands a certificate of one of the authorities from whoever connects.
+/// Requires clients to present a certificate from one of the authorities.
 pub fn client_verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, String> {
     WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(|error| error.to_string())
 }
 
-/// The names that a certificate speaks for.
+/// The DNS names for which a certificate is valid.
 pub fn names(certificate: &CertificateDer<'_>) -> Result<Vec<String>, String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|error| format!("not a usable certificate: {error}"))?;
     Ok(parsed.valid_dns_names().map(str::to_owned).collect())

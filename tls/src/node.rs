@@ -1,7 +1,7 @@
-//! TLS between nodes, always in both directions.
+//! Mutual TLS between nodes.
 //!
-//! One certificate authority stands for one cluster: whoever has its certificate may ask to join, and whoever has one that names a node's
-//! id may speak for that node. So clusters that must not be taken for each other need authorities of their own.
+//! One certificate authority corresponds to one cluster: the holder of any certificate from it may ask to join, and the holder of one that
+//! names a node's id may act as that node. So separate clusters need separate authorities.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,7 +18,7 @@ use crate::TlsStream;
 use crate::material;
 use crate::watched::{FileError, Watched};
 
-/// Both ends are ours, so nothing older is needed.
+/// Both ends are Tern nodes, so no older version is needed.
 const VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
 const PROTOCOL: &[u8] = b"h2";
 
@@ -36,7 +36,7 @@ fn node_id(name: &str) -> Option<u64> {
 /// A node's certificate, and the authority that all nodes' certificates come from.
 pub struct NodeTls {
     ends: Watched<Ends>,
-    /// The id of this node, once it is known: a certificate that does not name it is refused from then on.
+    /// The id of this node, once it is known: a certificate that does not name it is rejected from then on.
     owner: Arc<OnceLock<u64>>,
 }
 
@@ -67,7 +67,7 @@ impl NodeTls {
         Ok(Self { ends: Watched::open(vec![authority, certificate, key], make)?, owner })
     }
 
-    /// Says which node this is; an error when its certificate does not name it.
+    /// Sets this node's id. Fails if its certificate does not name that id.
     pub fn claim(&self, id: u64) -> Result<(), FileError> {
         let id = *self.owner.get_or_init(|| id);
         let nodes = &self.ends.current().nodes;
@@ -82,7 +82,7 @@ impl NodeTls {
         self.ends.refresh()
     }
 
-    /// Makes sure that the other end is the node that was dialled.
+    /// Performs the handshake and verifies that the peer is the node that was dialled.
     pub async fn connect(&self, stream: TcpStream, node: u64) -> io::Result<TlsStream> {
         let name = ServerName::try_from(node_name(node)).map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::clone(&self.ends.current().client));
@@ -111,7 +111,7 @@ fn misnamed(id: u64, nodes: &BTreeSet<u64>) -> String {
     format!("this is node {id}, but the certificate names {named}; issue one with the subject alternative name DNS:{wanted}")
 }
 
-/// From authority, certificate and key.
+/// Builds the TLS configurations from the CA, certificate and key files.
 fn ends(contents: &[Vec<u8>]) -> Result<Ends, String> {
     let [authority, certificate, key] = contents else { return Err("three files are needed".to_owned()) };
     let (roots, chain, key) = (material::roots(authority)?, material::chain(certificate)?, material::key(key)?);

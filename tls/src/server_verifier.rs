@@ -1,14 +1,14 @@
-//! Decides whether a server's certificate is trusted, as Go's `crypto/x509` does: people bring certificates that work with Prometheus.
+//! Decides whether a server's certificate is trusted, as Go's `crypto/x509` does: users bring certificates that work with Prometheus.
 //!
 //! `webpki` builds the chain and checks signatures, names and name constraints. It is made for the public web, and differs from Go:
 //!
 //! | | `webpki` alone | Go, and here |
 //! |---|---|---|
-//! | the server's certificate is itself in `ca_file` | refused | trusted; name, times and purpose are still checked |
-//! | the server's certificate says `CA:TRUE`, as all of `openssl req -x509` do | refused | allowed |
-//! | the purpose is `anyExtendedKeyUsage` | refused | allowed |
-//! | the authority has expired, is not for servers, allows fewer intermediates, or has an unknown critical extension | trusted | refused |
-//! | the issuer is a `CA:FALSE` in `ca_file`, or its key usage lacks `keyCertSign` | trusted | refused |
+//! | the server's certificate is itself in `ca_file` | rejected | trusted; name, times and purpose are still checked |
+//! | the server's certificate says `CA:TRUE`, as all of `openssl req -x509` do | rejected | allowed |
+//! | the purpose is `anyExtendedKeyUsage` | rejected | allowed |
+//! | the authority has expired, is not for servers, allows fewer intermediates, or has an unknown critical extension | trusted | rejected |
+//! | the issuer is a `CA:FALSE` in `ca_file`, or its key usage lacks `keyCertSign` | trusted | rejected |
 
 use std::cell::Cell;
 
@@ -32,7 +32,7 @@ pub struct Untrusted(String);
 #[derive(Debug)]
 pub struct ServerVerifier {
     trusted: Vec<(CertificateDer<'static>, Fields)>,
-    /// Of `trusted`, in the same order.
+    /// The trust anchors of `trusted`, in the same order.
     anchors: Vec<TrustAnchor<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -111,7 +111,7 @@ fn check_name(server: &EndEntityCert<'_>, name: &ServerName<'_>) -> Result<(), S
     })
 }
 
-/// What holds for every certificate of a chain.
+/// The checks that apply to every certificate of a chain.
 fn check_use(fields: &Fields, now: UnixTime) -> Result<(), &'static str> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     if now > fields.not_after {
@@ -202,8 +202,8 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// `insecure_skip_verify`. A signature by a key that nobody vouches for proves nothing, so it is not checked either, and the short keys
-/// and old certificates of devices work.
+/// `insecure_skip_verify`. A signature by an unverified key proves nothing, so it is not checked either. This lets devices with short keys
+/// and old certificates work.
 #[derive(Debug)]
 pub struct NoVerifier;
 
@@ -264,7 +264,7 @@ mod tests {
         Made { der: certificate.unwrap().der().clone(), issuer: Issuer::new(params, key) }
     }
 
-    /// The refusal of a chain for the name `app.test`; empty if there is none.
+    /// The error for a chain for the name `app.test`; empty if there is none.
     fn refusal(trusted: &Made, chain: &[&Made]) -> String {
         let others: Vec<_> = chain[1..].iter().map(|made| made.der.clone()).collect();
         let verifier = ServerVerifier::new(vec![make("unrelated", None, AS_IT_IS).der, trusted.der.clone()]);

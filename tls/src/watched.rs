@@ -1,4 +1,4 @@
-//! Something that is made from files, and made anew when their content changes.
+//! A value that is built from files, and rebuilt when their contents change.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-/// More than any certificate chain or list of users has.
+/// Larger than any certificate chain or accounts file.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Files that cannot be used. The text names them and never shows what they hold.
+/// Invalid files. The message names them and never includes their contents.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{}: {problem}", names(.paths))]
 pub struct FileError {
@@ -27,10 +27,10 @@ type Make<T> = Box<dyn Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync>;
 /// The newest usable state of some files.
 pub struct Watched<T> {
     paths: Vec<PathBuf>,
-    /// From the files' contents, in the order of the paths.
+    /// Builds the value from the files' contents, in the order of the paths.
     make: Make<T>,
     current: ArcSwap<T>,
-    /// Hash of the contents that were looked at last, usable or not.
+    /// The hash of the contents that were last read, valid or not.
     seen: Mutex<u64>,
 }
 
@@ -50,8 +50,8 @@ impl<T> Watched<T> {
         &self.paths
     }
 
-    /// Reads the files again; true when they have changed and are in use now. After an error what was in use stays in use. Contents
-    /// that were refused are refused once: until they change again, this answers false.
+    /// Rereads the files, and returns true if they changed and are now in use. On error the previous value stays in use. Invalid contents
+    /// are reported once: until they change again, this returns false.
     pub fn refresh(&self) -> Result<bool, FileError> {
         let mut seen = self.seen.lock();
         let contents = read_all(&self.paths)?;

@@ -1,4 +1,4 @@
-//! TLS for users' connections; with an authority for clients, only for those that have its certificate.
+//! TLS for the HTTP server, optionally requiring client certificates.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::TlsStream;
 use crate::material;
 use crate::watched::{FileError, Watched};
 
-/// What is offered, the best first.
+/// The ALPN protocols, preferred first.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The certificate that users see.
@@ -20,7 +20,7 @@ pub struct WebTls {
 }
 
 impl WebTls {
-    /// `client_authority`: whose certificates users must show; none: users need no certificate.
+    /// `client_authority` is the CA for client certificates; with `None` they are not required.
     pub fn open(certificate: PathBuf, key: PathBuf, client_authority: Option<PathBuf>) -> Result<Self, FileError> {
         let paths = [certificate, key].into_iter().chain(client_authority).collect();
         Ok(Self { server: Watched::open(paths, server)? })
@@ -37,7 +37,7 @@ impl WebTls {
     }
 }
 
-/// From certificate, key and, where there is one, the clients' authority.
+/// Builds the configuration from the certificate, the key and the optional client CA.
 fn server(contents: &[Vec<u8>]) -> Result<ServerConfig, String> {
     let [certificate, key, rest @ ..] = contents else { return Err("a certificate and a key are needed".to_owned()) };
     let builder = ServerConfig::builder_with_provider(material::provider()).with_safe_default_protocol_versions();

@@ -1,5 +1,5 @@
-//! Acknowledged alerts: a silence with the annotation [`ENDS_WITH_ALERT`] ends with the alert that it names, so that nobody has to remember
-//! it. When the alert fires again later, people are told.
+//! Acknowledged alerts: a silence with the annotation [`ENDS_WITH_ALERT`] expires when the alert that it names resolves, so nobody has to
+//! remember to remove it. If the alert fires again later, notifications are sent.
 
 use super::state::Manager;
 
@@ -7,7 +7,7 @@ use super::state::Manager;
 pub const ENDS_WITH_ALERT: &str = "ends_with_alert";
 
 impl Manager {
-    /// Ends the silences whose alerts are over.
+    /// Expires the silences whose alerts have resolved.
     pub(super) fn end_acknowledgements(&mut self, now_ms: i64) {
         let named = self.current.silences.indexed().filter(|silence| silence.ends_ms > now_ms).filter_map(|silence| {
             let fingerprint = u64::from_str_radix(silence.annotations.get(ENDS_WITH_ALERT)?, 16).ok()?;

@@ -1,17 +1,17 @@
-//! An alert as the manager keeps it, and how updates change it.
+//! An alert as the manager stores it, and how updates are merged into it.
 
 use serde::{Deserialize, Serialize};
 
 use super::labels::{LabelSet, json_bytes, pairs_bytes};
 
-/// The longest alert, in bytes of its labels, annotations and link.
+/// Limit on the bytes of an alert's labels, annotations and generator URL.
 const TEXT_BYTES_MAX: usize = 64 << 10;
-/// What an alert takes besides its texts, in the store and in memory, about.
+/// Approximate overhead of an alert in the store and in memory, apart from its strings.
 const ALERT_BYTES: usize = 256;
-/// The end of an annotation that was shortened.
+/// The suffix of a truncated annotation.
 const SHORTENED: &str = "… (shortened)";
 
-/// An alert as it is sent here. Times are Unix milliseconds.
+/// An alert as a client posts it. Times are Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PostedAlert {
     pub labels: LabelSet,
@@ -19,7 +19,7 @@ pub struct PostedAlert {
     pub starts_ms: Option<i64>,
     pub ends_ms: Option<i64>,
     pub generator_url: String,
-    /// The time of which this is true, when a rule of ours says so. An older word never replaces a newer one.
+    /// The evaluation time, if one of Tern's own rules sent the alert. An older evaluation never replaces a newer one.
     pub evaluated_ms: Option<i64>,
 }
 
@@ -30,9 +30,9 @@ pub struct Alert {
     #[serde(default, skip_serializing_if = "LabelSet::is_empty")]
     pub annotations: LabelSet,
     pub starts_ms: i64,
-    /// The alert is over from then on. In the future it is a promise that more will come, or a timeout.
+    /// The alert is resolved from this time on. While it is in the future, the sender is expected to extend it.
     pub ends_ms: i64,
-    /// Nobody gave the end: it only says when we stop waiting.
+    /// Whether the end was derived from `resolve_timeout` because the sender gave none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_timeout: bool,
     pub updated_ms: i64,
@@ -44,8 +44,8 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// Checks an alert and sets the times it lacks. Annotations are shortened so that it has 64 KiB of text at most. The errors are
-    /// those of Alertmanager's API, and that its labels alone are too long.
+    /// Validates an alert and fills in missing times. Annotations are truncated so that the alert has at most 64 KiB of text. Fails with
+    /// the errors of Alertmanager's API, or if the labels alone are too long.
     pub fn receive(mut posted: PostedAlert, resolve_timeout_ms: i64, now_ms: i64) -> Result<Self, String> {
         posted.labels.retain(|_, value| !value.is_empty());
         let starts_ms = posted.starts_ms.or(posted.ends_ms).unwrap_or(now_ms);
@@ -74,19 +74,19 @@ impl Alert {
         })
     }
 
-    /// Whether `other` was true at a later time: who evaluated a rule before may have stood still with its last word. What the clock said
-    /// when it was ahead counts for nothing.
+    /// Whether `other` comes from a later evaluation: a rule's previous evaluator may have stalled and sent its last update late.
+    /// Evaluation times in the future, from a clock that was ahead, are ignored.
     pub fn is_older_than(&self, other: &Alert, now_ms: i64) -> bool {
         let times = self.evaluated_ms.zip(other.evaluated_ms);
         times.is_some_and(|(own_ms, other_ms)| own_ms < other_ms && other_ms <= now_ms)
     }
 
-    /// What it takes in the store and in memory, about.
+    /// Its approximate size in the store and in memory.
     pub fn bytes(&self) -> usize {
         ALERT_BYTES + pairs_bytes(self.labels.iter().chain(&self.annotations)) + json_bytes(&self.generator_url)
     }
 
-    /// Whether it says the same as an older version of the same alert, except that its end may be later.
+    /// Whether it equals an older version of the same alert, except for a later end.
     pub fn only_extends(&self, older: &Alert) -> bool {
         self.ends_ms >= older.ends_ms
             && (self.starts_ms, self.is_timeout) == (older.starts_ms, older.is_timeout)
@@ -97,8 +97,7 @@ impl Alert {
         self.ends_ms <= now_ms
     }
 
-    /// What the manager keeps when `newer` comes for an alert it has. An episode that does not overlap the stored one
-    /// begins anew.
+    /// Merges `newer` into the stored alert. If their time ranges do not overlap, `newer` replaces it.
     pub fn update(&self, newer: Alert, now_ms: i64) -> Alert {
         let within = |time_ms: i64| self.starts_ms < time_ms && time_ms < self.ends_ms;
         if !within(newer.starts_ms) && !within(newer.ends_ms) {
@@ -114,7 +113,8 @@ impl Alert {
     }
 }
 
-/// Cuts the longest annotations to the same length, so that the alert fits. A link that was cut leads nowhere, so a long one is left out.
+/// Truncates the longest annotations to a common length so that the alert fits. A long generator URL is dropped, since a truncated one is
+/// useless.
 fn shorten(alert: &mut PostedAlert) -> Result<(), String> {
     let labels = alert.labels.iter().map(|(name, value)| name.len() + value.len());
     let fixed: usize = labels.chain(alert.annotations.keys().map(String::len)).map(|bytes| bytes + 6).sum();

@@ -1,6 +1,6 @@
-//! The templates that receivers use unless they are told otherwise.
+//! The default notification templates.
 //!
-//! They have the names that Alertmanager gives them, for people's own templates call them, and may define any of them anew.
+//! They have Alertmanager's names, because users' templates call them and may redefine any of them.
 
 use crate::template::{FunctionTable, TemplateError, Templates};
 

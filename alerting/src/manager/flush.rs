@@ -17,22 +17,22 @@ const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
 
-/// How an attempt to notify ended.
+/// The result of a notification attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The service has it. What is remembered is given to later notifications of the group.
+    /// The service accepted it. `memory` is passed to later notifications of the group.
     Done { memory: BTreeMap<String, String> },
-    /// It may work later; the service may have said how many milliseconds from now at the earliest.
+    /// A retry may succeed. `after_ms` is the minimum delay, if the service gave one.
     Retry { cause: String, after_ms: Option<i64> },
-    /// The service will not take this message however often it is sent.
+    /// The service rejected the message; retrying will not help.
     Refused { cause: String },
 }
 
 impl Manager {
-    /// Makes the flushes that are due and answers the notifications to send now.
+    /// Flushes the groups that are due, and returns the notifications to send now.
     ///
-    /// Commit [`Manager::changes`] before sending the first of them, and check that you still lead. Every notification wants an
-    /// [`Manager::outcome`].
+    /// Commit [`Manager::changes`] before sending the first of them, and check that this node is still the leader. Report the result of
+    /// every notification with [`Manager::outcome`].
     pub fn tick(&mut self, now_ms: i64) -> Vec<Notification> {
         self.end_acknowledgements(now_ms);
         if now_ms >= self.upkeep_ms + UPKEEP_MS || now_ms < self.upkeep_ms {
@@ -48,7 +48,7 @@ impl Manager {
         self.start_attempts(now_ms)
     }
 
-    /// Removes alerts that are over for long, and notes that somebody leads.
+    /// Removes alerts that resolved long ago, and records that a leader is active.
     fn upkeep(&mut self, now_ms: i64) {
         self.upkeep_ms = now_ms;
         if !self.current.alerts.is_empty() {
@@ -67,7 +67,7 @@ impl Manager {
         }
     }
 
-    /// Does what is due in a group: a fallback receiver takes over, a flush is made, or ends are told at once.
+    /// Does what is due in a group: activates a fallback receiver, flushes, or sends resolved alerts at once.
     fn look_at(&mut self, id: &str, active: &Slots, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
         let View { visible, muted_ends, suppressed } = self.view(&group, active, now_ms);
@@ -112,7 +112,7 @@ impl Manager {
         self.settle(id, now_ms);
     }
 
-    /// Notes that the ends up to now have been looked at, and when the next alert runs out.
+    /// Records that resolutions up to now have been handled, and schedules a check for when the next alert times out.
     fn expect_next_end(&self, group: &mut Group, now_ms: i64) {
         group.ends_due_ms = None;
         if !self.timing(group).resolved_at_once {
@@ -125,10 +125,10 @@ impl Manager {
         }
     }
 
-    /// Opens an intent if there is news for a recipient. Answers whether anything has changed.
+    /// Opens an intent if a recipient needs a notification. Returns whether anything changed.
     fn decide(&self, (id, group): (&str, &Group), to: &Recipient, told: &mut Told, visible: &Visible, why: Occasion, now_ms: i64) -> bool {
         let Some(News { reason, alerts, is_apart }) = to.news(told, visible, self.timing(group), why, now_ms) else {
-            // Who misses nothing needs no fallback.
+            // A recipient that is up to date needs no fallback.
             return why == Occasion::Flush && told.failure.take().is_some();
         };
         let (firing, resolved) = (Fingerprints(alerts.firing), Fingerprints(alerts.resolved));
@@ -154,7 +154,7 @@ impl Manager {
         true
     }
 
-    /// Lets resolved alerts leave a group once nobody there waits for their end, and ends a group without alerts.
+    /// Removes resolved alerts from a group once no integration awaits their resolution, and removes a group without alerts.
     fn settle(&mut self, id: &str, now_ms: i64) {
         let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_sending() && !group.failed) else { return };
         let recipients = recipients(&self.current.setup.config, group).into_iter();
@@ -162,10 +162,10 @@ impl Manager {
         let flushed_ms = group.flushed_ms.max(group.ends_seen_ms).unwrap_or(now_ms);
         for fingerprint in group.members.union(&group.former).copied().collect::<Vec<_>>() {
             let record = self.current.alerts.get(&fingerprint);
-            // An end after the last flush has not been looked at yet.
+            // An alert that resolved after the last flush has not been handled yet.
             let is_seen = record.is_none_or(|record| record.alert.is_resolved(flushed_ms) && record.changed_ms <= flushed_ms);
             let is_awaited = || group.told.iter().any(|(name, told)| wants_ends.contains(name) && told.awaits_end(fingerprint));
-            // Of an alert that was dropped for lack of room no end can be told.
+            // No resolution can be sent for an alert that was evicted for lack of room.
             if !is_seen || (record.is_some() && is_awaited()) {
                 continue;
             }
@@ -242,8 +242,8 @@ impl Manager {
         })
     }
 
-    /// Notes how an attempt ended, and answers whether that was the last one of its notification. Commit [`Manager::changes`] afterwards. An
-    /// outcome that nobody waits for any more is ignored.
+    /// Records the result of an attempt, and returns whether it was the notification's last. Commit [`Manager::changes`] afterwards. The
+    /// outcome of an obsolete notification is ignored.
     pub fn outcome(&mut self, id: &NotificationId, outcome: Outcome, now_ms: i64) -> bool {
         let config = Arc::clone(&self.current.setup.config);
         let resolved_at_once = self.groups.get(&id.group).is_some_and(|group| self.timing(group).resolved_at_once);
@@ -280,7 +280,7 @@ impl Manager {
         }
         let missed_flush = std::mem::take(&mut told.missed_flush);
         group.failed |= !is_done;
-        // Alerts may have ended while this was on its way.
+        // Alerts may have resolved while this notification was in flight.
         if resolved_at_once && is_done {
             group.expect_end(now_ms, now_ms);
         }
@@ -291,7 +291,7 @@ impl Manager {
         true
     }
 
-    /// The flush that a recipient missed while it was still busy with the one before.
+    /// Makes up for the flush that a recipient missed while its previous notification was in flight.
     fn flush_one(&mut self, id: &str, recipient: &Recipient, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
         let visible = self.view(&group, &self.current.silences.active(now_ms), now_ms).visible;
@@ -303,13 +303,13 @@ impl Manager {
     }
 }
 
-/// Puts the fallback receivers in charge whose time has come. Answers whether there were any.
+/// Activates the fallback receivers that are due. Returns whether there were any.
 fn end_waits_for_fallbacks(group: &mut Group, now_ms: i64) -> bool {
     let failures = group.told.values_mut().filter_map(|told| told.failure.as_mut());
     failures.filter_map(|failure| failure.fallback_ms.take_if(|due_ms| *due_ms <= now_ms)).count() > 0
 }
 
-/// Alerts that came and went while the receiver `before` did not answer are told to its fallback receiver as ends.
+/// Alerts that fired and resolved while the receiver `before` was failing are sent to its fallback receiver as resolved.
 fn owe_missed_alerts<'a>(told: &mut Told, before: impl Iterator<Item = &'a Told>, visible: &Visible) {
     for failing in before.filter(|told| told.failure.is_some()) {
         let offered = failing.intent.iter().flat_map(|intent| &intent.firing.0).chain(&failing.owed.0);
@@ -318,16 +318,16 @@ fn owe_missed_alerts<'a>(told: &mut Told, before: impl Iterator<Item = &'a Told>
     }
 }
 
-/// The same content for the same integration has the same key until it has arrived. `turn` is when the group began and how many
-/// notifications have arrived since, so that an incident that returns is not taken for the old one.
+/// The same content for the same integration has the same key until it is delivered. `turn` is the group's start time and the number of
+/// notifications delivered since, so that a recurring incident is not mistaken for the old one.
 fn idempotency_key(name: (&str, &str), turn: (i64, u64), firing: &Fingerprints, resolved: &Fingerprints) -> String {
     // Invariant: texts and numbers can always be written as JSON.
     let content = serde_json::to_vec(&(name, turn, firing, resolved)).unwrap_or_default();
     hex(&sha256(&content)[..16])
 }
 
-/// The pause after an attempt: half a second, then 1.5 times longer each time, at most a minute, give or take a half.
-/// The chance is in the key, so that another leader would decide the same.
+/// The retry backoff: half a second, growing by a factor of 1.5 up to a minute, with ±50 % jitter. The jitter is derived from the key, so
+/// that another leader would choose the same delay.
 fn pause_ms(key: &str, attempts: u32) -> i64 {
     let exponent = i32::try_from(attempts.saturating_sub(1).min(100)).unwrap_or(100);
     let middle = (FIRST_PAUSE_MS * PAUSE_FACTOR.powi(exponent)).min(PAUSE_MS_MAX);

@@ -1,4 +1,4 @@
-//! A group: alerts that are told together, and the rhythm in which that happens.
+//! An aggregation group: alerts that are notified together, and its flush schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use super::labels::{LabelSet, label_set_text};
 use super::routing::Node;
 use super::told::Told;
 
-/// Ends that are told at once wait this long for others: one evaluation may end thousands of alerts, which arrive in batches.
+/// With `resolved_at_once`, a resolved alert waits this long for others: one evaluation may resolve thousands of alerts, which arrive in
+/// batches.
 const ENDS_WAIT_MS: i64 = 1000;
 
 /// Names a group in the store: 32 hexadecimal digits.
@@ -20,29 +21,30 @@ pub type AlertGroupId = String;
 pub struct Group {
     pub route: RouteName,
     pub labels: LabelSet,
-    /// The first flush. The others follow every `group_interval`, so that quiet ones have nothing to write.
+    /// The time of the first flush. Later ones follow every `group_interval`, so a flush without changes has nothing to store.
     pub phase_ms: i64,
     pub group_interval_ms: i64,
-    /// The newest flush that is known to the store.
+    /// The latest flush that is recorded in the store.
     pub flushed_ms: Option<i64>,
-    /// A notification of the last flush was refused: everything stays for the next one.
+    /// A notification of the last flush was rejected, so all alerts are kept for the next flush.
     #[serde(default)]
     pub failed: bool,
-    /// By the names of integrations, such as `webhook[0]`, and `backup/webhook[0]` for those of fallback receivers.
+    /// The notification log, by integration name, such as `webhook[0]`, or `backup/webhook[0]` for a fallback receiver.
     pub told: BTreeMap<String, Told>,
-    /// Only of use in documents: their number in the group's log, and for an update that of the whole document which it follows.
+    /// Used only in documents: the sequence number in the group's log and, for an update, the number of the whole document that it follows.
     #[serde(default)]
     pub sequence: u64,
     #[serde(default)]
     pub sequence_first: u64,
     #[serde(skip)]
     pub members: BTreeSet<u64>,
-    /// Alerts that a reload has led elsewhere. Only their ends are still told here, to who was told that they fire.
+    /// Alerts that a reload has routed elsewhere. Only their resolution is still sent from here, to integrations that were notified of
+    /// their firing.
     #[serde(skip)]
     pub former: BTreeSet<u64>,
     #[serde(skip)]
     pub due_ms: i64,
-    /// With `resolved_at_once`: when to look for alerts that have ended, and when that was last done.
+    /// With `resolved_at_once`: when to check for resolved alerts next, and when that was last done.
     #[serde(skip)]
     pub ends_due_ms: Option<i64>,
     #[serde(skip)]
@@ -52,7 +54,7 @@ pub struct Group {
     pub node: Option<usize>,
 }
 
-/// A node of the routing tree by what a reload keeps, see [`Node::ordinal`].
+/// Identifies a node of the routing tree across reloads; see [`Node::ordinal`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RouteName {
     pub key: String,
@@ -67,7 +69,7 @@ impl RouteName {
 }
 
 impl Group {
-    /// A group that an alert opens. If the alert began longer than `group_wait` ago, the first flush is now.
+    /// Creates the group for its first alert. If the alert started more than `group_wait` ago, the first flush is now.
     pub fn open(node: &Node, labels: LabelSet, alert_starts_ms: i64, now_ms: i64) -> Self {
         let waited = alert_starts_ms.saturating_add(node.group_wait_ms) < now_ms;
         let phase_ms = if waited { now_ms } else { now_ms + node.group_wait_ms };
@@ -90,7 +92,7 @@ impl Group {
         }
     }
 
-    /// A copy of what documents hold.
+    /// A copy of the fields that are stored.
     pub fn stored_part(&self) -> Group {
         let (route, labels, told) = (self.route.clone(), self.labels.clone(), self.told.clone());
         Group { route, labels, told, members: BTreeSet::new(), former: BTreeSet::new(), ..*self }
@@ -104,7 +106,7 @@ impl Group {
         self.last_flush(time_ms) + self.group_interval_ms
     }
 
-    /// Brings the next flush to where it would be if the clock had never been ahead.
+    /// After the clock was set back, moves the next flush to where it would be had the clock never been ahead.
     pub fn follow_clock_back(&mut self, group_wait_ms: Option<i64>, now_ms: i64) {
         if let Some(wait_ms) = group_wait_ms.filter(|_| self.flushed_ms.is_none()) {
             self.phase_ms = self.phase_ms.min(now_ms.saturating_add(wait_ms));
@@ -113,13 +115,13 @@ impl Group {
         self.ends_seen_ms = self.ends_seen_ms.filter(|seen_ms| *seen_ms <= now_ms);
     }
 
-    /// Makes sure that a route with `resolved_at_once` looks at the group soon after an end.
+    /// For a route with `resolved_at_once`, schedules a check of the group soon after an alert resolves.
     pub fn expect_end(&mut self, ends_ms: i64, now_ms: i64) {
         let due_ms = ends_ms.max(now_ms).saturating_add(ENDS_WAIT_MS);
         self.ends_due_ms = Some(self.ends_due_ms.map_or(due_ms, |known_ms| known_ms.min(due_ms)));
     }
 
-    /// When it has to be looked at next: for a flush, for ends, or for a fallback receiver.
+    /// When the group is next due: for a flush, for resolved alerts, or for a fallback receiver.
     pub fn next_ms(&self) -> i64 {
         self.told.values().filter_map(Told::fallback_ms).chain(self.ends_due_ms).fold(self.due_ms, i64::min)
     }
@@ -129,17 +131,17 @@ impl Group {
         time_ms - (time_ms - self.phase_ms).rem_euclid(self.group_interval_ms)
     }
 
-    /// How long a flush may try.
+    /// How long the notifications of a flush are retried.
     pub fn patience_ms(&self) -> i64 {
         self.group_interval_ms.max(10_000)
     }
 
-    /// What clients know the group by.
+    /// The group key, as clients see it.
     pub fn key(&self) -> String {
         format!("{}:{}", self.route.key, label_set_text(&self.labels))
     }
 
-    /// Whether some integration believes that the alert fires.
+    /// Whether some integration was last notified that the alert is firing.
     pub fn awaits_end(&self, fingerprint: u64) -> bool {
         self.told.values().any(|told| told.awaits_end(fingerprint))
     }
@@ -153,7 +155,7 @@ impl Group {
     }
 }
 
-/// The id of the group of a route with these labels. It is made of the labels themselves, for two groups can have the same key.
+/// The id of the group of a route with these labels. It is a hash of the labels themselves, because two groups can have the same key.
 pub fn group_id(route: &RouteName, labels: &LabelSet) -> AlertGroupId {
     // Invariant: texts and numbers can always be written as JSON.
     let name = serde_json::to_vec(&(route, labels)).unwrap_or_default();

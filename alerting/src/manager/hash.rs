@@ -1,4 +1,4 @@
-//! Hashes. SHA-256 names groups and notifications and signs requests; this is the one door to the library that computes it.
+//! Hashes. SHA-256 identifies groups and notifications and signs requests; only this file uses the library that computes it.
 
 use ring::digest::{SHA256, digest};
 use ring::hmac;

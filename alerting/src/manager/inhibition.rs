@@ -8,7 +8,7 @@ use super::hash::fnv;
 use super::labels::{LabelSet, value};
 use super::matcher::all_match;
 
-/// What an alert is to one rule. It follows from the labels, so it is computed once.
+/// An alert's role in one inhibition rule. It depends only on the labels, so it is computed once.
 #[derive(Clone, Copy, Debug)]
 pub struct Role {
     /// The number of the rule, and a hash of the values of its `equal` labels.
@@ -17,7 +17,7 @@ pub struct Role {
     is_target: bool,
 }
 
-/// The roles of an alert. It is a source of the rules whose source matchers it fulfils, silenced or not, routed or not.
+/// The roles of an alert. It is a source of the rules whose source matchers it matches, even if it is silenced or not routed.
 pub fn roles(rules: &[InhibitRule], labels: &LabelSet) -> Vec<Role> {
     let role = |(number, rule): (usize, &InhibitRule)| {
         let (is_source, is_target) = (all_match(&rule.source_matchers, labels), all_match(&rule.target_matchers, labels));
@@ -30,11 +30,11 @@ pub fn roles(rules: &[InhibitRule], labels: &LabelSet) -> Vec<Role> {
 
 /// The sources of all rules.
 ///
-/// All sources are kept. Alertmanager since 0.29 remembers one per combination of values, so that a source which may
-/// not mute a target hides another which does (its issue 5162).
+/// All sources are kept. Alertmanager since 0.29 keeps only one per combination of values, so that a source which may not mute a target
+/// hides another which does (its issue 5162).
 #[derive(Clone, Debug, Default)]
 pub struct Inhibition {
-    /// Scope, whether the source is a target too, its end, its fingerprint. So those that fire are one range.
+    /// Scope, whether the source is also a target, its end, its fingerprint. In this order the firing sources form one range.
     sources: BTreeSet<((usize, u64), bool, i64, u64)>,
 }
 
@@ -50,7 +50,7 @@ impl Inhibition {
         }
     }
 
-    /// The alerts that fire at a time and mute one with these roles; one that does so by two rules comes twice.
+    /// The alerts that fire at `at_ms` and inhibit an alert with these roles. One that does so by two rules is listed twice.
     ///
     /// An alert that matches both sides of a rule is not muted by another one that does, nor by itself.
     pub fn inhibited_by<'a>(&'a self, roles: &'a [Role], at_ms: i64) -> impl Iterator<Item = u64> + 'a {

@@ -1,4 +1,4 @@
-//! Alerts come in: they are checked, given room, and let into their groups.
+//! Receives alerts: validates them, checks the sender's quota, and adds them to their groups.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use super::state::Manager;
 const PART_STEPS: u64 = 16_000_000;
 /// What it costs to route, keep and store one byte of an alert, in steps.
 const STEPS_PER_BYTE: u64 = 8;
-/// Refusals of one batch that are spelled out.
+/// How many errors of one batch are reported individually.
 const ERRORS_MAX: usize = 100;
 
 const NO_ROOM: &str = "too many alerts; the alert manager has no room for more of this sender with this name; send fewer or smaller ones";
 const TOO_MUCH_WORK: &str =
     "the labels of the alert are too long to be matched against the regular expressions of all silences; move long texts to annotations";
 
-/// Alerts of one sender on their way into the manager.
+/// A batch of alerts from one sender.
 pub struct Batch {
     sender: Sender,
     alerts: std::vec::IntoIter<PostedAlert>,
@@ -36,7 +36,7 @@ impl Batch {
         self.alerts.len() == 0
     }
 
-    /// Why alerts were refused, in their order: the first 100, and how many more there are.
+    /// Why alerts were rejected, in their order: the first 100, and how many more there are.
     pub fn errors(&self) -> Vec<String> {
         let more = self.refused - self.errors.len();
         self.errors.iter().cloned().chain((more > 0).then(|| format!("and {more} more alerts were refused"))).collect()
@@ -44,7 +44,7 @@ impl Batch {
 }
 
 impl Manager {
-    /// Takes all these alerts of the cluster's own rules at once, and answers [`Batch::errors`].
+    /// Receives all these alerts from the cluster's own rules in one call, and returns [`Batch::errors`].
     pub fn take(&mut self, alerts: impl IntoIterator<Item = PostedAlert>, now_ms: i64) -> Vec<String> {
         let mut batch = Batch::new(Sender::RULES, alerts.into_iter().collect());
         while !batch.is_done() {
@@ -53,8 +53,8 @@ impl Manager {
         batch.errors()
     }
 
-    /// Takes the next alerts of a batch, new ones and updates: some ten milliseconds of work, so that flushes can be made between two
-    /// parts. The good ones are taken though others are refused.
+    /// Processes the next part of a batch, about ten milliseconds of work, so that flushes can run between parts. Valid alerts are accepted
+    /// even if others are rejected.
     pub fn take_part(&mut self, batch: &mut Batch, now_ms: i64) {
         let until = self.steps + PART_STEPS;
         while self.steps < until
@@ -75,7 +75,7 @@ impl Manager {
         self.steps += bytes as u64 * STEPS_PER_BYTE;
         match self.current.alerts.get(&fingerprint).cloned() {
             Some(old) if alert.is_older_than(&old.alert, now_ms) => Ok(()),
-            // Labels can be made up to have the fingerprint of others, and would inherit their routes and silences.
+            // Labels can be crafted to collide with another alert's fingerprint, and would inherit its routes and silences.
             Some(old) if old.alert.labels != alert.labels => Err("another alert has the same fingerprint; change a label".to_owned()),
             Some(old) => {
                 let alert = Arc::new(old.alert.update(alert, now_ms));
@@ -89,7 +89,7 @@ impl Manager {
         self.admit(fingerprint, &record, now_ms)?;
         let is_resolved = record.alert.is_resolved(now_ms);
         let is_news = old.alert.is_resolved(now_ms) != is_resolved;
-        // A mere later end is written when half of the time is used up that the store knows of.
+        // An update that only extends the end is stored once half of the time to the stored end has passed.
         let is_stale = record.stored_ends_ms - now_ms <= (record.alert.ends_ms - now_ms) / 2;
         if is_news || !record.alert.only_extends(&old.alert) || (is_stale && !is_resolved) {
             self.changed.insert(Key::Alert(fingerprint));

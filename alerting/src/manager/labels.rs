@@ -12,13 +12,13 @@ pub fn fingerprint(labels: &LabelSet) -> u64 {
     fnv(labels.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]))
 }
 
-/// Bytes of a text as JSON writes it, at most.
+/// An upper bound on the length of a string in JSON.
 pub fn json_bytes(text: &str) -> usize {
     let escaped = |byte: u8| if byte < 0x20 { 5 } else { usize::from(byte == b'"' || byte == b'\\') };
     text.len() + text.bytes().map(escaped).sum::<usize>()
 }
 
-/// What labels or annotations take in the store and in memory, about.
+/// The approximate size of labels or annotations in the store and in memory.
 pub fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> usize {
     pairs.into_iter().map(|(name, value)| json_bytes(name) + json_bytes(value) + 32).sum()
 }

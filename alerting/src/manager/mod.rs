@@ -1,9 +1,9 @@
-//! The alert manager: who is told what, and when.
+//! The alert manager: decides which receiver is notified of which alerts, and when.
 //!
-//! The walk of an alert: [`Manager::take`] merges it with what is known and lets it into the groups of its routes.
-//! When a group is due, [`Manager::tick`] leaves out what is muted, decides for every integration whether there is
-//! news, and opens an intent. The driver commits [`Manager::changes`], lets [`receivers::step`] make the requests,
-//! and reports the [`Outcome`]. Readers work on a [`Snapshot`].
+//! The path of an alert: [`Manager::take`] merges it with the stored alert and adds it to the groups of its routes. When a group is due,
+//! [`Manager::tick`] drops muted alerts, decides for each integration whether a notification is needed, and opens an intent (a notification
+//! that is recorded before it is sent). The driver commits [`Manager::changes`], makes the requests that [`receivers::step`] returns, and
+//! reports the [`Outcome`]. Readers use a [`Snapshot`].
 //!
 //! ```
 //! use std::sync::Arc;
@@ -38,7 +38,7 @@
 //! }
 //! ```
 //!
-//! Deliberately not here: the clock, the network, the store, files with secrets. Whoever drives the manager has them.
+//! The clock, the network, the store and secret files belong to the driver, not to this module.
 
 mod hash;
 pub mod labels;

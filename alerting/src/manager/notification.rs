@@ -1,4 +1,4 @@
-//! A notification: everything that a receiver's message is made of.
+//! A notification: all the data from which a receiver's message is rendered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use super::labels::{LabelSet, notification_order, value};
 use super::routing::{NOTIFY_LABEL, shown};
 use super::told::Reason;
 
-/// The alerts of one notification have this many [`Alert::bytes`] at most: about 60 000 usual ones.
+/// Limit on the total [`Alert::bytes`] of one notification: about 60 000 typical alerts.
 const ALERTS_BYTES_MAX: usize = 32 << 20;
-/// Rendering holds the alerts as data of templates, as text, and as the body of a request.
+/// Rendering holds three copies of the alerts: as template data, as text, and as the request body.
 const COPIES: usize = 3;
 
-/// Names one notification: its group, the integration within the receiver, and the key that every attempt carries.
+/// Identifies one notification: its group, the integration within the receiver, and the key that every attempt carries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NotificationId {
     pub group: AlertGroupId,
     /// Such as `webhook[0]`; `backup/webhook[0]` for one of the fallback receiver `backup`.
     pub integration: String,
-    /// A receiver that gets the same key twice got the same notification twice.
+    /// The idempotency key: two deliveries with the same key are the same notification.
     pub key: String,
 }
 
-/// One attempt to tell one integration about one group.
+/// One attempt to notify one integration about one group.
 #[derive(Clone)]
 pub struct Notification {
     pub id: NotificationId,
@@ -37,21 +37,21 @@ pub struct Notification {
     pub reason: Reason,
     pub group_key: String,
     pub group_labels: LabelSet,
-    /// Templates over the group, as the routes give them.
+    /// The route's labels, as unrendered templates.
     pub route_labels: LabelSet,
     /// In the order of [`super::labels::notification_order`].
     pub alerts: Vec<NotifiedAlert>,
-    /// How many more alerts it is about, which are too large to be shown.
+    /// The number of further alerts that were omitted for size.
     pub left_out: usize,
-    /// From 1.
+    /// The attempt number, from 1.
     pub attempt: u32,
-    /// Answers that come later than this are of no use.
+    /// The deadline for the response.
     pub deadline_ms: i64,
-    /// What earlier notifications of this group remembered.
+    /// Data saved by earlier notifications of this group.
     pub memory: BTreeMap<String, String>,
-    /// For a fallback receiver: who did not get the notification, and why.
+    /// For a fallback receiver: which receiver failed, and why.
     pub fallback_reason: Option<String>,
-    /// Why it has the default text in the place of the configured one.
+    /// Why the default text replaces the configured one.
     pub text_fault: Option<String>,
     pub world: World,
 }
@@ -59,46 +59,46 @@ pub struct Notification {
 /// An alert as it was when the notification was decided.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NotifiedAlert {
-    /// Without the label that only names its receiver.
+    /// Without the label that only selects its receiver.
     pub alert: Arc<Alert>,
     /// See [`Alert::bytes`].
     pub bytes: usize,
-    /// By which the manager knows it.
+    /// The fingerprint under which the manager stores it.
     pub fingerprint: u64,
     pub firing: bool,
 }
 
-/// What texts know beside the group.
+/// The template context apart from the group.
 #[derive(Clone)]
 pub struct World {
     pub templates: Arc<Templates>,
-    /// Without a slash at its end.
+    /// Has no trailing slash.
     pub external_url: Arc<str>,
     pub now_ms: i64,
 }
 
-/// The annotation that says how many alerts a text leaves out.
+/// The annotation that reports how many alerts a message omits.
 const LEFT_OUT: &str = "left_out";
-/// The annotation with [`Notification::fallback_reason`]: of the first alert, and among the common ones.
+/// The annotation with [`Notification::fallback_reason`]. It is set on the first alert and in the common annotations.
 pub const FALLBACK_REASON: &str = "fallback_reason";
 
 impl Notification {
-    /// The same with the default text, which names the fault of the configured one.
+    /// A copy that uses the default text, which reports the error of the configured one.
     pub fn with_default_text(&self, fault: String) -> Notification {
         let mut alerts = self.alerts.clone();
-        // These get few alerts in the default text, and one that is new must be among them.
+        // These receivers get only a few alerts with the default text, and a new alert must be among them.
         if matches!(self.settings, Settings::Webhook(_) | Settings::IncidentIo(_)) {
             alerts.sort_by_key(|one| (!one.firing, std::cmp::Reverse(one.alert.starts_ms)));
         }
         Notification { alerts, text_fault: Some(fault), ..self.clone() }
     }
 
-    /// The key that its requests carry. The default text has its own, for a service may remember what it answered to the other.
+    /// The idempotency key of its requests. The default text has its own key, because a service may cache its response to the original.
     pub fn key(&self) -> String {
         format!("{}{}", self.id.key, if self.text_fault.is_some() { "-default" } else { "" })
     }
 
-    /// The same about so many of its alerts, at least one: firing ones first. The last of them says how many are missing.
+    /// A copy with only `count` alerts, at least one, firing ones first. The last of them reports how many are omitted.
     pub fn with_first_alerts(&self, count: usize) -> Notification {
         let mut alerts = self.alerts.clone();
         // Stable, so that both halves keep their order.
@@ -109,7 +109,7 @@ impl Notification {
         Notification { alerts, left_out, ..self.clone() }
     }
 
-    /// Bytes of memory that making and sending its requests takes, about. Ask a budget for them before [`super::receivers::step`].
+    /// The approximate memory needed to render and send its requests. Reserve it before calling [`super::receivers::step`].
     pub fn rendering_bytes(&self) -> usize {
         COPIES * self.alerts.iter().map(|alert| alert.bytes).sum::<usize>()
     }
@@ -139,7 +139,7 @@ impl Notification {
         annotations
     }
 
-    /// The receiver's name with the characters escaped that mean something in an expression, as templates and webhooks see it.
+    /// The receiver's name with regular expression metacharacters escaped, as templates and webhooks see it.
     pub fn escaped_receiver(&self) -> String {
         let escaped = |character: char| if r"\.+*?()|[]{}^$".contains(character) { vec!['\\', character] } else { vec![character] };
         self.receiver.chars().flat_map(escaped).collect()
@@ -161,7 +161,7 @@ impl Notification {
         record.into()
     }
 
-    /// The route's labels with their templates rendered; one may use another. A label that fails shows why in its place.
+    /// The route's labels with their templates rendered; one may use another. A label that fails to render gets the error as its value.
     pub fn rendered_route_labels(&self) -> LabelSet {
         if !self.route_labels.values().any(|text| text.contains("{{")) {
             return self.route_labels.clone();
@@ -186,8 +186,8 @@ impl World {
     }
 }
 
-/// The alerts of a notification in their order, and how many are left out. Each is given with its fingerprint, its bytes, and whether it
-/// fires. If they are too large together, the largest are left out, resolved ones before those that fire.
+/// Sorts the alerts of a notification, and returns them with the number omitted. Each input has its fingerprint, its size and whether it
+/// fires. If they are too large together, the largest are omitted, resolved ones before firing ones.
 pub(super) fn notified_alerts(mut alerts: Vec<(u64, &Arc<Alert>, usize, bool)>) -> (Vec<NotifiedAlert>, usize) {
     let count = alerts.len();
     let mut bytes: usize = alerts.iter().map(|(_, _, bytes, _)| bytes).sum();

@@ -1,8 +1,8 @@
-//! Whom a group tells, and what: the integrations of its receiver, and those of the fallback receivers in line behind it.
+//! The recipients of a group: the integrations of its receiver, and those of the receiver's chain of fallback receivers.
 //!
-//! Each has an entry of its own in the group, so intents, keys and failovers are the same for all. A fallback receiver is *in charge* while
-//! an integration of the receiver before it fails, and then hears all that this one should. Otherwise it only hears the ends of alerts that
-//! it was told of, so that no incident stays open there.
+//! Each has its own entry in the group, so intents, keys and failovers work the same for all. A fallback receiver is *in charge* while an
+//! integration of the previous receiver is failing, and then gets every notification that the failing one should get. Otherwise it gets
+//! only the resolutions of alerts that it was notified of, so that no incident stays open there.
 
 use std::collections::BTreeSet;
 
@@ -11,28 +11,28 @@ use super::config::{Config, Receiver};
 use super::group::Group;
 use super::told::{Reason, Told, Visible};
 
-/// One integration that a group may tell.
+/// One integration that a group may notify.
 pub struct Recipient<'a> {
-    /// Of its entry in the group: `webhook[0]`, or `backup/webhook[0]` for a fallback receiver.
+    /// The name of its entry in the group: `webhook[0]`, or `backup/webhook[0]` for a fallback receiver.
     pub name: String,
     pub receiver: &'a Receiver,
     pub integration: &'a Integration,
     /// 0 for the receiver of the route, 1 for its fallback receiver, and so on.
     pub place: usize,
     pub is_in_charge: bool,
-    /// Why a fallback receiver is in charge, for people.
+    /// Why a fallback receiver is in charge, in readable form.
     pub fallback_reason: Option<String>,
 }
 
-/// Why a group is looked at.
+/// Why a group is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Occasion {
     Flush,
-    /// Between two flushes of a route with `resolved_at_once`: alerts may have ended.
+    /// Between two flushes of a route with `resolved_at_once`: alerts may have resolved.
     Ends,
 }
 
-/// What a recipient has to be told.
+/// The content of a notification that a recipient needs.
 pub struct News {
     pub reason: Reason,
     pub alerts: Visible,
@@ -40,14 +40,14 @@ pub struct News {
     pub is_apart: bool,
 }
 
-/// What a route says about when to tell.
+/// A route's settings for when to notify.
 #[derive(Clone, Copy)]
 pub struct Timing {
     pub repeat_interval_ms: i64,
     pub resolved_at_once: bool,
 }
 
-/// The recipients of a group, in the order of their line.
+/// The recipients of a group, in fallback order.
 pub fn recipients<'a>(config: &'a Config, group: &Group) -> Vec<Recipient<'a>> {
     let (mut found, mut fallback_reason) = (Vec::new(), None);
     for (place, receiver) in config.line(&group.route.receiver).enumerate() {
@@ -65,7 +65,7 @@ pub fn recipients<'a>(config: &'a Config, group: &Group) -> Vec<Recipient<'a>> {
     found
 }
 
-/// The recipient of an entry of a group; `None` when the configuration has it no more.
+/// The recipient of an entry of a group; `None` if it is no longer configured.
 pub fn recipient<'a>(config: &'a Config, group: &Group, name: &str) -> Option<Recipient<'a>> {
     recipients(config, group).into_iter().find(|recipient| recipient.name == name)
 }
@@ -75,14 +75,14 @@ impl Recipient<'_> {
         self.integration.settings.send_resolved()
     }
 
-    /// What it has to be told now, given what it was told.
+    /// The notification that it needs now, if any, given its notification log.
     pub fn news(&self, told: &Told, visible: &Visible, timing: Timing, occasion: Occasion, now_ms: i64) -> Option<News> {
         let known = |alerts: &BTreeSet<u64>| -> BTreeSet<u64> { alerts.iter().copied().filter(|alert| told.awaits_end(*alert)).collect() };
         let together = |alerts: &Visible, repeat_interval_ms: i64| {
             let reason = told.decide(alerts, self.send_resolved(), repeat_interval_ms, now_ms)?;
             Some(News { reason, alerts: alerts.clone(), is_apart: false })
         };
-        // At a service with incidents, ends alone would close the incident of alerts that still fire.
+        // At a service with incidents, a notification of only resolved alerts would close the incident of alerts that still fire.
         if timing.resolved_at_once && self.send_resolved() && !self.integration.settings.has_incident() {
             let firing = (self.is_in_charge && occasion == Occasion::Flush)
                 .then(|| Visible { firing: visible.firing.clone(), ..Visible::default() });

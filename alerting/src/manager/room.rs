@@ -1,8 +1,9 @@
-//! Bounded room that senders share. While there is room, everybody may use it. When it is full, whoever holds the most is refused, and its
-//! alerts give way to those who hold less. Silences never do, for nobody sends them again: their senders are refused before the room is full.
+//! A size limit with fair shares per sender. While there is room, any sender may use it. When it is full, the sender that holds the most is
+//! rejected, and its alerts are evicted in favour of senders that hold less. Silences are never evicted, because nobody resends them;
+//! instead their senders are rejected before the room is full.
 //!
-//! Shares form a tree of four levels: the cluster's own rules or the API; the sender; how far away the end is; the name of the alert or
-//! the author of the silence. So a flood competes first with itself, and never takes more than an equal part from its neighbours.
+//! Shares form a tree of four levels: the cluster's own rules or the API; the sender; the remaining duration; the alert name or the
+//! silence's author. So a flood competes with itself first, and never takes more than an equal part from its neighbours.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use super::hash::fnv;
 
 const LEVELS: usize = 4;
-/// What lasts up to an hour, a day, a month, and longer is in different shares.
+/// Items that last up to an hour, a day, a month, and longer are in different shares.
 const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
 
-/// How many times the free room a share may hold, by its depth: a sender, its items of one duration, and those of one name.
+/// The multiple of the free room that a share may hold, by tree depth: a sender, its items of one duration, and those of one name.
 const MULTIPLES: [(usize, usize); 3] = [(2, 15), (3, 7), (4, 3)];
 
-/// Who sent an alert or a silence. The default stands for documents of versions that did not note it.
+/// The sender of an alert or a silence. The default is for documents from versions that did not record it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Sender(u64);
 
@@ -25,7 +26,7 @@ impl Sender {
     /// The cluster's own rules.
     pub const RULES: Sender = Sender(1);
 
-    /// A client of the API, by any text that tells it from others. Only a hash is kept.
+    /// An API client, identified by any unique string. Only a hash is kept.
     pub fn client(name: &str) -> Sender {
         Sender(fnv([name.as_bytes()]) | 2)
     }
@@ -36,7 +37,7 @@ type Share = [u64; LEVELS];
 /// A node of the tree: its depth, and its path filled with zeros.
 type Node = (usize, Share);
 
-/// What one alert or silence takes, and on whose account.
+/// The size of one alert or silence, and the share that it is charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     share: Share,
@@ -51,7 +52,7 @@ impl Claim {
     }
 }
 
-/// There is no room, and nobody holds more than the one who asks.
+/// There is no room, and no other sender holds more than the requester.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Full;
 
@@ -70,8 +71,8 @@ impl<Id: Clone + Ord> Room<Id> {
         Room { bytes_max, claims: BTreeMap::new(), bytes: BTreeMap::new(), by_size: BTreeSet::new(), by_end: BTreeMap::new() }
     }
 
-    /// For items that are never dropped: whether one fits and leaves room for its neighbours at each level of the tree. One that does not
-    /// grow always does.
+    /// For items that are never evicted: whether one fits and leaves room for its neighbours at each level of the tree. Always true for an
+    /// item that does not grow.
     pub fn leaves_room(&self, id: &Id, claim: Claim) -> bool {
         let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |before| before.bytes));
         let free = self.bytes_max.saturating_sub(self.bytes_of(node(claim.share, 0)).saturating_add(more));
@@ -79,13 +80,13 @@ impl<Id: Clone + Ord> Room<Id> {
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
     }
 
-    /// Whether an item, new or changed, fits without another one going. One that does not grow always fits.
+    /// Whether an item, new or changed, fits without evicting another. One that does not grow always fits.
     fn fits(&self, id: &Id, claim: Claim) -> bool {
         let before = self.claims.get(id).map_or(0, |before| before.bytes);
         claim.bytes <= before || self.bytes_of(node(claim.share, 0)) - before + claim.bytes <= self.bytes_max
     }
 
-    /// Admits an item, new or changed, and answers the items that the caller must drop for it. After an error nothing has changed.
+    /// Admits a new or changed item, and returns the items that the caller must evict for it. On error nothing has changed.
     pub fn admit(&mut self, id: Id, claim: Claim, now_ms: i64) -> Result<Vec<Id>, Full> {
         let mut dropped = Vec::new();
         while !self.fits(&id, claim) {
@@ -100,7 +101,7 @@ impl<Id: Clone + Ord> Room<Id> {
         Ok(dropped)
     }
 
-    /// Notes an item whether it fits or not.
+    /// Records an item, even if it does not fit.
     pub fn set(&mut self, id: Id, claim: Claim) {
         let before = self.claims.insert(id.clone(), claim);
         if let Some(before) = before {
@@ -123,8 +124,8 @@ impl<Id: Clone + Ord> Room<Id> {
         Some(claim)
     }
 
-    /// The item that goes for a claim. It is in the largest share of the first level at which that is larger than the claim's own. Items that have
-    /// ended go first, and only those go from the claim's own share.
+    /// The item to evict for a claim. It comes from the largest share at the first tree level where that share is larger than the claim's
+    /// own. Ended items are evicted first, and only they can be evicted from the claim's own share.
     fn victim(&self, claim: Claim, now_ms: i64) -> Option<Id> {
         let (mut share, mut is_own) = (claim.share, true);
         for depth in 0..LEVELS {

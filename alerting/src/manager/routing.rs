@@ -11,15 +11,16 @@ const GROUP_WAIT_MS: i64 = 30_000;
 const GROUP_INTERVAL_MS: i64 = 300_000;
 const REPEAT_INTERVAL_MS: i64 = 4 * 3_600_000;
 
-/// An alert with this label goes to the receiver that it names, before the tree is asked. Rules of the native API carry it. Nobody is shown it.
+/// An alert with this label goes to the receiver that it names, bypassing the routing tree. Rules of the native API set it. It is never
+/// displayed.
 pub const NOTIFY_LABEL: &str = "__notify__";
 
-/// A node of the tree, with all that it inherits.
+/// A node of the tree, with its inherited settings.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// The matchers on the way from the root: `{}/{team="db"}`. Nodes may share it.
+    /// The matchers on the path from the root: `{}/{team="db"}`. Nodes may share it.
     pub key: String,
-    /// Counts the nodes before this one with the same key and receiver. The three together name a node, also after a reload.
+    /// Counts the nodes before this one with the same key and receiver. The three together identify a node, even across reloads.
     pub ordinal: usize,
     pub receiver: String,
     pub group_by: GroupBy,
@@ -29,7 +30,7 @@ pub struct Node {
     pub resolved_at_once: bool,
     pub mute_time_intervals: Vec<String>,
     pub active_time_intervals: Vec<String>,
-    /// Templates over the group.
+    /// Route labels: templates that are rendered over the group.
     pub labels: LabelSet,
     matchers: Vec<AlertMatcher>,
     continues: bool,
@@ -115,7 +116,7 @@ impl RoutingTree {
         self.route_indices(labels).into_iter().map(|index| &self.nodes[index]).collect()
     }
 
-    /// The same as positions in [`RoutingTree::nodes`].
+    /// The same as indexes into [`RoutingTree::nodes`].
     pub fn route_indices(&self, labels: &LabelSet) -> Vec<usize> {
         if let Some(index) = labels.get(NOTIFY_LABEL).and_then(|receiver| self.direct.get(receiver)) {
             return vec![*index];
@@ -144,7 +145,7 @@ impl RoutingTree {
     }
 }
 
-/// The labels of an alert as people see them.
+/// The labels of an alert for display.
 pub fn shown(labels: &LabelSet) -> LabelSet {
     let mut shown = labels.clone();
     shown.remove(NOTIFY_LABEL);
@@ -165,7 +166,7 @@ impl Node {
         })
     }
 
-    /// What clients know the group by: `{}/{team="db"}:{alertname="B"}`. Its SHA-256 names incidents at PagerDuty and others.
+    /// The group key: `{}/{team="db"}:{alertname="B"}`. Its SHA-256 identifies incidents at PagerDuty and others.
     pub fn group_key(&self, group_labels: &LabelSet) -> String {
         format!("{}:{}", self.key, label_set_text(group_labels))
     }

@@ -1,7 +1,7 @@
-//! Silences come and go, and every alert knows which of them match it.
+//! Creates and expires silences, and tracks which silences match each alert.
 //!
-//! A new silence is matched against all alerts, and a new alert against the index of silences; either is refused if that takes too many
-//! steps. Matches are not stored. A new leader computes them again, and if that takes long it goes on in parts between flushes.
+//! A new silence is matched against all alerts, and a new alert against the index of silences; either is rejected if that takes too many
+//! steps. Matches are not stored. A new leader computes them again, and if that takes long it continues in parts between flushes.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -13,21 +13,21 @@ use super::matcher::{TooMuchWork, Work, all_match_within};
 use super::silence::{RETENTION_MS, SILENCES_BYTES_MAX, Silence, SilenceError, SilenceState, Slots, uuid};
 use super::state::Manager;
 
-/// Steps for one new alert. However full the room of silences is, they suffice for label values of 900 bytes.
+/// The step limit for one new alert. Even with the room for silences full, it suffices for label values of 900 bytes.
 const ALERT_STEPS_MAX: usize = 10_000_000;
-/// Steps for one new silence against all alerts.
+/// The step limit for matching one new silence against all alerts.
 const SILENCE_STEPS_MAX: usize = 100_000_000;
-/// Steps with which a new leader matches alerts before its first flush, and between two later ones.
+/// The steps that a new leader spends matching alerts before its first flush, and between later flushes.
 const LOAD_STEPS: usize = 100_000_000;
 const TICK_STEPS: usize = 20_000_000;
-/// How long a flush waits for its alerts to be matched, in milliseconds. Then it goes on without them.
+/// How long a flush waits for its alerts to be matched, in milliseconds. Then it proceeds without them.
 const MATCHING_WAIT_MS: i64 = 5_000;
 
 impl Manager {
-    /// Creates a silence, or changes the one whose id is given. Answers the id under which it is kept.
+    /// Creates a silence, or updates the one with the given id. Returns the id under which it is stored.
     ///
-    /// `random` makes the id of a new one. A change of the past is none: it ends the old silence and makes a new one.
-    /// Errs when the silence is invalid, when matching it would take too long, or when its sender has filled the room for silences.
+    /// `random` provides the id of a new silence. An update that would change the past expires the old silence and creates a new one. Fails
+    /// if the silence is invalid, if matching it would take too long, or if its sender has used up its share of the room.
     pub fn silence(&mut self, mut silence: Silence, random: [u8; 16], now_ms: i64) -> Result<String, SilenceError> {
         silence.check(now_ms)?;
         silence.updated_ms = now_ms;
@@ -77,7 +77,7 @@ impl Manager {
         }
     }
 
-    /// Makes room for a silence. Only expired silences go for it, the oldest first.
+    /// Makes room for a silence by evicting expired silences, oldest first.
     fn admit_silence(&mut self, silence: &Silence, now_ms: i64) -> Result<(), SilenceError> {
         let claim = silence.claim(now_ms);
         if !self.silence_room.leaves_room(&silence.id, claim) {
@@ -101,7 +101,7 @@ impl Manager {
         self.changed.insert(Key::Silence(id));
     }
 
-    /// Ends a silence now. Ending one that is over changes nothing.
+    /// Expires a silence now. An expired silence is left unchanged.
     pub fn expire_silence(&mut self, id: &str, now_ms: i64) -> Result<(), SilenceError> {
         let mut silence = self.current.silences.get(id).ok_or(SilenceError::Unknown)?.clone();
         if silence.expire(now_ms) {
@@ -114,8 +114,8 @@ impl Manager {
         Ok(())
     }
 
-    /// Removes silences that ended long before `certain_ms`. People made them and nobody makes them again, so that must be a time that has
-    /// surely come: a clock may be ahead.
+    /// Removes silences that expired long before `certain_ms`. Silences cannot be recovered, so that time must certainly have passed, even
+    /// if a clock is ahead.
     pub fn forget_silences(&mut self, certain_ms: i64) {
         let over = self.current.silences.all().filter(|silence| silence.ends_ms + RETENTION_MS <= certain_ms);
         for id in over.map(|silence| silence.id.clone()).collect::<Vec<_>>() {
@@ -123,7 +123,7 @@ impl Manager {
         }
     }
 
-    /// Takes silences that have expired out of the index. If the clock was set back, some are in force again.
+    /// Removes expired silences from the index. If the clock was set back, reindexes those that are active again.
     pub(super) fn follow_silences(&mut self, now_ms: i64) {
         let silences = &self.current.silences;
         if silences.all().any(|silence| silence.ends_ms > now_ms && !silences.is_indexed(&silence.id)) {
@@ -136,8 +136,7 @@ impl Manager {
         }
     }
 
-    /// Indexes the silences that are not over, and as many of those that ended after `since_ms` as are cheap, and begins to match all
-    /// alerts anew.
+    /// Indexes the unexpired silences and, within a cost limit, those that expired after `since_ms`. Then starts matching all alerts again.
     pub(super) fn index_silences(&mut self, since_ms: i64, now_ms: i64) {
         let (mut wanted, mut expired_bytes) = (Vec::new(), 0);
         for silence in self.current.silences.all() {
@@ -166,7 +165,7 @@ impl Manager {
         self.match_alerts(LOAD_STEPS);
     }
 
-    /// Matches some of the alerts that wait for it.
+    /// Matches some of the alerts that are still unmatched.
     pub(super) fn go_on_matching(&mut self) {
         self.match_alerts(TICK_STEPS);
     }
@@ -177,7 +176,7 @@ impl Manager {
             && let Some(fingerprint) = self.unmatched.pop()
         {
             let Some(alert) = self.current.alerts.get(&fingerprint).map(|record| Arc::clone(&record.alert)) else { continue };
-            // It was accepted, so it cannot be refused now. Silences that are not reached do not mute it.
+            // The alert was already accepted and cannot be rejected now. Silences beyond the step limit do not mute it.
             let (slots, _) = self.silences_matching(&alert.labels);
             if let Some(record) = self.current.record_mut(fingerprint) {
                 record.silences = Some(slots);

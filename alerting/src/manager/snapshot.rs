@@ -11,17 +11,17 @@ use super::inhibition::Inhibition;
 use super::routing::RoutingTree;
 use super::silence::{Silence, SilenceState, Silences, Slots};
 
-/// What the manager is told at its start and at each reload.
+/// The manager's configuration, given at startup and at each reload.
 #[derive(Clone)]
 pub struct Setup {
     pub config: Arc<Config>,
     /// The default templates with those of the configuration's files, see [`super::default_templates`].
     pub templates: Arc<Templates>,
-    /// Where people reach this server, without a slash at the end. Links in notifications begin so.
+    /// The server's external URL without a trailing slash: the base of links in notifications.
     pub external_url: Arc<str>,
 }
 
-/// All that the API can be asked about. Nothing here runs a matcher: each alert knows its routes, silences and inhibition rules.
+/// The state that the API reads. No matcher runs here: each alert stores its routes, silences and inhibition roles.
 #[derive(Clone)]
 pub struct Snapshot {
     pub(super) setup: Setup,
@@ -41,8 +41,7 @@ impl Snapshot {
         self.alerts.get_mut(&fingerprint).map(Arc::make_mut)
     }
 
-    /// The time intervals that mute a route now: those it must be outside of, or those it must be inside of while
-    /// none of them holds.
+    /// The time intervals that mute a route at `at_ms`: its mute intervals that apply, or its active intervals if none of them applies.
     pub(super) fn muted_by(&self, node: usize, at_ms: i64) -> Vec<String> {
         let node = &self.tree.nodes()[node];
         let holds = |name: &&String| {
@@ -83,7 +82,7 @@ impl Snapshot {
         self.alerts.len()
     }
 
-    /// Counts for metrics: alerts that fire and are active, alerts that are muted, and silences by state.
+    /// Counts for metrics: active alerts, suppressed alerts, and silences by state.
     pub fn counts(&self, now_ms: i64) -> AlertCounts {
         let (mut counts, active) = (AlertCounts::default(), self.silences.active(now_ms));
         for record in self.alerts.values().filter(|record| !record.alert.is_resolved(now_ms)) {

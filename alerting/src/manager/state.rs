@@ -1,4 +1,4 @@
-//! The manager and its state: what it holds, how it begins, what a reload keeps.
+//! The manager's state: what it contains, how it is loaded, and what a reload preserves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,26 +15,25 @@ use super::silence::{SILENCES_BYTES_MAX, Slots};
 use super::snapshot::{Setup, Snapshot};
 use super::told::{Told, Visible};
 
-/// The room for all alerts, in bytes: about 130 000 usual ones. The store is for more than them.
+/// The room for all alerts, in bytes: about 130 000 typical ones. The store holds other data too.
 const ALERTS_BYTES_MAX: usize = 96 << 20;
-/// How long an alert is kept after its end, in milliseconds. Prometheus repeats an end for 15 minutes, which is then no news.
+/// How long a resolved alert is kept, in milliseconds. Prometheus resends a resolved alert for 15 minutes, which must not count as new.
 pub(super) const RESOLVED_KEPT_MS: i64 = 20 * 60_000;
-/// How often the state is looked through for what can go, and how old the document `clock` may become, in milliseconds.
+/// The interval of garbage collection and of updates to the `clock` document, in milliseconds.
 pub(super) const UPKEEP_MS: i64 = 30_000;
-/// More overdue groups than this are not flushed in the same instant.
+/// At most this many overdue groups are flushed in the same instant.
 const OVERDUE_AT_ONCE: usize = 100;
 
-/// The alert manager: a state that changes only by its methods, each of which is given the time (Unix milliseconds).
+/// The alert manager: a state machine that changes only through its methods, each of which is given the time (Unix milliseconds).
 ///
-/// One leader drives it. After every call that can change something it commits [`Manager::changes`] before anybody is
-/// answered or told; when that fails, it drops the manager, for another leader may be at work, and loads it again
-/// once it leads.
+/// One leader drives it. After every call that can change state, the leader commits [`Manager::changes`] before it sends any response or
+/// notification. If the commit fails, another leader may be active, so it drops the manager and loads it again when it next becomes leader.
 pub struct Manager {
     pub(super) current: Snapshot,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
     pub(super) alert_room: Room<u64>,
     pub(super) silence_room: Room<String>,
-    /// Alerts whose silences a new leader has yet to find, the next one last, and until when flushes wait for them.
+    /// The alerts that a new leader has yet to match against silences, as a stack, and how long flushes wait for them.
     pub(super) unmatched: Vec<u64>,
     pub(super) matching_deadline_ms: i64,
     pub(super) steps: u64,
@@ -64,11 +63,10 @@ impl Manager {
         }
     }
 
-    /// Goes on where the documents of another leader end.
+    /// Restores the manager from the documents of a previous leader.
     ///
-    /// Notifications without an outcome are made once more with the same key. A flush that nobody made is made at
-    /// once if it has news; the rhythm stays. A time without any leader is added to the ends of alerts that fired
-    /// before it, for nobody could renew them.
+    /// Notifications without an outcome are resent with the same key. A missed flush runs at once if it has something to send; the flush
+    /// schedule is unchanged. Time without a leader is added to the ends of the alerts that were firing, because nobody could renew them.
     pub fn load<'a>(setup: Setup, documents: impl IntoIterator<Item = (&'a str, &'a [u8])>, now_ms: i64) -> Result<Self, DocumentError> {
         let loaded = load(documents)?;
         let mut manager = Manager::new(setup, now_ms);
@@ -84,7 +82,7 @@ impl Manager {
             }
         }
         for (fingerprint, mut record) in loaded.alerts {
-            // What was over when we heard of it last is over.
+            // An alert that was resolved at its last update stays resolved.
             let was_firing = record.alert.ends_ms > record.alert.updated_ms;
             if away_ms > 0 && was_firing && record.alert.ends_ms > now_ms - away_ms {
                 Arc::make_mut(&mut record.alert).ends_ms += away_ms;
@@ -92,7 +90,7 @@ impl Manager {
             }
             manager.current.alerts.insert(fingerprint, Arc::new(record));
         }
-        // Noted at once: the next leader may come before the first upkeep, and would take our time for one without any.
+        // Recorded at once: if the next leader took over before the first upkeep, it would count our term as time without a leader.
         if !manager.current.alerts.is_empty() {
             manager.changed.insert(Key::Clock);
         }
@@ -104,7 +102,7 @@ impl Manager {
         Ok(manager)
     }
 
-    /// Takes another configuration. Alerts, silences, the rhythm of groups and what was told stay.
+    /// Applies a new configuration. Alerts, silences, flush schedules and the notification log are kept.
     pub fn reload(&mut self, setup: Setup, now_ms: i64) {
         self.current.tree = Arc::new(RoutingTree::new(&setup.config));
         self.current.setup = setup;
@@ -130,17 +128,17 @@ impl Manager {
         self.groups.len()
     }
 
-    /// What readers work on. It copies one pointer for each alert.
+    /// A snapshot for readers. It copies one pointer per alert.
     pub fn snapshot(&self) -> Snapshot {
         self.current.clone()
     }
 
-    /// The work that taking alerts and matching them has cost so far, in the steps of [`super::matcher::Work`].
+    /// The total cost of receiving and matching alerts so far, in steps of [`super::matcher::Work`].
     pub fn steps(&self) -> u64 {
         self.steps
     }
 
-    /// When an integration hears of a group again if nothing changes until then; `None`: never.
+    /// When an integration will next be notified about a group if nothing changes; `None` if never.
     pub fn next_notification(&self, id: &NotificationId) -> Option<i64> {
         let group = self.groups.get(&id.group)?;
         let told = group.told.get(&id.integration)?;
@@ -160,7 +158,7 @@ impl Manager {
         std::mem::take(&mut self.figures)
     }
 
-    /// What the store has to write since the last call.
+    /// Takes the documents that have changed since the last call, to be written to the store.
     pub fn changes(&mut self) -> Vec<Change> {
         let mut changes = std::mem::take(&mut self.repairs);
         for key in std::mem::take(&mut self.changed) {
@@ -193,7 +191,7 @@ impl Manager {
         attempts.chain(flushes).min().unwrap_or(i64::MAX).min(self.upkeep_ms + UPKEEP_MS)
     }
 
-    /// Puts every alert into the groups of the present routes.
+    /// Puts every alert into the groups of the current routes.
     fn regroup(&mut self, now_ms: i64) {
         let nodes: BTreeMap<RouteName, usize> =
             self.current.tree.nodes().iter().enumerate().map(|(index, node)| (RouteName::of(node), index)).collect();
@@ -206,7 +204,7 @@ impl Manager {
                 group.group_interval_ms = node.group_interval_ms;
             }
             group.follow_clock_back(node.map(|node| node.group_wait_ms), now_ms);
-            // Nobody is left who could report how these ended.
+            // These integrations no longer exist, so no outcome will be reported.
             let known = recipients(&self.current.setup.config, group);
             for (_, told) in group.told.iter_mut().filter(|(name, _)| !known.iter().any(|recipient| recipient.name == **name)) {
                 (told.intent, told.failure) = (None, None);
@@ -224,7 +222,7 @@ impl Manager {
         self.retire_groups();
     }
 
-    /// Keeps an alert, new or changed, for which there is room.
+    /// Stores a new or changed alert that was already admitted.
     pub(super) fn put_alert(&mut self, fingerprint: u64, record: AlertRecord) {
         if !record.roles.is_empty() {
             let inhibition = Arc::make_mut(&mut self.current.inhibition);
@@ -236,7 +234,7 @@ impl Manager {
         self.current.alerts.insert(fingerprint, Arc::new(record));
     }
 
-    /// Forgets an alert. Groups that still have it let it go at their next flush.
+    /// Removes an alert. Groups that still contain it drop it at their next flush.
     pub(super) fn remove_alert(&mut self, fingerprint: u64) {
         let Some(record) = self.current.alerts.remove(&fingerprint) else { return };
         Arc::make_mut(&mut self.current.inhibition).remove(fingerprint, &record.roles, record.alert.ends_ms);
@@ -244,7 +242,7 @@ impl Manager {
         self.changed.insert(Key::Alert(fingerprint));
     }
 
-    /// Forgets an alert for lack of room, and the groups that it was the last one of: it has paid for their labels.
+    /// Evicts an alert for lack of room, along with the groups in which it was the last alert: it was charged for their labels.
     pub(super) fn drop_alert(&mut self, fingerprint: u64) {
         let Some(record) = self.current.alerts.get(&fingerprint).cloned() else { return };
         self.remove_alert(fingerprint);
@@ -260,7 +258,7 @@ impl Manager {
         }
     }
 
-    /// Lets an alert into the groups of its routes, but for those that have told its end.
+    /// Adds an alert to the groups of its routes, except those that have already notified its resolution.
     pub(super) fn join_groups(&mut self, fingerprint: u64, now_ms: i64) {
         let Some(record) = self.current.alerts.get(&fingerprint) else { return };
         for index in &record.routes {
@@ -276,7 +274,7 @@ impl Manager {
             });
             group.node = Some(*index);
             group.members.insert(fingerprint);
-            // When the clock was set back, news waits for one interval at most.
+            // If the clock was set back, a notification is delayed by at most one interval.
             group.due_ms = group.due_ms.min(group.flush_after(now_ms));
             if node.resolved_at_once {
                 group.expect_end(record.alert.ends_ms, now_ms);
@@ -284,8 +282,8 @@ impl Manager {
         }
     }
 
-    /// Keeps alerts that a reload has led elsewhere until who was told a beginning is told the end, and removes
-    /// groups without any.
+    /// Keeps alerts that a reload has routed elsewhere until their resolution is sent to every integration that saw them firing, and
+    /// removes empty groups.
     fn retire_groups(&mut self) {
         let mut removed = Vec::new();
         for (id, group) in &mut self.groups {
@@ -305,8 +303,8 @@ impl Manager {
         }
     }
 
-    /// Finds flushes that fell into a time without a leader. A quiet flush writes nothing, so only news that was
-    /// there at its time shows that it was not made.
+    /// Finds flushes that were due while there was no leader. A flush without changes stores nothing, so a flush counts as missed only if
+    /// it had something to send.
     fn find_overdue(&mut self, now_ms: i64) {
         let is_overdue = |group: &Group| {
             let last_ms = group.last_flush(now_ms);
@@ -324,7 +322,7 @@ impl Manager {
         }
     }
 
-    /// Whether a flush at `then_ms` would have had something to tell. What changed later does not count.
+    /// Whether a flush at `then_ms` would have sent a notification. Later changes are ignored.
     fn had_news(&self, group: &Group, then_ms: i64) -> bool {
         let mut view = self.view(group, &self.current.silences.active(then_ms), then_ms).visible;
         let is_later = |fingerprint: &u64| self.current.alerts.get(fingerprint).is_some_and(|record| record.changed_ms > then_ms);
@@ -351,7 +349,8 @@ impl Manager {
         }
     }
 
-    /// What a flush at a time sees of a group; `active` are the silences of that time. An alert whose silences are not known yet is muted.
+    /// The group's alerts as a flush at `at_ms` sees them; `active` are the silences of that time. An alert that is not yet matched against
+    /// silences counts as muted.
     pub(super) fn view(&self, group: &Group, active: &Slots, at_ms: i64) -> View {
         let current = &self.current;
         let muting_node = group.node.filter(|index| !current.muted_by(*index, at_ms).is_empty()).map(|index| &current.tree.nodes()[index]);
@@ -386,26 +385,26 @@ impl Manager {
 #[derive(Default)]
 pub(super) struct View {
     pub visible: Visible,
-    /// Muted alerts that are over.
+    /// Muted alerts that are resolved.
     pub muted_ends: Vec<u64>,
-    /// How many alerts are left out, by reason.
+    /// How many alerts are suppressed, by reason.
     pub suppressed: Figures,
 }
 
-/// What the counters of a manager grow by.
+/// Increments for the manager's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Alerts that came in and fire, or are over.
+    /// Received alerts that are firing, and that are resolved.
     pub firing: u64,
     pub resolved: u64,
-    /// Alerts that were refused.
+    /// Alerts that were rejected.
     pub invalid: u64,
-    /// Alerts that a flush left out because of a silence, another alert, active time intervals, mute time intervals.
+    /// Alerts that a flush suppressed because of a silence, an inhibition, active time intervals, or mute time intervals.
     pub silenced: u64,
     pub inhibited: u64,
     pub inactive: u64,
     pub muted: u64,
-    /// Dropped from the largest share to make room for a smaller one.
+    /// Alerts evicted from the largest share to make room for a smaller one.
     pub alerts_dropped: u64,
 }
 

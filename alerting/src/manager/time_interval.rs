@@ -12,7 +12,7 @@ const WEEKDAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursd
 const MONTHS: [&str; 12] =
     ["january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december"];
 
-/// One element of a time interval. All fields that are given must hold; each is a list of which one element suffices.
+/// One element of a time interval. All fields that are given must match; each is a list in which any one element may match.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TimeInterval {
     pub times: Vec<MinuteRange>,
@@ -20,20 +20,20 @@ pub struct TimeInterval {
     pub weekdays: Vec<Span>,
     /// From 1, or from the month's end: -1 is its last day.
     pub days_of_month: Vec<Span>,
-    /// From 1. Numbers above 12 are taken and never hold.
+    /// From 1. Numbers above 12 are accepted and never match.
     pub months: Vec<Span>,
     pub years: Vec<Span>,
     pub location: Option<Location>,
 }
 
-/// Minutes of a day; the end is outside.
+/// Minutes of a day; the end is exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MinuteRange {
     pub start: i32,
     pub end: i32,
 }
 
-/// Both ends are inside.
+/// A range; both ends are inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     pub begin: i32,
@@ -55,7 +55,7 @@ impl Location {
 }
 
 impl TimeInterval {
-    /// Whether the interval holds at a Unix time in milliseconds.
+    /// Whether the interval contains a Unix time in milliseconds.
     pub fn holds(&self, now_ms: i64) -> bool {
         let zone = self.location.as_ref().map_or(TimeZone::UTC, |location| location.zone.clone());
         let Ok(timestamp) = Timestamp::from_millisecond(now_ms) else { return false };
@@ -70,7 +70,7 @@ impl TimeInterval {
     }
 }
 
-/// Days that the month lacks are cut off; a range that begins after its end never holds.
+/// The range is clamped to the days of the month; a range that starts after its end never matches.
 fn holds_day(span: Span, time: DateTime) -> bool {
     let last = i32::from(time.days_in_month());
     let from_start = |day: i32| if day < 0 { last + day + 1 } else { day };

@@ -1,4 +1,4 @@
-//! What an integration was told about a group, and whether there is news for it.
+//! The notification log: what each integration was last sent about a group, and whether it needs a new notification.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// So much is kept of why an attempt failed.
+/// The error of a failed attempt is truncated to this length.
 const CAUSE_BYTES_MAX: usize = 200;
 
-/// Fingerprints of alerts. In the store they are base64 of 8 bytes each, for a group may hold thousands.
+/// Fingerprints of alerts. In the store they are base64 of 8 bytes each, because a group may hold thousands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprints(pub BTreeSet<u64>);
 
@@ -38,37 +38,38 @@ impl FromIterator<u64> for Fingerprints {
     }
 }
 
-/// The entry of one integration: Alertmanager's notification log, and what it forgets.
+/// The entry of one integration: Alertmanager's notification log entry, plus state that Alertmanager does not keep.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Told {
-    /// When the last notification arrived; `None` before the first.
+    /// When the last notification was delivered; `None` before the first.
     pub at_ms: Option<i64>,
     /// The alerts that fired in the last notification.
     pub firing: Fingerprints,
-    /// The alerts that were over in the last notification.
+    /// The resolved alerts in the last notification.
     pub resolved: Fingerprints,
-    /// Told to be firing before the last notification and muted since, or perhaps told: the answer was lost. Their end is still owed.
+    /// Alerts that were sent as firing earlier and have been muted since, or that may have been delivered because a response was lost.
+    /// Their resolution must still be sent.
     pub owed: Fingerprints,
-    /// Those of `firing` and `owed` that ended while they were muted. If one fires again, that is news.
+    /// The alerts in `firing` and `owed` that resolved while muted. If one fires again, it counts as new.
     pub ended: Fingerprints,
-    /// Counts notifications that arrived, so that equal contents have different keys.
+    /// Counts delivered notifications, so that equal contents have different keys.
     pub count: u64,
-    /// What the service answered and a later message refers to, such as the message to change.
+    /// Data from the service's response that later notifications need, such as the id of the message to update.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub memory: BTreeMap<String, String>,
-    /// What is being sent. It is committed before the first request goes out.
+    /// The notification being sent. It is committed before the first request goes out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub intent: Option<Intent>,
-    /// Since the last notification that arrived, an attempt has failed. Only noted where there is a fallback receiver.
+    /// Set if an attempt has failed since the last delivery. Recorded only if there is a fallback receiver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// A flush fell into the time of the intent; it is made up for when that ends.
+    /// A flush was due while the intent was open; it runs when the intent ends.
     #[serde(skip)]
     pub missed_flush: bool,
 }
 
-/// An integration does not get its notification.
+/// The failure of an integration to accept its notification.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Failure {
     /// When the fallback receiver takes over; `None` once it has.
@@ -76,27 +77,27 @@ pub struct Failure {
     pub cause: String,
 }
 
-/// A notification on its way.
+/// A notification that was decided and is not yet delivered.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Intent {
-    /// The same for every attempt, also those of another leader.
+    /// The idempotency key: the same for every attempt, even by another leader.
     pub key: String,
     pub reason: Reason,
     pub firing: Fingerprints,
     pub resolved: Fingerprints,
-    /// It tells of some ends only, and says nothing of the other alerts.
+    /// Whether it contains only some resolved alerts, and says nothing about the others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_apart: bool,
     pub attempts: u32,
     pub next_attempt_ms: i64,
-    /// After this there is no further attempt; the next flush decides anew.
+    /// No attempt is made after this time; the next flush decides again.
     pub deadline_ms: i64,
-    /// The driver has it. Unknown after a change of the leader, so the attempt is then made once more.
+    /// Whether the driver is sending it. This is lost on a leader change, so the attempt is then repeated.
     #[serde(skip)]
     pub in_flight: bool,
 }
 
-/// Why there is a notification.
+/// The reason for a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
@@ -128,10 +129,10 @@ pub struct Visible {
 }
 
 impl Told {
-    /// Whether this integration has to be told something, and why.
+    /// Whether this integration needs a notification, and why.
     ///
-    /// As Alertmanager's `DedupStage`, with two differences that concern muted alerts: an alert that ended while
-    /// muted and fires again is new, and an end is told to whoever was told the beginning, however long ago.
+    /// Like Alertmanager's `DedupStage`, with two differences for muted alerts: an alert that resolved while muted and fires again counts
+    /// as new, and a resolution is sent to every integration that was notified of the firing, however long ago.
     pub fn decide(&self, now: &Visible, send_resolved: bool, repeat_interval_ms: i64, now_ms: i64) -> Option<Reason> {
         let awaits_end = now.resolved.iter().any(|fingerprint| self.awaits_end(*fingerprint));
         let Some(told_ms) = self.at_ms else {
@@ -151,17 +152,17 @@ impl Told {
         (told_ms < now_ms.saturating_sub(repeat_interval_ms)).then_some(Reason::Repeat)
     }
 
-    /// Whether the receiver believes that the alert fires.
+    /// Whether the integration was last notified that the alert is firing.
     pub fn awaits_end(&self, fingerprint: u64) -> bool {
         self.firing.0.contains(&fingerprint) || self.owed.0.contains(&fingerprint)
     }
 
-    /// Notes that an alert is over while it is muted. Answers whether that is new.
+    /// Records that an alert resolved while muted. Returns whether that is new.
     pub fn note_muted_end(&mut self, fingerprint: u64) -> bool {
         self.awaits_end(fingerprint) && self.ended.0.insert(fingerprint)
     }
 
-    /// The notification arrived, or there was nothing to send because the integration does not want ends.
+    /// Records a delivered notification, or one that was skipped because `send_resolved` is off.
     pub fn succeed(&mut self, firing: Fingerprints, resolved: Fingerprints, send_resolved: bool, now_ms: i64) {
         let before: BTreeSet<u64> = self.firing.0.union(&self.owed.0).copied().collect();
         let muted = |fingerprint: &u64| send_resolved && !firing.0.contains(fingerprint) && !resolved.0.contains(fingerprint);
@@ -173,7 +174,7 @@ impl Told {
         self.count += 1;
     }
 
-    /// The intent has arrived.
+    /// Records that the intent was delivered.
     pub fn arrive(&mut self, send_resolved: bool, now_ms: i64) {
         self.failure = None;
         let Some(intent) = self.intent.take() else { return };
@@ -187,8 +188,8 @@ impl Told {
         self.count += 1;
     }
 
-    /// Notes a failed attempt, after which the fallback receiver takes over at `fallback_ms` at the latest. From then on the cause stays,
-    /// so that its notifications with the same key are the same.
+    /// Records a failed attempt; the fallback receiver takes over at `fallback_ms` at the latest. After that the cause no longer changes,
+    /// so that its notifications with the same key are identical.
     pub fn fail(&mut self, cause: &str, fallback_ms: i64) {
         let due_ms = self.failure.as_ref().map_or(Some(fallback_ms), |failure| failure.fallback_ms);
         if let Some(due_ms) = due_ms {
@@ -202,7 +203,7 @@ impl Told {
         self.failure.as_ref()?.fallback_ms
     }
 
-    /// Gives the intent up. If the notification may have arrived though no answer did, its alerts will be told to be over all the same.
+    /// Abandons the intent. If it may have been delivered without a response, the resolution of its alerts will still be sent.
     pub fn give_up(&mut self, may_have_arrived: bool) {
         if let Some(intent) = self.intent.take().filter(|_| may_have_arrived) {
             self.owed.0.extend(intent.firing.0);
@@ -215,7 +216,7 @@ impl Told {
         [&mut self.firing, &mut self.resolved, &mut self.owed, &mut self.ended].into_iter().chain(of_intent)
     }
 
-    /// Forgets an alert of which nothing is kept any more.
+    /// Removes an alert that the manager no longer stores.
     pub fn forget(&mut self, fingerprint: u64) -> bool {
         let mut changed = false;
         for set in [&mut self.firing, &mut self.owed, &mut self.ended] {
@@ -258,7 +259,7 @@ mod tests {
     #[test]
     fn an_end_is_owed_to_who_was_told_the_beginning() {
         let mut told = told(&[1, 2], &[]);
-        // Alert 2 is muted while a repetition goes out.
+        // Alert 2 is muted while a repeat notification is sent.
         told.succeed(set(&[1]), set(&[]), true, 2000);
         assert_eq!(told.owed, set(&[2]));
         assert_eq!(decide(&told, &[1], &[2], 2001), Some(Reason::SomeResolved));

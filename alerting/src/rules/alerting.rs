@@ -1,4 +1,4 @@
-//! The life of alerts: pending, firing, over.
+//! The lifecycle of alerts: pending, firing, resolved.
 
 use std::collections::BTreeMap;
 
@@ -18,25 +18,25 @@ use crate::template::{Context, LabelSet, Record, Template, Value};
 pub const ALERT_NAME: &str = "alertname";
 /// The series with the state of every alert.
 const STATE_SERIES: &str = "ALERTS";
-/// The series that tell since when alerts are active, in Unix seconds.
+/// The series that records when each alert became active, in Unix seconds.
 const FOR_SERIES: &str = "ALERTS_FOR_STATE";
 /// The label of [`STATE_SERIES`] with the state.
 const STATE_LABEL: &str = "alertstate";
-/// For how long the end of an alert is told again and again, so that no lost message keeps it open.
+/// How long a resolved alert is resent, so that a lost message cannot leave it open.
 const RESOLVED_RETENTION_MS: i64 = 15 * 60 * 1000;
 
-/// What the alerts of one rule may weigh: their labels, annotations and links. A larger state could not be read back from the store.
+/// Limit on the size of one rule's alerts: labels, annotations and links. A larger state could not be read back from the store.
 const ALERTS_BYTES_MAX: usize = 64 << 20;
-/// What an alert weighs beside these texts, and each label or annotation beside its own.
+/// Overhead of an alert, and of each label or annotation.
 const ALERT_BYTES: usize = 128;
 const PAIR_BYTES: usize = 16;
-/// How many times its weight an alert takes in memory: in the state, in its series, encoded, and on its way to the alert manager.
+/// The number of copies of an alert in memory: in the state, in its series, encoded, and in transit to the alert manager.
 const ALERT_COPIES: usize = 4;
 
-/// Counts the alerts of one evaluation while they are made.
+/// Accounts for the size of one evaluation's alerts as they are created.
 struct Scale<'a> {
     slot: &'a Slot<'a>,
-    /// What every alert weighs: it is sent with the link of its rule and with the external labels.
+    /// The base size of every alert: it is sent with its rule's link and the external labels.
     alert_bytes: usize,
     bytes: usize,
 }
@@ -61,7 +61,7 @@ impl<'a> Scale<'a> {
         self.add(self.alert_bytes + labels.iter().map(|label| pair_bytes(&label.name, &label.value)).sum::<usize>())
     }
 
-    /// An alert of the last evaluation that stays.
+    /// Accounts for an alert that is kept from the last evaluation.
     fn add_kept(&mut self, alert: &Alert) -> Result<(), String> {
         self.add_alert(&alert.labels)?;
         self.add(alert.annotations.iter().map(|(name, text)| pair_bytes(name, text)).sum())
@@ -72,7 +72,7 @@ fn pair_bytes(name: &str, text: &str) -> usize {
     PAIR_BYTES + name.len() + text.len()
 }
 
-/// How long a rule waits before an alert fires, and before it ends.
+/// How long a rule waits before an alert fires, and before it resolves.
 #[derive(Clone, Copy)]
 pub(super) struct HoldDurations {
     pub for_ms: i64,
@@ -80,7 +80,7 @@ pub(super) struct HoldDurations {
     pub keep_firing_unscraped_for_ms: i64,
 }
 
-/// What the query says about one label set.
+/// The query's result for one label set.
 struct Finding {
     value: f64,
     annotations: Texts,
@@ -98,7 +98,7 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
             Some(finding) if old.is_active() => {
                 alerts.push(Alert { value: finding.value, annotations: finding.annotations, keep_firing_since_ms: None, ..old.clone() })
             }
-            // It was over and begins anew below.
+            // It was resolved, and starts again below.
             Some(finding) => {
                 findings.insert(old.labels.clone(), finding);
             }
@@ -115,8 +115,8 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
     }
     let active = alerts.iter().filter(|alert| alert.is_active()).count() + kept.len();
     let (total, room) = (active + findings.len(), slot.limit.saturating_sub(active));
-    // Prometheus drops all alerts of the rule here, and nobody is told. We keep those we have and take no new
-    // ones beyond the limit.
+    // Prometheus drops all alerts of the rule here without a notification. Tern keeps the existing ones and adds no new ones beyond the
+    // limit.
     let is_over = slot.limit > 0 && total > slot.limit;
     let error = is_over.then(|| format!("exceeded limit of {} with {total} alerts", slot.limit));
     let taken = if is_over { room } else { findings.len() };
@@ -134,13 +134,13 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
     Ok(Step { state: RuleState { alerts, error, ..RuleState::default() }, has_failed: false, transition, samples, alerts: outgoing })
 }
 
-/// What the alert manager is to be told now.
+/// The alerts to send to the alert manager now.
 pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], slot: &Slot<'_>) -> Vec<OutgoingAlert> {
     let link = format!("{}{}", slot.external_url, rule.link);
     alerts.iter_mut().filter(|alert| is_due(alert, slot)).map(|alert| send(alert, slot, &link)).collect()
 }
 
-/// The alerts that the query asks for, by labels.
+/// The alerts that the query's result calls for, by labels.
 fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut Scale<'_>) -> Result<BTreeMap<Labels, Finding>, String> {
     let context = Context { query: slot.query, ..Context::new(slot.time_ms, slot.external_url) };
     let external_labels = Value::TextMap(LabelSet::new(slot.external_labels.iter().map(|(name, text)| (name.as_str(), text.as_str()))));
@@ -178,7 +178,7 @@ fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut Scale
     Ok(findings)
 }
 
-/// The text of a label or annotation. A failure is shown in its place, for the alert must go on.
+/// Renders a label or annotation. On failure the error becomes its value, so that the alert is not lost.
 fn expand(template: &Template, data: &Value, context: &Context<'_>) -> String {
     templates().render(template, data, context).unwrap_or_else(|error| format!("<error expanding template: {error}>"))
 }
@@ -197,7 +197,7 @@ fn begun(labels: Labels, finding: Finding, time_ms: i64) -> Alert {
     }
 }
 
-/// What becomes of an alert that the query no longer names.
+/// Updates an alert that the query no longer returns.
 fn without_condition(old: &Alert, time_ms: i64, holds: HoldDurations, targets: Option<&Targets>) -> Option<Alert> {
     match old.state {
         AlertState::Pending => None,
@@ -225,7 +225,7 @@ fn without_condition(old: &Alert, time_ms: i64, holds: HoldDurations, targets: O
     }
 }
 
-/// Fires what has waited long enough. Where a reload made `for` longer, a firing alert waits again.
+/// Fires an alert that has been pending long enough. If a reload increased `for`, a firing alert becomes pending again.
 fn advance(alert: &mut Alert, time_ms: i64, holds: HoldDurations) {
     let has_waited = time_ms - alert.active_ms >= holds.for_ms;
     match alert.state {
@@ -246,13 +246,13 @@ fn has_transition(old: &[Alert], new: &[Alert]) -> bool {
     old.len() != new.len() || old.iter().zip(new).any(|(old, new)| facts(old) != facts(new) || old.labels != new.labels)
 }
 
-/// Both series of every active alert, and ends for those whose alert changed its state or is over.
+/// Samples for both series of every active alert, and stale markers for alerts that changed state or resolved.
 fn samples(old: &[Alert], new: &[Alert], time_ms: i64) -> Vec<Sample> {
     let sample = |labels, value| Sample { labels, time_ms, value: SampleValue::Float(value) };
     let mut samples = Vec::with_capacity(2 * new.len());
     for alert in new.iter().filter(|alert| alert.is_active()) {
         samples.push(sample(state_series(alert, alert.state), 1.0));
-        // Seconds fit a float for as long as there are stars.
+        // Unix seconds are exact in a float.
         #[allow(clippy::cast_precision_loss)]
         samples.push(sample(for_series(alert), alert.active_ms.div_euclid(1000) as f64));
     }
@@ -280,7 +280,7 @@ pub(super) fn for_series(alert: &Alert) -> Labels {
     alert.labels.with(METRIC_NAME, FOR_SERIES)
 }
 
-/// Whether the alert manager is to be told now: of what is new, and again after the resend delay.
+/// Whether to send the alert now: when it has changed, and again after the resend delay.
 fn is_due(alert: &Alert, slot: &Slot<'_>) -> bool {
     let since_ms = match alert.sent_ms {
         _ if alert.state == AlertState::Pending => return false,

@@ -16,10 +16,10 @@ pub struct GroupDefinition {
     /// None: the server's evaluation interval.
     #[serde(rename = "interval", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub interval_ms: Option<i64>,
-    /// How far back queries and results lie. None: the server's rule query offset.
+    /// How far in the past queries are evaluated. `None`: the server's rule query offset.
     #[serde(rename = "query_offset", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub query_offset_ms: Option<i64>,
-    /// The most alerts, or series, of one rule; 0 is no limit.
+    /// Limit on the alerts or series of one rule; 0 is no limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub limit: usize,
     /// For all rules; a rule's own label wins.
@@ -36,7 +36,7 @@ pub struct RuleDefinition {
     pub expr: String,
     /// See [`promql::engine::QueryOptions::count_first_value`].
     pub count_first_value: bool,
-    /// Templates in alerts, plain texts in records.
+    /// Templates in alerting rules, plain strings in recording rules.
     pub labels: Texts,
     pub kind: RuleKind,
 }
@@ -47,7 +47,7 @@ pub enum RuleKind {
     Alert {
         for_ms: i64,
         keep_firing_for_ms: i64,
-        /// Tern's own: for how long at most an alert goes on while its target is not scraped; 0 is not at all.
+        /// A Tern extension: the longest time that an alert keeps firing while its target is not scraped; 0 disables it.
         keep_firing_unscraped_for_ms: i64,
         annotations: Texts,
     },

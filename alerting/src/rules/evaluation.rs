@@ -1,5 +1,4 @@
-//! One evaluation of one rule: from its state and the answer of its query to the new state and all that
-//! follows from it.
+//! One evaluation of one rule: takes its state and its query's result, and returns the new state, samples and alerts.
 
 use promql::labels::Labels;
 use promql::value::Value;
@@ -10,12 +9,12 @@ use super::state::{AlertState, RuleState};
 use super::step::{OutgoingAlert, Slot, Step, vector};
 use super::{alerting, recording};
 
-/// So much of an error is kept in the state. It may quote the labels of series.
+/// An error is truncated to this length in the state. It may quote the labels of series.
 const ERROR_BYTES_MAX: usize = 8 << 10;
 
 impl Rule {
-    /// Evaluates the rule at a slot. `result` is the answer of [`Rule::expr`] at [`Slot::query_time_ms`], or
-    /// why there is none: then nothing changes but the state's `error`.
+    /// Evaluates the rule at a slot. `result` is the result of [`Rule::expr`] at [`Slot::query_time_ms`]. If it is an error, only the
+    /// state's `error` changes.
     pub fn step(&self, state: RuleState, result: Result<Value, String>, slot: &Slot<'_>) -> Step {
         let outcome = result.and_then(vector).and_then(|vector| match self.definition.kind {
             RuleKind::Record => recording::step(self, &state, vector, slot),
@@ -37,26 +36,24 @@ impl Rule {
             && state.alert_state() == AlertState::Firing
     }
 
-    /// What the alert manager is to be told of the rule's alerts when the rule cannot be evaluated: that they go on. Else it would take them
-    /// for over.
+    /// The alerts to resend when the rule cannot be evaluated. Otherwise the alert manager would consider them resolved.
     pub fn remind(&self, state: &mut RuleState, slot: &Slot<'_>) -> Vec<OutgoingAlert> {
         alerting::outgoing(self, &mut state.alerts, slot)
     }
 
-    /// Whether the series of a recording rule are unknown, as after a change of owners: the log does not hold
-    /// them.
+    /// Whether the series of a recording rule are unknown, as after the group moved to another node: they are not in the log.
     pub fn has_forgotten_series(&self, state: &RuleState) -> bool {
         !self.definition.is_alert() && state.series.is_none() && state.evaluated_ms.is_some() && state.error.is_none()
     }
 
-    /// Learns the series again, so that the next evaluation can end those that are gone: `slot` is the newest
-    /// one that was done, `result` the answer of the query there.
+    /// Recovers the series, so that the next evaluation can mark vanished ones stale. `slot` is the last completed slot, and `result` is
+    /// the query's result at that slot.
     pub fn recall_series(&self, state: &mut RuleState, result: Result<Value, String>, slot: &Slot<'_>) {
         let step = result.and_then(vector).and_then(|vector| recording::step(self, &RuleState::default(), vector, slot));
         state.series = step.ok().and_then(|step| step.state.series);
     }
 
-    /// The series that the rule has written last and that must end when it goes.
+    /// The series that the rule wrote last, which need stale markers when the rule is removed.
     pub(super) fn series(&self, state: &RuleState) -> Vec<Labels> {
         let alerts = state.alerts.iter().filter(|alert| alert.is_active());
         let of_alerts = alerts.flat_map(|alert| [alerting::state_series(alert, alert.state), alerting::for_series(alert)]);

@@ -1,4 +1,4 @@
-//! Reading rule files, with every mistake found and named with its place: strictly, or as far as they can be used.
+//! Parses rule files and reports every error with its position. A file is read either strictly or as far as it is valid.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,14 +12,14 @@ use super::problem::{Problem, RulePlace};
 use super::templates;
 use crate::fields::{Fields, duration_ms};
 
-/// What the rules of a group may inherit from it, together, and what each label takes beside its text.
+/// Limit on the total bytes that a group's rules inherit from it, and the overhead of each label.
 const COMMON_BYTES_MAX: usize = 16 << 20;
 const LABEL_BYTES: usize = 256;
 
 /// What a rule file may hold.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadOptions {
-    /// The language of expressions, as the server speaks it.
+    /// The PromQL features enabled on the server.
     pub parser: ParserOptions,
     pub names: NameScheme,
 }
@@ -27,7 +27,7 @@ pub struct ReadOptions {
 /// Which names metrics and labels may have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NameScheme {
-    /// Any text.
+    /// Any UTF-8 string.
     #[default]
     Utf8,
     /// Letters, digits and underscores.
@@ -38,7 +38,7 @@ pub enum NameScheme {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleFile {
     pub groups: Vec<GroupDefinition>,
-    /// What is allowed but surely not meant.
+    /// Things that are valid but probably mistakes.
     pub warnings: Vec<Problem>,
 }
 
@@ -48,13 +48,13 @@ impl RuleFile {
     }
 }
 
-/// Reads a rule file without any mistake. An empty one has no groups.
+/// Parses a rule file strictly: any error fails it. An empty file has no groups.
 pub fn read_file(text: &str, options: &ReadOptions) -> Result<RuleFile, Vec<Problem>> {
     let (file, left_out) = read_usable(text, options);
     if left_out.is_empty() { Ok(file) } else { Err(problems(left_out)) }
 }
 
-/// Reads what can be used of a rule file, and lists the rest.
+/// Parses the valid parts of a rule file, and lists the others.
 pub fn read_usable(text: &str, options: &ReadOptions) -> (RuleFile, Vec<LeftOut>) {
     let mut reader = Reader { options, left_out: Vec::new(), rules: Vec::new() };
     let (groups, second) =
@@ -70,7 +70,7 @@ pub fn read_usable(text: &str, options: &ReadOptions) -> (RuleFile, Vec<LeftOut>
     (RuleFile { groups, warnings }, reader.left_out)
 }
 
-/// Reads one group without any mistake, as the ruler API takes it.
+/// Parses one group strictly, as the ruler API requires.
 pub fn read_group(text: &str, options: &ReadOptions) -> Result<GroupDefinition, Vec<Problem>> {
     let documents = load(text).map_err(|error| vec![error.into()])?;
     let mut reader = Reader { options, left_out: Vec::new(), rules: Vec::new() };
@@ -85,7 +85,7 @@ fn problems(left_out: Vec<LeftOut>) -> Vec<Problem> {
 struct Reader<'o> {
     options: &'o ReadOptions,
     left_out: Vec<LeftOut>,
-    /// Where each usable rule stands, in order.
+    /// The position of each valid rule, in order.
     rules: Vec<Position>,
 }
 
@@ -103,7 +103,7 @@ impl Reader<'_> {
 
     fn file(&mut self, node: &Node) -> Result<Vec<GroupDefinition>, YamlError> {
         let mut fields = Fields::of(node, "a rule file")?;
-        // Other fields without `groups`: this is no rule file.
+        // Other fields without `groups`: this is not a rule file.
         let Some(nodes) = fields.take("groups").map(Node::list).transpose()? else { return fields.finish().map(|()| Vec::new()) };
         self.finish(fields)?;
         let mut groups: Vec<GroupDefinition> = Vec::with_capacity(nodes.len());
@@ -143,7 +143,7 @@ impl Reader<'_> {
                 self.leave_out(Part::Group(name.clone()), YamlError::new(*position, format!("invalid label name: {label}")));
             }
         }
-        // Every rule gets a copy of the group's labels, and every problem one of its name.
+        // Every rule gets a copy of the group's labels, and every error a copy of its name.
         let common_bytes: usize = labels.iter().map(|(label, (_, text))| LABEL_BYTES + label.len() + text.len()).sum();
         if (name.len() + common_bytes).saturating_mul(rules.len()) > COMMON_BYTES_MAX {
             return Err(node.error("the name and the labels of this group are too long for so many rules; shorten them or split the group"));
@@ -267,10 +267,10 @@ fn check_templates(written: &Written, causes: &mut Vec<YamlError>) {
     }
 }
 
-/// Texts by name, each with its place.
+/// Strings by name, each with its position.
 type PlacedTexts = BTreeMap<String, (Position, String)>;
 
-/// The fields of a rule with their places.
+/// The fields of a rule with their positions.
 struct Written {
     record: (String, Position),
     alert: (String, Position),
@@ -321,7 +321,7 @@ fn plain(texts: PlacedTexts) -> Texts {
 }
 
 fn limit(node: &Node) -> Result<usize, YamlError> {
-    // Prometheus takes a negative limit as none.
+    // Prometheus treats a negative limit as no limit.
     Ok(usize::try_from(node.integer()?).unwrap_or(0))
 }
 

@@ -10,14 +10,14 @@ use super::slots::Slots;
 use super::templates;
 use crate::template::{Template, table_link};
 
-/// What groups take from the server where they say nothing themselves.
+/// The server's defaults for groups.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupDefaults {
     /// `global.evaluation_interval`
     pub interval_ms: i64,
     /// `global.rule_query_offset`
     pub query_offset_ms: i64,
-    /// The language of expressions, as it was when the file was checked.
+    /// The PromQL features with which the file was validated.
     pub parser: ParserOptions,
 }
 
@@ -27,7 +27,7 @@ impl Default for GroupDefaults {
     }
 }
 
-/// A group whose expressions and templates are read.
+/// A group whose expressions and templates are parsed.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// The file, or the namespace of the ruler API. With the name it identifies the group.
@@ -35,12 +35,12 @@ pub struct Group {
     pub name: Arc<str>,
     pub interval_ms: i64,
     pub query_offset_ms: i64,
-    /// The most alerts or series of one rule; 0 is no limit.
+    /// Limit on the alerts or series of one rule; 0 is no limit.
     pub limit: usize,
     pub rules: Vec<Rule>,
 }
 
-/// A rule whose expression and templates are read.
+/// A rule whose expression and templates are parsed.
 #[derive(Clone, Debug)]
 pub struct Rule {
     /// As written, with the labels of the group.
@@ -49,12 +49,12 @@ pub struct Rule {
     /// In alerts only.
     pub(super) labels: Vec<(Arc<str>, Template)>,
     pub(super) annotations: Vec<(Arc<str>, Template)>,
-    /// The page of the expression, below the external URL.
+    /// The link to the expression in the UI, relative to the external URL.
     pub(super) link: String,
 }
 
 impl Group {
-    /// Reads what a checked definition holds. An error means that it was checked with other options.
+    /// Builds a group from a validated definition. An error means that it was validated with other options.
     pub fn new(file: &str, definition: &GroupDefinition, defaults: &GroupDefaults) -> Result<Group, String> {
         let rule = |rule: &RuleDefinition| {
             let mut rule = rule.clone();
@@ -98,7 +98,7 @@ impl Rule {
         Ok(Rule { definition, expr: expr.into(), labels, annotations, link })
     }
 
-    /// Whether state may pass from the other rule to this one at a reload.
+    /// Whether this rule may take over the other rule's state at a reload.
     pub(super) fn continues(&self, other: &Rule) -> bool {
         let (new, old) = (&self.definition, &other.definition);
         new.is_alert() == old.is_alert() && new.name == old.name && new.labels == old.labels

@@ -1,7 +1,7 @@
-//! Parts of a rule file that cannot be used.
+//! Invalid parts of a rule file.
 //!
-//! One mistake takes away only the rule or group that it is in. If that was in force before, its last good version stays: a typing
-//! error must not resolve an alert.
+//! An error disables only the rule or group that contains it. If that was active before, its last valid version stays: a typo must not
+//! resolve an alert.
 
 use std::fmt;
 
@@ -43,7 +43,7 @@ impl fmt::Display for LeftOut {
 }
 
 impl Part {
-    /// Whether this may be the group `name` as a whole.
+    /// Whether this part may be the whole group `name`.
     pub fn may_be_group(&self, name: &str) -> bool {
         match self {
             Part::Group(own) => own.is_empty() || own == name,
@@ -57,9 +57,9 @@ impl Part {
 }
 
 impl GroupDefinition {
-    /// Takes the rules that are `left_out` from the group as it was `before`, at their places.
+    /// Restores the rules that are `left_out` from the previous version of the group, at their positions.
     pub fn keep_rules(&mut self, before: &GroupDefinition, left_out: &[Part]) {
-        // Rules may share name and labels, so each good one stands for one earlier rule only; for an equal one first.
+        // Rules may share name and labels, so each valid rule is paired with only one earlier rule, preferably an identical one.
         let mut good = self.rules.clone();
         let mut pair = |is_same: &dyn Fn(&RuleDefinition) -> bool| good.iter().position(is_same).map(|at| good.swap_remove(at)).is_some();
         let changed: Vec<_> = before.rules.iter().enumerate().filter(|(_, rule)| !pair(&|own| own == *rule)).collect();

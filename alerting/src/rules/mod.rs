@@ -1,7 +1,6 @@
-//! Rules: their files, and what becomes of them slot by slot.
+//! Rule files and rule evaluation. A *slot* is one scheduled evaluation time of a group.
 //!
-//! [`read_file`] reads and checks a rule file; [`Group::new`] readies a group of it. The driver then does for
-//! each slot:
+//! [`read_file`] parses and validates a rule file; [`Group::new`] prepares one of its groups. For each slot the driver then runs:
 //!
 //! ```
 //! use alerting::rules::{Group, GroupDefaults, GroupState, ReadOptions, Slot, read_file};
@@ -25,8 +24,7 @@
 //! // Write `ended_series`; commit `state` if a step had a `transition`; then tell the alert manager.
 //! ```
 //!
-//! Nothing here knows a clock: a slot's time decides everything, so a slot that is evaluated again gives the
-//! same.
+//! Nothing here reads a clock: the slot's time determines everything, so evaluating a slot again gives the same result.
 
 mod definition;
 mod problem;

@@ -4,12 +4,11 @@ use std::fmt;
 
 use yaml::{Position, YamlError};
 
-/// One mistake. Prints `LINE:COLUMN: group "G", rule N, "NAME": CAUSE`, as Prometheus' tools do; the file's
-/// name goes in front.
+/// One error. Prints `LINE:COLUMN: group "G", rule N, "NAME": CAUSE`, as Prometheus' tools do; the file's name goes in front.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub position: Position,
-    /// None when the mistake is not inside a rule.
+    /// None when the error is not inside a rule.
     pub rule: Option<RulePlace>,
     pub cause: String,
 }

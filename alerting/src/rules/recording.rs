@@ -1,4 +1,4 @@
-//! Recording rules: the result under another name, and ends for the series that are gone.
+//! Recording rules: write the result under a new name, and stale markers for series that have vanished.
 
 use promql::labels::{Label, Labels, LabelsBuilder, METRIC_NAME};
 use promql::value::Sample;
@@ -29,7 +29,7 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
     Ok(Step { state: RuleState { series: Some(series), ..RuleState::default() }, samples, ..Step::default() })
 }
 
-/// Short texts are shared among series. Long ones count for each, which is written with all of them.
+/// Short strings are shared among series. Long ones are charged to each series, because each is written with all its labels.
 fn label_bytes(label: &Label) -> usize {
     size_of::<Label>().max(label.name.len() + label.value.len())
 }

@@ -8,9 +8,8 @@ use super::state::{GroupState, RuleState};
 use super::step::stale_markers;
 
 impl GroupState {
-    /// The state of a group that replaces `old`: each rule takes over the alerts and series of the rule with
-    /// the same name and labels, the first from the first, the second from the second. The series of rules
-    /// that are gone end at the next slot.
+    /// The state for a group that replaces `old`. Each rule takes over the alerts and series of the old rule with the same name and labels;
+    /// duplicates are paired in order. The series of removed rules are marked stale at the next slot.
     pub fn take_over(mut self, old: &Group, new: &Group) -> GroupState {
         let mut left: Vec<Option<RuleState>> = std::mem::take(&mut self.rules).into_iter().map(Some).collect();
         left.resize_with(old.rules.len(), || None);
@@ -37,8 +36,8 @@ impl GroupState {
         self.rules[index] = state;
     }
 
-    /// Ends a slot after its last rule: marks it as done, `with_alerts` or for recorded series only, and answers the ends of series whose rules went
-    /// since the slot before. A series that a rule of the group writes again lives on.
+    /// Completes a slot after its last rule: marks it as done, `with_alerts` or for recording rules only, and returns stale markers for the
+    /// series of rules removed since the previous slot. A series that another rule of the group writes gets no marker.
     pub fn finish_slot(&mut self, group: &Group, slot_ms: i64, with_alerts: bool) -> Vec<Sample> {
         self.done_ms = Some(slot_ms);
         self.evaluated_ms = if with_alerts { self.done_ms } else { self.evaluated_ms };
@@ -50,8 +49,8 @@ impl GroupState {
         stale_markers(ended, slot_ms - group.query_offset_ms).collect()
     }
 
-    /// All series that the group has written last. When the whole group goes, end them two intervals later:
-    /// until then a renamed group has written them itself.
+    /// All series that the group wrote last. When the whole group is removed, mark them stale two intervals later: by then a renamed group
+    /// has written them itself.
     pub fn all_series(&self, group: &Group) -> Vec<Labels> {
         group.rules.iter().zip(&self.rules).flat_map(|(rule, state)| rule.series(state)).collect()
     }

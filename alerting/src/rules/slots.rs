@@ -1,7 +1,7 @@
-//! When groups are evaluated: at fixed slots, spread by a hash, so that restarts and other nodes keep the
-//! rhythm.
+//! The evaluation schedule of groups: fixed times (slots), offset by a hash, so that the schedule survives restarts and moves to other
+//! nodes.
 
-/// After an absence at most so many slots of recorded series are made up for.
+/// After an outage, at most this many slots of recording rules are backfilled.
 const MADE_UP_MAX: i64 = 100;
 
 /// The slots of a group: `k * interval + phase`, in Unix milliseconds.
@@ -11,15 +11,14 @@ pub struct Slots {
     phase_ms: i64,
 }
 
-/// What is to be done now.
+/// The slots to evaluate now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
     /// Earlier slots, oldest first, for which only recording rules are evaluated.
     pub records: Vec<i64>,
     /// The slot for which all rules are evaluated. None: wait for [`Slots::next`].
     pub newest: Option<i64>,
-    /// Slots that nobody will evaluate (`iterations_missed`). Alerts count `for` in times, not in slots, so
-    /// they lose nothing.
+    /// Skipped slots (`iterations_missed`). Alerts measure `for` in time, not in slots, so they are unaffected.
     pub missed: u64,
 }
 
@@ -41,16 +40,15 @@ impl Slots {
         self.at_or_before(time_ms) + self.interval_ms
     }
 
-    /// What an owner does that was busy with the slot `done_ms` until now: slots that passed meanwhile are
-    /// skipped and counted.
+    /// The slots due for an owner that was busy with slot `done_ms` until now. Slots that passed meanwhile are skipped and counted.
     pub fn due_after(&self, done_ms: i64, now_ms: i64) -> Due {
         let newest = self.at_or_before(now_ms);
         let missed = ((newest - done_ms) / self.interval_ms - 1).max(0);
         Due { records: Vec::new(), newest: (newest > done_ms).then_some(newest), missed: missed.unsigned_abs() }
     }
 
-    /// What a new owner does when `done_ms` is the newest slot that any owner has done: recorded series get
-    /// the values that are missing, up to the newest 100. Alerts are evaluated at the newest slot only.
+    /// The slots due for a new owner, where `done_ms` is the last slot that any owner completed. Recording rules are backfilled for up to
+    /// the latest 100 slots. Alerting rules are evaluated at the latest slot only.
     pub fn due_after_absence(&self, done_ms: Option<i64>, now_ms: i64) -> Due {
         let newest = self.at_or_before(now_ms);
         let Some(done_ms) = done_ms else { return Due { newest: Some(newest), ..Due::default() } };
@@ -61,8 +59,7 @@ impl Slots {
     }
 }
 
-/// FNV-1a over both texts, stirred so that its remainders are even. It must never change: the phase of every
-/// group depends on it.
+/// FNV-1a over both strings, mixed so that its remainders are uniform. It must never change: the phase of every group depends on it.
 fn hash(file: &str, name: &str) -> u64 {
     let bytes = file.bytes().chain([0xff]).chain(name.bytes());
     let mut hash = bytes.fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3));

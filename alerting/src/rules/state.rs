@@ -1,5 +1,4 @@
-//! What is remembered of a group between two evaluations. It goes into the replicated log, so that no
-//! failover loses it.
+//! The state of a group between evaluations. It is written to the replicated log, so it survives a failover.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +8,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::definition::Texts;
 use super::slots::Slots;
 
-/// When no owner evaluated a group for so long beyond its interval, nobody may have scraped either, and a short window may hold nothing. The state
-/// of a quiet group is written once a minute, so a new owner knows no more exactly when the last one went.
+/// If a group was not evaluated for this long beyond its interval, scraping may have stopped too, and a short range may have no samples. An
+/// unchanged group's state is written once a minute, so a new owner cannot date the outage more precisely.
 const AWAY_MS_MIN: i64 = 90_000;
-/// After such an absence new samples are there within this time, also where a rate needs two of them.
+/// After such an outage, new samples arrive within this time, even the two that a rate needs.
 const SETTLING_MS: i64 = 180_000;
 
 /// The state of a group. An empty one is the state of a group that was never evaluated.
@@ -21,42 +20,43 @@ pub struct GroupState {
     /// The newest slot that was done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub done_ms: Option<i64>,
-    /// The newest slot at which alerts were evaluated too; slots that are made up for are for recorded series only.
+    /// The newest slot at which alerts were evaluated too; backfilled slots run only recording rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evaluated_ms: Option<i64>,
-    /// The first slot after an absence.
+    /// The first slot after an outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returned_ms: Option<i64>,
     /// One for each rule, in the order of the group.
     #[serde(default)]
     pub rules: Vec<RuleState>,
-    /// Series of rules that are gone since the last evaluation; they end at the next one.
+    /// Series of rules removed since the last evaluation; the next one marks them stale.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "label_sets")]
     pub ended_series: Vec<Labels>,
 }
 
 impl GroupState {
-    /// Notes at which slot the group goes on after an absence, if that was long. For an owner that is new, or could not evaluate the slot before.
+    /// Records the slot at which the group resumes after a long outage. Called by an owner that is new, or that could not evaluate the
+    /// previous slot.
     pub fn end_absence(&mut self, slot_ms: i64, interval_ms: i64) {
         if self.evaluated_ms.is_some_and(|evaluated_ms| slot_ms - evaluated_ms - interval_ms >= AWAY_MS_MIN) {
             self.returned_ms = Some(slot_ms);
         }
     }
 
-    /// Whether a condition may be missing only because its samples are: see [`Slot::is_settling`](super::Slot::is_settling).
+    /// Whether a condition may be false only because samples are missing; see [`Slot::is_settling`](super::Slot::is_settling).
     pub fn is_settling(&self, slot_ms: i64) -> bool {
         self.returned_ms.is_some_and(|returned_ms| (returned_ms..returned_ms + SETTLING_MS).contains(&slot_ms))
     }
 
-    /// Moves what was noted while the clock was ahead to the present, else nothing would be evaluated until that time comes. A clock that
-    /// went back by less than an interval is waited for. Answers whether the state was of the future.
+    /// Moves times that were recorded while the clock was ahead back to the present; otherwise nothing would be evaluated until then. If
+    /// the clock went back by less than an interval, it just waits. Returns whether the state was in the future.
     pub fn follow_clock_back(&mut self, slots: &Slots, now_ms: i64) -> bool {
         let newest_ms = slots.at_or_before(now_ms);
         let Some(done_ms) = self.done_ms.filter(|done_ms| *done_ms > slots.next(now_ms)) else { return false };
         let back = |time_ms: &mut i64| *time_ms -= if *time_ms > newest_ms { done_ms - newest_ms } else { 0 };
         for alert in self.rules.iter_mut().flat_map(|rule| &mut rule.alerts) {
             back(&mut alert.active_ms);
-            // What began before the clock was ahead stays, and what ended while it ran too fast would now have ended before.
+            // Start times from before the clock error are unchanged, so a later time that is moved back must not precede them.
             let mut earlier_ms = alert.active_ms;
             for time_ms in [&mut alert.fired_ms, &mut alert.keep_firing_since_ms, &mut alert.resolved_ms].into_iter().flatten() {
                 back(time_ms);
@@ -107,7 +107,7 @@ pub enum AlertState {
     /// Its condition holds, but not for long enough.
     Pending,
     Firing,
-    /// It is over. Kept for a while so that its end is told several times.
+    /// Resolved. Kept for a while so that the resolution is sent several times.
     Inactive,
 }
 
@@ -129,7 +129,7 @@ pub struct Alert {
     pub labels: Labels,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: Texts,
-    /// What the expression gave last. Zero where that is a native histogram.
+    /// The last value of the expression; zero for a native histogram.
     #[serde(with = "float")]
     pub value: f64,
     pub state: AlertState,
@@ -143,7 +143,7 @@ pub struct Alert {
     pub keep_firing_since_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolved_ms: Option<i64>,
-    /// When the alert manager was told last.
+    /// When it was last sent to the alert manager.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent_ms: Option<i64>,
 }
@@ -181,7 +181,7 @@ mod label_sets {
     }
 }
 
-/// A number that may be infinite, which JSON cannot say: as text.
+/// Serializes a float as a string, because JSON has no infinities.
 mod float {
     use super::{Deserialize, Deserializer, Serializer};
 

@@ -1,4 +1,4 @@
-//! What an evaluation of a rule gets and gives.
+//! The input and output of one rule evaluation.
 
 use std::collections::BTreeMap;
 
@@ -11,28 +11,29 @@ use super::group::Group;
 use super::state::RuleState;
 use crate::template::{Query, Sample as TemplateSample};
 
-/// What an evaluation knows besides its rule.
+/// The context of an evaluation.
 #[derive(Clone, Copy)]
 pub struct Slot<'a> {
     /// The slot's time, not the clock's: Unix milliseconds.
     pub time_ms: i64,
     pub interval_ms: i64,
     pub query_offset_ms: i64,
-    /// The most alerts or series; 0 is no limit.
+    /// Limit on alerts or series; 0 is no limit.
     pub limit: usize,
     /// The server's labels, for templates.
     pub external_labels: &'a Texts,
-    /// Labels that alerts get when they are sent, unless they have them. Who sends them on may add others: it has the newest configuration.
+    /// Labels added to alerts when they are sent, unless already present. The forwarder may add others, since it has the latest
+    /// configuration.
     pub alert_labels: &'a Texts,
-    /// Without a slash at its end.
+    /// Has no trailing slash.
     pub external_url: &'a str,
     /// After how long a firing alert is sent again.
     pub resend_delay_ms: i64,
-    /// The group was away for a while, and the samples since then may still be on their way: alerts without a condition stay as they are.
+    /// Set after an outage, while recent samples may still be missing: alerts that the query does not return stay unchanged.
     pub is_settling: bool,
     /// For `query` in templates, at `time_ms`. The offset does not apply there.
     pub query: Option<&'a Query<'a>>,
-    /// Asked for the bytes of memory that the new state of the rule takes, while it is made. An error fails the evaluation.
+    /// Called to reserve memory for the rule's new state while it is built. An error fails the evaluation.
     pub reserve: Option<&'a Reserve<'a>>,
 }
 
@@ -61,21 +62,20 @@ impl<'a> Slot<'a> {
         self.reserve.map_or(Ok(()), |reserve| reserve(bytes))
     }
 
-    /// The time at which the rule's query is run and of the samples that come of it.
+    /// The time at which the rule's query runs, and the timestamp of the resulting samples.
     pub fn query_time_ms(&self) -> i64 {
         self.time_ms - self.query_offset_ms
     }
 }
 
-/// What an evaluation gives. Keep the state first, then write the samples, then send the alerts: nobody may
-/// be told what could be lost.
+/// The result of an evaluation. Persist the state first, then write the samples, then send the alerts: no notification may depend on state
+/// that could be lost.
 #[derive(Clone, Debug, Default)]
 pub struct Step {
     pub state: RuleState,
-    /// Whether the evaluation failed, and `state` is the one before with an error.
+    /// Whether the evaluation failed, and `state` is the previous state with an error.
     pub has_failed: bool,
-    /// Whether an alert appeared, changed its state or went: then the state must reach the log before anybody
-    /// is told.
+    /// Whether an alert appeared, changed state or was removed. If so, the state must be committed before any alert is sent.
     pub transition: bool,
     /// Samples to write, stale markers included. The next rule of the group must see them.
     pub samples: Vec<Sample>,
@@ -83,7 +83,7 @@ pub struct Step {
     pub alerts: Vec<OutgoingAlert>,
 }
 
-/// An alert as the alert manager is told. Times are Unix milliseconds.
+/// An alert as it is sent to the alert manager. Times are Unix milliseconds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OutgoingAlert {
     /// With the external labels.
@@ -91,17 +91,17 @@ pub struct OutgoingAlert {
     pub annotations: Texts,
     /// When it began to fire.
     pub starts_ms: i64,
-    /// When it ended; while it fires, until when this may be believed without another word.
+    /// When it resolved or, while it fires, when it times out unless it is resent.
     pub ends_ms: i64,
     pub generator_url: String,
 }
 
-/// Samples that end these series at a time.
+/// Stale markers for these series at `time_ms`.
 pub(super) fn stale_markers(series: impl IntoIterator<Item = Labels>, time_ms: i64) -> impl Iterator<Item = Sample> {
     series.into_iter().map(move |labels| Sample { labels, time_ms, value: SampleValue::Float(STALE_MARKER) })
 }
 
-/// The answer of a rule's query: a number counts as one sample without labels.
+/// Converts a query result to a vector: a scalar becomes one sample without labels.
 pub(super) fn vector(value: Value) -> Result<Vec<Sample>, String> {
     match value {
         Value::Vector(samples) => Ok(samples),
@@ -110,7 +110,7 @@ pub(super) fn vector(value: Value) -> Result<Vec<Sample>, String> {
     }
 }
 
-/// An answer as the function `query` of templates gives it.
+/// Converts a query result for the template function `query`.
 pub fn template_samples(value: Value) -> Result<Vec<TemplateSample>, String> {
     let sample = |sample: Sample| {
         let value = match &sample.value {
@@ -122,7 +122,7 @@ pub fn template_samples(value: Value) -> Result<Vec<TemplateSample>, String> {
     Ok(vector(value)?.into_iter().map(sample).collect())
 }
 
-/// Texts by name.
+/// Labels as a map of strings.
 pub(super) fn texts(labels: &Labels) -> Texts {
     labels.iter().map(|label| (label.name.to_string(), label.value.to_string())).collect::<BTreeMap<_, _>>()
 }

@@ -12,7 +12,7 @@ static TEMPLATES: LazyLock<Templates> = LazyLock::new(|| {
         .with_variable("$value", "Value")
 });
 
-/// What reads and renders the templates of all rules.
+/// The parser and renderer for the templates of all rules.
 pub fn templates() -> &'static Templates {
     &TEMPLATES
 }

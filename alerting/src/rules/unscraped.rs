@@ -1,9 +1,9 @@
-//! `keep_firing_unscraped_for`: whether the condition of an alert is over, or only its samples are missing.
+//! `keep_firing_unscraped_for`: distinguishes an alert whose condition is false from one whose samples are missing.
 //!
-//! A failed scrape or a replaced pod ends all series of a target, and so its alerts. The series `up` tells the two apart, whoever scrapes.
-//! The targets of an alert are those with its labels `job` and `instance`; without `job`, those of the jobs whose series the rule selects.
-//! Series that nobody scrapes have no `up`, and their alerts end as usual. All of this is asked anew at each evaluation, so a failover
-//! loses nothing.
+//! A failed scrape or a replaced pod marks all series of a target stale, which would resolve its alerts. The series `up` distinguishes the
+//! two cases, whoever scrapes. An alert's targets are those with its `job` and `instance` labels; without `job`, those of the jobs whose
+//! series the rule selects. Series that are not scraped have no `up`, and their alerts resolve as usual. All of this is queried again at
+//! each evaluation, so a failover loses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,21 +14,22 @@ use super::group::Rule;
 use super::state::Alert;
 use super::step::Slot;
 
-/// The annotation that says why an alert goes on without its condition. It stays on an alert that ends because its time ran out.
+/// The annotation that explains why an alert keeps firing without its condition. It stays on an alert that resolves because the time ran
+/// out.
 pub const UNSCRAPED: &str = "unscraped";
 
 const DOWN: &str = "its target cannot be scraped, so it is not known whether this is over";
 const REPLACED: &str = "its target is gone, and it is not known yet whether this is over at the targets that took its place";
 const UNKNOWN: &str = "the state of its target could not be read, so it is not known whether this is over";
 
-/// Targets count that were scraped this long before an alert lost its condition: a `rate` outlasts its series. Also the longest interval
-/// of scrapes for which two in a row are found.
+/// A target counts if it was scraped within this time before the alert lost its condition: a `rate` outlasts its series. This is also the
+/// longest scrape interval at which two consecutive scrapes are found.
 const LOOKBACK_MS: i64 = 15 * 60_000;
 
 /// Every state of a target implies those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
-    /// It was a target, and may be no more.
+    /// It was a target, but may no longer be one.
     Gone,
     /// It is a target, perhaps one that cannot be scraped.
     Down,
@@ -43,7 +44,7 @@ enum Health {
 struct Job {
     by_instance: BTreeMap<Arc<str>, Health>,
     best: Option<Health>,
-    /// Of those that are not gone.
+    /// The worst health among the targets that are not gone.
     worst: Option<Health>,
 }
 
@@ -51,15 +52,15 @@ struct Job {
 pub(super) struct Targets {
     /// `None` if a query has failed.
     jobs: Option<BTreeMap<Arc<str>, Job>>,
-    /// The jobs whose series the rule selects; only asked for alerts without the label.
+    /// The jobs whose series the rule selects; queried only for alerts without a `job` label.
     selected: BTreeSet<Arc<str>>,
     time_ms: i64,
-    /// After so long a new target has made the rule fire, if it ever does.
+    /// The time within which a new target makes the rule fire, if it does at all.
     takeover_ms: i64,
 }
 
 impl Targets {
-    /// Asks for the targets of the firing alerts that the rule's query has not given. Without such alerts nothing is asked.
+    /// Queries the targets of the firing alerts that the rule's query did not return. Without such alerts no query runs.
     pub fn ask<'a>(rule: &Rule, missing: impl Iterator<Item = &'a Alert>, for_ms: i64, slot: &Slot<'_>) -> Targets {
         let missing: Vec<&Alert> = missing.collect();
         let takeover_ms = for_ms.saturating_add(slot.interval_ms.saturating_mul(2));
@@ -115,14 +116,14 @@ impl Targets {
         alert.keep_firing_since_ms.unwrap_or(self.time_ms)
     }
 
-    /// Why it is not known whether an alert is over; `None` if one of its targets is scraped, or it has none.
+    /// Why it is unknown whether an alert has resolved; `None` if one of its targets is scraped, or if it has none.
     pub fn why_unscraped(&self, alert: &Alert) -> Option<&'static str> {
         let Some(all) = &self.jobs else { return Some(UNKNOWN) };
         let jobs: Vec<&Job> = match alert.labels.get("job") {
             "" => self.selected.iter().filter_map(|name| all.get(name)).collect(),
             name => all.get(name).into_iter().collect(),
         };
-        // An exporter may give `instance` values of its own: such an alert has all targets of its job.
+        // An exporter may set its own `instance` values; such an alert is associated with all targets of its job.
         let own = |job: &Job| job.by_instance.get(alert.labels.get("instance")).copied();
         let health = jobs.iter().filter_map(|job| own(job)).max().or_else(|| jobs.iter().filter_map(|job| job.best).max())?;
         let has_waited = self.time_ms - self.missing_since_ms(alert) >= self.takeover_ms;
@@ -131,7 +132,7 @@ impl Targets {
             Health::Gone if has_waited && is_steady => None,
             Health::Gone => Some(REPLACED),
             Health::Down => Some(DOWN),
-            // One that is new may be the successor of the target that the alert was about.
+            // A new target may be the replacement of the alert's original target.
             Health::Scraped if jobs.iter().all(|job| own(job).is_none()) => Some(REPLACED),
             Health::Scraped | Health::Steady => None,
         }

@@ -1,4 +1,4 @@
-//! What a rendering knows, and what it may use up.
+//! The context and resource limits of a rendering.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -7,17 +7,17 @@ use promql::regex::SearchRegex;
 
 use super::value::Sample;
 
-/// Runs a query at the time of the rendering. An error's text is shown as the function's.
+/// Runs a query at the time of the rendering. An error is reported as the error of the `query` function.
 pub type Query<'a> = dyn Fn(&str) -> Result<Vec<Sample>, String> + 'a;
 
-/// What a rendering knows about the world.
+/// The environment of a rendering.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     /// What `now` gives: Unix milliseconds.
     pub now_ms: i64,
-    /// Without a slash at its end.
+    /// Has no trailing slash.
     pub external_url: &'a str,
-    /// Answers `query "expr"`; where there is none, that function fails.
+    /// Runs `query "expr"`; if `None`, that function fails.
     pub query: Option<&'a Query<'a>>,
     pub escaping: Escaping,
     /// What the member `RouteLabels` of the data holds.
@@ -39,18 +39,17 @@ impl Context<'_> {
     }
 }
 
-/// What happens to values on their way into the text.
+/// How values are escaped in the output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Escaping {
-    /// Nothing.
+    /// No escaping.
     #[default]
     None,
-    /// The text is HTML: values are escaped by where they stand (element, attribute, URL, script, style).
+    /// The text is HTML: values are escaped by context (element, attribute, URL, script, style).
     Html,
 }
 
-/// Whether the labels of a route are texts already. The function `routeLabels` renders those that are not,
-/// and they may use it too.
+/// Whether the labels of a route are already rendered. The function `routeLabels` renders those that are not, and they may call it too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RouteLabels {
     #[default]
@@ -61,7 +60,7 @@ pub enum RouteLabels {
 const TEXT_TOO_LONG: &str = "the text is longer than";
 const TOO_MANY_STEPS: &str = "the template takes more than";
 
-/// Whether a template failed for the size of its data: with less it may not.
+/// Whether a template failed because of the size of its data, and so may succeed with less.
 pub fn is_too_large(error: &str) -> bool {
     error.contains(TEXT_TOO_LONG) || error.contains(TOO_MANY_STEPS)
 }
@@ -69,11 +68,11 @@ pub fn is_too_large(error: &str) -> bool {
 /// Bounds on one rendering.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// The most steps: about one for each value that is looked at.
+    /// The step limit: about one step per value visited.
     pub steps_max: usize,
-    /// The longest text, in bytes; texts on the way there count too, each by itself.
+    /// The maximum output size in bytes. It also applies to each intermediate string.
     pub output_bytes_max: usize,
-    /// The most templates inside each other.
+    /// The maximum nesting depth of templates.
     pub depth_max: usize,
 }
 
@@ -83,7 +82,7 @@ impl Default for Limits {
     }
 }
 
-/// What was used up so far, and expressions that were compiled.
+/// The resources used so far, and a cache of compiled regular expressions.
 pub struct Work {
     limits: Limits,
     steps: Cell<usize>,
@@ -104,7 +103,7 @@ impl Work {
         &self.limits
     }
 
-    /// Counts steps, and errs when there were too many.
+    /// Charges steps, and fails beyond the limit.
     pub fn spend(&self, steps: usize) -> Result<(), String> {
         self.steps.set(self.steps.get().saturating_add(steps));
         if self.steps.get() > self.limits.steps_max {
@@ -113,7 +112,7 @@ impl Work {
         Ok(())
     }
 
-    /// The expression of a pattern, compiled once.
+    /// The compiled regular expression of a pattern, cached.
     pub fn expression(&self, pattern: &str) -> Result<SearchRegex, String> {
         let mut known = self.expressions.borrow_mut();
         if let Some(expression) = known.get(pattern) {
@@ -128,7 +127,7 @@ impl Work {
         Ok(expression)
     }
 
-    /// What to say about a text that grows too long.
+    /// The error for output that is too long.
     pub fn too_long(&self) -> String {
         format!("{TEXT_TOO_LONG} {} bytes", self.limits.output_bytes_max)
     }

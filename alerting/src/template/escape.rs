@@ -78,7 +78,7 @@ pub fn url_parts(text: &str) -> String {
     out
 }
 
-/// Whether a URL may stand in a page: relative, or of a scheme that runs no program.
+/// Whether a URL is safe in a page: relative, or of a scheme that runs no program.
 pub fn is_harmless_url(url: &str) -> bool {
     match url.split_once(':') {
         Some((scheme, _)) if !scheme.contains('/') => ["http", "https", "mailto"].iter().any(|known| scheme.eq_ignore_ascii_case(known)),

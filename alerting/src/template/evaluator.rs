@@ -12,16 +12,15 @@ use super::templates::{Template, Templates};
 use super::tree::{Choice, Command, Definition, Node, Operand, OperandKind, Pipeline, Place};
 use super::value::Value;
 
-/// How many blocks and parentheses may be open at a time, over all templates inside each other. The stack is
-/// finite.
+/// Limit on nested blocks and parentheses across all nested templates, to protect the stack.
 const LEVELS_MAX: usize = 400;
-/// How many lists and maps may stand inside each other in a value.
+/// Limit on the nesting of lists and maps in a value.
 const VALUE_DEPTH_MAX: u32 = 50;
 
 /// Renders one text.
 pub struct Evaluator<'a> {
     pub templates: &'a Templates,
-    /// Its definitions win over those of the set.
+    /// Its definitions override those of the set.
     pub template: &'a Template,
     pub context: &'a Context<'a>,
     pub data: &'a Value,
@@ -39,7 +38,7 @@ enum Flow {
     Continue,
 }
 
-/// What a template being rendered sees.
+/// The scope of a template during rendering.
 struct Scope<'a> {
     definition: &'a Definition,
     /// Later ones hide earlier ones of the same name.
@@ -49,7 +48,7 @@ struct Scope<'a> {
 /// The text so far.
 struct Output {
     text: Bounded,
-    /// Where escaping is by context.
+    /// Set if escaping is contextual.
     page: Option<Page>,
 }
 
@@ -241,7 +240,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Looks at the arguments until one decides.
+    /// Evaluates `and` or `or` with short-circuiting.
     fn and_or(&self, scope: &mut Scope<'a>, command: &'a Command, dot: &Value, piped: Option<Value>, or: bool) -> Outcome<Value> {
         let mut value = None;
         for argument in &command.arguments {
@@ -304,8 +303,8 @@ impl<'a> Evaluator<'a> {
         Ok(value)
     }
 
-    /// Renders another text with the same data: a label of a route that uses others. It is plain text, for it
-    /// is escaped where it lands.
+    /// Renders another template with the same data, for a route label that uses others. The result is plain text; it is escaped where it is
+    /// inserted.
     fn expand(&self, text: &str) -> Result<String, String> {
         if self.depth.get() >= self.work.limits().depth_max {
             return Err("the labels of the route use each other in a circle".to_owned());
@@ -334,7 +333,7 @@ fn failure(scope: &Scope<'_>, place: Place, message: String) -> TemplateError {
     TemplateError::new(&scope.definition.file, place, message)
 }
 
-/// What `range` goes over, with keys or positions.
+/// The elements that `range` iterates over, with their keys or indexes.
 fn elements(value: &Value) -> Result<Box<dyn Iterator<Item = (Value, Value)> + '_>, String> {
     fn numbered<'v>(elements: impl Iterator<Item = Value> + 'v) -> Box<dyn Iterator<Item = (Value, Value)> + 'v> {
         Box::new((0i64..).map(Value::Integer).zip(elements))

@@ -1,15 +1,12 @@
-//! Escaping by context: where in the page a value stands decides how it is escaped, as Go's `html/template`
-//! does it.
+//! Contextual HTML escaping, as in Go's `html/template`: a value's position in the page determines how it is escaped.
 //!
-//! [`Page`] follows the text of the template as it is written, like a browser would, and so knows at every
-//! moment whether the next value lands in an element, an attribute, a URL, a script or a style sheet. Values
-//! never change that state, for escaped ones cannot.
+//! [`Page`] parses the template's text as it is written, like a browser, and so always knows whether the next value lands in an element, an
+//! attribute, a URL, a script or a style sheet. Escaped values cannot change that state.
 
 use super::escape;
 use super::value::{SafeKind, Value};
 
-/// What stands in a page where a value would be dangerous: harmless, and easy to search for. Go writes the
-/// same word.
+/// The replacement for an unsafe value: harmless and easy to search for. Go uses the same word.
 const REFUSED: &str = "ZgotmplZ";
 
 /// Where the next character of the page lands.
@@ -67,7 +64,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// Takes text of the template; answers it without comments.
+    /// Consumes template text, and returns it without comments.
     pub fn text(&mut self, text: &str) -> String {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
@@ -159,7 +156,7 @@ impl Page {
         };
     }
 
-    /// A value as it may stand at the present place. `shown` is what it prints.
+    /// Escapes a value for the current context. `shown` is its printed form.
     pub fn value(&mut self, value: &Value, shown: &str) -> String {
         let safe = match value {
             Value::Safe(kind, _) => Some(*kind),
@@ -170,7 +167,7 @@ impl Page {
             Place::Text if safe == Some(SafeKind::Html) => shown.to_owned(),
             Place::Text => escape::html(shown),
             Place::Comment => String::new(),
-            // Half of a name could make anything of the other half.
+            // A value in a name could turn the rest of the name into anything.
             Place::TagName { name, .. } | Place::AttributeName { name, .. } => {
                 name.push_str(&REFUSED.to_ascii_lowercase());
                 REFUSED.to_owned()
@@ -196,7 +193,7 @@ impl Page {
                 before.push_str(&text);
                 match quote {
                     Some(_) => escape::html(&text),
-                    // Without a value the next attribute would become it.
+                    // With an empty value, the next attribute would be parsed as the value.
                     None if text.is_empty() => REFUSED.to_owned(),
                     None => escape::unquoted_attribute(&text),
                 }
@@ -210,7 +207,7 @@ impl Page {
     }
 }
 
-/// Where one is behind the `>` of a tag.
+/// The context after the `>` of a tag.
 fn after_tag(element: String, closing: bool) -> Place {
     let is_raw = matches!(&*element, "script" | "style" | "textarea" | "title");
     if is_raw && !closing { Place::Raw { element, in_quotes: None, escaped: false } } else { Place::Text }
@@ -257,9 +254,9 @@ fn url(before: &str, shown: &str, safe: Option<SafeKind>) -> String {
     escape::url_parts(shown)
 }
 
-/// A value in JavaScript: inside quotes a part of the text, else a text of its own or a number.
+/// A value in JavaScript: part of a string inside quotes, otherwise a string literal or a number.
 fn script(shown: &str, in_quotes: bool, is_number: bool) -> String {
-    // Backquotes enclose texts with code in them.
+    // Backquotes delimit template literals, which can contain code.
     let text = || escape::js(shown).replace('`', "\\u0060").replace("${", "\\u0024{");
     match (in_quotes, is_number) {
         (true, _) => text(),
@@ -354,7 +351,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whoever reads the page afterwards is everywhere where the template was: no value breaks out of its place.
+        /// No value escapes its context: parsing the output passes through the same contexts as the template did.
         #[test]
         fn values_change_no_place(
             pieces in prop::collection::vec(prop::sample::select(vec![

@@ -5,7 +5,7 @@ use promql::number::plain;
 use super::print::{Bounded, TooLong};
 use super::value::{Alert, LabelSet, Value};
 
-/// Why a value has no JSON.
+/// Why a value cannot be serialized as JSON.
 #[derive(Clone, Copy)]
 enum Refusal {
     TooLong,
@@ -93,7 +93,7 @@ fn write_object<'a>(out: &mut Bounded, members: impl Iterator<Item = (&'a str, V
     Ok(out.push("}")?)
 }
 
-/// Characters that mean something in HTML are escaped, so that the text can stand in a page.
+/// Characters that mean something in HTML are escaped, so that the text is safe in a page.
 fn string(out: &mut Bounded, text: &str) -> Result<(), TooLong> {
     let quoted = serde_json::Value::from(text).to_string();
     let escaped = quoted.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");

@@ -1,4 +1,4 @@
-//! Go's layouts of times: a layout is how the moment `Mon Jan 2 15:04:05 MST 2006` would be written.
+//! Go's time layouts: a layout shows how the reference time `Mon Jan 2 15:04:05 MST 2006` is written.
 
 /// A piece of a layout.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -54,7 +54,7 @@ pub enum Form {
     Long,
 }
 
-/// Longer texts before their beginnings.
+/// Longer strings come before their prefixes.
 const PIECES: [(&str, Piece<'static>); 38] = [
     ("January", Piece::Month(Form::Long)),
     ("Jan", Piece::Month(Form::Short)),

@@ -1,10 +1,10 @@
-//! Words of a template: texts between actions, and what stands inside actions.
+//! The template lexer: text between actions, and the tokens inside actions.
 
 use std::sync::Arc;
 
 use super::tree::Place;
 
-/// A word and where it begins.
+/// A token and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Token {
     pub place: Place,
@@ -13,7 +13,7 @@ pub struct Token {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum TokenKind {
-    /// What stands outside of actions, trimmed.
+    /// Text outside of actions, trimmed.
     Text(Arc<str>),
     /// `{{`
     Open,
@@ -39,10 +39,10 @@ pub enum TokenKind {
     End,
 }
 
-/// A mistake and its place.
+/// An error and its position.
 pub type Mistake = (Place, String);
 
-/// Splits a text into its words.
+/// Splits a template into tokens.
 pub fn tokens(text: &str) -> Result<Vec<Token>, Mistake> {
     let mut lexer = Lexer { text, at: 0, place: Place { line: 1, column: 1 }, tokens: Vec::new() };
     lexer.run()?;
@@ -79,7 +79,7 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// From `{{` to `}}`. Answers whether the text behind it loses its leading space.
+    /// Lexes from `{{` to `}}`. Returns whether the following text has its leading space trimmed.
     fn action(&mut self, trimmed: bool) -> Result<bool, Mistake> {
         let open = self.place;
         self.advance(if trimmed { 4 } else { 2 });
@@ -171,7 +171,7 @@ fn begins_with_trim(behind: &str) -> bool {
     behind.strip_prefix('-').is_some_and(|behind| behind.starts_with(is_space))
 }
 
-/// The word at the start of `rest`, which is not empty, and its length.
+/// The token at the start of `rest`, which is not empty, and its length.
 fn word(rest: &str) -> Result<(usize, TokenKind), String> {
     let first = rest.chars().next().unwrap_or_default();
     let second = rest[first.len_utf8()..].chars().next();
@@ -214,7 +214,7 @@ fn name_at(text: &str) -> &str {
     &text[..text.find(|character| !is_name(character)).unwrap_or(text.len())]
 }
 
-/// A name must end where something else can begin.
+/// Checks that a name is followed by a delimiter.
 fn ends_word(rest: &str) -> Result<(), String> {
     match rest.chars().next() {
         None | Some(' ' | '\t' | '\r' | '\n' | '.' | ',' | '|' | ':' | '=' | ')' | '(' | '}') => Ok(()),
@@ -222,7 +222,7 @@ fn ends_word(rest: &str) -> Result<(), String> {
     }
 }
 
-/// A text in any quotes. A character in single quotes is its number.
+/// A quoted string. A character in single quotes is a number.
 fn quoted(rest: &str, delimiter: char) -> Result<(usize, TokenKind), String> {
     let unterminated = || match delimiter {
         '`' => "unterminated raw quoted string".to_owned(),

@@ -1,4 +1,4 @@
-//! What stands behind a point: a method if the value has one of that name, else a member or key.
+//! Evaluates `.name`: a method if the value has one of that name, otherwise a field or key.
 
 use super::functions::{integer, texts, wrong_type};
 use super::print;

@@ -1,8 +1,7 @@
 //! Go's `text/template` as people use it in rules and notifications.
 //!
-//! [`Templates`] holds named templates and the functions they may call; a text is read once into a
-//! [`Template`] and rendered as often as needed. Templates come from users: reading and rendering are
-//! bounded, and nothing here panics on them.
+//! [`Templates`] holds named templates and the functions they may call; a text is parsed once into a [`Template`] and rendered as often as
+//! needed. Templates come from users: parsing and rendering are bounded, and nothing here panics on them.
 
 mod layout;
 mod time;

@@ -1,4 +1,4 @@
-//! From words to trees: Go's `text/template/parse`.
+//! Parses tokens into a tree, like Go's `text/template/parse`.
 
 use std::sync::Arc;
 
@@ -6,14 +6,14 @@ use super::lexer::{Mistake, Token, TokenKind, tokens};
 use super::tree::{Choice, Command, Definition, Node, Operand, OperandKind, Pipeline, Place};
 use super::value::Value;
 
-/// The longest text that is read.
+/// Limit on the size of a template.
 const TEXT_BYTES_MAX: usize = 1 << 20;
-/// How many blocks and parentheses may stand inside each other.
+/// Limit on the nesting of blocks and parentheses.
 const NESTING_MAX: usize = 50;
 
-/// What a text holds.
+/// The result of parsing a text.
 pub struct Parsed {
-    /// What stands outside of definitions.
+    /// The content outside of definitions.
     pub main: Definition,
     /// `define` and `block`, in the order of the text.
     pub definitions: Vec<(Arc<str>, Definition)>,
@@ -39,7 +39,7 @@ pub fn parse(file: &str, text: &str, variables: &[&str], is_function: &dyn Fn(&s
 
 /// What ended a list of nodes.
 enum Ending {
-    /// The parser stands behind the word `else`.
+    /// The parser has just consumed the keyword `else`.
     Else(Place),
     End(Place),
     OfText,
@@ -50,7 +50,7 @@ struct Parser<'t> {
     tokens: &'t [Token],
     at: usize,
     is_function: &'t dyn Fn(&str) -> bool,
-    /// Those that can be seen here.
+    /// The variables in scope.
     variables: Vec<Arc<str>>,
     definitions: Vec<(Arc<str>, Definition)>,
     nesting: usize,
@@ -132,7 +132,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// From behind `else` to `end`.
+    /// Parses from after `else` to `end`.
     fn last_else(&mut self, keyword: &str, place: Place) -> Result<Vec<Node>, Mistake> {
         self.close("else")?;
         match self.scope(Self::nodes)? {

@@ -10,7 +10,7 @@ use super::value::{Pair, Value};
 /// The greatest width and precision of `printf`.
 const WIDTH_MAX: usize = 10_000;
 
-/// A text that refuses to grow beyond a bound.
+/// A string that fails when it grows beyond a limit.
 pub struct Bounded {
     pub text: String,
     bytes_max: usize,
@@ -152,7 +152,7 @@ pub fn duration(nanos: i64) -> String {
     }
 }
 
-/// What stands between `%` and the letter.
+/// The flags, width and precision between `%` and the verb.
 #[derive(Clone, Copy, Default)]
 struct Directive {
     minus: bool,
@@ -164,7 +164,7 @@ struct Directive {
     precision: Option<usize>,
 }
 
-/// `fmt.Sprintf`. What does not fit is shown in the text, as Go does it: `%!d(string=hi)`.
+/// `fmt.Sprintf`. Mismatched arguments are reported in the output, as in Go: `%!d(string=hi)`.
 pub fn sprintf(format: &str, arguments: &[Value], bytes_max: usize) -> Result<String, TooLong> {
     let mut out = Bounded::new(bytes_max);
     let mut next = 0;
@@ -252,7 +252,7 @@ fn shown(value: &Value) -> String {
     plain(value).unwrap_or_default()
 }
 
-/// A value without parts by its verb; `None` when they do not go together.
+/// Formats a scalar value by its verb; `None` if the verb does not apply to it.
 fn leaf(verb: char, directive: Directive, value: &Value) -> Option<String> {
     let text = match (verb, value) {
         ('v', Value::Number(number)) => float('g', directive, *number),
@@ -336,7 +336,7 @@ fn sign(negative: bool, directive: Directive) -> &'static str {
     }
 }
 
-/// Numbers can be filled up with zeros behind their sign.
+/// Pads a number with zeros after its sign.
 fn pad_number(text: &str, directive: Directive) -> String {
     let width = directive.width.unwrap_or(0);
     if !directive.zero || directive.minus || text.chars().count() >= width || text.ends_with(|last: char| !last.is_ascii_hexdigit()) {

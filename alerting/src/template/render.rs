@@ -1,4 +1,4 @@
-//! From a text that was read, and data, to what people see.
+//! Renders a parsed template with data.
 
 use std::cell::Cell;
 

@@ -14,11 +14,11 @@ use super::tree::{Definition, Node};
 pub struct Templates {
     pub(super) functions: FunctionTable,
     pub(super) definitions: BTreeMap<Arc<str>, Arc<Definition>>,
-    /// Variables that every text has, each with the member of the data that it holds.
+    /// Variables that are predefined in every text, each with the data field that it holds.
     pub(super) variables: Vec<(&'static str, &'static str)>,
 }
 
-/// A text that was read. It may define templates of its own, which win over those of the set.
+/// A parsed text. It may define its own templates, which override those of the set.
 #[derive(Clone, Debug)]
 pub struct Template {
     pub(super) main: Arc<Definition>,
@@ -38,8 +38,7 @@ impl Templates {
         self
     }
 
-    /// Reads the definitions of a file; they replace those of the same name. What stands outside of them
-    /// becomes the template `name`.
+    /// Reads the definitions of a file; they replace those of the same name. The content outside of them becomes the template `name`.
     pub fn add(&mut self, name: &str, text: &str) -> Result<(), TemplateError> {
         let template = self.parse(name, text)?;
         let main = std::iter::once((Arc::from(name), template.main));

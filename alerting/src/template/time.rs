@@ -32,7 +32,7 @@ impl Time {
     /// Go's zero time, 0001-01-01T00:00:00Z: "not yet".
     pub const ZERO: Time = Time { moment: Timestamp::constant(-62_135_596_800, 0), zone: Zone::UTC };
 
-    /// A Unix time in milliseconds, in UTC. Beyond the years -9999 to 9999 the nearest moment there.
+    /// A Unix time in milliseconds, in UTC. Clamped to the years -9999 to 9999.
     pub fn from_millis(unix_ms: i64) -> Time {
         let nearest = if unix_ms < 0 { Timestamp::MIN } else { Timestamp::MAX };
         Time { moment: Timestamp::from_millisecond(unix_ms).unwrap_or(nearest), zone: Zone::UTC }
@@ -63,7 +63,8 @@ impl Time {
         let months = jiff::Span::new().try_months(years.checked_mul(12)?.checked_add(months)?).ok()?;
         let days = jiff::Span::new().try_days(days.checked_add(i64::from(civil.day()) - 1)?).ok()?;
         let wall = civil.first_of_month().checked_add(months).ok()?.checked_add(days).ok()?;
-        // Where clocks were changed, Go takes the offset of the moment that the offset at the same time of UTC leads to.
+        // Around a DST change, Go looks up the offset at the same wall time in UTC, applies it, and uses the offset of the resulting
+        // moment.
         let near = self.zone.rules.to_offset(Offset::UTC.to_timestamp(wall).ok()?);
         let offset = self.zone.rules.to_offset(near.to_timestamp(wall).ok()?);
         Some(Time { moment: offset.to_timestamp(wall).ok()?, zone: self.zone.clone() })
@@ -80,13 +81,13 @@ impl Time {
         self.zone.rules.to_offset_info(self.moment).dst().is_dst()
     }
 
-    /// The moment so many nanoseconds later; the last possible one if there is none.
+    /// Adds nanoseconds, saturating.
     pub fn plus(&self, nanos: i64) -> Time {
         let moment = self.moment.saturating_add(jiff::SignedDuration::from_nanos(nanos)).unwrap_or(Timestamp::MAX);
         Time { moment, zone: self.zone.clone() }
     }
 
-    /// Nanoseconds from `earlier` to this; the greatest number if there are more.
+    /// Nanoseconds from `earlier` to this time, saturating.
     pub fn since(&self, earlier: &Time) -> i64 {
         let nanos = self.moment.as_nanosecond() - earlier.moment.as_nanosecond();
         i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX })
@@ -173,7 +174,7 @@ impl Time {
     }
 }
 
-/// As Go prints a time that nobody formats: `2022-01-25 12:36:43.5 +0000 UTC`.
+/// Go's default format: `2022-01-25 12:36:43.5 +0000 UTC`.
 impl fmt::Display for Time {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.format("2006-01-02 15:04:05.999999999 -0700 MST"))
@@ -259,10 +260,10 @@ impl Parts {
             Piece::Minute(form) => set(&mut self.minute, formed(text, form, 2)?),
             Piece::Second(form) => {
                 let rest = set(&mut self.second, formed(text, form, 2)?)?;
-                // A fraction is taken though the layout has none.
+                // A fraction is accepted even if the layout has none.
                 Some(self.read_fraction(rest).unwrap_or(rest))
             }
-            // It was taken with the second.
+            // It was already consumed with the seconds.
             Piece::Fraction { .. } => Some(self.read_fraction(text).unwrap_or(text)),
             Piece::HalfDay { .. } => {
                 let (half, rest) = text.split_at_checked(2)?;

@@ -11,7 +11,7 @@ pub struct Place {
     pub column: u32,
 }
 
-/// A template with the name of the text that it stands in.
+/// A template with the name of the text that contains it.
 #[derive(Debug)]
 pub struct Definition {
     pub file: Arc<str>,

@@ -1,4 +1,4 @@
-//! What templates calculate with.
+//! The values of templates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,22 +11,22 @@ use crate::zone::Zone;
 /// A value of a template. Cloning copies at most a pointer and a counter.
 #[derive(Clone, Debug, Default)]
 pub enum Value {
-    /// Go's nil: what a map of anything gives for a key that it lacks.
+    /// Go's nil: the value of a missing key in a `map[string]any`.
     #[default]
     Nothing,
     Boolean(bool),
     Integer(i64),
     Number(f64),
     Text(Arc<str>),
-    /// A text that is to be left as it is where escaping by context would change it.
+    /// A string that is exempt from contextual escaping.
     Safe(SafeKind, Arc<str>),
     List(List),
     Map(Map),
     /// Named members, as Go's structs have them: asking for another name is an error.
     Record(Arc<Record>),
-    /// Texts by name without methods, as `$labels` in rules. A missing name gives "".
+    /// A string map without methods, as `$labels` in rules. A missing name gives "".
     TextMap(LabelSet),
-    /// Texts by name with the methods that notifications have: `SortedPairs`, `Names`, `Values`, `Remove`.
+    /// A string map with the methods that notifications have: `SortedPairs`, `Names`, `Values`, `Remove`.
     LabelSet(LabelSet),
     Pair(Pair),
     Pairs(Arc<[Pair]>),
@@ -41,8 +41,7 @@ pub enum Value {
     Sample(Arc<Sample>),
 }
 
-/// Any values in order. Knows how deep lists and maps are nested in it, so that nothing has to walk them to
-/// find out.
+/// A list of values. It stores its nesting depth, so that checking the depth needs no traversal.
 #[derive(Clone, Debug, Default)]
 pub struct List {
     elements: Arc<[Value]>,
@@ -79,8 +78,7 @@ impl Map {
 }
 
 impl Value {
-    /// How many lists and maps stand inside each other here. (Records are made by this program, not by
-    /// templates.)
+    /// The nesting depth of lists and maps. (Records are created by Tern, not by templates.)
     pub(super) fn depth(&self) -> u32 {
         match self {
             Value::List(list) => list.depth,
@@ -97,7 +95,7 @@ impl Value {
         }
     }
 
-    /// Whether `if` takes it as true: all but zero, nothing and what is empty.
+    /// Whether `if` treats it as true: anything but zero, nil and empty values.
     pub fn is_true(&self) -> bool {
         match self {
             Value::Nothing => false,
@@ -142,7 +140,7 @@ impl Value {
     }
 }
 
-/// As what a text is safe.
+/// The context in which a string is safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SafeKind {
     Html,
@@ -174,7 +172,7 @@ pub struct Alert {
     pub fingerprint: Arc<str>,
 }
 
-/// An element of a query's answer.
+/// An element of a query's result.
 #[derive(Clone, Debug)]
 pub struct Sample {
     pub labels: LabelSet,
@@ -219,7 +217,7 @@ impl Record {
 }
 
 impl LabelSet {
-    /// Sorts the pairs; of a name given twice the last text stays.
+    /// Sorts the pairs; of a name given twice the last value wins.
     pub fn new(pairs: impl IntoIterator<Item = (impl Into<Arc<str>>, impl Into<Arc<str>>)>) -> LabelSet {
         let by_name: BTreeMap<Arc<str>, Arc<str>> = pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         LabelSet(by_name.into_iter().map(|(name, value)| Pair { name, value }).collect())

@@ -1,4 +1,4 @@
-//! What one sender can take: room, work of matching, bytes of answers and notifications. Others must not suffer from it.
+//! Limits on what one sender can use: room, matching work, and the size of responses and notifications. Other senders must not be affected.
 
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::labels::LabelSet;
@@ -21,7 +21,7 @@ fn alert(pairs: &[(&str, &str)], lasts_ms: i64) -> PostedAlert {
     PostedAlert { labels, starts_ms: Some(START_MS), ends_ms: Some(START_MS + lasts_ms), ..PostedAlert::default() }
 }
 
-/// Answers the refusals. Nothing is committed.
+/// Returns the errors. Nothing is committed.
 fn post(world: &mut World, sender: Sender, alerts: impl IntoIterator<Item = PostedAlert>) -> Vec<String> {
     let mut batch = Batch::new(sender, alerts.into_iter().collect());
     while !batch.is_done() {
@@ -201,7 +201,7 @@ fn a_snapshot_does_not_change() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
-    /// The model holds every alert against every silence.
+    /// The model matches every alert against every silence.
     #[test]
     fn the_index_finds_what_matching_everything_finds(
         steps in prop::collection::vec((0..5, r#"[ab](=|!=)"[xy]{0,2}"|[ab](=~|!~)"(x|y|x\?|y\*|\.|\.\*|\(xy\|y\)|\.\*xyx){0,3}"(,b="x")?"#, "[xy]{0,6}", "[xy]{0,2}"), 1..40)

@@ -1,4 +1,4 @@
-//! Whole configuration files: valid ones are taken, invalid ones are refused with the words of Alertmanager.
+//! Whole configuration files: valid ones are accepted, invalid ones are rejected with Alertmanager's messages.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! A notification whose template fails, or whose content is refused, goes out with the default text.
+//! A notification whose template fails, or whose content is rejected, is sent with the default text.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::receivers::{answer, no_file, notification};
 
-/// Every kind of receiver that has texts, with `BAD` where one stands.
+/// Every kind of receiver that has texts, with `BAD` in place of a template.
 const KINDS: [(&str, &str); 17] = [
     ("slack_configs", "{api_url: 'http://a.test', channel: BAD, actions: [{type: button, text: BAD, url: x}]}"),
     ("email_configs", "{to: a@test, from: b@test, smarthost: 'mail.test:25', headers: {Subject: BAD, X-Team: BAD}}"),
@@ -31,7 +31,7 @@ const KINDS: [(&str, &str); 17] = [
     ("webhook_configs", "{url: 'http://a.test', payload: {text: BAD}}"),
 ];
 
-/// Sends as the server does. Answers what went out, each with its key, and the outcome. The service gives `refusals` first.
+/// Sends as the server does. Returns the requests, each with its key, and the outcome. The service first responds with `refusals`.
 fn send(mut notification: Notification, mut refusals: Vec<Answer>) -> (Vec<(String, String)>, Outcome) {
     let (mut sent, mut answers) = (Vec::new(), Vec::new());
     loop {

@@ -22,7 +22,7 @@ receivers: [{name: all, webhook_configs: [{url: '${sink}/hook'}], pagerduty_conf
 
 #[derive(Clone, Copy)]
 enum Event {
-    /// An alert, and the second at which it runs out.
+    /// An alert, and the second at which it times out.
     Fires(&'static str, i64),
     Ends(&'static str),
     /// A receiver, its status, and until which second.
@@ -154,7 +154,8 @@ fn an_end_that_is_refused_is_tried_again_at_the_next_flush() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
-    /// Receivers fail and come back, alerts come and go, leaders die between sending and the answer. The last in line always answers.
+    /// Receivers fail and recover, alerts fire and resolve, and leaders die between sending and the response. The last fallback receiver
+    /// always works.
     #[test]
     fn somebody_hears_every_alert_and_who_heard_it_hears_its_end(
         is_at_once: bool,

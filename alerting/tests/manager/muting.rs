@@ -1,4 +1,4 @@
-//! What Alertmanager gets wrong and users complain about: ends and new beginnings while muted, reloads, outages, clocks.
+//! Alertmanager problems that users report: alerts that resolve or fire again while muted, reloads, outages and clock changes.
 
 use alerting::manager::acknowledgement::ENDS_WITH_ALERT;
 use alerting::manager::alert::PostedAlert;
@@ -18,7 +18,7 @@ fn labels(name: &str) -> LabelSet {
     LabelSet::from([("alertname".to_owned(), name.to_owned())])
 }
 
-/// Posts an alert at a second; with an end it is over.
+/// Posts an alert at a second; with an end it is resolved.
 fn post(world: &mut World, second: f64, name: &str, is_over: bool) {
     at(world, second);
     let now_ms = world.now_ms;
@@ -56,7 +56,7 @@ fn annotated(world: &mut World, second: f64, matchers: &str, seconds: i64, annot
     id
 }
 
-/// What arrived: the second, the status, and the alerts with a `-` before those that are over.
+/// What arrived: the second, the status, and the alerts with a `-` before those that are resolved.
 fn told(world: &World) -> Vec<String> {
     let line = |received: &crate::scenario_file::Received| {
         let alert = |alert: &serde_json::Value| {
@@ -201,7 +201,7 @@ fn a_group_that_began_while_the_clock_was_ahead_waits_no_longer_than_others() {
         if fails_over {
             world.fail_over();
         }
-        // Whoever waits does so for a length of time, and looks at the clock then.
+        // A real driver sleeps for a duration, and only then reads the clock.
         world.happen();
         at(&mut world, 55.0);
         assert_eq!(told(&world), ["51.5 A"], "{fails_over}");
@@ -245,7 +245,7 @@ receivers: [{name: both, webhook_configs: [{url: '${sink}/good'}, {url: '${sink}
 #[test]
 fn who_may_have_been_told_the_beginning_is_told_the_end() {
     let mut world = World::new(HOURLY);
-    // It takes what it gets, and its answers are lost for longer than a flush may try.
+    // The receiver gets the notifications, but its responses are lost for longer than a flush retries.
     world.troubles.insert("hook".to_owned(), Trouble { answer: Some(504), delay_ms: 0, until_ms: START_MS + 15_000 });
     post(&mut world, 1.0, "A", false);
     post(&mut world, 5.0, "A", true);

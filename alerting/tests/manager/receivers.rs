@@ -1,4 +1,4 @@
-//! The requests of every kind of receiver, held against what its service documents, and the answers that services give.
+//! The requests of every kind of receiver, checked against its service's documentation, and the handling of responses.
 
 use std::collections::BTreeMap;
 

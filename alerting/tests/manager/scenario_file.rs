@@ -1,5 +1,5 @@
-//! `scenarios.yaml`: what is done when, and who must be told. The format is described beside that file. These tests play it in simulated time,
-//! those of running nodes (`tests/alertmanager/`) in real time.
+//! `scenarios.yaml`: timed actions and the notifications that they must cause. The format is described next to that file. These tests run
+//! it in simulated time; `tests/alertmanager/` runs it on real nodes in real time.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,11 +11,11 @@ use super::has::has;
 
 pub struct Scenario {
     pub yaml: Value,
-    /// So much earlier or later everything may happen.
+    /// The tolerance for all times.
     pub tolerance_ms: i64,
 }
 
-/// How a receiver answers up to a moment, and how late; afterwards it takes everything at once.
+/// A receiver's status and delay until a given time; afterwards it accepts everything at once.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trouble {
     pub answer: Option<u16>,
@@ -31,7 +31,7 @@ pub struct Received {
     pub sink: String,
     pub key: String,
     pub body: Value,
-    /// The receiver took it.
+    /// Whether the receiver accepted it.
     pub counts: bool,
 }
 
@@ -96,7 +96,7 @@ impl Ids {
         posted
     }
 
-    /// Holds the answer to a step against what the step says of it, and remembers the id that it asks for.
+    /// Checks the response to a step against the step's expectations, and records the id that it names.
     pub fn check_answer(&mut self, step: &Value, status: u16, body: &Value) -> Result<(), String> {
         let ensure = |fits: bool, what: &str| if fits { Ok(()) } else { Err(format!("wrong {what} after {step}: {status} {body}")) };
         ensure(u64::from(status) == step.get("status").map_or(200, |status| status.as_u64().unwrap()), "status")?;
@@ -145,7 +145,7 @@ impl Scenario {
         end.unwrap_or(0) + self.tolerance_ms
     }
 
-    /// Holds what was received against the windows: exactly these notifications, one in each.
+    /// Checks the received notifications against the windows: exactly one in each.
     pub fn check(&self, received: &[Received], start_ms: i64) -> Result<(), String> {
         let shown = |left: &[&Received]| -> String {
             left.iter().map(|received| format!("\n  {} at {} ms: {}", received.sink, received.at_ms - start_ms, received.body)).collect()

@@ -1,5 +1,5 @@
-//! The scenarios of `scenarios.yaml`: once as they are, once with a new leader after every step, and once for every
-//! moment with a leader that dies after it has sent and before it has heard the answer.
+//! The scenarios of `scenarios.yaml`: once as they are, once with a new leader after every step, and once for every moment with a leader
+//! that dies after it has sent and before the response arrives.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a change costs in the store, and that a new leader reads everything: updates of groups, and documents of earlier versions.
+//! The storage cost of a change, and that a new leader loads everything, including group updates and documents of earlier versions.
 
 use serde_json::{Value, json};
 

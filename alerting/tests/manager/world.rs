@@ -1,4 +1,4 @@
-//! A driver for the manager with a simulated clock, a store in memory and receivers that the test answers for.
+//! A driver for the manager with a simulated clock, a store in memory and simulated receivers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use crate::scenario_file::{Received, Trouble};
 /// When second 0 is: 2027-01-15T08:00:00Z, a Friday.
 pub const START_MS: i64 = 1_800_000_000_000;
 
-/// Simulated time, a leader, what it has committed, and the world that it tells.
+/// Simulated time, a leader, what it has committed, and the receivers that it notifies.
 pub struct World {
     pub now_ms: i64,
     pub manager: Manager,
     pub store: BTreeMap<String, Vec<u8>>,
-    /// Those of the receivers that are in any.
+    /// The failures of receivers, by name.
     pub troubles: BTreeMap<String, Trouble>,
     pub received: Vec<Received>,
-    /// Answers under way: when they arrive, and to which notification.
+    /// Responses in flight: when they arrive, and for which notification.
     answers: Vec<(i64, NotificationId, Outcome)>,
     setup: Setup,
     silences: u32,
@@ -98,7 +98,7 @@ impl World {
         self.commit();
     }
 
-    /// When something happens next without anybody's doing.
+    /// When the next timer or response is due.
     pub fn next_ms(&self) -> i64 {
         let answers = self.answers.iter().map(|(at_ms, _, _)| *at_ms);
         answers.chain([self.manager.next_wakeup()]).min().unwrap_or(i64::MAX).max(self.now_ms)

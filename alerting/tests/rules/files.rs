@@ -1,4 +1,4 @@
-//! Rule files: which are taken, and what the others are told.
+//! Rule files: which are accepted, and the errors for the others.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! The life of alerts and recorded series, evaluation by evaluation.
+//! The lifecycle of alerts and recorded series, evaluation by evaluation.
 
 use alerting::rules::{Alert, AlertState, GroupState, OutgoingAlert};
 use promql::labels::Labels;
@@ -229,7 +229,7 @@ fn a_clock_that_was_ahead_holds_nothing_up() {
     assert_eq!(course.step(&[]).len(), 1, "it still fires, and is told again by the time that is right");
 }
 
-/// An alert whose end came before its beginning was refused by the alert manager, and its end never told (seed 7304).
+/// An alert that ended before it started was rejected by the alert manager, so its resolution was never sent (seed 7304).
 #[test]
 fn what_ended_while_the_clock_ran_too_fast_ended_after_it_began() {
     let mut course = Course::new("rules: [{alert: A, expr: probe > 10}]");

@@ -1,5 +1,4 @@
-//! Whatever the course of a condition and whenever owners change: state that went through the log loses
-//! nothing.
+//! However a condition changes and whenever the owner changes, state that went through the log loses nothing.
 
 use alerting::rules::testing::Evaluate;
 use alerting::rules::{AlertState, GroupState, OutgoingAlert, Slot};
@@ -17,7 +16,7 @@ struct Turn {
     holds: [bool; 2],
     /// The state is written and read by another node.
     new_owner: bool,
-    /// The slot is evaluated once more, for the mark of the newest one was older.
+    /// The slot is evaluated again, because the stored mark of the last slot was older.
     again: bool,
 }
 
@@ -42,8 +41,7 @@ fn run(turns: &[Turn], for_s: i64, keep_s: i64, disturbed: bool) -> (Vec<(i64, O
         let before = world.states[0].clone();
         world.evaluate_now();
         if disturbed && turn.again {
-            // The owner died before it wrote the state: the next one does the same slot from the same state,
-            // and nobody was told yet.
+            // The owner died before it wrote the state: the next one does the same slot from the same state, and no alert was sent yet.
             let told = world.sent.len();
             let unsent = world.sent.iter().position(|(at_ms, _)| *at_ms == world.now_ms).unwrap_or(told);
             world.sent.truncate(unsent);
@@ -69,7 +67,7 @@ fn pass_on(world: &mut World) {
     }
 }
 
-/// The whole cluster was away, and with it who scrapes.
+/// The whole cluster was down, including scraping.
 #[test]
 fn an_outage_ends_no_alert_and_forgets_none() {
     let rules = "groups: [{name: g, interval: 30s, rules: [{alert: A, expr: probe > 0, for: 10m}, {alert: B, expr: probe > 0}]}]";
@@ -91,7 +89,7 @@ fn an_outage_ends_no_alert_and_forgets_none() {
     assert!(world.sent.iter().all(|(at_ms, alert)| alert.ends_ms > *at_ms), "nobody was told of an end");
     run(&mut world, 1_590, Some(1.0));
     assert_eq!(states(&world), [AlertState::Firing, AlertState::Firing], "`for` went on");
-    // What really ended is told as soon as samples must be there.
+    // An alert that really resolved is sent as soon as the settling time is over.
     run(&mut world, 1_800, Some(0.0));
     assert_eq!(states(&world), [AlertState::Inactive, AlertState::Inactive]);
 }

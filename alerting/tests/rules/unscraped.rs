@@ -1,4 +1,4 @@
-//! `keep_firing_unscraped_for`: alerts do not end because their samples are missing.
+//! `keep_firing_unscraped_for`: alerts do not resolve because their samples are missing.
 
 use alerting::rules::{AlertState, ReadOptions, read_file};
 use promql::labels::Labels;

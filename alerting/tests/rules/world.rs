@@ -12,7 +12,7 @@ use promql::sample::SampleValue;
 use promql::value::{Sample, Value as Answer};
 use serde_json::{Value, json};
 
-/// Rules, their state, the samples, and what the alert manager was told.
+/// Rules, their state, the samples, and the alerts sent to the alert manager.
 pub struct World {
     started_ms: i64,
     pub now_ms: i64,

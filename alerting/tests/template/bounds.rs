@@ -1,4 +1,4 @@
-//! Templates come from users: whatever they write ends soon and without harm.
+//! Templates come from users: any template finishes quickly and safely.
 
 use proptest::prelude::*;
 

@@ -21,7 +21,7 @@ use crate::manager::told::Reason;
 use super::reply::{Parameters, Reply, filter_work};
 use super::schema::{Object, parse, time_text};
 
-/// Silences, and inhibiting alerts, that are named for one alert. Thousands may mute each of thousands.
+/// Limit on the silences and inhibiting alerts listed per alert. Thousands of them may mute each of thousands of alerts.
 const MUTING_MAX: usize = 20;
 
 /// A snapshot at the time of a call.
@@ -29,7 +29,7 @@ struct Listing<'a> {
     snapshot: &'a Snapshot,
     active: Slots,
     now_ms: i64,
-    /// For each node of the routing tree, whether its receiver is asked for.
+    /// For each node of the routing tree, whether its receiver matches the request.
     wanted_nodes: Vec<bool>,
 }
 
@@ -78,7 +78,7 @@ impl Serialize for Pairs<'_> {
 
 impl<'a> Listing<'a> {
     fn new(snapshot: &'a Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Self, Reply> {
-        // A wrong filter is reported before a wrong receiver.
+        // An invalid filter is reported before an invalid receiver.
         parameters.filter()?;
         let wanted = parameters.receivers()?;
         let receivers = snapshot.setup.config.receivers.iter().filter(|receiver| wanted.takes(&receiver.name, &receiver.labels));
@@ -87,7 +87,7 @@ impl<'a> Listing<'a> {
         Ok(Listing { snapshot, active: snapshot.silences.active(now_ms), now_ms, wanted_nodes })
     }
 
-    /// The alerts that fire and are asked for, by fingerprint.
+    /// The firing alerts that match the request, sorted by fingerprint.
     fn alerts(&self, parameters: &Parameters) -> Result<Vec<Shown<'_>>, Reply> {
         let [active, silenced, inhibited] = ["active", "silenced", "inhibited"].map(|name| parameters.flag(name));
         let (matchers, mut work, mut found) = (parameters.filter()?, filter_work(), Vec::new());
@@ -138,13 +138,13 @@ impl Serialize for Shown<'_> {
     }
 }
 
-/// `GET /alerts`: all that fire, by fingerprint.
+/// `GET /alerts`: all firing alerts, sorted by fingerprint.
 pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
     let listing = Listing::new(snapshot, parameters, now_ms)?;
     Ok(Reply::ok(&listing.alerts(parameters)?))
 }
 
-/// `GET /alerts/groups`: one element per group and receiver, by labels. An alert that fires is in the group of each of its routes.
+/// `GET /alerts/groups`: one element per group and receiver, sorted by labels. A firing alert is in the group of each of its routes.
 pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
     let (listing, with_muted, nodes) = (Listing::new(snapshot, parameters, now_ms)?, parameters.flag("muted"), snapshot.tree.nodes());
     let muted_by: Vec<Vec<String>> = (0..nodes.len()).map(|node| snapshot.muted_by(node, now_ms)).collect();
@@ -222,7 +222,7 @@ pub fn read(body: &[u8]) -> Result<Vec<PostedAlert>, Reply> {
     Ok(posted)
 }
 
-/// `POST /alerts`, one part of it; the last one has the reply. The good alerts are taken though others are refused.
+/// Processes one part of `POST /alerts`; the last part returns the reply. Valid alerts are accepted even if others are rejected.
 pub fn post(manager: &mut Manager, batch: &mut Batch, now_ms: i64) -> Option<Reply> {
     manager.take_part(batch, now_ms);
     let errors = batch.is_done().then(|| batch.errors())?;

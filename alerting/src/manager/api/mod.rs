@@ -1,8 +1,8 @@
 //! Alertmanager's API version 2 as functions of the state: amtool, Grafana and Prometheus servers use it.
 //!
-//! A call is read first, into [`Parameters`] or a [`Change`]: that needs no state and may take long, for calls hold patterns and
-//! thousands of alerts. Then `read` gives the `Reply` from a snapshot, or `write` from the manager. Before a write is answered,
-//! `Manager::changes` are committed, also when the reply is a refusal: of a request with good and bad alerts the good ones are taken.
+//! A call is first parsed into [`Parameters`] or a [`Change`]. That needs no state and may be slow, because calls contain regular
+//! expressions and thousands of alerts. Then `read` produces the `Reply` from a snapshot, or `write` from the manager. `Manager::changes`
+//! must be committed before the reply to a write is sent, even an error reply: the valid alerts of a partly invalid request are accepted.
 
 mod reply;
 mod schema;
@@ -23,13 +23,13 @@ use super::state::Manager;
 /// amtool compares major and minor with its own and warns if they differ.
 pub const VERSION: &str = "0.34.0";
 
-/// What `/status` says about the server around the manager.
+/// What `/status` reports about the server that runs the manager.
 #[derive(Clone, Debug, Default)]
 pub struct Server {
     pub started_ms: i64,
     /// The name of this node in the cluster.
     pub name: String,
-    /// Name and address of every node, this one too.
+    /// Name and address of every node, including this one.
     pub peers: Vec<(String, String)>,
     /// Whether the cluster has a leader and is ready.
     pub is_ready: bool,
@@ -40,11 +40,11 @@ pub struct Server {
 /// A call that changes something.
 pub struct Write<'a> {
     pub method: &'a str,
-    /// Below `/api/v2`, with the slash it begins with.
+    /// The path after `/api/v2`, with its leading slash.
     pub path: &'a str,
     pub content_type: Option<&'a str>,
     pub body: &'a [u8],
-    /// Whose room the alerts or the silence take.
+    /// The sender whose quota the alerts or the silence count against.
     pub sender: Sender,
 }
 
@@ -56,7 +56,7 @@ pub enum Change {
     EndSilence(String),
 }
 
-/// Answers a GET. `parameters` stand behind the question mark.
+/// Handles a GET. `parameters` is the query string.
 pub fn read(snapshot: &Snapshot, server: &Server, path: &str, parameters: &Parameters, now_ms: i64) -> Reply {
     let reply = match path {
         "/alerts" => alerts::list(snapshot, parameters, now_ms),
@@ -73,7 +73,7 @@ pub fn read(snapshot: &Snapshot, server: &Server, path: &str, parameters: &Param
 }
 
 impl Write<'_> {
-    /// Reads the call; the error is the answer.
+    /// Parses the call; the error is the reply to send.
     pub fn read(&self) -> Result<Change, Reply> {
         match (self.method, self.path) {
             ("POST", "/alerts") => {
@@ -88,8 +88,8 @@ impl Write<'_> {
     }
 }
 
-/// Makes a change, or the next part of a large one: then there is no reply yet, and it is to be called again. `random` is for the id of a
-/// new silence.
+/// Applies a change, or the next part of a large one. Returns `None` if it must be called again. `random` is used for the id of a new
+/// silence.
 pub fn write(manager: &mut Manager, change: &mut Change, random: [u8; 16], now_ms: i64) -> Option<Reply> {
     let reply = match change {
         Change::Alerts(batch) => return alerts::post(manager, batch, now_ms),

@@ -1,4 +1,4 @@
-//! Answers of the API, and how its parameters are read.
+//! Replies of the API, and parsing of its parameters.
 
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
@@ -7,12 +7,12 @@ use serde_json::json;
 use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{AlertMatcher, Operator, PatternBudget, TooMuchWork, Work, all_match, parse_matcher};
 
-/// The largest answer. A full manager lists its alerts in less, unless each is in several groups.
+/// Limit on the size of a reply. The alerts of a full manager fit, unless each is in several groups.
 const BODY_BYTES_MAX: usize = 160 << 20;
-/// Steps that the filters of one call may take.
+/// Limit on the matching steps for the filters of one call.
 const FILTER_STEPS_MAX: usize = 200_000_000;
 
-/// What an HTTP handler answers. Every answer of this API has the header `Cache-Control: no-store`.
+/// An HTTP response. Every response of this API has the header `Cache-Control: no-store`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reply {
     pub status: u16,
@@ -23,7 +23,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Writes the body straight to bytes. One of more than 160 MiB becomes a refusal.
+    /// Serializes the body. A body larger than 160 MiB becomes an error reply.
     pub fn ok(body: &impl Serialize) -> Self {
         let mut bytes = BoundedBytes(Vec::new());
         match serde_json::to_writer(&mut bytes, body) {
@@ -36,12 +36,12 @@ impl Reply {
         Reply { status, body: None, allow: None }
     }
 
-    /// A refusal by the rules of the alert manager: the body is a text.
+    /// An error from the alert manager's own checks: the body is a JSON string.
     pub fn refusal(status: u16, message: impl Into<String>) -> Self {
         Reply { status, body: Some(json!(message.into()).to_string().into()), allow: None }
     }
 
-    /// A refusal by the form of a request: the body has a code and a message.
+    /// An error for a malformed request: the body has a code and a message.
     pub fn malformed(status: u16, code: u16, message: impl Into<String>) -> Self {
         Reply { status, body: Some(json!({"code": code, "message": message.into()}).to_string().into()), allow: None }
     }
@@ -53,10 +53,10 @@ impl From<TooMuchWork> for Reply {
     }
 }
 
-/// What to say when filters need more than [`filter_work`].
+/// The error when filters need more than [`filter_work`].
 pub const TOO_MUCH_WORK: &str = "matching the filters takes too long; add a filter with =, or use fewer or simpler regular expressions";
 
-/// The work that the filters of one call may take.
+/// The work limit for the filters of one call.
 pub fn filter_work() -> Work {
     Work::new(FILTER_STEPS_MAX)
 }
@@ -77,13 +77,14 @@ impl std::io::Write for BoundedBytes {
     }
 }
 
-/// The parameters of a query string. Names may be repeated. Patterns are compiled when it is read, which needs no state and may take long.
+/// The parameters of a query string. Names may be repeated. Regular expressions are compiled during parsing, which needs no state and may
+/// be slow.
 pub struct Parameters {
     pairs: Pairs,
     filter: Result<Vec<AlertMatcher>, String>,
-    /// By name.
+    /// Filters receivers by name.
     receiver: Result<Option<AlertMatcher>, String>,
-    /// By label.
+    /// Filters receivers by label.
     receiver_matchers: Result<Vec<AlertMatcher>, String>,
 }
 
@@ -118,7 +119,7 @@ impl Parameters {
         Parameters { pairs, filter, receiver, receiver_matchers }
     }
 
-    /// A flag that is true unless it is given and not one of the words for it.
+    /// A boolean parameter that defaults to true. Any value other than the words for true means false.
     pub fn flag(&self, name: &str) -> bool {
         let words = ["true", "1", "yes", "ok", "y", "on", "selected", "checked", "t", "enabled"];
         self.pairs.all(name).last().is_none_or(|value| value.is_empty() || words.contains(&value.to_lowercase().as_str()))
@@ -129,7 +130,7 @@ impl Parameters {
         self.filter.as_deref().map_err(|error| Reply::refusal(400, error))
     }
 
-    /// Which receivers are asked for, by name and by label.
+    /// The receiver filter, by name and by label.
     pub fn receivers(&self) -> Result<ReceiverFilter<'_>, Reply> {
         let refuse = |name: &str, error: &String| Reply::refusal(400, format!("failed to parse {name} param: {error}"));
         let name = self.receiver.as_ref().map_err(|error| refuse("receiver", error))?.as_ref();

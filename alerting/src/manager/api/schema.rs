@@ -1,4 +1,4 @@
-//! Bodies of the API, read by its schema and refused with the codes of its library.
+//! Validates request bodies against the API's schema, with the error codes of Alertmanager's OpenAPI library.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use super::reply::Reply;
 
 /// A member is missing.
 const REQUIRED: u16 = 602;
-/// A text has the wrong form.
+/// A string has the wrong format.
 const FORM: u16 = 601;
 /// A list has too few elements.
 const TOO_FEW: u16 = 612;
 
-/// Objects in one body: each takes some hundred bytes of memory, even an empty one.
+/// Limit on the objects in one body: even an empty one takes a few hundred bytes of memory.
 const OBJECTS_MAX: usize = 300_000;
-/// Values in one body: each takes at least 32 bytes of memory.
+/// Limit on the values in one body: each takes at least 32 bytes of memory.
 const VALUES_MAX: usize = 2_000_000;
 
 /// Reads a body as JSON. `name` is what the schema calls it.
@@ -34,7 +34,7 @@ fn wrong_type(name: &str, cause: &str) -> Reply {
     Reply::malformed(400, 400, format!("parsing {name} body from \"\" failed, because {cause}"))
 }
 
-/// An object of the body with its place, for messages.
+/// An object of the body with its path, for messages.
 pub struct Object<'a> {
     /// The name of the whole body.
     name: &'a str,
@@ -94,7 +94,7 @@ impl<'a> Object<'a> {
         self.texts(member)?.ok_or_else(|| self.missing(member))
     }
 
-    /// A time in Unix milliseconds. Go's zero time counts as absent, an empty text as 1970.
+    /// A time in Unix milliseconds. Go's zero time counts as absent, an empty string as 1970.
     pub fn time(&self, member: &str) -> Result<Option<i64>, Reply> {
         let Some(text) = self.text(member)? else { return Ok(None) };
         let time_ms =
@@ -109,7 +109,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// An address with a scheme, or a path from the root.
+    /// A URL with a scheme, or an absolute path.
     pub fn link(&self, member: &str) -> Result<&'a str, Reply> {
         let text = self.text(member)?.unwrap_or_default();
         if text.is_empty() || text.starts_with('/') || text.contains(':') {

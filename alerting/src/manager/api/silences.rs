@@ -12,7 +12,7 @@ use crate::manager::state::Manager;
 use super::reply::{Parameters, Reply, filter_work};
 use super::schema::{Object, parse, time_text};
 
-/// A silence at a time. A list of these is turned into JSON one by one.
+/// A silence and the time at which its state is reported. A list of these is serialized one at a time.
 struct Shown<'a>(&'a Silence, i64);
 
 impl Serialize for Shown<'_> {
@@ -51,7 +51,7 @@ pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result
     Ok(Reply::ok(&found))
 }
 
-/// An id that is no UUID is refused before anybody looks for it.
+/// Rejects an id that is not a UUID, before it is looked up.
 fn check_id(id: &str) -> Result<(), Reply> {
     if is_uuid(id) { Ok(()) } else { Err(Reply::malformed(422, 601, format!("silenceID in path must be of type uuid: {id:?}"))) }
 }

@@ -1,4 +1,4 @@
-//! Receivers with attachments in the form that Slack invented: Slack, Mattermost and Rocket.Chat.
+//! Receivers with Slack-style attachments: Slack, Mattermost and Rocket.Chat.
 
 use super::global::SLACK_APP_URL;
 use super::http::Http;
@@ -97,7 +97,7 @@ settings! {
 }
 
 settings! {
-    /// `confirm` of an action: the question before it.
+    /// `confirm` of an action: its confirmation dialog.
     SlackConfirmation, "confirm", |question: &SlackConfirmation| {
         if question.text.is_empty() { Err("missing text in Slack confirmation configuration".to_owned()) } else { Ok(()) }
     }, {
@@ -150,7 +150,7 @@ settings! {
 }
 
 settings! {
-    /// One of the `actions` of Rocket.Chat: a button. The names are run together in the file, as Alertmanager reads them.
+    /// One of the `actions` of Rocket.Chat: a button. Field names have no underscores in the file, as in Alertmanager.
     RocketChatAction, "actions", fine, {
         kind as "type": String = String::new(),
         text: String = String::new(),

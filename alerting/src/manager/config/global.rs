@@ -4,7 +4,7 @@ use super::http::{Http, Tls};
 use super::setting::{DurationMs, Secret, one_of, settings};
 use super::url::{HostPort, SecretUrl, Url};
 
-/// Where Slack's applications post; a webhook can't be there.
+/// The URL to which Slack apps post; it is never a webhook URL.
 pub const SLACK_APP_URL: &str = "https://slack.com/api/chat.postMessage";
 
 fn url(text: &str) -> Option<Url> {
@@ -60,7 +60,7 @@ settings! {
     }
 }
 
-/// A secret given twice is refused even when every receiver has its own.
+/// A secret that is given both inline and as a file is rejected, even if every receiver has its own.
 fn check(global: &Global) -> Result<(), String> {
     let pairs = [
         ("slack_app_token", !global.slack_app_token.is_empty(), &global.slack_app_token_file),
@@ -80,7 +80,8 @@ fn check(global: &Global) -> Result<(), String> {
     }
     let app_token = !global.slack_app_token.is_empty() || !global.slack_app_token_file.is_empty();
     let api_url = global.slack_api_url.is_some() || !global.slack_api_url_file.is_empty();
-    // People gave tokens as `http_config` together with this address before `slack_app_token` existed. It is hidden when it was printed.
+    // Before `slack_app_token` existed, users combined this URL with a token in `http_config`. In a printed configuration the URL is
+    // hidden.
     let is_app_url = |url: &SecretUrl| Some(&url.0) == global.slack_app_url.as_ref() || *url == SecretUrl::default();
     let is_app_url = global.slack_api_url.as_ref().is_some_and(is_app_url);
     if app_token && api_url && !is_app_url {

@@ -1,4 +1,4 @@
-//! `http_config`: how a receiver is reached and what proves who we are.
+//! `http_config`: connection and authentication settings of a receiver.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use yaml::{Node, YamlError};
 use super::setting::{HIDDEN, Secret, Setting, fine, one_of, settings};
 
 settings! {
-    /// `tls_config`. Certificates and keys are given in place or as files.
+    /// `tls_config`. Certificates and keys are given inline or as files.
     Tls, "tls_config", check_tls, {
         ca: String = String::new(),
         cert: String = String::new(),
@@ -163,7 +163,7 @@ fn check_http(http: &Http) -> Result<(), String> {
     }
 }
 
-/// The address of a proxy, which may hold a password.
+/// The URL of a proxy, which may contain a password.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxyUrl(pub String);
 

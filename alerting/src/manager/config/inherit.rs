@@ -1,4 +1,4 @@
-//! What an integration takes from `global` where it says nothing itself.
+//! Fills in an integration's unset fields from `global`.
 
 use serde_json::Value;
 
@@ -10,15 +10,15 @@ use super::services::{IncidentIo, Jira, NO_INCIDENTIO_TOKEN, OpsGenie, PAGERDUTY
 use super::setting::{Secret, template};
 use super::url::SecretUrl;
 
-/// Filling in, and refusing what stays incomplete.
+/// Applies the global defaults, and fails if a required field is still missing.
 pub trait Inherit {
     fn inherit(&mut self, global: &Global) -> Result<(), String>;
 
-    /// How its requests are made.
+    /// Its HTTP client settings.
     fn http(&self) -> Option<&Http>;
 }
 
-/// Declares for kinds with `http_config` that they take the global one, and what else they do.
+/// Implements `Inherit` for kinds with `http_config`: they inherit the global one, and then run their own step.
 macro_rules! inherit {
     ($($kind:ident $rest:expr;)*) => {
         $(impl Inherit for $kind {
@@ -163,7 +163,7 @@ fn inherit_text(text: &mut String, global: &str) {
     }
 }
 
-/// A secret and its file are taken over together, so that an own file wins over a global secret.
+/// A secret and its file are inherited together, so that a receiver's own file overrides a global secret.
 fn inherit_secret(own: (&mut Secret, &mut String), global: (&Secret, &String), missing: &str) -> Result<(), String> {
     if own.0.is_empty() && own.1.is_empty() {
         own.0.clone_from(global.0);
@@ -172,8 +172,8 @@ fn inherit_secret(own: (&mut Secret, &mut String), global: (&Secret, &String), m
     if own.0.is_empty() && own.1.is_empty() { Err(missing.to_owned()) } else { Ok(()) }
 }
 
-/// A token turns into the `Authorization` of requests to Slack's API; a webhook needs none. What is printed then has
-/// no field that amtool 0.25 does not know.
+/// A token becomes the `Authorization` of requests to Slack's API; a webhook needs none. The printed configuration then has no field that
+/// amtool 0.25 does not know.
 fn inherit_slack(slack: &mut Slack, global: &Global) -> Result<(), String> {
     let own_authorization = slack.http_config.as_ref().is_some_and(|http| http.authorization.is_some());
     if slack.app_token.is_empty()

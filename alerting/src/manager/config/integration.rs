@@ -1,4 +1,4 @@
-//! One way to reach somebody: an element of a receiver's `KIND_configs`.
+//! An integration: one element of a receiver's `KIND_configs`.
 
 use serde_yaml_ng::Value;
 use yaml::{Node, YamlError};
@@ -15,7 +15,7 @@ use crate::fields::Fields;
 /// Declares the kinds with the names that files, logs and metrics give them.
 macro_rules! kinds {
     ($($kind:ident $name:literal $list:literal,)*) => {
-        /// The settings of an integration, with all that `global` gave them.
+        /// The settings of an integration, including those inherited from `global`.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Settings {
             $($kind(Box<$kind>),)*
@@ -29,14 +29,14 @@ macro_rules! kinds {
                 }
             }
 
-            /// Whether alerts that are over are told too.
+            /// Whether resolved alerts are notified too.
             pub fn send_resolved(&self) -> bool {
                 match self {
                     $(Settings::$kind(settings) => settings.send_resolved,)*
                 }
             }
 
-            /// How its requests are made. A mail has none.
+            /// Its HTTP client settings; `None` for email.
             pub fn http(&self) -> Option<&Http> {
                 match self {
                     $(Settings::$kind(settings) => settings.http(),)*
@@ -55,7 +55,7 @@ macro_rules! kinds {
             Ok(integrations)
         }
 
-        /// The lists as they stand in the file.
+        /// The lists in the file's format.
         pub fn print_all(integrations: &[Integration]) -> Vec<(&'static str, Value)> {
             let mut lists = Vec::new();
             $(let list: Vec<Value> = integrations.iter().filter_map(|integration| match &integration.settings {
@@ -105,7 +105,7 @@ impl Settings {
 /// An element of `KIND_configs`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Integration {
-    /// Its place in the list of its kind, from 0.
+    /// Its index in the list of its kind, from 0.
     pub index: usize,
     pub settings: Settings,
 }

@@ -1,4 +1,4 @@
-//! Receivers that a person reads: mail, chat and telephones. Fields, defaults and refusals are those of Alertmanager 0.34.
+//! Receivers for people: email, chat and phone. Fields, defaults and errors are those of Alertmanager 0.34.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ settings! {
 }
 
 settings! {
-    /// `threading`: mails of one group belong together.
+    /// `threading`: puts the emails of one group into one thread.
     Threading, "threading", fine, {
     } newer {
         enabled: bool = false,
@@ -93,7 +93,7 @@ settings! {
 }
 
 settings! {
-    /// `msteams_configs`: connectors of Office 365, which Microsoft ends.
+    /// `msteams_configs`: Office 365 connectors, which Microsoft is retiring.
     MsTeams, "msteams_configs", |teams: &MsTeams| webhook_url(teams.webhook_url.is_some(), &teams.webhook_url_file), {
         send_resolved: bool = true,
         http_config: Option<Http> = None,

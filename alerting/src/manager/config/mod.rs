@@ -1,8 +1,8 @@
 //! Alertmanager's configuration file, read as strictly as Alertmanager 0.34 reads it.
 //!
-//! Errors name file, line and column, use Alertmanager's words and say what to change. What an integration does not
-//! set comes from `global`, so that [`Config`] holds the effective configuration; [`Config::print`] writes it as YAML
-//! that amtool 0.25 reads. Secrets are never shown. Fields that name files are kept as names: who sends, reads them.
+//! Errors name file, line and column, use Alertmanager's wording and say what to change. What an integration does not set comes from
+//! `global`, so that [`Config`] holds the effective configuration; [`Config::print`] writes it as YAML that amtool 0.25 reads. Secrets are
+//! never shown. Fields that refer to files keep the path: the file is read when a notification is sent.
 
 pub mod setting;
 pub mod url;
@@ -31,14 +31,13 @@ use super::time_interval::TimeInterval;
 use crate::fields::{Fields, duration_ms};
 use crate::template::Templates;
 
-/// The configuration of a server without a file: alerts are shown and nobody is told, but for receivers that are added by
-/// [`Config::add_direct`].
+/// The configuration of a server without a file: alerts are listed, but only receivers added by [`Config::add_direct`] are notified.
 pub const WITHOUT_FILE: &str = "route: {receiver: nobody, group_by: [alertname]}\nreceivers: [{name: nobody}]";
 
-/// Fields that Alertmanager does not have. Who prints one puts `#` before its name.
+/// Fields that Alertmanager does not have. They are printed with `#` before their name.
 const OWN_FIELDS: [&str; 3] = ["fallback_receiver", "fallback_after", "resolved_at_once"];
 const FALLBACK_AFTER_MS: i64 = 60_000;
-/// A receiver has at most this many others in line behind it.
+/// The maximum length of a receiver's chain of fallback receivers.
 const FALLBACKS_MAX: usize = 4;
 
 /// A whole configuration that has passed all checks.
@@ -48,27 +47,27 @@ pub struct Config {
     pub route: Route,
     pub inhibit_rules: Vec<InhibitRule>,
     pub receivers: Vec<Receiver>,
-    /// Patterns of files with templates, as they were given.
+    /// Glob patterns of template files, as written.
     pub templates: Vec<String>,
     /// From `time_intervals` and `mute_time_intervals`.
     pub time_intervals: BTreeMap<String, Vec<TimeInterval>>,
-    /// What is allowed but does nothing here.
+    /// Warnings about settings that are valid but have no effect in Tern.
     pub warnings: Vec<String>,
 }
 
-/// Who is told. Without integrations it is a bin.
+/// A receiver. One without integrations discards its alerts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Receiver {
     pub name: String,
     /// For filters of the API; `name` is always there.
     pub labels: LabelSet,
     pub integrations: Vec<Integration>,
-    /// Who is told when one of the integrations refuses a notification, or has not taken it for `fallback_after_ms`.
+    /// The receiver to notify when an integration rejects a notification, or has not accepted it for `fallback_after_ms`.
     pub fallback_receiver: Option<String>,
     pub fallback_after_ms: i64,
 }
 
-/// Why a configuration is refused. Prints `FILE:LINE:COLUMN: MESSAGE`.
+/// Why a configuration is invalid. Prints `FILE:LINE:COLUMN: MESSAGE`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{cause}")]
 pub struct ConfigError {
@@ -77,19 +76,20 @@ pub struct ConfigError {
 }
 
 impl Config {
-    /// Reads the text of `file`, which is only named in errors.
+    /// Parses `text`. `file` is used only in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Config, ConfigError> {
         read(text).map_err(|cause| ConfigError { file: file.to_owned(), cause })
     }
 
-    /// Adds a receiver for an address itself: a webhook for `http://…` and `https://…`, else a mail. Answers its name, see [`direct_name`].
+    /// Adds a receiver for a plain address: a webhook for `http://…` and `https://…`, otherwise email. Returns its name; see
+    /// [`direct_name`].
     pub fn add_direct(&mut self, address: &str) -> Result<String, String> {
         let name = direct_name(address);
         if self.receiver(&name).is_some() {
             return Ok(name);
         }
         let (list, field) = if address.contains("://") { ("webhook_configs", "url") } else { ("email_configs", "to") };
-        // JSON is YAML, and escapes whatever the address holds.
+        // JSON is YAML, and escapes any character in the address.
         let text = serde_json::json!({"name": name, list: [{"send_resolved": true, field: address}]}).to_string();
         let receiver = load(&text).and_then(|documents| Receiver::read(&documents.first, &self.global)).map_err(|error| error.message)?;
         self.receivers.push(receiver);
@@ -105,7 +105,7 @@ impl Config {
         std::iter::successors(self.receiver(name), |receiver| self.receiver(receiver.fallback_receiver.as_ref()?)).take(1 + FALLBACKS_MAX)
     }
 
-    /// Texts of receivers that are no templates, with the receiver and what is wrong. Alertmanager takes such a file and fails when it
+    /// The receivers' templates that fail to parse, with receiver and error. Alertmanager accepts such a file and fails only when it
     /// notifies, so these are warnings.
     pub fn template_errors(&self, templates: &Templates) -> Vec<String> {
         let mut errors = Vec::new();
@@ -120,7 +120,7 @@ impl Config {
         errors
     }
 
-    /// The effective configuration as YAML, secrets hidden. Tern's own fields are comments, for amtool refuses what it does not know.
+    /// The effective configuration as YAML, secrets hidden. Tern's own fields are comments, because amtool rejects unknown fields.
     pub fn print(&self) -> String {
         let mut map = Mapping::new();
         let mut add = |name: &str, value: Value| map.insert(name.into(), value);
@@ -146,13 +146,13 @@ impl Config {
     }
 }
 
-/// Whether a text is the address of a webhook or a mailbox, and no receiver's name.
+/// Whether a string is a webhook URL or an email address, rather than a receiver's name.
 pub fn is_address(text: &str) -> bool {
     text.contains("://") || text.contains('@')
 }
 
-/// What a receiver is called that was made of an address. Who knows the address of a webhook can post there, so only its host is shown;
-/// the rest is a hash, for two hooks of one host are two receivers.
+/// The name of a receiver that was created from an address. Anyone who knows a webhook URL can post to it, so only the host is shown. The
+/// rest is hashed, so that two webhooks on one host get different names.
 pub fn direct_name(address: &str) -> String {
     match Url::new(address) {
         Ok(url) => format!("{}/…{}", url.origin(), &hex(&sha256(address.as_bytes()))[..8]),
@@ -214,8 +214,8 @@ fn read(text: &str) -> Result<Config, YamlError> {
     Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings })
 }
 
-/// Sections for parts of Alertmanager that Tern does otherwise. Their fields are still checked, so that a file means
-/// the same to both.
+/// Sections for Alertmanager features that Tern implements differently. They are still validated, so that a file is valid for both or for
+/// neither.
 fn read_unused(section: &'static str, node: &Node) -> Result<(), YamlError> {
     let mut fields = Fields::of(node, section)?;
     let known: &[&'static str] = match section {
@@ -228,7 +228,7 @@ fn read_unused(section: &'static str, node: &Node) -> Result<(), YamlError> {
     fields.finish()
 }
 
-/// Every line of fallback receivers ends, and each of them tells somebody.
+/// Checks that every chain of fallback receivers ends, and that each fallback receiver has an integration.
 fn check_fallbacks(receivers: &[Receiver], nodes: &[Node]) -> Result<(), YamlError> {
     let by_name: BTreeMap<&String, &Receiver> = receivers.iter().map(|receiver| (&receiver.name, receiver)).collect();
     for (receiver, node) in receivers.iter().zip(nodes) {
@@ -245,7 +245,7 @@ fn check_fallbacks(receivers: &[Receiver], nodes: &[Node]) -> Result<(), YamlErr
     Ok(())
 }
 
-/// What holds for the tree as a whole.
+/// Validates the routing tree as a whole.
 fn check_routes(root: &Route, receivers: &HashSet<&str>, intervals: &BTreeMap<String, Vec<TimeInterval>>) -> Result<(), YamlError> {
     let refuse = |route: &Route, message: String| Err(YamlError::new(route.position, message));
     let root_refusals = [

@@ -1,4 +1,4 @@
-//! `route`, `inhibit_rules` and `time_intervals` as they stand in the file.
+//! `route`, `inhibit_rules` and `time_intervals` as written in the file.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub enum GroupBy {
     Labels(Vec<String>),
 }
 
-/// A node of the routing tree. What is `None` or empty comes from its parent, the intervals excepted.
+/// A node of the routing tree. Fields that are `None` or empty are inherited from the parent, except the time intervals.
 #[derive(Clone, Debug, Default)]
 pub struct Route {
     pub position: Position,
@@ -35,9 +35,9 @@ pub struct Route {
     pub group_wait_ms: Option<i64>,
     pub group_interval_ms: Option<i64>,
     pub repeat_interval_ms: Option<i64>,
-    /// Tern's own: ends do not wait for `group_interval`, and come in notifications of their own.
+    /// A Tern extension: resolved alerts do not wait for `group_interval`, and are sent in separate notifications.
     pub resolved_at_once: Option<bool>,
-    /// Templates over the group, for receivers.
+    /// Route labels: templates that are rendered over the group and passed to receivers.
     pub labels: LabelSet,
     pub routes: Vec<Route>,
 }
@@ -91,7 +91,7 @@ impl Route {
         add("matchers", print_matchers(&self.matchers));
         add("mute_time_intervals", self.mute_time_intervals.print());
         add("active_time_intervals", self.active_time_intervals.print());
-        // A route that has only a comment would be no route.
+        // A route that prints as nothing but a comment would be lost.
         add("continue", self.continues.print().or(self.resolved_at_once.map(|_| false.into())));
         add("routes", (!self.routes.is_empty()).then(|| Value::Sequence(self.routes.iter().map(Route::print).collect())));
         add("group_wait", self.group_wait_ms.and_then(|millis| DurationMs(millis).print()));
@@ -130,7 +130,7 @@ fn read_group_by(node: &Node) -> Result<GroupBy, YamlError> {
     Ok(GroupBy::Labels(labels))
 }
 
-/// Matchers of a map of values, a map of expressions and a list, sorted.
+/// Reads and sorts the matchers from a map of values, a map of regular expressions and a list.
 fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str; 3]) -> Result<Vec<AlertMatcher>, YamlError> {
     let mut matchers = Vec::new();
     for (field, operator) in [(values, Operator::Equal), (expressions, Operator::Regex)] {
@@ -152,7 +152,7 @@ fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str
     Ok(matchers)
 }
 
-/// Alertmanager keeps an expression of `match_re` anchored. That text is in the keys of groups, by which services recognise incidents.
+/// Alertmanager stores a `match_re` expression anchored. That text is part of group keys, by which services identify incidents.
 fn old_matcher(name: &str, operator: Operator, value: &str) -> Result<AlertMatcher, String> {
     let written = AlertMatcher::new(name, operator, value)?;
     if operator.is_regex() { AlertMatcher::new(name, operator, format!("^(?:{value})$")) } else { Ok(written) }
@@ -247,7 +247,7 @@ fn read_times(node: &Node) -> Result<MinuteRange, YamlError> {
     MinuteRange::new(start, end).map_err(|message| node.error(message))
 }
 
-/// A time interval as it stands in the file.
+/// A time interval in the file's format.
 pub fn print_time_interval(interval: &TimeInterval) -> Value {
     let texts = |texts: Vec<String>| texts.print();
     let time = |range: &MinuteRange| {

@@ -1,4 +1,4 @@
-//! Receivers that a program reads: webhooks, incidents, tickets and queues.
+//! Receivers for programs: webhooks, incident management, tickets and queues.
 
 use std::collections::BTreeMap;
 
@@ -100,7 +100,7 @@ fn check_pagerduty(pagerduty: &PagerDuty) -> Result<(), String> {
     keys.iter().try_for_each(|(name, key, file)| one_of(name, !key.is_empty(), file))
 }
 
-/// What custom details hold unless they are set to something else.
+/// The default custom details.
 pub const PAGERDUTY_DETAILS: [(&str, &str); 4] = [
     ("firing", "{{ .Alerts.Firing | toJson }}"),
     ("num_firing", "{{ .Alerts.Firing | len }}"),
@@ -206,7 +206,7 @@ settings! {
     /// `sns_configs`.
     Sns, "sns_configs", |sns: &Sns| {
         let targets = [&sns.topic_arn, &sns.target_arn, &sns.phone_number].iter().filter(|target| !target.is_empty()).count();
-        // Alertmanager takes all three together too, and sends to the last of them.
+        // Alertmanager also accepts all three together, and sends to the last of them.
         if targets % 2 == 1 {
             return Ok(());
         }
@@ -228,7 +228,7 @@ settings! {
 }
 
 settings! {
-    /// `sigv4`: who signs requests to Amazon.
+    /// `sigv4`: the credentials that sign requests to AWS.
     SigV4, "sigv4", |sigv4: &SigV4| {
         if sigv4.access_key.is_empty() != sigv4.secret_key.is_empty() {
             return Err("must provide a AWS SigV4 Access key and Secret Key if credentials are specified in the SigV4 config".to_owned());
@@ -278,7 +278,7 @@ settings! {
     }
 }
 
-/// A template, and whether an issue that exists gets its text too. In the file it is a text or a map of both.
+/// A template, and whether it is also applied to existing issues. In the file it is a string or a map of both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JiraText {
     pub template: String,

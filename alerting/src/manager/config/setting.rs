@@ -10,7 +10,7 @@ use yaml::{Node, YamlError};
 
 use crate::fields::duration_ms;
 
-/// What stands for a secret that is printed.
+/// The placeholder for a secret in printed output.
 pub const HIDDEN: &str = "<secret>";
 
 /// A type of field.
@@ -23,8 +23,8 @@ pub trait Setting: Sized + PartialEq {
 
 /// Declares a section of the configuration: a struct with the names, types and defaults of its fields.
 ///
-/// What stands under `newer` is unknown to the parser of amtool 0.25, which Debian has and which refuses unknown
-/// fields. It is printed only when it differs from its default. `check` says what is wrong with a section as a whole.
+/// Fields under `newer` are unknown to amtool 0.25, Debian's version, which rejects unknown fields. They are printed only if they differ
+/// from their default. `check` validates the section as a whole.
 macro_rules! settings {
     (
         $(#[$meta:meta])*
@@ -79,7 +79,7 @@ macro_rules! settings {
     };
 }
 
-/// The name of a field in the file, where it can't be that of the struct's.
+/// The name of a field in the file, where it must differ from the struct field's name.
 macro_rules! key {
     ($field:ident) => {
         stringify!($field)
@@ -91,17 +91,17 @@ macro_rules! key {
 
 pub(super) use {key, settings};
 
-/// A field as it is printed. One that is empty though its default is not stands there as "".
+/// Prints a field. An empty field whose default is not empty is printed as "".
 pub fn shown<T: Setting>(value: &T, default: &T) -> Option<Value> {
     value.print().or_else(|| (value != default).then(|| Value::String(String::new())))
 }
 
-/// Nothing more to check in a section.
+/// The check of a section that needs none.
 pub fn fine<T>(_: &T) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses a secret that is given inline and as a file.
+/// Rejects a secret that is given inline and as a file.
 pub fn one_of(name: &str, inline: bool, file: &str) -> Result<(), String> {
     if inline && !file.is_empty() {
         return Err(format!("at most one of {name} & {name}_file must be configured; remove one of the two"));
@@ -114,7 +114,7 @@ pub fn template(name: &str) -> String {
     format!("{{{{ template \"{name}\" . }}}}")
 }
 
-/// A text that is never shown.
+/// A string that is never shown.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(pub String);
 
@@ -225,7 +225,7 @@ impl<T: Setting> Setting for BTreeMap<String, T> {
     }
 }
 
-/// Any value: what a payload of one's own or custom details hold. Its texts are templates.
+/// An arbitrary value, as in a custom payload or custom details. Its strings are templates.
 impl Setting for serde_json::Value {
     fn read(node: &Node) -> Result<Self, YamlError> {
         serde_json::Value::deserialize(node)

@@ -1,4 +1,4 @@
-//! Addresses in the configuration.
+//! URLs in the configuration.
 
 use std::fmt;
 
@@ -8,13 +8,13 @@ use yaml::{Node, YamlError};
 
 use super::setting::{HIDDEN, Setting};
 
-/// What can't stand in an address as it is.
+/// Characters that must be escaped in a URL.
 const NOT_IN_URL: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
-/// What Go's `url.QueryEscape` leaves alone.
+/// The characters that Go's `url.QueryEscape` escapes.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// An address with scheme `http` or `https` and a host.
+/// A URL with scheme `http` or `https` and a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Url(String);
 
@@ -45,7 +45,7 @@ impl Url {
         format!("{scheme}://{}", authority.rsplit('@').next().unwrap_or_default())
     }
 
-    /// The part between host and query, with the slash it begins with.
+    /// The part between host and query, with its leading slash.
     pub fn path(&self) -> &str {
         let rest = self.0.split_once("://").map_or("", |(_, rest)| rest);
         let path = rest.find('/').map_or("", |at| &rest[at..]);
@@ -57,14 +57,14 @@ impl Url {
         rest.split(['/', '?', '#']).next().and_then(|authority| authority.rsplit('@').next()).unwrap_or_default()
     }
 
-    /// `path` below this address, one slash between them. A query stays behind it.
+    /// Appends `path` to this URL with one slash between them. The query string is kept.
     pub fn join(&self, path: &str) -> Url {
         let (base, query) = self.0.split_once('?').map_or((self.0.as_str(), None), |(base, query)| (base, Some(query)));
         let joined = format!("{}/{}", base.trim_end_matches('/'), path.trim_start_matches('/'));
         Url(query.map_or(joined.clone(), |query| format!("{joined}?{query}")))
     }
 
-    /// The address with these parameters added, escaped.
+    /// The URL with these parameters added, escaped.
     pub fn with_query<'a>(&self, parameters: impl IntoIterator<Item = (&'a str, &'a str)>) -> Url {
         let pairs: Vec<String> =
             parameters.into_iter().map(|(name, value)| format!("{}={}", query_escape(name), query_escape(value))).collect();
@@ -99,7 +99,7 @@ impl Setting for Url {
     }
 }
 
-/// An address that is a secret as a whole, for who knows it can post there.
+/// A URL that is entirely secret, because anyone who knows it can post to it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct SecretUrl(pub Url);
 
@@ -110,7 +110,7 @@ impl fmt::Debug for SecretUrl {
 }
 
 impl Setting for SecretUrl {
-    /// A printed configuration can be read again: the hidden text stands for an unknown address.
+    /// So that a printed configuration can be read again, the placeholder parses as an unknown URL.
     fn read(node: &Node) -> Result<Self, YamlError> {
         if node.text()? == HIDDEN { Ok(SecretUrl::default()) } else { Url::read(node).map(SecretUrl) }
     }
@@ -120,7 +120,7 @@ impl Setting for SecretUrl {
     }
 }
 
-/// The address of a webhook: a secret, and it may hold templates.
+/// A webhook URL: it is secret, and may contain templates.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TemplateUrl(pub String);
 
@@ -139,7 +139,7 @@ impl Setting for TemplateUrl {
         Ok(TemplateUrl(text.to_owned()))
     }
 
-    /// amtool 0.25 expects an address here and refuses `<secret>` alone. So the host is shown and what can be secret is not.
+    /// amtool 0.25 expects a URL here and rejects a bare `<secret>`. So the host is shown and the rest is hidden.
     fn print(&self) -> Option<Value> {
         let origin = Url::new(&self.0).map_or_else(|_| "http://template".to_owned(), |url| url.origin());
         (!self.0.is_empty()).then(|| format!("{origin}/{HIDDEN}").into())

@@ -1,7 +1,8 @@
 //! How a large group is stored: one whole document, followed by numbered updates that hold only the alerts whose state has changed.
 //!
-//! An update is the group without its labels, and with each set of fingerprints replaced by its symmetric difference to the version before.
-//! It is one document, so it is stored completely or not at all. When the updates weigh as much as the whole document, that is written anew.
+//! An update is the group without its labels, and with each set of fingerprints replaced by its symmetric difference to the previous
+//! version. It is one document, so it is stored completely or not at all. When the updates are as large as the whole document, the whole
+//! document is rewritten.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +16,14 @@ const SMALL_BYTES: usize = 2 << 10;
 /// The position of `intent.firing` in [`Told::sets_mut`].
 const INTENT_FIRING: usize = 4;
 
-/// What the store has of one large group.
+/// The stored state of one large group.
 pub struct GroupLog {
     /// The numbers of the whole document and of the last update.
     first: u64,
     last: u64,
-    /// Updates may take this much more before the group is written whole.
+    /// The bytes of updates that may still be written before the group is rewritten whole.
     bytes_left: usize,
-    /// The stored sets by integration. Those of an intent stay when it ends, for the next one is much the same.
+    /// The stored sets by integration. An intent's sets are kept after it ends, because the next intent is usually similar.
     sets: BTreeMap<String, [Fingerprints; 6]>,
 }
 
@@ -42,7 +43,7 @@ impl GroupLog {
         Some(GroupLog { first: group.sequence, last: group.sequence, bytes_left: bytes, sets })
     }
 
-    /// Applies a stored update to its group. Answers false, and changes nothing, if it is not the next one.
+    /// Applies a stored update to its group. Returns false, and changes nothing, if it is not the next one.
     pub fn replay(&mut self, group: &mut Group, mut update: Group, bytes: usize) -> bool {
         if update.sequence != self.last + 1 || update.sequence_first != self.first {
             return false;
@@ -58,7 +59,7 @@ impl GroupLog {
         true
     }
 
-    /// The next update; `None` when it is time for a whole document, after which this log is of no use.
+    /// The next update; `None` when it is time for a whole document, which makes this log obsolete.
     fn update(&mut self, id: &str, group: &Group) -> Option<Change> {
         let mut update = Group { labels: LabelSet::new(), sequence: self.last + 1, sequence_first: self.first, ..group.stored_part() };
         for (name, told) in &mut update.told {
@@ -90,7 +91,8 @@ pub fn write_group(logs: &mut BTreeMap<String, GroupLog>, id: &str, group: Optio
         Some(value)
     });
     changes.push(Change { key: format!("group/{id}"), value });
-    // After the whole document: updates that a crash leaves behind do not follow it, and the next leader removes them.
+    // Deleted after the whole document is written. Updates that a crash leaves behind do not continue that document, and the next leader
+    // removes them.
     let obsolete = old.into_iter().flat_map(|old| old.first + 1..=old.last);
     changes.extend(obsolete.map(|sequence| Change { key: update_key(id, sequence), value: None }));
 }

@@ -1,4 +1,4 @@
-//! The state as keyed documents for a replicated store: values below 1 MiB, and only what has changed.
+//! The manager's state as keyed documents for a replicated store. Values stay below 1 MiB, and only changed documents are written.
 //!
 //! `alert/FINGERPRINT`, `silence/ID`, `group/ID`, `group-update/ID/NUMBER` and `clock`. Earlier versions kept alerts in 256 lists,
 //! `alert/XX`; these are split when they are read. An alert is still stored as a list of one, so that those versions can read it.
@@ -21,20 +21,20 @@ use super::room::{Claim, Sender};
 use super::routing::{Node, RoutingTree};
 use super::silence::{Silence, Slots};
 
-/// How the keys of updates of groups begin.
+/// The key prefix of group updates.
 pub const GROUP_UPDATES: &str = "group-update/";
-/// What an alert takes in each of its groups besides their labels, in bytes, about.
+/// Approximate bytes that an alert adds to each of its groups, apart from the group's labels.
 const MEMBER_BYTES: usize = 128;
 /// The same for a group, and for each of its integrations.
 const GROUP_BYTES: usize = 320;
 
-/// What has changed. The order is that of writing: alerts come before the groups that tell them.
+/// The key of a changed document. Sorted in write order: alerts come before the groups that notify about them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Alert(u64),
     Silence(String),
     Group(AlertGroupId),
-    /// When a leader was last at work.
+    /// The last time at which a leader was active.
     Clock,
 }
 
@@ -50,18 +50,18 @@ pub struct Change {
 pub(super) struct AlertRecord {
     #[serde(flatten)]
     pub alert: Arc<Alert>,
-    /// When an update last let it fire or end.
+    /// When an update last made it fire or resolve.
     pub changed_ms: i64,
-    /// Groups that have told its end.
+    /// The groups that have already notified its resolution.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<AlertGroupId>,
     /// Who sent it last.
     #[serde(default)]
     pub sender: Sender,
-    /// The end that the store knows.
+    /// The end time that is in the store.
     #[serde(skip)]
     pub stored_ends_ms: i64,
-    /// [`Alert::bytes`], and what its groups take for it.
+    /// [`Alert::bytes`], and the bytes that it adds to its groups.
     #[serde(skip)]
     pub bytes: usize,
     #[serde(skip)]
@@ -83,7 +83,7 @@ impl AlertRecord {
         AlertRecord { alert, changed_ms: now_ms, left, sender, stored_ends_ms, bytes, group_bytes: 0, routes, roles, silences: None }
     }
 
-    /// Notes what follows from its labels and a configuration. An alert that is the first of a group is charged for its document.
+    /// Computes what depends on its labels and the configuration. The first alert of a group is charged for the group's document.
     pub fn route(&mut self, tree: &RoutingTree, config: &Config, groups: &BTreeMap<AlertGroupId, Group>) {
         let labels = &self.alert.labels;
         self.routes = tree.route_indices(labels);
@@ -93,7 +93,7 @@ impl AlertRecord {
             if groups.get(&id).is_some_and(|group| !group.is_empty()) {
                 return MEMBER_BYTES + pairs_bytes(node.group_pairs(labels));
             }
-            // The entry of an integration with a fallback receiver may hold why it fails.
+            // The entry of an integration with a fallback receiver may also store its error.
             let entries = |receiver: &Receiver| receiver.integrations.len() * (1 + usize::from(receiver.fallback_receiver.is_some()));
             let integrations: usize = config.line(&node.receiver).map(entries).sum();
             MEMBER_BYTES + pairs_bytes(node.group_pairs(labels)) + node.key.len() + GROUP_BYTES * (1 + integrations)
@@ -121,11 +121,11 @@ pub(super) struct Loaded {
     pub groups: BTreeMap<AlertGroupId, Group>,
     pub group_logs: BTreeMap<AlertGroupId, GroupLog>,
     pub clock_ms: Option<i64>,
-    /// Splits lists of alerts and removes updates that follow no group. To be written before anything else.
+    /// Changes that split lists of alerts and remove orphaned updates. They must be written before anything else.
     pub repairs: Vec<Change>,
 }
 
-/// A document that can't be read. Remove it from the store to go on without it.
+/// A document that cannot be parsed. Remove it from the store to continue without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("read document {key}: {cause}")]
 pub struct DocumentError {

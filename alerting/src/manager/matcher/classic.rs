@@ -1,4 +1,4 @@
-//! The classic syntax of matchers, tolerant on purpose: people type it into fields and shells.
+//! The classic syntax of matchers, which is lenient because users type it into forms and shells.
 
 use super::{Operator, PlainMatcher};
 
@@ -7,7 +7,7 @@ fn is_space(character: char) -> bool {
     matches!(character, ' ' | '\t' | '\n' | '\r' | '\u{0c}')
 }
 
-/// Matchers separated by commas outside of double quotes. Braces around the list and a comma at its end may be there or not.
+/// Matchers separated by commas outside of double quotes. Braces around the list and a comma at its end are optional.
 pub fn parse_list(input: &str) -> Result<Vec<PlainMatcher>, String> {
     let inner = input.strip_prefix('{').unwrap_or(input);
     let inner = inner.strip_suffix('}').unwrap_or(inner);
@@ -56,7 +56,7 @@ fn is_name_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_' || character == ':'
 }
 
-/// Knows `\"`, `\\` and `\n`; any other backslash stands for itself.
+/// Unescapes `\"`, `\\` and `\n`; any other backslash is literal.
 fn unescape(raw: &str) -> Result<String, String> {
     let refused = || format!("matcher value contains unescaped double quote: {raw}");
     let (mut rest, in_quotes) = raw.strip_prefix('"').map_or((raw, false), |rest| (rest, true));

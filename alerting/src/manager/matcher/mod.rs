@@ -21,7 +21,7 @@ pub use self::work::{PREFIX_BYTES_MAX, TooMuchWork, Work};
 use self::work::{Pattern, compile_bytes};
 use super::labels::{LabelSet, value};
 
-/// What it costs to look at one label, in the steps of [`Work`].
+/// The cost of checking one label, in steps of [`Work`].
 const MATCHER_STEPS: usize = 16;
 
 /// How a matcher compares. The order is that in which Alertmanager sorts equal names and values.
@@ -117,7 +117,7 @@ impl PartialEq for AlertMatcher {
 }
 
 impl AlertMatcher {
-    /// Errors are those of Go's `regexp`.
+    /// Creates a matcher. The errors are those of Go's `regexp`.
     pub fn new(name: impl Into<String>, operator: Operator, value: impl Into<String>) -> Result<Self, String> {
         let (name, value) = (name.into(), value.into());
         let regex = operator.is_regex().then(|| AnchoredRegex::for_matching(&value)).transpose().map_err(|error| error.to_string())?;
@@ -137,22 +137,22 @@ impl AlertMatcher {
         hit == self.operator.is_equal()
     }
 
-    /// Bytes of memory that its regular expression takes, with an equivalent of the time to compile it; 0 without one.
+    /// The memory of its regular expression, plus its compile time expressed in bytes; 0 without one.
     pub fn pattern_bytes(&self) -> usize {
         self.pattern.as_ref().map_or(0, |pattern| pattern.regex.memory_bytes() + compile_bytes(&self.value))
     }
 
-    /// Steps that its regular expression takes for a byte of a value; 0 without one.
+    /// The steps per byte of a value for its regular expression; 0 without one.
     pub fn steps_per_byte(&self) -> usize {
         self.pattern.as_ref().map_or(0, |pattern| pattern.steps_per_byte)
     }
 
-    /// Steps that it takes whatever the value is.
+    /// The steps that it takes regardless of the value.
     pub fn fixed_steps(&self) -> usize {
         MATCHER_STEPS + (self.name.len() + self.value.len()) / 16
     }
 
-    /// Bytes with which every value that it matches begins; [`PREFIX_BYTES_MAX`] at most.
+    /// A prefix of every value that it matches, of at most [`PREFIX_BYTES_MAX`] bytes.
     pub fn prefix(&self) -> &[u8] {
         match (&self.pattern, self.operator.is_equal()) {
             (_, false) => &[],
@@ -161,7 +161,7 @@ impl AlertMatcher {
         }
     }
 
-    /// Bytes that every value contains which its regular expression matches; [`PREFIX_BYTES_MAX`] at most.
+    /// A substring of every value that its regular expression matches, of at most [`PREFIX_BYTES_MAX`] bytes.
     pub fn infix(&self) -> &[u8] {
         self.pattern.as_ref().filter(|_| self.operator.is_equal()).map_or(&[], |pattern| &pattern.infix)
     }
@@ -171,7 +171,7 @@ impl AlertMatcher {
         self.fixed_steps().saturating_add(if runs { value.len().saturating_mul(self.steps_per_byte()) } else { 0 })
     }
 
-    /// The order in which matchers stand in group keys: by name, then value, then operator.
+    /// The order in which matchers appear in group keys: by name, then value, then operator.
     pub fn order(left: &Self, right: &Self) -> Ordering {
         (&left.name, &left.value, left.operator).cmp(&(&right.name, &right.value, right.operator))
     }
@@ -188,12 +188,13 @@ impl fmt::Display for AlertMatcher {
     }
 }
 
-/// Whether every matcher holds. No matchers match everything.
+/// Whether every matcher matches. An empty list matches everything.
 pub fn all_match(matchers: &[AlertMatcher], labels: &LabelSet) -> bool {
     matchers.iter().all(|matcher| matcher.matches(value(labels, &matcher.name)))
 }
 
-/// [`all_match`] for matchers of clients. Errs before a matcher would take more steps than are left. Those without a pattern come first.
+/// [`all_match`] for client-supplied matchers. Fails before a matcher would exceed the remaining steps. Matchers without a regular
+/// expression run first.
 pub fn all_match_within(matchers: &[AlertMatcher], labels: &LabelSet, work: &mut Work) -> Result<bool, TooMuchWork> {
     work.spend(matchers.len())?;
     let with_pattern = |wanted: bool| matchers.iter().filter(move |matcher| matcher.pattern.is_some() == wanted);
@@ -207,7 +208,7 @@ pub fn all_match_within(matchers: &[AlertMatcher], labels: &LabelSet, work: &mut
     Ok(true)
 }
 
-/// `{a="b",c=~"d"}`, as it stands in group keys.
+/// `{a="b",c=~"d"}`, as it appears in group keys.
 pub fn matchers_text(matchers: &[AlertMatcher]) -> String {
     let texts: Vec<String> = matchers.iter().map(AlertMatcher::to_string).collect();
     format!("{{{}}}", texts.join(","))
@@ -218,7 +219,7 @@ pub fn parse_matchers(input: &str) -> Result<Vec<AlertMatcher>, String> {
     choose(utf8::parse(input), classic::parse_list(input))
 }
 
-/// Reads one matcher, as a filter of the API gives it. Braces are refused.
+/// Reads one matcher, as a filter of the API gives it. Braces are rejected.
 pub fn parse_matcher(input: &str) -> Result<AlertMatcher, String> {
     if input.starts_with('{') || input.ends_with('}') {
         return Err(format!("unexpected open or close brace: {input}"));
@@ -232,18 +233,18 @@ pub fn parse_matcher(input: &str) -> Result<AlertMatcher, String> {
     matchers.pop().ok_or_else(|| "no matchers".to_owned())
 }
 
-/// The classic meaning wins where both syntaxes can be read. Patterns are compiled only once it is clear which one counts.
+/// The classic meaning wins if both syntaxes parse. Regular expressions are compiled only for the one that is used.
 fn choose(utf8: Result<Vec<PlainMatcher>, String>, classic: Result<Vec<PlainMatcher>, String>) -> Result<Vec<AlertMatcher>, String> {
     let compile = |matchers: Vec<PlainMatcher>| matchers.into_iter().map(AlertMatcher::try_from).collect::<Result<Vec<_>, _>>();
     classic.and_then(compile).or_else(|error| utf8.and_then(compile).map_err(|_| error))
 }
 
-/// What the patterns of one request take together. A few bytes of a pattern can mean megabytes of memory.
+/// The total memory of one request's regular expressions. A pattern of a few bytes can compile to megabytes.
 #[derive(Default)]
 pub struct PatternBudget(usize);
 
 impl PatternBudget {
-    /// Makes the matcher that has this text and counts it; refuses it when there are too many or too large ones.
+    /// Compiles a matcher with `make` and charges it to the budget. Fails if there are too many patterns or they are too large.
     pub fn compile(&mut self, text: &str, make: impl FnOnce() -> Result<AlertMatcher, String>) -> Result<AlertMatcher, String> {
         self.spend(compile_bytes(text))?;
         let matcher = make()?;

@@ -2,12 +2,12 @@
 
 use super::{Operator, PlainMatcher};
 
-/// Characters that a bare name or value can't hold.
+/// Characters that a bare name or value cannot contain.
 pub fn is_reserved(character: char) -> bool {
     character.is_whitespace() || "{}!=~,\\\"'`".contains(character)
 }
 
-/// A list of matchers, in braces or not. Errors name the place by columns from 0.
+/// A list of matchers, in braces or not. Errors give the column, counted from 0.
 pub fn parse(input: &str) -> Result<Vec<PlainMatcher>, String> {
     let mut scanner = Scanner { input, at: 0 };
     let braces = scanner.take("{");

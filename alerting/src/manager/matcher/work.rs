@@ -1,4 +1,5 @@
-//! What matching costs. Patterns and label values both come from clients, and the time is their product, so it is counted before it is spent.
+//! The cost of matching. Patterns and label values both come from clients and the time is their product, so the cost is charged before the
+//! work is done.
 //!
 //! The unit is a step: about what a simple pattern needs for one byte, a few nanoseconds.
 
@@ -7,17 +8,17 @@ use regex_syntax::hir::{Hir, HirKind};
 
 /// The longest prefix that is kept of a pattern or a value, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 64;
-/// A repetition with at most this many optional rounds does not count as a loop.
+/// A repetition with at most this many optional repeats does not count as a loop.
 const SHORT_REPETITION: u32 = 8;
 /// Literals up to this length, one after the other, make so few states that the automaton keeps them all.
 const SHORT_LITERAL_BYTES: usize = 128;
 
-/// The steps that are left for one task.
+/// The remaining steps of one task.
 pub struct Work {
     steps_left: usize,
 }
 
-/// The task needs more steps than it may take.
+/// The task would exceed its step limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooMuchWork;
 
@@ -26,7 +27,7 @@ impl Work {
         Work { steps_left: steps_max }
     }
 
-    /// Counts steps that are about to be taken. Errs, and counts nothing, when fewer are left.
+    /// Charges steps that are about to be taken. Fails, and charges nothing, if fewer are left.
     pub fn spend(&mut self, steps: usize) -> Result<(), TooMuchWork> {
         self.steps_left = self.steps_left.checked_sub(steps).ok_or(TooMuchWork)?;
         Ok(())
@@ -37,7 +38,7 @@ impl Work {
     }
 }
 
-/// A regular expression with what is known about it without running it.
+/// A regular expression with the results of its static analysis.
 #[derive(Debug)]
 pub(super) struct Pattern {
     pub regex: AnchoredRegex,
@@ -71,8 +72,8 @@ impl Pattern {
     }
 }
 
-/// What compiling a pattern costs beyond its memory, from its text alone. It is given as the bytes of a compiled pattern that take as long,
-/// about 30 a microsecond, so that one bound holds for both. Stored silences are compiled again by every new leader.
+/// Estimates from its text the time to compile a pattern. The time is expressed in bytes of compiled pattern, about 30 per microsecond, so
+/// that one limit covers both time and memory. Every new leader compiles the stored silences again.
 pub fn compile_bytes(text: &str) -> usize {
     let tables = text.matches("\\p").count() + text.matches("\\P").count();
     let sets_case_flag = |flags: &str| flags.chars().take_while(|flag| "imsU-".contains(*flag)).any(|flag| flag == 'i');
@@ -86,13 +87,13 @@ pub fn compile_bytes(text: &str) -> usize {
     text.len() * 32 + (tables + wide_ranges + complements) * (256 << 10)
 }
 
-/// A pattern that ignores case throughout has as many states as the same one that does not, in which letters are literals.
+/// A fully case-insensitive pattern has as many states as its case-sensitive form, in which letters are literals.
 fn case_sensitive(regex: &AnchoredRegex) -> Option<Hir> {
     let rest = regex.pattern().strip_prefix("(?i)").filter(|rest| rest.split("(?").skip(1).all(|group| group.starts_with(':')))?;
     AnchoredRegex::for_matching(&rest.to_lowercase()).ok()?.tree()
 }
 
-/// Bytes of literals on the longest way through a pattern, and on all ways.
+/// The bytes of literals on the longest path through a pattern, and on all paths.
 fn literal_bytes(tree: &Hir) -> (usize, usize) {
     let parts = tree.kind().subs().iter().map(literal_bytes);
     match tree.kind() {
@@ -120,8 +121,8 @@ fn infix(tree: &Hir) -> &[u8] {
     }
 }
 
-/// Counts, in halves, the positions in and after the first loop at which a pattern takes more than one text. Those before that loop are
-/// passed once however long the value is, and literals are counted apart. A loop stays active once it is, and counts half.
+/// Counts, in halves, the positions in and after the first loop at which a pattern accepts more than one string. Positions before that loop
+/// are passed once, however long the value, and literals are counted separately. A loop stays active once entered, and counts half.
 fn half_positions(tree: &Hir, after_loop: &mut bool) -> usize {
     match tree.kind() {
         HirKind::Empty | HirKind::Look(_) | HirKind::Literal(_) => 0,

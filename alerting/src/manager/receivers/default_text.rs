@@ -1,7 +1,7 @@
-//! The default text: what is sent when a template fails, or a service refuses what the templates made.
+//! The default text, which is sent when a template fails or a service rejects the rendered message.
 //!
-//! It is made here and not by templates, since people may define each of those anew. The settings that say where a message goes stay.
-//! Those that say how it looks are replaced, and those that do something at the service, such as a priority, stay if they can be used.
+//! It is built in code, because users can redefine every template. Settings that address the message are kept, and settings for its
+//! appearance are replaced. Settings with an effect at the service, such as a priority, are kept if they are valid.
 
 use std::collections::BTreeMap;
 
@@ -18,21 +18,21 @@ use crate::manager::notification::{FALLBACK_REASON, Notification, NotifiedAlert}
 use super::exchange::{Answer, HttpAnswer, cut_bytes};
 use super::texts::Texts;
 
-/// Bytes of the parts of the text. Together they fit the services with the least room: WeChat, and text messages of SNS.
+/// Size limits of the parts of the text. Together they fit the services with the lowest limits: WeChat, and SMS through SNS.
 const TITLE_BYTES_MAX: usize = 120;
 const FAULT_BYTES_MAX: usize = 300;
 const LINE_BYTES_MAX: usize = 250;
 const LINES_BYTES_MAX: usize = 800;
-/// A webhook that finds a body too large gets so many alerts. `truncatedAlerts` counts the others.
+/// A webhook that rejects a body as too large gets this many alerts. `truncatedAlerts` counts the others.
 const WEBHOOK_ALERTS: usize = 10;
 
-/// Statuses that blame the request itself, not who sends it or how often.
+/// Status codes that reject the request's content, rather than its sender or rate.
 const CONTENT_STATUSES: [u16; 4] = [400, 413, 414, 422];
-/// Slack's API and WeChat refuse with status 200: parts of Slack's errors, and WeChat's codes, that are about the message.
+/// Slack's API and WeChat report errors with status 200. These substrings of Slack errors and these WeChat codes concern the message.
 const SLACK_ERRORS: [&str; 6] = ["attachment", "invalid_blocks", "invalid_arguments", "too_long", "too_large", "no_text"];
 const WECHAT_CODES: [i64; 3] = [40_058, 44_004, 45_002];
 
-/// What the service said, if the last answer refuses the message for its content and the default text may do better.
+/// The service's error, if the last response rejects the message's content and the default text may succeed.
 pub fn refused_content(notification: &Notification, answers: &[Answer]) -> Option<String> {
     let answer = match answers.last().filter(|_| notification.text_fault.is_none())? {
         Answer::Http(answer) => answer,
@@ -44,7 +44,7 @@ pub fn refused_content(notification: &Notification, answers: &[Answer]) -> Optio
         // A program reads these, and would not understand a body of another shape.
         Settings::Webhook(webhook) => webhook.payload.is_none() && is_too_large,
         Settings::IncidentIo(_) => is_too_large,
-        // Only its second request has texts.
+        // Only its second request contains rendered text.
         Settings::Jira(_) if answers.len() != 2 => false,
         _ if CONTENT_STATUSES.contains(&answer.status) => true,
         Settings::Slack(_) => member(answer, "error").as_str().is_some_and(|error| SLACK_ERRORS.iter().any(|part| error.contains(part))),
@@ -58,7 +58,7 @@ fn member(answer: &HttpAnswer, name: &str) -> Value {
     answer.json().and_then(|body| body.get(name).cloned()).unwrap_or_default()
 }
 
-/// The settings of a notification's integration with the default text, which names `fault`.
+/// The settings of a notification's integration, changed to the default text, which reports `fault`.
 pub fn settings(texts: &Texts, fault: &str) -> Settings {
     let text = DefaultText::new(texts, fault);
     let (title, body, whole) = (text.title.clone(), text.body.clone(), text.whole.clone());
@@ -100,15 +100,15 @@ pub fn settings(texts: &Texts, fault: &str) -> Settings {
     settings
 }
 
-/// The name by which the default templates introduce us.
+/// The sender name in the default templates.
 const SENDER: &str = "Alertmanager";
 
-/// Each text is a template that gives it as it is.
+/// Each field is a template that renders its text literally.
 struct DefaultText<'a> {
     texts: &'a Texts<'a>,
     title: String,
     body: String,
-    /// Both, for services that have one text.
+    /// Title and body together, for services with a single text.
     whole: String,
 }
 
@@ -123,14 +123,14 @@ impl<'a> DefaultText<'a> {
         self.texts.text(template).is_ok_and(|text| !text.is_empty())
     }
 
-    /// Empties a template that fails or gives something that is not valid.
+    /// Clears a template that fails or renders an invalid value.
     fn keep_if(&self, template: &mut String, is_valid: impl Fn(&str) -> bool) {
         if !self.texts.text(template).is_ok_and(|text| is_valid(&text)) {
             template.clear();
         }
     }
 
-    /// Keeps the shape of a payload, with the default text in the place of every template that fails.
+    /// Keeps the shape of a payload, and replaces every failing template with the default text.
     fn replace_failing(&self, payload: &mut Value) {
         match payload {
             Value::String(template) if self.texts.text(template).is_err() => template.clone_from(&self.whole),
@@ -176,7 +176,7 @@ impl<'a> DefaultText<'a> {
         });
     }
 
-    /// Without a channel a webhook posts to its own.
+    /// Without a channel, a webhook posts to its default channel.
     fn slack(&self, slack: &mut Slack) {
         for template in [&mut slack.channel, &mut slack.username, &mut slack.message_text] {
             self.keep_if(template, |text| text.len() <= LINE_BYTES_MAX);
@@ -240,7 +240,7 @@ fn title(notification: &Notification) -> String {
     cut_bytes(&words.join(" ").replace(char::is_control, " "), TITLE_BYTES_MAX)
 }
 
-/// What was wrong, the first alerts, and where to see all.
+/// The error, the first alerts, and a link to all of them.
 fn body(notification: &Notification, fault: &str) -> String {
     let mut lines = vec![format!("The configured text could not be sent: {}", cut_bytes(fault, FAULT_BYTES_MAX))];
     lines.extend(notification.fallback_reason.iter().map(|reason| format!("{FALLBACK_REASON}: {}", cut_bytes(reason, LINE_BYTES_MAX))));

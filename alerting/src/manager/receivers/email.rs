@@ -10,8 +10,7 @@ use super::exchange::{Answer, Step, done, refused};
 use super::mail::{Encryption, Login, Mail, addresses, alternatives, header};
 use super::texts::Texts;
 
-/// The mail, then its outcome. Whatever the server or the network says is tried again, for a mailbox that is full
-/// today has room tomorrow.
+/// Sends the email, then reports its outcome. Every server or network error is retried, because even a full mailbox may have room later.
 pub fn step(email: &Email, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     match answers.first() {
         None => Ok(Step::Mail(Box::new(mail(email, texts)?))),
@@ -66,13 +65,13 @@ fn message(email: &Email, texts: &Texts, from: &str) -> Result<String, Outcome> 
     }
     let now = Timestamp::from_millisecond(notification.world.now_ms).unwrap_or_default();
     if !email.headers.contains_key("Message-Id") {
-        // Made of the key, so that a mail that is sent twice is one mail for those who look.
+        // Derived from the idempotency key, so that mail clients show a duplicate only once.
         let host = from.rsplit('@').next().unwrap_or_default();
         message.push_str(&header("Message-Id", &format!("<{}@{host}>", notification.key())));
     }
     if email.threading.enabled {
         let day = if email.threading.thread_by_date == "none" { String::new() } else { now.strftime("%Y-%m-%d").to_string() };
-        // No mail has this id. Programs that show threads gather under it what refers to it.
+        // No email has this id. Mail clients thread all emails that refer to it.
         let root = format!("<alert-{}-{day}@alertmanager>", &notification.incident()[..16]);
         message.push_str(&header("References", &root));
         message.push_str(&header("In-Reply-To", &root));

@@ -1,4 +1,4 @@
-//! What a receiver and a service say to each other, as plain values.
+//! Requests to services and their responses, as plain values.
 
 use std::collections::BTreeMap;
 
@@ -8,38 +8,37 @@ use crate::manager::flush::Outcome;
 
 use super::mail::Mail;
 
-/// The name under which we introduce ourselves. Some services look for it.
+/// The `User-Agent` of requests. Some services check it.
 pub const USER_AGENT: &str = "Alertmanager/0.34.0";
-/// Every request of a notification carries its key under this name.
+/// The header that carries a notification's idempotency key.
 pub const IDEMPOTENCY_HEADER: &str = "Idempotency-Key";
-/// How much of an answer is shown in an error.
+/// How much of a response is shown in an error.
 const SHOWN_CHARACTERS: usize = 300;
 
 /// What to do next for a notification.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Make this request and come back with its answer.
+    /// Send this request and call again with its response.
     Request(Request),
-    /// Hand over this mail and come back with what the server said.
+    /// Send this email and call again with the server's reply.
     Mail(Box<Mail>),
-    /// The configured text cannot be sent, for this reason. Begin anew, without answers, with
+    /// The configured text cannot be sent, for this reason. Start again, without responses, with
     /// [`Notification::with_default_text`](crate::manager::notification::Notification::with_default_text).
     DefaultText(String),
-    /// Report this.
+    /// The notification is finished; report this outcome.
     End(Outcome),
 }
 
-/// An HTTP request. Its address and headers hold secrets: do not log them.
+/// An HTTP request. Its URL and headers contain secrets: do not log them.
 #[derive(Clone, PartialEq)]
 pub struct Request {
     pub method: &'static str,
     pub url: String,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
-    /// The configuration's limit for this request, if it has one.
+    /// The configured timeout of this request, if any.
     pub timeout_ms: Option<i64>,
-    /// An answer with status 200 may be given again for the same request for this long. For tokens, which services do
-    /// not hand out at will.
+    /// How long a response with status 200 may be reused for the same request. Used for tokens, which services rate-limit.
     pub reusable_ms: i64,
 }
 
@@ -76,23 +75,23 @@ impl Request {
     }
 }
 
-/// What came back.
+/// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Http(HttpAnswer),
-    /// No answer: the connection, its encryption or our patience failed. The text must not hold the address.
+    /// No response: a connection error, a TLS error or a timeout. The message must not contain the URL.
     NoAnswer(String),
-    /// The mail server took the mail.
+    /// The mail server accepted the email.
     MailTaken,
-    /// The mail server refused the mail with a code that may be about its content.
+    /// The mail server rejected the email with a code that may concern its content.
     MailRefused(String),
 }
 
-/// An HTTP answer. The body may be cut off where the driver's limit is.
+/// An HTTP response. The body may be truncated at the driver's limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpAnswer {
     pub status: u16,
-    /// Names in small letters.
+    /// Header names are in lower case.
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
@@ -107,7 +106,7 @@ impl HttpAnswer {
         String::from_utf8_lossy(&self.body).chars().take(SHOWN_CHARACTERS).collect::<String>().trim().to_owned()
     }
 
-    /// `Retry-After` in milliseconds, when it counts seconds.
+    /// `Retry-After` in milliseconds, if it is given in seconds.
     fn retry_after_ms(&self) -> Option<i64> {
         let seconds: i64 = self.headers.get("retry-after")?.trim().parse().ok()?;
         (0..=86_400).contains(&seconds).then_some(seconds * 1000)
@@ -115,8 +114,7 @@ impl HttpAnswer {
 }
 
 impl Answer {
-    /// The answer if it is a success. A failed connection, a status 5xx and those of `also_retried` are tried again;
-    /// any other is final.
+    /// The response, if it is a success. Connection errors, 5xx and the statuses in `also_retried` are retried; any other failure is final.
     pub fn success(&self, also_retried: &[u16]) -> Result<&HttpAnswer, Outcome> {
         let answer = match self {
             Answer::Http(answer) => answer,
@@ -138,12 +136,12 @@ pub fn refused(cause: impl Into<String>) -> Outcome {
     Outcome::Refused { cause: cause.into() }
 }
 
-/// The notification arrived and there is nothing to remember.
+/// The notification was delivered and has no data to save.
 pub fn done() -> Step {
     Step::End(Outcome::Done { memory: BTreeMap::new() })
 }
 
-/// An object without the members that are null, "" or an empty list, as services expect what is not set.
+/// Removes the members that are null, "" or an empty list: services expect unset fields to be absent.
 pub fn without_empty(value: Value) -> Value {
     let Value::Object(members) = value else { return value };
     let is_set = |value: &Value| match value {
@@ -155,7 +153,7 @@ pub fn without_empty(value: Value) -> Value {
     Value::Object(members.into_iter().filter(|(_, value)| is_set(value)).collect())
 }
 
-/// At most `max` characters; the last one is then `…`.
+/// Truncates to `max` characters, ending in `…`.
 pub fn cut_characters(text: &str, max: usize) -> String {
     if text.chars().count() <= max {
         return text.to_owned();
@@ -164,7 +162,7 @@ pub fn cut_characters(text: &str, max: usize) -> String {
     text.chars().take(kept).chain((max > 3).then_some('…')).collect()
 }
 
-/// At most `max` bytes; what is cut off becomes `…`.
+/// Truncates to `max` bytes, ending in `…`.
 pub fn cut_bytes(text: &str, max: usize) -> String {
     if text.len() <= max {
         return text.to_owned();

@@ -1,4 +1,4 @@
-//! Jira: one issue for a group, found again by a label.
+//! Jira: one issue per group, identified by a label.
 
 use serde_json::{Map, Value, json};
 
@@ -12,7 +12,7 @@ use super::texts::Texts;
 const SUMMARY_CHARACTERS_MAX: usize = 255;
 const DESCRIPTION_CHARACTERS_MAX: usize = 32_767;
 
-/// Search for the issue, create or change it, then move it: look up the transition by its name, and make it.
+/// Search for the issue, create or update it, then look up the transition by name and apply it.
 pub fn step(jira: &Jira, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     let url = jira.api_url.as_ref().ok_or_else(|| refused("api_url missing"))?;
     let is_firing = texts.notification.is_firing();
@@ -24,7 +24,7 @@ pub fn step(jira: &Jira, texts: &Texts, answers: &[Answer]) -> Result<Step, Outc
     let key = issue["key"].as_str();
     let Some((changed, answers)) = answers.split_first() else {
         return match key {
-            // Nobody needs an issue about what is over.
+            // No issue is created for resolved alerts.
             None if !is_firing => Ok(done()),
             None => Ok(request("POST", url.join("issue").as_str(), &fields(jira, url, texts, false)?)),
             Some(key) => Ok(request("PUT", url.join(&format!("issue/{}", path_escape(key))).as_str(), &fields(jira, url, texts, true)?)),
@@ -52,8 +52,7 @@ fn request(method: &'static str, url: &str, body: &Value) -> Step {
     Step::Request(Request::json(method, url, body).with_header("Accept-Language", "en"))
 }
 
-/// Without an answer nobody knows whether the issue was made, and another attempt could make a second one. The next
-/// flush searches again.
+/// Without a response it is unknown whether the issue was created, and a retry could create a second one. The next flush searches again.
 fn success(answer: &Answer) -> Result<&HttpAnswer, Outcome> {
     if let Answer::NoAnswer(cause) = answer {
         return Err(refused(cause.clone()));
@@ -65,7 +64,7 @@ fn label(texts: &Texts) -> String {
     format!("ALERT{{{}}}", texts.notification.incident())
 }
 
-/// The open issue of the group, or one that was closed so recently that it is opened again.
+/// The JQL query for the group's open issue, or one that was closed recently enough to be reopened.
 fn query(jira: &Jira, texts: &Texts) -> Result<String, Outcome> {
     let mut conditions = Vec::new();
     if !jira.wont_fix_resolution.is_empty() {
@@ -82,7 +81,7 @@ fn query(jira: &Jira, texts: &Texts) -> Result<String, Outcome> {
     Ok(format!("{} order by status ASC,resolutiondate DESC", conditions.join(" and ")))
 }
 
-/// Jira's cloud has another search than its servers, and only in version 3.
+/// Jira Cloud has a different search endpoint than Jira Data Center, available only in API version 3.
 fn search_url(jira: &Jira, url: &Url) -> String {
     let is_cloud = jira.api_type == "cloud" || (jira.api_type == "auto" && url.host().ends_with("atlassian.net"));
     if !is_cloud {
@@ -100,7 +99,7 @@ fn fields(jira: &Jira, url: &Url, texts: &Texts, is_update: bool) -> Result<Valu
     }
     if !is_update || jira.description.enable_update {
         let text = cut_characters(texts.text(&jira.description.template)?.trim(), DESCRIPTION_CHARACTERS_MAX);
-        // Version 3 wants a document in Atlassian's format instead of a text.
+        // Version 3 requires a document in Atlassian's format instead of a string.
         let is_v3 = url.path().trim_end_matches('/').ends_with("/3");
         let description = if is_v3 { document(&text) } else { Value::from(text.as_str()) };
         if !text.is_empty() {

@@ -1,4 +1,4 @@
-//! A mail as it goes to the server: addresses, headers, body.
+//! An email as it is sent to the server: addresses, headers, body.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use super::base64;
 /// The longest line of quoted-printable text (RFC 2045).
 const LINE_BYTES_MAX: usize = 76;
 
-/// A mail with all that its delivery needs. It holds secrets: do not log it.
+/// An email with everything needed to deliver it. It contains secrets: do not log it.
 #[derive(Clone, PartialEq)]
 pub struct Mail {
     /// Host and port of the server.
@@ -43,7 +43,7 @@ pub enum Encryption {
     None,
 }
 
-/// Who we are for the mail server.
+/// The credentials for the mail server.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
     pub user: String,
@@ -54,7 +54,7 @@ pub struct Login {
     pub identity: String,
 }
 
-/// A way to authenticate.
+/// An SMTP authentication mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
     CramMd5,
@@ -63,8 +63,7 @@ pub enum Mechanism {
 }
 
 impl Login {
-    /// The first of the server's mechanisms for which there is a secret. `offered` is the text behind `AUTH` in its
-    /// answer to `EHLO`.
+    /// The first of the server's mechanisms for which there is a secret. `offered` is the text after `AUTH` in the reply to `EHLO`.
     pub fn choose(&self, offered: &str) -> Result<Mechanism, String> {
         let usable = |name: &str| match name.to_ascii_uppercase().as_str() {
             "CRAM-MD5" if !self.secret.is_empty() => Some(Mechanism::CramMd5),
@@ -76,7 +75,7 @@ impl Login {
         offered.split_whitespace().find_map(usable).ok_or_else(none)
     }
 
-    /// What answers the server's challenge by CRAM-MD5 (RFC 2195), both without base64.
+    /// The response to the server's CRAM-MD5 challenge (RFC 2195). Neither is base64-encoded.
     pub fn cram_md5(&self, challenge: &[u8]) -> String {
         let proof = hmac_md5(self.secret.as_bytes(), challenge).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         format!("{} {proof}", self.user)
@@ -126,7 +125,7 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
-/// A header line. Texts beyond ASCII are encoded as RFC 2047 says; line breaks can't add headers.
+/// A header line. Non-ASCII text is encoded as in RFC 2047, and line breaks cannot inject headers.
 pub fn header(name: &str, text: &str) -> String {
     let text = text.replace(['\r', '\n'], " ");
     let is_plain = text.bytes().all(|byte| (0x20..0x7f).contains(&byte)) && !text.contains("=?");

@@ -19,7 +19,8 @@ pub fn step(mattermost: &Mattermost, texts: &Texts, answers: &[Answer]) -> Resul
         return Err(refused("webhook url missing"));
     }
     let text = cut_characters(&texts.text(&mattermost.text)?, TEXT_CHARACTERS_MAX);
-    // Own attachments stand beside the text; without them the text is in the one that the fields make.
+    // Configured attachments are sent in addition to the text; without them, the text goes into the attachment built from the receiver's
+    // fields.
     let (text, attachments) = if mattermost.attachments.is_empty() {
         ("", vec![attachment(&own_attachment(mattermost), Some(&text), texts)?])
     } else {
@@ -84,7 +85,7 @@ fn attachment(given: &MattermostAttachment, text: Option<&str>, texts: &Texts) -
     })))
 }
 
-/// Mattermost refuses a message whose flags do not fit its priority, so those that do not are left out.
+/// Mattermost rejects a message whose flags do not fit its priority, so such flags are omitted.
 fn priority(given: &MattermostPriority, texts: &Texts) -> Result<Option<Value>, Outcome> {
     if given.priority.is_empty() {
         return Ok(None);

@@ -28,14 +28,14 @@ pub fn discord(discord: &Discord, texts: &Texts, answers: &[Answer]) -> Result<S
     Ok(Step::Request(Request::json("POST", url, &body)))
 }
 
-/// Whatever Telegram answers is tried again, for the most frequent refusal is that there were too many messages.
+/// Every Telegram error is retried, because the most frequent one is rate limiting.
 pub fn telegram(telegram: &Telegram, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done()).map_err(|outcome| retried(outcome, answer));
     }
     let text = if telegram.parse_mode == "HTML" {
         let text = texts.html(&telegram.message)?;
-        // HTML that is cut off is broken HTML.
+        // Truncating would break the HTML.
         if text.chars().count() > TELEGRAM_CHARACTERS_MAX {
             return Ok(Step::DefaultText(format!("it is longer than the {TELEGRAM_CHARACTERS_MAX} characters that Telegram allows")));
         }
@@ -57,7 +57,7 @@ pub fn telegram(telegram: &Telegram, texts: &Texts, answers: &[Answer]) -> Resul
     Ok(Step::Request(Request::json("POST", url.as_str(), &without_empty(body))))
 }
 
-/// Telegram says in the body how many seconds to wait.
+/// Telegram gives the retry delay in seconds in the body.
 fn retried(outcome: Outcome, answer: &Answer) -> Outcome {
     let Answer::Http(answer) = answer else { return outcome };
     let seconds =
@@ -80,7 +80,7 @@ pub fn pushover(pushover: &Pushover, texts: &Texts, answers: &[Answer]) -> Resul
         ("token", texts.text(&texts.secret(&pushover.token.0, &pushover.token_file)?)?),
         ("user", texts.text(&texts.secret(&pushover.user_key.0, &pushover.user_key_file)?)?),
         ("title", cut_characters(&texts.text(&pushover.title)?, 250)),
-        // Pushover refuses an empty message.
+        // Pushover rejects an empty message.
         ("message", if message.is_empty() { "(no details)".to_owned() } else { message }),
         ("url", cut_characters(&texts.text(&pushover.url)?, 512)),
         ("url_title", texts.text(&pushover.url_title)?),

@@ -1,7 +1,7 @@
-//! Receivers: from a notification to requests, and from answers to an outcome.
+//! Receivers: turn a notification into requests, and the responses into an outcome.
 //!
-//! [`step`] is asked again and again with all answers so far, until it ends. It keeps nothing between two calls, so
-//! that a driver may give up at any point, and the same notification always leads to the same requests.
+//! The driver calls [`step`] repeatedly with all responses so far, until it ends. It keeps no state between calls, so the driver may stop
+//! at any point, and the same notification always produces the same requests.
 
 pub mod mail;
 pub mod exchange;
@@ -34,10 +34,10 @@ use crate::template;
 use self::exchange::{Answer, IDEMPOTENCY_HEADER, Step};
 use self::texts::{ReadFile, TEMPLATE_FAILED, Texts};
 
-/// The next step of a notification, given the answers to the steps before.
+/// The next step of a notification, given the responses to the previous steps.
 ///
-/// Texts over thousands of alerts may be too large: then they are about half of them, or a quarter, and say how many are missing.
-/// [`Step::DefaultText`] comes at most once: never for a notification that has the default text already.
+/// A message about thousands of alerts may be too large. It is then rendered for half of them, or a quarter, and reports how many are
+/// omitted. [`Step::DefaultText`] is returned at most once: never for a notification that already uses the default text.
 pub fn step(notification: &Notification, answers: &[Answer], read_file: ReadFile) -> Step {
     let Some(fault) = &notification.text_fault else {
         return match step_that_fits(notification, answers, read_file) {
@@ -67,7 +67,7 @@ fn next(texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
         Step::Request(request) => request,
         other => return Ok(other),
     };
-    // What the kind sets itself, such as a signature, wins.
+    // Headers that the integration sets itself, such as a signature, take precedence.
     headers.retain(|(name, _)| request.header(name).is_none());
     request.headers.extend(headers);
     Ok(Step::Request(request.with_header(IDEMPOTENCY_HEADER, texts.notification.key())))

@@ -10,8 +10,7 @@ use super::texts::Texts;
 
 const MESSAGE_CHARACTERS_MAX: usize = 130;
 
-/// One request after the other: the alert, and with `update_alerts` its changed texts, which Opsgenie does not take
-/// from a repeated creation.
+/// Creates the alert and then, with `update_alerts`, updates its texts, which Opsgenie ignores in a repeated creation.
 pub fn step(opsgenie: &OpsGenie, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.last() {
         answer.success(&[429])?;

@@ -16,7 +16,7 @@ const V1_URL: &str = "https://events.pagerduty.com/generic/2010-04-15/create_eve
 pub fn step(pagerduty: &PagerDuty, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     let is_v1 = !pagerduty.service_key.is_empty() || !pagerduty.service_key_file.is_empty();
     if let Some(answer) = answers.first() {
-        // Too many events: 403 in version 1, 429 in version 2.
+        // Rate limiting: 403 in version 1, 429 in version 2.
         return answer.success(if is_v1 { &[403] } else { &[429] }).map(|_| done());
     }
     let mut details = Map::new();

@@ -16,7 +16,7 @@ pub fn step(rocketchat: &RocketChat, texts: &Texts, answers: &[Answer]) -> Resul
         let Some(body) = answer.json() else {
             return Err(Outcome::Retry { cause: format!("could not unmarshal JSON response {}", answer.shown()), after_ms: None });
         };
-        // It refuses with status 200.
+        // Rocket.Chat reports errors with status 200.
         let cause = || refused(format!("error response from Rocketchat: {}", body["error"].as_str().unwrap_or_default()));
         return if body["success"] == true { Ok(done()) } else { Err(cause()) };
     }

@@ -1,4 +1,4 @@
-//! Signatures of requests to Amazon: "Signature Version 4" of the AWS General Reference.
+//! Signs requests to AWS with "Signature Version 4" of the AWS General Reference.
 
 use jiff::Timestamp;
 
@@ -7,16 +7,16 @@ use crate::manager::hash::{hex, hmac_sha256, sha256};
 
 use super::exchange::Request;
 
-/// Who signs.
+/// AWS credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
     pub access_key: String,
     pub secret_key: String,
-    /// Of credentials that end, such as those of a role.
+    /// For temporary credentials, such as those of an assumed role.
     pub session_token: Option<String>,
 }
 
-/// Adds the headers that prove who sends a request to a service in a region. Its parameters must be sorted by name and escaped.
+/// Signs a request for a service in a region. Its query parameters must be sorted by name and escaped.
 pub fn sign(request: Request, service: &str, region: &str, credentials: &Credentials, now_ms: i64) -> Request {
     let url = Url::new(&request.url).unwrap_or_default();
     let time = Timestamp::from_millisecond(now_ms).unwrap_or_default().strftime("%Y%m%dT%H%M%SZ").to_string();

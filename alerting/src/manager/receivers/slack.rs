@@ -1,4 +1,4 @@
-//! Slack, by a webhook or as an application.
+//! Slack, through a webhook or as an app.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ fn attachment(slack: &Slack, texts: &Texts) -> Result<Value, Outcome> {
         "color": texts.text(&slack.color)?,
         "mrkdwn_in": markdown,
     }));
-    // Slack wants these though they are empty.
+    // Slack requires these even if they are empty.
     attachment["text"] = texts.text(&slack.text)?.into();
     attachment["fallback"] = texts.text(&slack.fallback)?.into();
     attachment["callback_id"] = texts.text(&slack.callback_id)?.into();
@@ -90,7 +90,8 @@ fn button(action: &SlackAction, texts: &Texts) -> Result<Value, Outcome> {
     Ok(without_empty(button))
 }
 
-/// Slack refuses with status 200. A webhook answers `ok`, the API JSON; the latter names the message, so that it can be changed.
+/// Slack reports errors with status 200. A webhook returns `ok`; the API returns JSON that identifies the message, so that it can be
+/// updated.
 fn posted(answer: &HttpAnswer) -> Result<BTreeMap<String, String>, Outcome> {
     let is_json = answer.headers.get("content-type").is_some_and(|kind| kind.starts_with("application/json"));
     if !is_json {

@@ -10,10 +10,10 @@ use super::texts::Texts;
 
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 const SMS_BYTES_MAX: usize = 1600;
-/// Longer subjects, and characters beyond ASCII, are refused by the service.
+/// SNS rejects longer subjects and non-ASCII characters.
 const SUBJECT_CHARACTERS_MAX: usize = 99;
 
-/// The message, signed; with `role_arn` the credentials of the role are asked for before.
+/// Sends the signed message. With `role_arn` it first requests the role's credentials.
 pub fn step(sns: &Sns, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     let now_ms = texts.notification.world.now_ms;
     let region = region(sns, texts)?;
@@ -67,7 +67,8 @@ fn parameters(sns: &Sns, texts: &Texts) -> Result<Vec<(String, String)>, Outcome
         if !template.is_empty() {
             let value = texts.text(template)?;
             if name == "TopicArn" && value.ends_with(".fifo") {
-                // The group orders its messages. The key tells a repeated message from the next one within Amazon's five minutes.
+                // Messages are ordered per group. The idempotency key distinguishes a duplicate from the next message within the
+                // five-minute deduplication window of SNS.
                 add("MessageGroupId", texts.notification.incident());
                 add("MessageDeduplicationId", texts.notification.key());
             }
@@ -97,7 +98,7 @@ fn parameters(sns: &Sns, texts: &Texts) -> Result<Vec<(String, String)>, Outcome
     Ok(parameters)
 }
 
-/// The credentials within the XML that answers `AssumeRole`.
+/// Extracts the credentials from the XML response to `AssumeRole`.
 fn role_credentials(answer: &Answer) -> Result<Credentials, Outcome> {
     let body = String::from_utf8_lossy(&answer.success(&[])?.body).into_owned();
     let element = |name: &str| {

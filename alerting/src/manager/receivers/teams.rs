@@ -1,4 +1,4 @@
-//! Microsoft Teams: workflows, and the connectors before them.
+//! Microsoft Teams: workflows, and the older connectors.
 
 use serde_json::{Value, json};
 

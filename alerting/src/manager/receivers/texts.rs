@@ -1,4 +1,4 @@
-//! The texts of a notification: templates of the configuration, rendered over the group.
+//! Renders the configured templates over a notification's group.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -14,13 +14,13 @@ use crate::template::{Escaping, Value};
 
 use super::exchange::refused;
 
-/// How the cause of a refusal begins when a template has failed.
+/// The prefix of the error when a template fails.
 pub const TEMPLATE_FAILED: &str = "template: ";
 
-/// Reads a file with a secret. The text is trimmed here.
+/// Reads a secret file. This module trims the content.
 pub type ReadFile<'a> = &'a dyn Fn(&str) -> Result<String, String>;
 
-/// A notification with what its templates see.
+/// A notification with its template data.
 pub struct Texts<'a> {
     pub notification: &'a Notification,
     pub route_labels: LabelSet,
@@ -35,12 +35,12 @@ impl<'a> Texts<'a> {
         Texts { notification, route_labels, data: OnceCell::new(), read_file }
     }
 
-    /// Renders a template. One that fails is a refusal, for another attempt would fail as well.
+    /// Renders a template. A failure is final, because a retry would fail too.
     pub fn text(&self, template: &str) -> Result<String, Outcome> {
         self.expand(template, Escaping::None)
     }
 
-    /// Renders a template whose text is HTML: values are escaped by where they stand.
+    /// Renders an HTML template, with contextual escaping.
     pub fn html(&self, template: &str) -> Result<String, Outcome> {
         self.expand(template, Escaping::Html)
     }
@@ -63,7 +63,7 @@ impl<'a> Texts<'a> {
         templates.iter().map(|(name, template)| Ok((name.clone(), self.text(template)?))).collect()
     }
 
-    /// Renders all texts within a value. One that gives JSON other than a text becomes that value: a number, a list, an object.
+    /// Renders all strings within a value. A result that parses as a JSON number, list or object becomes that value.
     pub fn value(&self, value: &Json) -> Result<Json, Outcome> {
         Ok(match value {
             Json::String(template) => {
@@ -79,7 +79,7 @@ impl<'a> Texts<'a> {
         })
     }
 
-    /// A secret from its place in the configuration or from its file.
+    /// A secret, given inline or read from its file.
     pub fn secret(&self, inline: &str, file: &str) -> Result<String, Outcome> {
         if file.is_empty() {
             return Ok(inline.to_owned());

@@ -1,4 +1,4 @@
-//! Webhooks, and incident.io, which takes the same body.
+//! Webhooks, and incident.io, which accepts the same body.
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use super::exchange::{Answer, Request, Step, done, refused};
 use super::texts::Texts;
 use super::time_text;
 
-/// What incident.io takes at most.
+/// The size limit of incident.io.
 const INCIDENTIO_BYTES_MAX: usize = 512 << 10;
 
 pub fn step(webhook: &Webhook, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
@@ -53,7 +53,7 @@ fn post(url: &str, body: Vec<u8>) -> Request {
     Request { body, ..Request::json("POST", url, &Value::Null) }
 }
 
-/// A body whose alerts are turned into JSON one at a time: a tree of all would take ten times their size.
+/// A body whose alerts are serialized one at a time: a JSON tree of all of them would take ten times their size.
 #[derive(Serialize)]
 struct Message<'a> {
     #[serde(serialize_with = "alerts")]
@@ -66,7 +66,7 @@ fn alerts<S: Serializer>(alerts: &&[NotifiedAlert], serializer: S) -> Result<S::
     serializer.collect_seq(alerts.iter().map(alert))
 }
 
-/// The body that Alertmanager's users know, with at most `max_alerts` alerts unless that is 0.
+/// The body of Alertmanager's webhook, with at most `max_alerts` alerts unless that is 0.
 fn message(texts: &Texts, version: &str, max_alerts: usize) -> Vec<u8> {
     let notification = texts.notification;
     let shown = if max_alerts == 0 { notification.alerts.len() } else { max_alerts.min(notification.alerts.len()) };

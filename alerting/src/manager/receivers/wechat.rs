@@ -10,10 +10,10 @@ use super::texts::Texts;
 
 /// How long a token is valid.
 const TOKEN_MS: i64 = 2 * 3_600_000;
-/// The answer to a token that is over.
+/// The error code for an expired token.
 const TOKEN_OVER: i64 = 42_001;
 
-/// A token, the message, and if the token was over, both once more with a new one.
+/// Gets a token and sends the message. If the token has expired, repeats both once.
 pub fn step(wechat: &WeChat, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     match answers {
         [] => token_request(wechat, texts, TOKEN_MS),
@@ -56,7 +56,7 @@ fn message_request(wechat: &WeChat, texts: &Texts, token: &Answer) -> Result<Ste
     Ok(Step::Request(Request::json("POST", url.with_query([("access_token", token)]).as_str(), &body)))
 }
 
-/// WeChat refuses with status 200 and a code. Any other status is tried again.
+/// WeChat reports errors with status 200 and a code. Any other status is retried.
 fn code(answer: &Answer) -> Result<(i64, String), Outcome> {
     let retry = |cause: String| Outcome::Retry { cause, after_ms: None };
     let answer = match answer {

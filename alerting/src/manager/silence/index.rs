@@ -1,9 +1,9 @@
 //! All silences, and an index that finds those which can match an alert.
 //!
-//! A silence that is not over has a slot, a small number. An alert remembers the slots of the silences that match it, so matchers run once
-//! for each pair. Most silences have a matcher that needs its label to be present; they are indexed by that label and the prefix that the
-//! matcher asks for, or, for a pattern such as `.*disk.*`, by three bytes that the value must contain. Those that only exclude, such as
-//! `env!="production"`, stand under the empty name and are matched against every alert.
+//! An unexpired silence has a slot, a small number. An alert stores the slots of the silences that match it, so matchers run once per pair.
+//! Most silences have a matcher that requires its label to be present; they are indexed by that label and the prefix that the matcher
+//! requires or, for a pattern such as `.*disk.*`, by three bytes that the value must contain. Silences that only exclude, such as
+//! `env!="production"`, are indexed under the empty name and matched against every alert.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{AlertMatcher, PREFIX_BYTES_MAX, TooMuchWork, Work, all_match_within};
 
 const TRIGRAM_BYTES: usize = 3;
-/// What it costs to look one trigram up, in the steps of [`Work`].
+/// The cost of one trigram lookup, in steps of [`Work`].
 const TRIGRAM_STEPS: usize = 16;
 
 /// Slots of silences, one bit each.
@@ -52,7 +52,7 @@ enum Part {
     Trigram,
 }
 
-/// What a silence is found by.
+/// The key under which a silence is indexed.
 #[derive(Clone)]
 struct IndexKey {
     name: String,
@@ -76,7 +76,7 @@ impl Silences {
         self.by_id.values().map(|(silence, _)| &**silence)
     }
 
-    /// Those with a slot.
+    /// The silences that have a slot.
     pub fn indexed(&self) -> impl Iterator<Item = &Silence> {
         self.slots.iter().flatten().map(|indexed| &*indexed.silence)
     }
@@ -97,7 +97,7 @@ impl Silences {
         active
     }
 
-    /// Adds the silences that match these labels to `found`. After an error it has those that were reached.
+    /// Adds the silences that match these labels to `found`. On error, `found` has the matches so far.
     pub fn find(&self, labels: &LabelSet, found: &mut Slots, work: &mut Work) -> Result<(), TooMuchWork> {
         for (name, value) in labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain([("", "")]) {
             let Some([by_prefix, by_trigram]) = self.by_label.get(name) else { continue };
@@ -135,7 +135,7 @@ impl Silences {
         self.by_id.remove(id);
     }
 
-    /// Gives a silence that has none a slot. The caller must then set or clear that bit in every alert.
+    /// Assigns a slot to a silence that has none. The caller must then set or clear that bit in every alert.
     pub fn index(&mut self, id: &str) -> Option<usize> {
         let silence = Arc::clone(&self.by_id.get(id).filter(|(_, slot)| slot.is_none())?.0);
         let neighbours = |key: &IndexKey| self.by_label.get(&key.name)?[key.part as usize].get(&key.bytes).map(BTreeSet::len);
@@ -164,7 +164,7 @@ impl Silences {
     }
 }
 
-/// The keys of which any one finds all values that a matcher matches. An empty prefix finds every value.
+/// Index keys for a matcher, each of which finds all values that it matches. An empty prefix finds every value.
 fn keys_of(matcher: &AlertMatcher) -> impl Iterator<Item = IndexKey> {
     let key = |part, bytes: &[u8]| IndexKey { name: matcher.name.clone(), part, bytes: bytes.to_vec() };
     let trigrams = matcher.infix().windows(TRIGRAM_BYTES).filter(|_| matcher.prefix().is_empty());

@@ -1,4 +1,4 @@
-//! Silences: who made them, what they match, when they hold.
+//! Silences: their author, their matchers and their time range.
 
 mod index;
 
@@ -10,23 +10,24 @@ use super::labels::{LabelSet, json_bytes, pairs_bytes};
 use super::matcher::AlertMatcher;
 use super::room::{Claim, Sender};
 
-/// How long a silence is shown after its end, in milliseconds.
+/// How long an expired silence is kept, in milliseconds.
 pub const RETENTION_MS: i64 = 120 * 3_600_000;
-/// A silence may take this much as the store keeps it.
+/// Limit on the stored size of a silence.
 const SILENCE_BYTES_MAX: usize = 256 << 10;
-/// Every alert is held against all of them.
+/// Limit on the matchers of a silence: every alert is checked against all of them.
 const MATCHERS_MAX: usize = 100;
-/// What the store needs for a matcher besides its texts, about.
+/// Approximate overhead of a stored matcher.
 const MATCHER_BYTES: usize = 64;
 
-/// The room for all silences, in bytes of memory. Each bound below fills it alone; a silence takes its largest part of any of them.
+/// The room for all silences, in bytes of memory. Each limit below corresponds to the whole room, and a silence is charged for its largest
+/// fraction of any of them.
 pub(super) const SILENCES_BYTES_MAX: usize = 64 << 20;
 const SILENCES_MAX: usize = 100_000;
 /// Bytes in the store.
 const TEXT_BYTES_MAX: usize = 16 << 20;
-/// Silences that are not over. An alert keeps one bit for each.
+/// Limit on unexpired silences. An alert keeps one bit for each.
 const UNEXPIRED_MAX: usize = 10_000;
-/// Steps that the silences which are not over take for an alert, and for each byte of its longest label.
+/// Limits on the steps that all unexpired silences take per alert, and per byte of its longest label.
 const FIXED_STEPS_MAX: usize = 1 << 20;
 const STEPS_PER_BYTE_MAX: usize = 8192;
 
@@ -44,7 +45,7 @@ pub struct Silence {
     pub comment: String,
     #[serde(default, skip_serializing_if = "LabelSet::is_empty")]
     pub annotations: LabelSet,
-    /// Whose room it takes.
+    /// The sender whose quota it counts against.
     #[serde(default)]
     pub sender: Sender,
 }
@@ -67,19 +68,19 @@ impl SilenceState {
     }
 }
 
-/// Why a silence is not taken.
+/// Why a silence is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SilenceError {
     /// No silence has the id that was given. Leave the id out to create one.
     #[error("silence not found")]
     Unknown,
-    /// The silence itself is wrong; the text says how.
+    /// The silence is invalid; the message says why.
     #[error("{0}")]
     Refused(String),
-    /// Its patterns and the labels of the present alerts are too long together.
+    /// Matching it against the current alerts would take too long.
     #[error("matching this silence against all alerts takes too long; add a matcher with =, or use fewer or simpler regular expressions")]
     TooMuchWork,
-    /// This sender holds its share of the room for silences.
+    /// This sender has used up its share of the room for silences.
     #[error("no room for more silences of this sender; expire some, or use shorter comments and fewer or simpler regular expressions")]
     NoRoom,
 }
@@ -93,7 +94,7 @@ impl Silence {
         }
     }
 
-    /// What it takes of [`SILENCES_BYTES_MAX`] at a time.
+    /// Its charge against [`SILENCES_BYTES_MAX`] at `now_ms`.
     pub(super) fn bytes(&self, now_ms: i64) -> usize {
         let sum = |of: fn(&AlertMatcher) -> usize| self.matchers.iter().map(of).fold(0, usize::saturating_add);
         let part = |amount: usize, most: usize| amount.saturating_mul(SILENCES_BYTES_MAX / most);
@@ -111,7 +112,7 @@ impl Silence {
         Claim::new(self.sender, &self.created_by, self.bytes(now_ms), self.updated_ms, self.ends_ms)
     }
 
-    /// The checks of Alertmanager, in its words.
+    /// Validates the silence, with Alertmanager's error messages.
     pub fn check(&self, now_ms: i64) -> Result<(), SilenceError> {
         let refuse = |message: &str| Err(SilenceError::Refused(message.to_owned()));
         if self.starts_ms >= self.ends_ms {
@@ -136,15 +137,15 @@ impl Silence {
         if self.bytes(now_ms) > SILENCES_BYTES_MAX / 4 {
             return refuse("invalid silence: its regular expressions take too much time or memory; use fewer or simpler ones");
         }
-        // JSON writes some letters as six.
+        // JSON escapes some characters as six bytes.
         if serde_json::to_vec(self).map_or(usize::MAX, |text| text.len()) > SILENCE_BYTES_MAX {
             return refuse("silence exceeded maximum size: 262144 bytes; shorten its comment or matchers");
         }
         Ok(())
     }
 
-    /// Whether `wanted` may take this one's place under the same id. Otherwise this one ends and a new one begins, so
-    /// that the past stays true.
+    /// Whether `wanted` may replace this silence under the same id. Otherwise this one is expired and a new one is created, so that history
+    /// stays accurate.
     pub fn can_become(&self, wanted: &Silence, now_ms: i64) -> bool {
         self.matchers == wanted.matchers
             && match self.state(now_ms) {
@@ -154,7 +155,7 @@ impl Silence {
             }
     }
 
-    /// Ends the silence. Answers whether that changed it.
+    /// Expires the silence. Returns whether it changed.
     pub fn expire(&mut self, now_ms: i64) -> bool {
         let state = self.state(now_ms);
         if state == SilenceState::Expired {

@@ -1,4 +1,4 @@
-//! What was expected against what came.
+//! Compares expected and actual results.
 
 use promql::histogram::FloatHistogram;
 use promql::labels::Labels;
@@ -10,7 +10,7 @@ use super::file::{AlertCheck, ExpectedSample};
 use crate::rules::alerting::ALERT_NAME;
 use crate::rules::state::Alert;
 
-/// Compares the firing alerts of a name; errs with both sides.
+/// Compares the firing alerts of a name; the error shows both sides.
 pub fn alerts(check: &AlertCheck, firing: &[&Alert]) -> Result<(), String> {
     let mut expected: Vec<(Labels, Labels)> = check
         .expected
@@ -31,7 +31,7 @@ fn show_alerts(alerts: &[(Labels, Labels)]) -> String {
     if alerts.is_empty() { "[]".to_owned() } else { alerts.iter().enumerate().map(show).collect() }
 }
 
-/// Compares the answer of a query, in any order; errs with both sides.
+/// Compares the result of a query, in any order; the error shows both sides.
 pub fn samples(expected: &[ExpectedSample], mut got: Vec<Sample>, fuzzy: bool) -> Result<(), String> {
     let mut expected = expected.iter().map(read).collect::<Result<Vec<_>, String>>()?;
     expected.sort_by(|left, right| left.0.cmp(&right.0));

@@ -1,4 +1,4 @@
-//! Where the samples of a test live, and what answers its queries.
+//! The storage and query engine for rule tests.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub trait Evaluate {
     /// Stores samples. A later one of the same series and time replaces the earlier one.
     fn write(&mut self, samples: Vec<Sample>);
 
-    /// The answer of an expression at a time.
+    /// The result of an expression at a time.
     fn query_with(&self, expr: &Expr, time_ms: i64, options: &QueryOptions) -> Result<Value, String>;
 
     /// The same without options.

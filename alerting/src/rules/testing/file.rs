@@ -10,7 +10,7 @@ use crate::rules::definition::Texts;
 /// A file of unit tests for rules.
 #[derive(Clone, Debug)]
 pub struct TestFile {
-    /// Patterns, relative to the folder of the test file.
+    /// Glob patterns, relative to the folder of the test file.
     pub rule_files: Vec<String>,
     /// Every group is evaluated in these steps, whatever its own interval is.
     pub evaluation_interval_ms: i64,
@@ -25,7 +25,7 @@ pub struct TestFile {
 pub struct TestCase {
     /// `unnamed#N` where the file has none.
     pub name: String,
-    /// The distance of the samples of `input_series`.
+    /// The interval between the samples of `input_series`.
     pub interval_ms: i64,
     /// Unix milliseconds; all other times of the test count from here.
     pub start_ms: i64,
@@ -51,7 +51,7 @@ pub struct ExpectedAlert {
     pub annotations: Texts,
 }
 
-/// What a query gives at a time, when all evaluations are done.
+/// The expected result of a query at a time, checked after all evaluations.
 #[derive(Clone, Debug)]
 pub struct QueryCheck {
     pub eval_time_ms: i64,

@@ -1,8 +1,7 @@
 //! Unit tests of rules, in promtool's format.
 //!
-//! [`read_test_file`] reads a test file; the caller finds its rule files and readies their groups;
-//! [`run_tests`] evaluates them over the series of the test and compares. [`MemoryDatabase`] is the database
-//! for that, so no server is needed.
+//! [`read_test_file`] reads a test file; the caller finds its rule files and prepares their groups; [`run_tests`] evaluates them over the
+//! series of the test and compares. [`MemoryDatabase`] is the database for that, so no server is needed.
 
 mod file;
 mod database;

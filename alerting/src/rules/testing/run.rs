@@ -17,14 +17,14 @@ use crate::rules::group::Group;
 use crate::rules::state::{Alert, AlertState, GroupState};
 use crate::rules::step::{Slot, template_samples, vector};
 
-/// The most evaluations of all groups in one test.
+/// Limit on the evaluations of all groups in one test.
 const STEPS_MAX: i64 = 1_000_000;
 
-/// What came of a test.
+/// The result of a test.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
     pub test: String,
-    /// Texts for people. None: it passed.
+    /// Readable failure messages; empty if it passed.
     pub failures: Vec<String>,
 }
 
@@ -38,7 +38,7 @@ pub fn run_tests<D: Evaluate>(
     new_database: impl Fn() -> D,
 ) -> Vec<Outcome> {
     let mut ordered: Vec<&Group> = groups.iter().collect();
-    // None comes before all positions, so groups that nobody ordered are first.
+    // None comes before all positions, so groups without an explicit order come first.
     ordered.sort_by_key(|group| file.group_eval_order.iter().position(|name| **name == *group.name));
     let wanted = file.tests.iter().filter(|test| is_wanted(&test.name));
     let run = |test: &TestCase| {

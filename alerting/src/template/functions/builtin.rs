@@ -15,7 +15,7 @@ pub const FUNCTIONS: [(&str, Function); 10] = [
     ("printf", printf),
     ("println", println),
     ("slice", slice),
-    // Marked, so that a page does not escape them again.
+    // Marked as safe, so that HTML escaping does not escape them again.
     ("urlquery", |call| Ok(Value::Safe(SafeKind::Url, escape::url_query(&joined(call)?).into()))),
 ];
 
@@ -111,7 +111,7 @@ fn slice(call: &Call<'_>) -> Result<Value, String> {
         Value::List(list) => Value::List(List::new(list.elements()[from..to].to_vec())),
         Value::Pairs(pairs) => Value::Pairs(pairs[from..to].into()),
         Value::Alerts(alerts) => Value::Alerts(alerts[from..to].into()),
-        // A cut inside a character leaves marks in its place.
+        // Slicing inside a character leaves replacement characters.
         _ => String::from_utf8_lossy(&value.as_text().map_or(&b""[..], |text| text.as_bytes())[from..to]).into_owned().into(),
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::template::context::{Context, Work};
 use crate::template::value::{LabelSet, Value};
 
-/// A function of templates. An error's text is shown with the place of the call.
+/// A template function. Its error is reported with the position of the call.
 pub type Function = fn(&Call<'_>) -> Result<Value, String>;
 
 /// What a function is given.
@@ -13,7 +13,7 @@ pub struct Call<'a> {
     pub name: &'a str,
     pub arguments: &'a [Value],
     pub context: &'a Context<'a>,
-    /// What `$` is outside of all templates.
+    /// The value of `$` at the top level.
     pub data: &'a Value,
     /// Bounds what the call does.
     pub(in crate::template) work: &'a Work,
@@ -35,7 +35,7 @@ impl Call<'_> {
     }
 }
 
-/// An argument that must be a text.
+/// An argument that must be a string.
 pub fn text(value: &Value) -> Result<&Arc<str>, String> {
     value.as_text().ok_or_else(|| wrong_type("string", value))
 }
@@ -52,7 +52,7 @@ pub fn integer(value: &Value) -> Result<i64, String> {
     }
 }
 
-/// An argument that must be a number; a text that reads as one will do, and a duration gives seconds.
+/// An argument that must be a number; a numeric string is accepted, and a duration is converted to seconds.
 #[allow(clippy::cast_precision_loss)]
 pub fn number(value: &Value) -> Result<f64, String> {
     match value {
@@ -66,7 +66,7 @@ pub fn number(value: &Value) -> Result<f64, String> {
     }
 }
 
-/// An argument that must be a list of texts.
+/// An argument that must be a list of strings.
 pub fn texts(value: &Value) -> Result<Vec<Arc<str>>, String> {
     match value {
         Value::List(list) => list.elements().iter().map(|element| text(element).cloned()).collect(),

@@ -1,7 +1,7 @@
-//! `eq`, `lt` and their like.
+//! `eq`, `lt` and the other comparisons.
 //!
-//! Go refuses to compare a constant `5` with a float and makes people write `5.0`; here numbers compare with
-//! numbers. Texts and numbers do not.
+//! Go refuses to compare a constant `5` with a float and makes people write `5.0`; here numbers compare with numbers. Strings and numbers
+//! do not.
 
 use std::cmp::Ordering;
 
@@ -51,7 +51,7 @@ fn ordered(call: &Call<'_>, wanted: fn(Option<Ordering>) -> bool) -> Result<Valu
     Ok(wanted(compare(left, right)?).into())
 }
 
-/// `None` where a NaN takes part.
+/// `None` if either value is NaN.
 #[allow(clippy::cast_precision_loss)]
 fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, String> {
     if let (Some(left), Some(right)) = (left.as_text(), right.as_text()) {

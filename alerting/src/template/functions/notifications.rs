@@ -61,7 +61,7 @@ fn date(call: &Call<'_>) -> Result<Value, String> {
     Ok(time(moment)?.format(text(layout)?).into())
 }
 
-/// Errs when the arguments are wrong; the inner result tells whether the text is a date.
+/// Fails if the arguments are wrong; the inner result is the outcome of parsing the date.
 fn parse_date(call: &Call<'_>) -> Result<Result<Time, String>, String> {
     let [layout, date] = call.exactly()?;
     Ok(Time::parse(text(layout)?, text(date)?))

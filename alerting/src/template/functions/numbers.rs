@@ -1,4 +1,4 @@
-//! Numbers for people: `humanize` and its like.
+//! `humanize` and the other functions that format numbers.
 
 use promql::number::general_with_precision;
 
@@ -10,7 +10,7 @@ const LARGE: [&str; 8] = ["k", "M", "G", "T", "P", "E", "Z", "Y"];
 const LARGE_BINARY: [&str; 8] = ["ki", "Mi", "Gi", "Ti", "Pi", "Ei", "Zi", "Yi"];
 const SMALL: [&str; 8] = ["m", "u", "n", "p", "f", "a", "z", "y"];
 
-/// Four digits, as everything here is shown.
+/// Formats with four significant digits, like all functions here.
 fn short(value: f64) -> String {
     general_with_precision(value, 4)
 }

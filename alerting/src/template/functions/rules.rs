@@ -52,7 +52,7 @@ fn args(call: &Call<'_>) -> Result<Value, String> {
     Ok(entries.collect::<BTreeMap<Arc<str>, Value>>().into())
 }
 
-/// Seconds, while notifications have a time.
+/// Returns seconds; in notification templates `now` returns a time.
 #[allow(clippy::cast_precision_loss)]
 fn now(call: &Call<'_>) -> Result<Value, String> {
     call.exactly::<0>()?;
@@ -117,7 +117,7 @@ fn page_of(expr: &str, tab: u8) -> String {
     format!("/graph?g0.expr={}&g0.tab={tab}", url_query(expr))
 }
 
-/// The page that shows an expression's answer as a table, below the external URL.
+/// The link to an expression's table view, relative to the external URL.
 pub fn table_link(expr: &str) -> String {
     page_of(expr, 1)
 }
@@ -138,7 +138,7 @@ fn split_host_port(address: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// `a.b.example:80` → `a:80`; addresses of numbers stay.
+/// `a.b.example:80` → `a:80`; IP addresses are unchanged.
 fn strip_domain(address: &str) -> String {
     let (host, port) = split_host_port(address).unwrap_or((address, ""));
     if host.parse::<IpAddr>().is_ok() {

@@ -1,4 +1,4 @@
-//! Functions on texts that rules and notifications share.
+//! String functions that rules and notifications share.
 
 use super::call::{Call, text};
 use crate::template::value::{SafeKind, Value};
@@ -11,7 +11,7 @@ pub fn to_lower(call: &Call<'_>) -> Result<Value, String> {
     Ok(text(&call.exactly::<1>()?[0])?.to_lowercase().into())
 }
 
-/// What becomes of the letters behind the first one of a word.
+/// The case of the letters after the first one of a word.
 #[derive(Clone, Copy)]
 pub enum Rest {
     Stays,
