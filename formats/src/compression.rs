@@ -1,7 +1,7 @@
-//! Uncompressing request bodies within limits: what a sender claims is checked before memory is given for it, and what
-//! a stream turns into is checked while it grows.
+//! Decompresses request bodies within limits: the declared size is checked before memory is allocated, and a stream's output is checked as
+//! it grows.
 //!
-//! A body that is not compressed is handed on as it is.
+//! An uncompressed body is passed through.
 
 use std::io::Read;
 use std::ops::RangeInclusive;
@@ -20,7 +20,7 @@ pub enum Encoding {
     /// The framed format, `x-snappy-framed`.
     SnappyFramed,
     Gzip,
-    /// zlib, as the standard means it, or a bare deflate stream, as some clients send.
+    /// zlib, as the standard specifies, or a bare deflate stream, as some clients send.
     Deflate,
     Zstd,
 }
@@ -28,10 +28,10 @@ pub enum Encoding {
 /// What snappy's framed format begins with.
 pub const SNAPPY_FRAME: &[u8] = b"\xff\x06\x00\x00sNaPpY";
 
-/// How many times larger than it was sent a body may become. Honest metrics reach some fifty.
+/// The maximum compression ratio. Real metrics reach about 50.
 const RATIO_MAX: usize = 200;
 
-/// Small bodies may repeat themselves as much as they like.
+/// The ratio is not limited for bodies up to this decompressed size.
 const RATIO_FROM_BYTES: usize = 4 << 20;
 
 /// zstd frames that need a larger window than 8 MiB are refused, as RFC 8878 recommends.
@@ -40,7 +40,7 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// A snappy element of three bytes yields at most 64.
 const SNAPPY_RATIO_MAX: usize = 64;
 
-/// By how much the output grows at first; later by a quarter of what it has.
+/// The initial growth step of the output; later it grows by a quarter.
 const CHUNK_BYTES: usize = 64 << 10;
 
 impl Encoding {
@@ -69,7 +69,7 @@ impl Encoding {
     }
 }
 
-/// The body as it was before the sender compressed it; `content_encoding` is the header, empty if there is none.
+/// Decompresses a body; `content_encoding` is the header, empty if there is none.
 pub fn decompress(content_encoding: &str, raw: Bytes, decompressed_bytes_max: usize) -> Result<Bytes, DecodeError> {
     let encoding = Encoding::from_header(content_encoding)?;
     match encoding {
@@ -82,7 +82,7 @@ pub fn decompress(content_encoding: &str, raw: Bytes, decompressed_bytes_max: us
     }
 }
 
-/// Uncompresses gzip as [`decompress`] does, and asks `reserve` for every byte of memory before it takes it. Passes its error on.
+/// Decompresses gzip like [`decompress`], and calls `reserve` before allocating memory. An error from `reserve` is passed on.
 pub fn gunzip_counted<E: From<DecodeError>>(
     raw: &[u8],
     decompressed_bytes_max: usize,
@@ -106,7 +106,7 @@ pub fn decompress_counted<E: From<DecodeError>>(
     Ok(decompress(content_encoding, raw, decompressed_bytes_max)?)
 }
 
-/// How large a body will be, as far as it says before it is uncompressed.
+/// The decompressed size that a body declares, if any.
 pub fn claimed_bytes(content_encoding: &str, raw: &[u8]) -> Option<usize> {
     match Encoding::from_header(content_encoding).ok()? {
         Encoding::Identity => Some(raw.len()),
@@ -139,7 +139,7 @@ fn check_size(bytes: usize, limit_bytes: usize) -> Result<(), DecodeError> {
     if bytes > limit_bytes { Err(DecodeError::TooLarge { what: "decompressed request body", limit_bytes }) } else { Ok(()) }
 }
 
-/// The header claims a size; it is believed only as far as the format could keep the promise.
+/// The size in the header is trusted only if the format could reach it from this input.
 fn snappy(raw: &[u8], decompressed_bytes_max: usize) -> Result<Bytes, DecodeError> {
     let failed = |error: snap::Error| damaged(Encoding::Snappy, error);
     if raw.starts_with(SNAPPY_FRAME) {
@@ -155,14 +155,13 @@ fn snappy(raw: &[u8], decompressed_bytes_max: usize) -> Result<Bytes, DecodeErro
     Ok(Bytes::from_owner(body))
 }
 
-/// Buffers that bodies were in, for the next ones. A fresh one of this size comes from the kernel page by page, which takes as long as
-/// filling it.
+/// A pool of buffers for decompressed bodies. A fresh buffer of this size is faulted in page by page, which takes as long as filling it.
 static SPARE_BUFFERS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 const SPARE_BUFFERS_MAX: usize = 16;
 /// Sizes worth keeping.
 const SPARE_BYTES: RangeInclusive<usize> = 64 << 10..=2 << 20;
 
-/// The first `length` bytes of a buffer that others use after it.
+/// The first `length` bytes of a pooled buffer.
 struct ReusedBuffer {
     buffer: Vec<u8>,
     length: usize,
@@ -174,7 +173,7 @@ impl ReusedBuffer {
             return Self { buffer: vec![0; length], length };
         }
         let mut spare = SPARE_BUFFERS.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        // Not one much larger than needed: budgets count lengths.
+        // Avoid a much larger buffer: budgets count lengths, not capacities.
         let fitting = spare.iter().position(|buffer| (length..=2 * length).contains(&buffer.len()));
         let buffer = fitting.map(|at| spare.remove(at));
         drop(spare);
@@ -194,7 +193,7 @@ impl Drop for ReusedBuffer {
         if SPARE_BYTES.contains(&self.buffer.len()) {
             let mut spare = SPARE_BUFFERS.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
             if spare.len() == SPARE_BUFFERS_MAX {
-                // The oldest goes, so that sizes which nobody asks for do not stay.
+                // Drop the oldest, so that unused sizes do not stay in the pool.
                 spare.remove(0);
             }
             spare.push(std::mem::take(&mut self.buffer));

@@ -1,7 +1,7 @@
 //! Why a request's bytes could not be read. Every variant says where: a byte offset, a line or an element.
 //!
-//! All of them are the sender's fault and must not be retried: 400, except [`DecodeError::TooLarge`] and
-//! [`DecodeError::TooManySeries`], which are 413, and [`DecodeError::UnknownEncoding`], which is 415.
+//! All of them are client errors and must not be retried: 400, except [`DecodeError::TooLarge`] and [`DecodeError::TooManySeries`], which
+//! are 413, and [`DecodeError::UnknownEncoding`], which is 415.
 
 use thiserror::Error;
 
@@ -32,7 +32,7 @@ pub enum DecodeError {
     #[error("{encoding} body cannot be uncompressed: {reason}")]
     Compression { encoding: &'static str, reason: String },
 
-    /// The body claims, or reached, more bytes than this server accepts. The sender should send smaller requests.
+    /// The body declares, or reached, more bytes than this server accepts. The sender should send smaller requests.
     #[error("{what} is larger than the limit of {limit_bytes} bytes")]
     TooLarge { what: &'static str, limit_bytes: usize },
 
@@ -40,11 +40,11 @@ pub enum DecodeError {
     #[error("more than {0} series in one request; send smaller ones")]
     TooManySeries(usize),
 
-    /// The body grows by more than any honest metrics data does: a decompression bomb.
+    /// The body expands more than any real metrics data does: a decompression bomb.
     #[error("{encoding} body expands more than {limit} times")]
     Bomb { encoding: &'static str, limit: usize },
 
-    /// The `Content-Encoding` is none that this server reads.
+    /// The `Content-Encoding` is not supported.
     #[error("content encoding {0:?} is not supported; send identity, snappy, gzip, deflate or zstd")]
     UnknownEncoding(String),
 }
@@ -68,7 +68,7 @@ pub fn excerpt(input: &[u8]) -> String {
     excerpt_up_to(input, EXCERPT_BYTES_MAX)
 }
 
-/// The same of at most `bytes_max` bytes of it.
+/// The same, limited to `bytes_max` bytes.
 pub(crate) fn excerpt_up_to(input: &[u8], bytes_max: usize) -> String {
     let shown = String::from_utf8_lossy(&input[..input.len().min(bytes_max)]).replace(char::is_control, " ");
     if input.len() > bytes_max { shown + "…" } else { shown }

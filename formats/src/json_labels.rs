@@ -1,4 +1,4 @@
-//! Names and labels of JSON bodies, which go straight into the arena: nothing is allocated for a text.
+//! Names and labels of JSON bodies, which go straight into the arena: no string is allocated.
 
 use std::fmt;
 
@@ -6,14 +6,14 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Unexpected, Vis
 
 use crate::columns::SampleColumns;
 
-/// Whether something may be left open.
+/// Whether an empty or null value is accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Absent {
     Refused,
     Accepted,
 }
 
-/// Reads a text into the arena.
+/// Reads a string into the arena.
 pub struct Text<'c> {
     pub columns: &'c mut SampleColumns,
     /// For errors: `a label name`.

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::protobuf::{Cursor, LENGTH, tag};
 
-/// Bounds of one series' labels. Far above anything sane; they keep one series from filling a batch.
+/// Limits on one series' labels. They are far above any real use, and keep one series from filling a batch.
 pub const LABELS_MAX: usize = 256;
 pub const LABEL_NAME_BYTES_MAX: usize = 1 << 10;
 pub const LABEL_VALUE_BYTES_MAX: usize = 16 << 10;
@@ -51,7 +51,7 @@ fn push<'a>(out: &mut Pairs<'a>, name: &'a str, value: &'a str) -> Result<(), La
     Ok(())
 }
 
-/// `Label { string name = 1; string value = 2; }` records, each behind the tag of `TimeSeries.labels = 1`.
+/// `Label { string name = 1; string value = 2; }` records, each after the tag of `TimeSeries.labels = 1`.
 pub fn protobuf_labels<'a>(key: &'a [u8], out: &mut Pairs<'a>) -> Result<(), LabelProblem> {
     let malformed = |_| LabelProblem::Malformed;
     let mut records = Cursor::new(key);
@@ -122,14 +122,14 @@ fn quoted(rest: &str) -> Option<(&str, &str)> {
     rest.strip_prefix('"')?.split_once('"')
 }
 
-/// Appends one label in the form that [`pair_labels`] reads: each text behind its length as a varint.
+/// Appends one label in the form that [`pair_labels`] reads: each string prefixed with its length as a varint.
 #[inline]
 pub fn push_pair(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     push_text(out, name);
     push_text(out, value);
 }
 
-/// Appends one text behind its length.
+/// Appends one length-prefixed string.
 #[inline]
 pub fn push_text(out: &mut Vec<u8>, text: &[u8]) {
     let mut length = text.len();
@@ -152,7 +152,7 @@ pub fn pair_labels<'a>(key: &'a [u8], out: &mut Pairs<'a>) -> Result<(), LabelPr
     Ok(())
 }
 
-/// Sorts by name (senders nearly always have) and checks what every series must satisfy.
+/// Sorts by name (most senders already have) and checks what every series must satisfy.
 pub fn sort_and_validate(labels: &mut Pairs<'_>) -> Result<(), LabelProblem> {
     if !labels.is_sorted_by(|one, next| one.0 <= next.0) {
         labels.sort_by_key(|label| label.0);

@@ -1,6 +1,6 @@
-//! The bytes of other systems, to columns of samples and back.
+//! Converts between the formats of other systems and columns of samples.
 //!
-//! A write arrives as a body: [`compression`] uncompresses it, and one decoder (one protocol = one module) stages its samples in
+//! A write arrives as a body: [`compression`] decompresses it, and one decoder (one module per protocol) stages its samples in
 //! [`columns::SampleColumns`]. A read leaves as [`stored_series::StoredSeries`], which one encoder writes.
 //!
 //! Everything here is a function of bytes and settings. There is no network, no clock (the time is an argument) and no Raft. Every

@@ -2,9 +2,9 @@
 
 use crate::decode_error::DecodeError;
 
-/// A block is handed out when it has reached this.
+/// A block is emitted when it reaches this size.
 const BLOCK_BYTES: usize = 2 << 20;
-/// The longest line; VictoriaMetrics' own bound.
+/// The longest line; VictoriaMetrics' own limit.
 const LINE_BYTES_MAX: usize = 10 << 20;
 
 /// Some whole lines, and the number of the first one, from 1.
@@ -14,7 +14,7 @@ pub struct Block {
     pub bytes: Vec<u8>,
 }
 
-/// Whether quotation marks may hold line breaks, as in CSV.
+/// Whether quoted fields may contain line breaks, as in CSV.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quotes {
     MeanNothing,
@@ -28,9 +28,9 @@ pub struct LineBlocks {
     /// How much of it has been searched for line breaks.
     searched: usize,
     is_quoted: bool,
-    /// Behind the last line break found.
+    /// The position after the last line break found.
     complete: usize,
-    /// Line breaks found, of all kinds: what a person counts.
+    /// The number of line breaks, including quoted ones, for line numbers in errors.
     breaks_complete: usize,
     breaks: usize,
     first_line: usize,

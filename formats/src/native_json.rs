@@ -3,14 +3,14 @@
 //! ```json
 //! [{"name": "http_requests", "labels": {"service": "auth"}, "timestamp": 1700000000, "value": 17}]
 //! ```
-//! The body is an array of such elements, or one element a line (NDJSON). `timestamp`: Unix seconds, whole or with a
-//! fraction; milliseconds from 1e11 on; RFC 3339; absent or null = now. `value`: a number, or a text with a number, "NaN",
-//! "+Inf" or "-Inf". `labels` may be absent.
+//! The body is an array of such elements, or one element per line (NDJSON). `timestamp`: Unix seconds, whole or with a fraction;
+//! milliseconds from 1e11 on; RFC 3339; absent or null = now. `value`: a number, or a string with a number, "NaN", "+Inf" or "-Inf".
+//! `labels` may be absent.
 //!
-//! An element that cannot be read is refused alone, with its number, from 0, and the reason. A field
-//! that is not known is an error too: a misspelt `labels` must not silently merge series.
+//! An element that cannot be read is rejected individually, with its number, from 0, and the reason. A field that is not known is an error
+//! too: a misspelt `labels` must not silently merge series.
 //!
-//! Texts go straight from the JSON into the arena; nothing is allocated for an element.
+//! Strings go straight from the JSON into the arena; nothing is allocated per element.
 
 use std::fmt;
 
@@ -67,7 +67,7 @@ impl Elements<'_> {
         is_valid
     }
 
-    /// Stages what follows the opening bracket of an array, up to where it is no JSON any more.
+    /// Stages what follows the opening bracket of an array, up to the first JSON syntax error.
     fn one_by_one(&mut self, mut rest: &[u8]) -> Result<(), DecodeError> {
         let problem = loop {
             rest = rest.trim_ascii_start();

@@ -23,7 +23,7 @@ pub fn push_value(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// The same as a value of JSON, which has neither infinities nor NaN: they are texts.
+/// The same as a value of JSON, which has neither infinities nor NaN: they are written as strings.
 pub fn push_json_value(out: &mut Vec<u8>, value: f64) {
     if value.is_finite() {
         push_value(out, value);
@@ -34,8 +34,8 @@ pub fn push_json_value(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// Appends a value with digits behind the point as zmij prints it, several times as fast as the standard library. Nothing, and
-/// false, when it has none or zmij would use an exponent.
+/// Appends a value with a fraction using zmij, which is several times faster than the standard library. Appends nothing and returns false
+/// if the value has no fraction or zmij would use an exponent.
 fn push_fraction(out: &mut Vec<u8>, value: f64) -> bool {
     let mut buffer = zmij::Buffer::new();
     let text = buffer.format_finite(value);

@@ -10,7 +10,7 @@ pub const FIXED64: u32 = 1;
 pub const LENGTH: u32 = 2;
 pub const FIXED32: u32 = 5;
 
-/// `field << 3 | wire type`, as one byte stands on the wire for fields below 16.
+/// `field << 3 | wire type`, which is one byte on the wire for fields below 16.
 pub const fn tag(field: u32, wire_type: u32) -> u32 {
     field << 3 | wire_type
 }
@@ -32,13 +32,13 @@ impl<'a> Cursor<'a> {
         self.at
     }
 
-    /// What is left, without moving.
+    /// The remaining bytes, without advancing.
     #[inline(always)]
     pub fn rest(&self) -> &'a [u8] {
         &self.body[self.at..]
     }
 
-    /// The next byte, without moving: the whole tag of a record whose field is below 16.
+    /// The next byte, without advancing: the whole tag of a record whose field is below 16.
     #[inline(always)]
     pub fn peek(&self) -> Option<u8> {
         self.body.get(self.at).copied()
@@ -103,7 +103,7 @@ impl<'a> Cursor<'a> {
         Ok(u64::from_le_bytes(*bytes))
     }
 
-    /// Length of the next length-delimited record, checked against what is left; the cursor stands at its content.
+    /// Length of the next length-delimited record, checked against what is left; the cursor is left at its content.
     #[inline(always)]
     pub fn length(&mut self) -> Result<usize, DecodeError> {
         let start = self.at;

@@ -1,6 +1,6 @@
-//! Sample values as texts that keep every bit, for exports that shall be imported again. Numbers are the shortest that read
-//! back to the same bits. What is no number has a word: `Infinity`, `-Infinity`, `NaN` for the ordinary NaN that calculations
-//! make, `StaleNaN` for the sample that says that a series has ended, and `NaN:` with sixteen hexadecimal digits for any other.
+//! A lossless text form of sample values, for exports that will be imported again. Numbers use the shortest digits that parse to the same
+//! bits. Non-finite values are words: `Infinity`, `-Infinity`, `NaN` for the ordinary NaN, `StaleNaN` for the stale marker, and `NaN:` with
+//! sixteen hexadecimal digits for any other NaN.
 
 use storage::Histogram;
 use storage::chunk::STALE_MARKER_BITS;
@@ -16,7 +16,7 @@ pub fn push_sample_text(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// The word for a value that is no number.
+/// The word for a non-finite value.
 pub fn word(value: f64) -> Option<String> {
     if value.is_finite() {
         return None;
@@ -56,7 +56,7 @@ pub fn push_histogram_text(out: &mut Vec<u8>, histogram: &Histogram) {
     }
 }
 
-/// Reads what [`push_histogram_text`] writes; `None` when it is no histogram's text, else the histogram or what is wrong with it.
+/// Parses the output of [`push_histogram_text`]. `None` if the text lacks the histogram prefix, otherwise the histogram or an error.
 pub fn parse_histogram_text(text: &str) -> Option<Result<Histogram, String>> {
     let digits = text.strip_prefix(HISTOGRAM_PREFIX)?;
     let value = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);

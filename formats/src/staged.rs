@@ -1,7 +1,7 @@
-//! What the columns of a request are made of, beside numbers: keys of series, values, and series that are left out.
+//! The element types of a request's columns: series keys, values, and rejected series.
 
-/// How the bytes of a key encode labels, and where they stand. Two keys mean the same labels only if their forms are
-/// equal too, so the form belongs into the cache's hash: see [`SampleColumns::key_seed`](crate::columns::SampleColumns::key_seed).
+/// How the bytes of a key encode labels, and where they are stored. Two keys mean the same labels only if their forms are equal too, so the
+/// form belongs into the cache's hash: see [`SampleColumns::key_seed`](crate::columns::SampleColumns::key_seed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum KeyForm {
@@ -17,14 +17,15 @@ pub enum KeyForm {
     KeptWithCommon = 5,
 }
 
-/// Labels of series that a sender within this process repeats: they are not copied into each request. Length-prefixed names and values.
+/// The labels of series that a sender in this process writes repeatedly, shared instead of copied into each request. Names and values are
+/// length-prefixed.
 #[derive(Clone, Debug, Default)]
 pub struct KeptLabels {
-    /// Those of many series.
+    /// The labels that many series share.
     pub common: Vec<u8>,
-    /// Those of each series, one behind the other.
+    /// The labels of each series, concatenated.
     pub own: Vec<u8>,
-    /// A random number, which stands for `common` where keys are hashed.
+    /// A random number that represents `common` when keys are hashed.
     pub seed: u64,
 }
 
@@ -44,7 +45,7 @@ pub(crate) struct Series {
 pub(crate) struct StagedHistogram {
     /// Position among the samples.
     pub sample: u32,
-    /// Where it ends among the bytes of all.
+    /// Its end offset in the bytes of all histograms.
     pub end: usize,
 }
 
@@ -77,22 +78,22 @@ pub enum RefusalCause {
     SeriesLimit,
     /// A request or scrape is over a limit on its size.
     TooLarge,
-    /// Older than `storage.retention_by_selector` keeps this series.
+    /// Older than this series' `storage.retention_by_selector`.
     Expired,
-    /// The series has an aggregate of this hour, which stays as it is.
+    /// The series already has an aggregate for this hour, which is not changed.
     Downsampled,
     /// An exemplar that breaks the rules; its sample is stored.
     InvalidExemplar,
-    /// No sample is refused, but the sender should know: a text that is no sample, or series that are mixed up.
+    /// No sample is rejected, but the sender should know: a string field that is not a sample, or series that are mixed up.
     Warning,
 }
 
-/// Samples that a decoder left out. The rest of the request stands.
+/// Samples that a decoder rejected. The rest of the request is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusedSeries {
     pub cause: RefusalCause,
     /// Floats and histograms. A line that cannot be read counts as one.
     pub samples: usize,
-    /// Names the place or series, and what is wrong.
+    /// The position or series, and the error.
     pub reason: String,
 }

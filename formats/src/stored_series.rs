@@ -3,10 +3,10 @@
 use promql::labels::Labels;
 use storage::histogram::chunk::Sample;
 
-/// What a native histogram takes in memory, about.
+/// The approximate memory of a native histogram.
 const HISTOGRAM_BYTES: usize = 512;
 
-/// A series with all its samples in a range. Times rise strictly, in each list, and no time is in both.
+/// A series with all its samples in a range. Timestamps are strictly increasing in each list, and none is in both.
 #[derive(Clone, Debug, Default)]
 pub struct StoredSeries {
     pub labels: Labels,
@@ -18,7 +18,7 @@ pub struct StoredSeries {
     pub histograms: Vec<Sample>,
 }
 
-/// A format cannot carry this series. Leaving the histograms out would look as if there were none.
+/// The format cannot express this series' histograms. Dropping them silently would look as if there were none.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{labels} has native histograms, which {format} cannot carry: select other series, or take JSON lines from /api/v1/export")]
 pub struct HasHistograms {
@@ -27,7 +27,7 @@ pub struct HasHistograms {
 }
 
 impl StoredSeries {
-    /// Bytes that the samples take in memory, about.
+    /// The approximate memory of the samples.
     pub fn bytes(&self) -> usize {
         self.timestamps.len() * 16 + self.histograms.len() * HISTOGRAM_BYTES
     }

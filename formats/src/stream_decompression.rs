@@ -1,4 +1,4 @@
-//! Uncompressing a body while it arrives, a little at a time: each step makes at most about a megabyte, whatever the body claims.
+//! Decompresses a body incrementally as it arrives. Each step produces at most about a megabyte, whatever the body declares.
 
 use std::io::Write;
 
@@ -8,9 +8,9 @@ use zstd::stream::raw::{DParameter, Decoder, Operation};
 use crate::compression::Encoding;
 use crate::decode_error::DecodeError;
 
-/// gzip grows at most some thousand times, so a step makes at most a megabyte of it.
+/// gzip expands at most about a thousand times, so a step of this size produces at most a megabyte.
 const STEP_BYTES: usize = 1024;
-/// What one step of zstd makes at most.
+/// The maximum output of one zstd step.
 const ZSTD_STEP_BYTES: usize = 256 << 10;
 /// As for whole bodies.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
@@ -44,7 +44,7 @@ impl StreamDecompressor {
         Ok(StreamDecompressor { encoding, state })
     }
 
-    /// Takes the beginning of `packed`, appends what it means to `plain`, and answers how much of `packed` was taken.
+    /// Decompresses a prefix of `packed` into `plain`, and returns how many bytes were consumed.
     pub fn step(&mut self, packed: &[u8], plain: &mut Vec<u8>) -> Result<usize, DecodeError> {
         let encoding = self.encoding;
         let failed = |error: std::io::Error| damaged(encoding, error);
@@ -76,7 +76,7 @@ impl StreamDecompressor {
         }
     }
 
-    /// What is still inside when the body has ended; an error when the body was cut short.
+    /// Flushes the remaining output at the end of the body. Fails if the body was truncated.
     pub fn finish(self, plain: &mut Vec<u8>) -> Result<(), DecodeError> {
         let failed = |error: std::io::Error| damaged(self.encoding, error);
         match self.state {

@@ -1,12 +1,12 @@
-//! Labels that the address of an import gives to everything in its body: `extra_label=region=eu`, and the push gateway's
-//! path `/metrics/job/batch/instance/a`, whose values may be in base64 (`/job@base64/YmF0Y2g`) where a path could not hold them.
+//! Labels that the URL of an import adds to every series in its body: `extra_label=region=eu`, and the push gateway's path
+//! `/metrics/job/batch/instance/a`, whose values may be in base64 (`/job@base64/YmF0Y2g`) where a path could not hold them.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::label_forms::{LABELS_MAX, METRIC_NAME};
 
-/// Why an address names no labels.
+/// Why the labels in a URL are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressProblem {
     #[error("extra_label {0:?} is not NAME=VALUE")]
@@ -27,7 +27,7 @@ pub fn extra_label(text: &str) -> Result<(String, String), AddressProblem> {
     }
 }
 
-/// `metrics/job/batch/instance/a`, percent signs decoded in each part already.
+/// Parses `metrics/job/batch/instance/a`, with each part already percent-decoded.
 pub fn grouping_labels(parts: &[String]) -> Result<Vec<(String, String)>, AddressProblem> {
     let Some(("metrics", rest)) = parts.split_first().map(|(first, rest)| (first.as_str(), rest)) else {
         return Err(AddressProblem::Path);

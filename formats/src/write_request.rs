@@ -9,7 +9,7 @@ use crate::remote_read::message::{put_bytes, put_message, put_unsigned};
 use crate::remote_read::samples_answer::put_series;
 use crate::stored_series::StoredSeries;
 
-/// The body of a request that says what metrics mean.
+/// The body of a metadata request.
 pub fn encode_metadata(entries: &[Metadata]) -> Vec<u8> {
     let mut plain = Vec::new();
     for entry in entries {

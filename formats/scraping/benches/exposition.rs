@@ -1,6 +1,6 @@
-//! What a sample costs to read: the first time, and when it was seen before.
+//! Measures the cost of parsing a sample: for a new series, and for one that was seen before.
 //!
-//! `cargo bench -p formats`. Prints nanoseconds of CPU a sample; one thread, text unpacked.
+//! `cargo bench -p formats`. Prints nanoseconds of CPU per sample, on one thread with uncompressed text.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use scraping::prometheus_config::{Global, ScrapeConfig};
 use scraping::scrape_target::{Answer, Batch, Scrape, ScrapeState, targets_of};
 use scraping::target_group::TargetGroup;
 
-/// Adds up, so that nothing is left out.
+/// Sums the samples, so that the compiler cannot optimize the parsing away.
 #[derive(Default)]
 struct Sum(u32, f64);
 
@@ -32,7 +32,7 @@ impl Sink for Sum {
     }
 }
 
-/// Like an application's answer: some families, labels of about 60 bytes, all numbers different each time.
+/// Like an application's scrape response: some families, labels of about 60 bytes, all numbers different each time.
 fn answer(samples: usize, round: usize) -> String {
     let mut text = String::new();
     for sample in 0..samples {
@@ -48,7 +48,7 @@ fn answer(samples: usize, round: usize) -> String {
     text
 }
 
-/// The fastest of several rounds, in nanoseconds a sample.
+/// The fastest of several rounds, in nanoseconds per sample.
 fn measure(name: &str, samples: usize, mut run: impl FnMut(usize)) {
     let mut best = Duration::MAX;
     for round in 0..300 {

@@ -1,4 +1,4 @@
-//! Where Alertmanagers listen: the section `alerting.alertmanagers` and what discovery found for it, as addresses to post alerts to.
+//! Turns the section `alerting.alertmanagers` and its discovered targets into the URLs to which alerts are posted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +17,11 @@ pub struct AlertmanagerUrls {
     pub active: BTreeSet<String>,
     /// Those that `relabel_configs` dropped.
     pub dropped: BTreeSet<String>,
-    /// Addresses that are none.
+    /// Invalid addresses.
     pub failed: BTreeSet<String>,
 }
 
-/// Those of one section. Source: Prometheus `notifier/alertmanager.go`.
+/// The URLs of one section. Source: Prometheus `notifier/alertmanager.go`.
 pub fn alertmanager_urls(config: &AlertmanagerConfig, groups: &[TargetGroup]) -> AlertmanagerUrls {
     let mut urls = AlertmanagerUrls::default();
     for (group, target) in groups.iter().flat_map(|group| group.targets.iter().map(move |target| (group, target))) {

@@ -11,7 +11,7 @@ pub fn parse(text: &str) -> Option<Duration> {
     parse_duration_ms(text).ok().map(|milliseconds| Duration::from_millis(milliseconds.unsigned_abs()))
 }
 
-/// Writes a duration as Prometheus does: years and weeks only where nothing remains.
+/// Writes a duration as Prometheus does: years and weeks only if they divide it exactly.
 pub fn format(duration: Duration) -> String {
     format_duration_ms(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
 }

@@ -15,12 +15,12 @@ impl Labels {
         Self::default()
     }
 
-    /// The value, or an empty text.
+    /// The value, or an empty string.
     pub fn get(&self, name: &str) -> &str {
         self.place(name).map_or("", |place| &self.0[place].1)
     }
 
-    /// Whether the label is there, be it empty.
+    /// Whether the label is present, even if it is empty.
     pub fn contains(&self, name: &str) -> bool {
         self.place(name).is_ok()
     }
@@ -47,7 +47,7 @@ impl Labels {
         false
     }
 
-    /// Takes a label away.
+    /// Removes a label.
     pub fn remove(&mut self, name: &str) {
         if let Ok(place) = self.place(name) {
             self.0.remove(place);
@@ -69,7 +69,7 @@ impl Labels {
         self.0.len()
     }
 
-    /// Bytes of memory that they take, about.
+    /// Their approximate size in memory.
     pub fn bytes(&self) -> usize {
         self.0.iter().map(|label| size_of_val(label) + label.0.len() + label.1.len()).sum()
     }
@@ -79,7 +79,7 @@ impl Labels {
         self.0.is_empty()
     }
 
-    /// Forgets all.
+    /// Removes all labels.
     pub fn clear(&mut self) {
         self.0.clear();
     }
@@ -102,7 +102,7 @@ impl Labels {
 }
 
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Labels {
-    /// The last of two labels with one name counts; empty values are kept.
+    /// Of two labels with the same name, the last wins. Empty values are kept.
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
         let mut labels = Labels::new();
         for (name, value) in pairs {
@@ -112,14 +112,14 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Labels {
     }
 }
 
-/// Whether the name of a metric may be written without quotes: as that of a label, but it may have colons.
+/// Whether a metric name is valid without quotes: like a label name, but it may contain colons.
 pub fn is_legacy_metric_name(name: &str) -> bool {
     let mut bytes = name.bytes();
     bytes.next().is_some_and(|first| first.is_ascii_alphabetic() || matches!(first, b'_' | b':'))
         && bytes.all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b':'))
 }
 
-/// A name from outside as part of a label name: every character but letters, digits and `_` becomes `_`.
+/// Converts an external name for use in a label name: every character but letters, digits and `_` becomes `_`.
 pub fn sanitized(name: &str) -> String {
     name.chars().map(|character| if character.is_ascii_alphanumeric() { character } else { '_' }).collect()
 }

@@ -1,10 +1,8 @@
-//! Scraping as Prometheus does it, without network, clock or tasks: what comes from outside is an argument.
+//! Prometheus-compatible scraping without network, clock or tasks: all input is passed as arguments.
 //!
-//! The walk of one scrape: [`prometheus_config`] reads the file that names the jobs; [`discovery`] turns the
-//! answers of Kubernetes, Consul and others into groups of targets; [`scrape_target`] makes targets of them
-//! with the rules of [`relabel`], and, when an answer has come, decides what is written; [`exposition`] reads
-//! the answer itself.
-//! [`alertmanagers`] are where alerts go.
+//! The path of one scrape: [`prometheus_config`] parses the file that defines the jobs; [`discovery`] turns the responses of Kubernetes,
+//! Consul and others into target groups; [`scrape_target`] builds targets from them with the rules of [`relabel`], and decides what to
+//! write for each scrape response; [`exposition`] parses the response itself. [`alertmanagers`] finds the URLs to which alerts are sent.
 //!
 //! Modules stand from the bottom up; a module imports only modules listed above it.
 

@@ -45,7 +45,7 @@ impl Action {
         ("uppercase", Action::Uppercase),
     ];
 
-    /// By name, in any case.
+    /// Parses the name, case-insensitively.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, action)| action)
     }
@@ -115,24 +115,24 @@ impl PartialEq for Rule {
     }
 }
 
-/// One rule and what it made of the labels, for `/api/v1/targets/relabel_steps`.
+/// One rule and its output labels, for `/api/v1/targets/relabel_steps`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step<'r> {
     pub rule: &'r Rule,
-    /// None after a drop.
+    /// Empty after a drop.
     pub output: Labels,
     pub keep: bool,
 }
 
-/// What rules may make of one set of labels, in bytes. Each rule can double it, and no stored series has a sixteenth of this.
+/// Limit on the size of a label set during relabelling. Each rule can double it, and no stored series has a sixteenth of this.
 const LABELS_BYTES_MAX: usize = 1 << 20;
 
-/// A rule would have made too much of the labels.
+/// A rule would have made the labels too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("relabelling makes more than {LABELS_BYTES_MAX} bytes of labels; look for a replacement or labelmap that repeats them")]
 pub struct LabelsTooLarge;
 
-/// Runs the rules over the labels. Answers false if they say to drop; the labels are then of no use, as after an error.
+/// Applies the rules to the labels. Returns false if they drop the label set; the labels are then unspecified, as after an error.
 pub fn try_relabel(rules: &[Rule], labels: &mut Labels) -> Result<bool, LabelsTooLarge> {
     for rule in rules {
         if !rule.apply(labels)? {
@@ -142,7 +142,7 @@ pub fn try_relabel(rules: &[Rule], labels: &mut Labels) -> Result<bool, LabelsTo
     Ok(true)
 }
 
-/// [`try_relabel`] for callers that have nobody to tell: labels that become too large are dropped.
+/// [`try_relabel`] for callers that cannot report errors: labels that become too large are dropped.
 pub fn relabel(rules: &[Rule], labels: &mut Labels) -> bool {
     try_relabel(rules, labels) == Ok(true)
 }
@@ -280,7 +280,7 @@ fn check(fields: &RuleFields, names: NameValidation) -> Result<(), RuleProblem> 
     Ok(())
 }
 
-/// Whether a template can give a label name: every group is taken for a letter.
+/// Whether a template can expand to a valid label name, assuming that each group expands to a letter.
 fn can_be_name(template: &str, names: NameValidation) -> bool {
     if names == NameValidation::Utf8 {
         return !template.is_empty();

@@ -6,7 +6,7 @@ use yaml::{Node, YamlError};
 /// The label that holds the address of a target.
 pub const ADDRESS: &str = "__address__";
 
-/// Memory of a target on every node, beside the labels that it was found with: those of its job, its URL, its place in lists.
+/// Memory of a target on every node, apart from its discovered labels: the job's labels, its URL, its entries in lists.
 pub const TARGET_BYTES: usize = 2 << 10;
 
 /// Targets with common labels. An update replaces the group of the same source; a group without targets
@@ -15,7 +15,7 @@ pub const TARGET_BYTES: usize = 2 << 10;
 pub struct TargetGroup {
     /// A name that is unique within one discovery: a file and a place in it, an object of Kubernetes.
     pub source: String,
-    /// Labels of all targets; those of a target win.
+    /// Labels of all targets; a target's own labels take precedence.
     pub labels: Labels,
     /// The labels of each target, [`ADDRESS`] among them.
     pub targets: Vec<Labels>,
@@ -27,7 +27,7 @@ impl TargetGroup {
         [(ADDRESS, address.into())].into_iter().collect()
     }
 
-    /// Bytes of memory when its targets are made, about: each gets a copy of the common labels.
+    /// The approximate memory of its targets once built: each gets a copy of the common labels.
     pub fn expanded_bytes(&self) -> usize {
         let own: usize = self.targets.iter().map(Labels::bytes).sum();
         let common = self.labels.bytes();

@@ -1,16 +1,16 @@
 //! The staging area between the protocols and the writer: one request as a struct of arrays.
 //!
-//! Ingest runs in three passes over a whole request: *parse all* (a decoder fills [`SampleColumns`]), *look up all* (the
-//! writer turns each series' key into a shard and a series id), *append all* (timestamps and values go into one batch a
-//! shard). Nothing is allocated per sample; a `SampleColumns` is cleared and used again for the next request.
+//! Ingest runs in three passes over a whole request: *parse all* (a decoder fills [`SampleColumns`]), *look up all* (the writer turns each
+//! series' key into a shard and a series id), *append all* (timestamps and values go into one batch per shard). Nothing is allocated per
+//! sample; a `SampleColumns` is cleared and used again for the next request.
 //!
-//! A series is staged as its *key*: the bytes of its labels as they stand in the request. The same sender repeats the
-//! same bytes every 15 seconds, so the writer hashes the key, finds the series in its cache, and the labels are never
-//! looked at; [`SampleColumns::labels`] decodes, sorts and validates them for the few series the cache does not know. Two
-//! keys may mean the same series (another label order); that only costs a second cache entry.
+//! A series is staged as its *key*: the bytes of its labels exactly as they appear in the request. The same sender repeats the same bytes
+//! every 15 seconds, so the writer hashes the key, finds the series in its cache, and the labels are never parsed;
+//! [`SampleColumns::labels`] decodes, sorts and validates them for the few series the cache does not know. Two keys may mean the same
+//! series (another label order); that only costs a second cache entry.
 //!
 //! Invariants:
-//! - samples of a series are contiguous; series stand in the order of the request;
+//! - samples of a series are contiguous; series are in the order of the request;
 //! - `timestamps.len() == values.len()`;
 //! - every key range lies inside the body or the arena, as its form says.
 
@@ -36,35 +36,35 @@ pub struct SampleColumns {
     kept: Vec<Arc<KeptLabels>>,
     /// Milliseconds since 1970, one for each sample.
     pub timestamps: Vec<i64>,
-    /// One for each sample; any bit pattern, the stale marker included. That of a histogram is its marker.
+    /// One for each sample; any bit pattern, the stale marker included. For a histogram it is the histogram marker.
     pub values: Vec<f64>,
     /// Native histograms, in the order of their samples.
     staged: Vec<StagedHistogram>,
     histogram_bytes: Vec<u8>,
     /// With the staged series that each belongs to, in the order of the series.
     pub exemplars: Vec<(u32, Exemplar)>,
-    /// Exemplars that cannot be stored: labels too long, twice or no text, or too many in one request.
+    /// The number of exemplars that cannot be stored: their labels are too long, duplicated or not UTF-8, or the request has too many.
     pub exemplars_refused: usize,
     pub metadata: Vec<Metadata>,
     /// Memory of `exemplars` and `metadata`.
     side_bytes: usize,
     /// See [`Self::spelled_kept_bytes`].
     spelled_kept_bytes: usize,
-    /// What was left out; see [`Self::refuse`].
+    /// The rejected samples; see [`Self::refuse`].
     pub refused: Vec<RefusedSeries>,
     refusal_count: usize,
-    /// Whether a sample is refused where its series has another value, whatever the protocol's rule is.
+    /// Whether a sample that conflicts with a stored value is rejected, regardless of the protocol's conflict policy.
     pub must_not_replace: bool,
-    /// Series whose keys stand in the arena, and their places; see [`Self::remember_place`].
+    /// Series whose keys are in the arena, with their positions in the body; see [`Self::remember_place`].
     places: Vec<(u32, u32)>,
-    /// Whether series are elements of a JSON array. Those without a place are the element of their own number.
+    /// Whether series are elements of a JSON array. For a series without a recorded position, the element number is its index.
     pub(crate) has_elements: bool,
-    /// Series that no limit refuses, in their order.
+    /// Series that are exempt from series limits, in order.
     exempt: Vec<u32>,
-    /// Scratch of the remote write 2.0 decoder: where each symbol stands in the body, and the references of one series.
+    /// Scratch of the remote write 2.0 decoder: the position of each symbol in the body, and the references of one series.
     pub(crate) symbols: Vec<(u32, u32)>,
     pub(crate) references: Vec<u32>,
-    /// A label that no series shall have.
+    /// A label that is removed from all series.
     left_out: Option<Arc<str>>,
     /// Whether a key may hold more than labels.
     presumes: bool,
@@ -75,7 +75,7 @@ impl SampleColumns {
         Self::default()
     }
 
-    /// Forgets the request, keeps the memory.
+    /// Clears the request but keeps the allocations.
     pub fn clear(&mut self) {
         self.series.clear();
         self.arena.clear();
@@ -101,14 +101,14 @@ impl SampleColumns {
         self.presumes = false;
     }
 
-    /// Forgets what was staged, but not which label no series shall have.
+    /// Clears what was staged, but keeps the label to remove.
     pub(crate) fn restart(&mut self) {
         let left_out = self.left_out.take();
         self.clear();
         self.left_out = left_out;
     }
 
-    /// Bytes held, so that a pool can drop a `SampleColumns` that one huge request has blown up.
+    /// Bytes held, so that a pool can drop a `SampleColumns` that one huge request has enlarged.
     pub fn capacity_bytes(&self) -> usize {
         self.series.capacity() * size_of::<Series>()
             + self.places.capacity() * 8
@@ -130,13 +130,13 @@ impl SampleColumns {
             + self.side_bytes
     }
 
-    /// Whether a request of `body_bytes` may stage another exemplar. A decoder whose format names one text for many
-    /// series asks before it copies the text, and leaves out what does not fit.
+    /// Whether a request of `body_bytes` may stage another exemplar. A decoder whose format shares one string among many series checks this
+    /// before copying the string, and drops what does not fit.
     pub fn has_room_for_exemplar(&self, body_bytes: usize) -> bool {
         self.side_bytes < side_bytes_max(body_bytes)
     }
 
-    /// Bytes of the kept labels when they are spelled out for every series, as the writer does for series that it does not know.
+    /// The size of the kept labels when expanded for every series, as the writer does for unknown series.
     pub fn spelled_kept_bytes(&self) -> usize {
         self.spelled_kept_bytes
     }
@@ -177,7 +177,7 @@ impl SampleColumns {
         }
     }
 
-    /// What must seed the hash of a key, because equal bytes of different forms, or without one of the labels, are different series.
+    /// The seed for a key's hash. Equal bytes in different forms, or with a label removed, are different series.
     #[inline]
     pub fn key_seed(&self, series: usize) -> u64 {
         let entry = &self.series[series];
@@ -195,7 +195,7 @@ impl SampleColumns {
         })
     }
 
-    /// Takes a label away from all series.
+    /// Removes a label from all series.
     pub fn leave_out(&mut self, label: Arc<str>) {
         self.left_out = Some(label);
     }
@@ -203,8 +203,8 @@ impl SampleColumns {
     /// Replaces `out` by the labels of one series, sorted by name and validated: UTF-8, no empty or duplicate
     /// name, a metric name. Labels with an empty value are kept (the canonical form drops them).
     ///
-    /// Asked only for series that the cache does not know: a key that was valid once is valid always.
-    /// On an error the content of `out` is unspecified.
+    /// Called only for series that the cache does not know: a key that was valid once is always valid. On an error the content of `out` is
+    /// unspecified.
     pub fn labels<'a>(&'a self, body: &'a [u8], series: usize, out: &mut Vec<(&'a str, &'a str)>) -> Result<(), LabelProblem> {
         out.clear();
         self.pairs(body, series, out)?;
@@ -214,7 +214,7 @@ impl SampleColumns {
         label_forms::sort_and_validate(out)
     }
 
-    /// As they stand, neither sorted nor checked.
+    /// The raw labels, neither sorted nor validated.
     fn pairs<'a>(&'a self, body: &'a [u8], series: usize, out: &mut Vec<(&'a str, &'a str)>) -> Result<(), LabelProblem> {
         let key = self.key(body, series);
         match self.series[series].form {
@@ -228,8 +228,8 @@ impl SampleColumns {
         }
     }
 
-    /// Gives every series these labels; labels of the same names that it has give way. Series whose labels cannot be
-    /// read stay as they are: they are refused with the reason later. Errors when the labels become too large together.
+    /// Adds these labels to every series, replacing labels of the same names. Series with malformed labels are left unchanged, and are
+    /// rejected later. Fails if the labels become too large together.
     pub fn set_labels(&mut self, body: &[u8], labels: &[(String, String)]) -> Result<(), DecodeError> {
         if labels.is_empty() {
             return Ok(());
@@ -258,7 +258,7 @@ impl SampleColumns {
         Ok(())
     }
 
-    /// Opens a series whose key stands in the body. Samples pushed from now on belong to it. Errs when the request has too many.
+    /// Opens a series whose key is in the body. Samples pushed from now on belong to it. Errs when the request has too many.
     #[inline]
     pub fn begin_series(&mut self, form: KeyForm, key_start: usize, key_end: usize) -> Result<(), DecodeError> {
         debug_assert!(form != KeyForm::Pairs, "pairs live in the arena");
@@ -275,12 +275,12 @@ impl SampleColumns {
         self.begin_series(form, key_start, key_end)
     }
 
-    /// Whether keys that are new must be looked at; see [`crate::remote_write::v1::decode_presuming`].
+    /// Whether keys that are new must be checked; see [`crate::remote_write::v1::decode_presuming`].
     pub fn presumes(&self) -> bool {
         self.presumes
     }
 
-    /// Opens a series whose own labels stand at this place of the kept ones; `form` says whether the common ones belong to them.
+    /// Opens a series whose own labels are at the range `own` of the kept labels; `form` says whether the common labels are included.
     #[inline]
     pub fn begin_kept_series(&mut self, form: KeyForm, kept: &Arc<KeptLabels>, own: std::ops::Range<u32>) -> Result<(), DecodeError> {
         self.check_series_count()?;
@@ -330,7 +330,7 @@ impl SampleColumns {
         label_forms::push_text(&mut self.arena, text);
     }
 
-    /// Appends text that stands behind its length already.
+    /// Appends a string that is already length-prefixed.
     #[inline]
     pub fn push_prefixed(&mut self, text: &[u8]) {
         self.arena.extend_from_slice(text);
@@ -373,7 +373,7 @@ impl SampleColumns {
         self.push_histogram_value(histogram);
     }
 
-    /// The same for a protocol that brings times and values one after the other.
+    /// The same for a protocol that sends timestamps and values separately.
     pub fn push_histogram_value(&mut self, histogram: &Histogram) {
         let start = self.histogram_bytes.len();
         histogram.encode(&mut self.histogram_bytes);
@@ -393,7 +393,7 @@ impl SampleColumns {
         !self.staged.is_empty() && self.first_histogram(samples.start) < self.first_histogram(samples.end)
     }
 
-    /// Position among the histograms of the first one whose sample is not before this.
+    /// The index of the first histogram at or after this sample.
     fn first_histogram(&self, sample: usize) -> usize {
         self.staged.partition_point(|staged| (staged.sample as usize) < sample)
     }
@@ -414,7 +414,7 @@ impl SampleColumns {
         })
     }
 
-    /// Takes back the samples from `first` on.
+    /// Removes the samples from `first` on.
     pub fn rewind_samples(&mut self, first: usize) {
         self.timestamps.truncate(first);
         self.values.truncate(first);
@@ -435,7 +435,8 @@ impl SampleColumns {
         }
     }
 
-    /// Appends another request of which no key stands in its body. Errs when they are too much together; then part of it may be here.
+    /// Appends another request, which must have no keys in its body. Fails if they are too large together; part of it may then have been
+    /// appended.
     pub fn append(&mut self, other: &SampleColumns) -> Result<(), DecodeError> {
         debug_assert!(other.series.iter().all(|series| series.form >= KeyForm::Pairs), "bodies cannot be joined");
         let (arena, samples, series) = (self.arena.len() as u32, self.timestamps.len() as u32, self.series.len() as u32);
@@ -469,7 +470,7 @@ impl SampleColumns {
         Ok(())
     }
 
-    /// Appends what is said about a metric.
+    /// Appends the metadata of a metric.
     pub fn push_metadata(&mut self, metadata: Metadata) {
         if self.metadata.len() < SIDE_ENTRIES_MAX && !metadata.metric.is_empty() {
             let mut metadata = metadata.shortened();

@@ -1,4 +1,4 @@
-//! What a decoder leaves out of a request, and how a staged series is named in a message.
+//! The samples that a decoder rejects, and how a staged series is described in an error message.
 
 use std::fmt::Write;
 
@@ -13,7 +13,7 @@ use crate::time_text::rfc3339;
 /// Labels of a series are shown until its text has this length.
 const DESCRIPTION_BYTES_MAX: usize = 400;
 
-/// The size of the columns before a line or element, so that it can be taken back.
+/// The size of the columns before a line or element, so that it can be rolled back.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Checkpoint {
     series: usize,
@@ -22,8 +22,8 @@ pub(crate) struct Checkpoint {
 }
 
 impl SampleColumns {
-    /// Notes that `samples` are not staged. `reason` names them; it is not called when [`REFUSED_LISTED_MAX`] others are listed and one
-    /// of them has the same cause, which then counts these too.
+    /// Records that `samples` samples are rejected. `reason` is not called if [`REFUSED_LISTED_MAX`] entries exist and one has the same
+    /// cause; that entry then counts these samples too.
     pub fn refuse(&mut self, cause: RefusalCause, samples: usize, reason: impl FnOnce() -> String) {
         self.refusal_count += 1;
         let is_full = !self.wants_reason(cause);
@@ -38,7 +38,7 @@ impl SampleColumns {
         self.refused.len() < REFUSED_LISTED_MAX || self.refused.iter().rev().all(|listed| listed.cause != cause)
     }
 
-    /// Notes a line or element that cannot be read. Errs when there are more of them than a request may have series.
+    /// Records a malformed line or element. Fails if there are more of them than a request may have series.
     pub fn refuse_malformed(&mut self, samples: usize, reason: impl FnOnce() -> String) -> Result<(), DecodeError> {
         self.refuse(RefusalCause::Malformed, samples, reason);
         if self.refusal_count + self.series.len() <= SERIES_MAX { Ok(()) } else { Err(DecodeError::TooManySeries(SERIES_MAX)) }
@@ -48,14 +48,14 @@ impl SampleColumns {
         Checkpoint { series: self.series.len(), samples: self.timestamps.len(), arena: self.arena.len() }
     }
 
-    /// Takes back the series and samples that were staged since.
+    /// Removes the series and samples staged since the checkpoint.
     pub(crate) fn roll_back(&mut self, checkpoint: Checkpoint) {
         self.series.truncate(checkpoint.series);
         self.rewind_samples(checkpoint.samples);
         self.rewind_arena(checkpoint.arena);
     }
 
-    /// Takes back the series begun last if it has no sample.
+    /// Removes the series begun last if it has no sample.
     pub fn drop_empty_series(&mut self) {
         let samples = self.timestamps.len();
         if self.series.pop_if(|last| last.first_sample as usize == samples).is_some() {
@@ -64,7 +64,7 @@ impl SampleColumns {
         }
     }
 
-    /// Where the series begun last stands, for messages about it: the offset of its line in the body, or the number of its element.
+    /// Records the position of the last series for error messages: the offset of its line in the body, or the number of its element.
     #[inline]
     pub fn remember_place(&mut self, place: usize) {
         self.places.push((self.series.len() as u32 - 1, place as u32));
@@ -74,7 +74,7 @@ impl SampleColumns {
         Some(self.places[self.places.binary_search_by_key(&(series as u32), |place| place.0).ok()?].1 as usize)
     }
 
-    /// Line of the body, from 1, at which a series of a text format stands. Takes a walk over the body.
+    /// The line number, from 1, of a series in a text format. Scans the body.
     pub fn line(&self, body: &[u8], series: usize) -> Option<usize> {
         let place = match self.series[series] {
             _ if self.has_elements => return None,
@@ -109,7 +109,7 @@ impl SampleColumns {
         format!("{text} {value} at {}", rfc3339(self.timestamps[sample]))
     }
 
-    /// Lets the series begun last be created whatever the limits on series are.
+    /// Exempts the last series from the series limits.
     pub fn exempt_from_limits(&mut self) {
         self.exempt.extend(self.series.len().checked_sub(1).map(|last| last as u32));
     }

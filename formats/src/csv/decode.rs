@@ -1,7 +1,7 @@
-//! CSV rows by a description of their columns, as VictoriaMetrics' `/api/v1/import/csv` takes them:
-//! `format=2:metric:ask,3:metric:bid,1:label:ticker,4:time:unix_s`. SampleColumns count from 1; those that are not named are
-//! stepped over. A row gives one sample for each metric column that is not empty. Without a time column, or with an empty one,
-//! the time is now. Fields may stand in quotes, in which `""` is one; separators and line breaks may stand between them.
+//! Decodes CSV rows by a description of their columns, as VictoriaMetrics' `/api/v1/import/csv` does:
+//! `format=2:metric:ask,3:metric:bid,1:label:ticker,4:time:unix_s`. Columns count from 1; unlisted ones are skipped. A row gives one sample
+//! per non-empty metric column. Without a time column, or with an empty one, the time is now. Fields may be quoted, with `""` for a quote;
+//! quoted fields may contain separators and line breaks.
 
 use std::borrow::Cow;
 
@@ -13,10 +13,10 @@ use crate::decode_error::{DecodeError, excerpt};
 use crate::label_forms::METRIC_NAME;
 use crate::sample_text::parse_sample_text;
 
-/// More columns than anyone names.
+/// Limit on the columns of a description.
 const COLUMNS_MAX: usize = 1024;
 
-/// So often the end of a row is looked for in vain on later lines. Each search may read the whole block.
+/// Limit on failed searches for the end of a quoted field on later lines. Each search may read the whole block.
 const FAILED_SEARCHES_MAX: usize = 8;
 const UNTERMINATED: &str = "unterminated quoted field";
 
@@ -28,7 +28,7 @@ enum Column {
     Time(TimeForm),
 }
 
-/// The columns that mean something, by their position from 0.
+/// The columns that are used, by their index from 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowFormat {
     columns: Vec<(usize, Column)>,
@@ -38,7 +38,7 @@ impl RowFormat {
     /// Errors say what is wrong with the description.
     pub fn parse(text: &str) -> Result<RowFormat, String> {
         let mut columns: Vec<(usize, Column)> = Vec::new();
-        // A layout may hold commas: what does not begin a description goes on.
+        // A time layout may contain commas, so a part that does not start a column description continues the previous one.
         let mut parts: Vec<String> = Vec::new();
         for part in text.split(',') {
             match parts.last_mut() {
@@ -99,7 +99,7 @@ fn begins_description(text: &str) -> bool {
 pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let text = String::from_utf8_lossy(rows);
     let is_damaged = matches!(text, Cow::Owned(_));
-    // Each metric of a row has all of its labels, so honest rows grow more than other requests.
+    // Each metric of a row has all of its labels, so legitimate rows expand more than other requests.
     let arena_max = columns.arena_mark() + 2 * arena_bytes_max(rows.len());
     let metric_count = format.metrics().count();
     let (mut line, mut searches_left) = (first_line, FAILED_SEARCHES_MAX);
@@ -114,7 +114,7 @@ pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, c
             split = split_row(rest, &mut fields);
             searches_left -= usize::from(split.is_err());
         }
-        // Behind a row that cannot be split, the next line is tried.
+        // After a row that cannot be split, continue at the next line.
         let after = split.unwrap_or(next_lines);
         let row = Row { text: &rest[..rest.len() - after.len()], line, fields: &fields };
         match split {
@@ -187,7 +187,7 @@ impl Row<'_> {
     }
 }
 
-/// Splits off the first row's fields; answers what follows its line break.
+/// Splits off the first row's fields; returns what follows its line break.
 fn split_row<'a>(text: &'a str, fields: &mut Vec<Cow<'a, str>>) -> Result<&'a str, &'static str> {
     let mut rest = text;
     loop {
@@ -278,7 +278,7 @@ mod tests {
         );
     }
 
-    /// Few bytes a row would become thousands each.
+    /// Rows of a few bytes would expand to thousands each.
     #[test]
     fn labels_of_many_metrics_are_bounded() {
         let metrics: Vec<String> = (1..=500).map(|column| format!("{column}:metric:m{column}")).collect();

@@ -17,7 +17,7 @@ enum Field {
     Label(String),
 }
 
-/// More fields than anyone names. A label may be named again, and each time a row gets longer.
+/// Limit on the fields of a row. A label may be repeated, and each repeat makes every row longer.
 const FIELDS_MAX: usize = 1024;
 
 /// The fields of a row.
@@ -73,7 +73,7 @@ fn field_of(text: &str) -> Result<Field, String> {
     }
 }
 
-/// In quotes where it must be.
+/// Writes a field, quoted if necessary.
 fn put_field(out: &mut Vec<u8>, text: &[u8]) {
     if !text.iter().any(|byte| matches!(byte, b',' | b'"' | b'\n' | b'\r')) {
         return out.extend_from_slice(text);

@@ -14,14 +14,14 @@ pub enum TimeForm {
     Milliseconds,
     Nanoseconds,
     Rfc3339,
-    /// For `strtime`; `ends_in_zone`: the layout's last word is `Z07:00`, a `Z` or an offset.
+    /// For `strtime`; `ends_in_zone`: the layout's last element is `Z07:00`, a `Z` or an offset.
     Custom {
         pattern: String,
         ends_in_zone: bool,
     },
 }
 
-/// Words of Go's layouts and what `strtime` calls them; longer ones before those that they begin with.
+/// The elements of Go's layouts and their `strtime` equivalents; longer ones come before their prefixes.
 const WORDS: [(&str, &str); 22] = [
     ("2006", "%Y"),
     ("January", "%B"),
@@ -60,7 +60,7 @@ impl TimeForm {
         }
     }
 
-    /// Milliseconds; `None` when the text is no such time.
+    /// Milliseconds; `None` when the text does not parse.
     pub fn read(&self, text: &str) -> Option<i64> {
         match self {
             TimeForm::Seconds => read_seconds(text),
@@ -81,7 +81,7 @@ impl TimeForm {
             TimeForm::Custom { pattern, ends_in_zone } => {
                 let zoned = timestamp.to_zoned(TimeZone::UTC);
                 let pattern = if *ends_in_zone { pattern.trim_end_matches("%:z") } else { pattern };
-                // A pattern is made of words known above, so it is always sound.
+                // The pattern is built from the elements above, so it is always valid.
                 out.extend_from_slice(strtime::format(pattern, &zoned).unwrap_or_default().as_bytes());
                 out.extend_from_slice(if *ends_in_zone { b"Z" } else { b"" });
             }

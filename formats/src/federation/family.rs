@@ -31,15 +31,15 @@ pub enum NewestValue {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Newest {
     pub name: Arc<str>,
-    /// Without the name; with what was added.
+    /// The labels without the name, including external labels.
     pub labels: Vec<Label>,
     pub timestamp_ms: i64,
     pub value: NewestValue,
 }
 
 impl Newest {
-    /// Nothing of a series that has ended, or that has no name. No format has words for a histogram of custom buckets: it is given as the series of
-    /// a classic one.
+    /// Returns nothing for a stale or nameless series. No format can express a histogram with custom buckets, so it is returned as the
+    /// series of a classic one.
     pub fn of(series: &StoredSeries, external: &Labels) -> Vec<Newest> {
         let Some((timestamp_ms, value)) = newest_sample(series) else { return Vec::new() };
         let Some(name) = series.labels.get_shared(METRIC_NAME) else { return Vec::new() };
@@ -65,7 +65,7 @@ impl Newest {
         for span in &histogram.positive_spans {
             bucket += i64::from(span.offset);
             for count in counts.by_ref().take(span.length as usize) {
-                // Those above the last bound are in the count only.
+                // Observations above the last bound appear only in the count.
                 if let Some(of_bucket) = usize::try_from(bucket).ok().and_then(|bucket| of_buckets.get_mut(bucket)) {
                     *of_bucket = count;
                 }
@@ -114,7 +114,7 @@ fn labels_given(own: &Labels, external: &Labels) -> Vec<Label> {
     labels
 }
 
-/// Brings all samples of a name and kind together, keeping the order within.
+/// Sorts samples by name and kind, keeping the order within a family.
 pub fn sort_by_family(samples: &mut [Newest]) {
     samples.sort_by(|left, right| left.name.cmp(&right.name).then_with(|| left.kind().cmp(&right.kind())));
 }

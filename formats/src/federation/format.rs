@@ -2,7 +2,7 @@
 
 use scraping::exposition::Escaping;
 
-/// What scrapers can read that do not say it: so it was before there were names with other characters.
+/// The escaping for scrapers that request none, which may predate UTF-8 names.
 const DEFAULT_ESCAPING: Escaping = Escaping::Underscores;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,7 +11,7 @@ pub enum Page {
     Text,
     /// OpenMetrics 0.0.1 or 1.0.0, by its version.
     OpenMetrics(&'static str),
-    /// `io.prometheus.client.MetricFamily`, each behind its length.
+    /// Length-prefixed `io.prometheus.client.MetricFamily` messages.
     Protobuf,
 }
 
@@ -23,8 +23,8 @@ pub struct Format {
 }
 
 impl Format {
-    /// The acceptable page with the highest weight, the first of equal ones; text when none is known. The escaping
-    /// stands with the type that it belongs to; for that text, with any.
+    /// Chooses the acceptable format with the highest weight, the first among equals, or text if none is known. The escaping comes from the
+    /// chosen media type or, for that fallback, from any.
     pub fn negotiate(accept: &str) -> Format {
         let mut ranges: Vec<Range> = accept.split(',').map(Range::read).filter(|range| range.weight > 0.0).collect();
         ranges.sort_by(|left, right| right.weight.total_cmp(&left.weight));

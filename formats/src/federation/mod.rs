@@ -1,7 +1,7 @@
 //! Federation: the newest sample of each selected series as an exposition page, for another system to scrape.
 //!
-//! A request walks: [`mod@format`] (what the scraper accepts) → the newest samples, sorted by name → one family after the other in
-//! one of the pages of [`text`] or [`protobuf`], its names as [`names`] escapes them for scrapers that know only the classic alphabet.
+//! A request passes through: [`mod@format`] (what the scraper accepts) → the newest samples, sorted by name → each family written by
+//! [`text`] or [`protobuf`], with [`names`] escaping for scrapers that support only classic names.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

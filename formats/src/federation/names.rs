@@ -1,4 +1,4 @@
-//! Names for scrapers that know only the classic alphabet: the escaping schemes of Prometheus 3.
+//! Names for scrapers that support only classic names: the escaping schemes of Prometheus 3.
 //! <https://prometheus.io/docs/instrumenting/escaping_schemes/>
 
 use std::borrow::Cow;
@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use scraping::exposition::Escaping;
 use scraping::labels::is_legacy_metric_name;
 
-/// A name as a scheme gives it out.
+/// Escapes a name by a scheme.
 pub fn escaped(name: &str, escaping: Escaping) -> Cow<'_, str> {
     match escaping {
         Escaping::AllowUtf8 => Cow::Borrowed(name),

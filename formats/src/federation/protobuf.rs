@@ -1,4 +1,4 @@
-//! Families as `io.prometheus.client.MetricFamily`, each behind its length. The only format that carries native histograms.
+//! Families as length-prefixed `io.prometheus.client.MetricFamily` messages. The only format that carries native histograms.
 
 use scraping::exposition::Escaping;
 use storage::histogram::{Counts, Span};
@@ -67,7 +67,7 @@ fn put_histogram(out: &mut Vec<u8>, histogram: &Histogram) {
     put_spans(out, 12, &histogram.positive_spans);
     let is_bare = histogram.zero_threshold == 0.0 && histogram.negative_spans.is_empty() && histogram.positive_spans.is_empty();
     if is_bare {
-        // A span of nothing says that the histogram is a native one.
+        // An empty span marks the histogram as native.
         put_spans(out, 12, &[Span::default()]);
     }
     match &histogram.counts {

@@ -1,4 +1,4 @@
-//! Families as text: Prometheus' format 0.0.4, and OpenMetrics, which differs in words, numbers and its end.
+//! Families as text: Prometheus' format 0.0.4, and OpenMetrics, which differs in type names, number format and the `# EOF` line.
 
 use scraping::exposition::Escaping;
 use scraping::labels::is_legacy_metric_name;
@@ -14,7 +14,7 @@ pub enum TextFormat {
     OpenMetrics,
 }
 
-/// Appends the samples of one family. Text has no words for native histograms: their families are left out.
+/// Appends the samples of one family. The text formats cannot express native histograms, so their families are omitted.
 pub fn put_family(out: &mut Vec<u8>, samples: &[Newest], format: TextFormat, escaping: Escaping) {
     let Some(first) = samples.first().filter(|first| first.kind() == Kind::Float) else { return };
     let name = escaped(&first.name, escaping);
@@ -28,7 +28,7 @@ pub fn put_family(out: &mut Vec<u8>, samples: &[Newest], format: TextFormat, esc
     }
 }
 
-/// Appends what stands behind the last family.
+/// Appends the trailer after the last family.
 pub fn put_end(out: &mut Vec<u8>, format: TextFormat) {
     if format == TextFormat::OpenMetrics {
         out.extend_from_slice(b"# EOF\n");
@@ -75,7 +75,7 @@ fn put_sample(out: &mut Vec<u8>, name: &str, sample: &Newest, value: f64, format
     out.push(b'\n');
 }
 
-/// A name, in quotes if it is none of the classic ones.
+/// A name, in quotes unless it is a classic name.
 fn put_name(out: &mut Vec<u8>, name: &str) {
     if is_legacy_metric_name(name) { out.extend_from_slice(name.as_bytes()) } else { put_quoted(out, name) }
 }

@@ -1,12 +1,13 @@
 //! Points of one series that fall into one millisecond.
 //!
-//! InfluxDB keeps nanoseconds, and load testers write a point for each event. A series here has one sample a millisecond, so keeping one
-//! of them would make every count too low. Instead they keep their order, and each takes the next free millisecond. The result depends
-//! on the request alone, so sending it again changes nothing.
+//! InfluxDB stores nanoseconds, and load testers write one point per event. A Tern series has one sample per millisecond, so keeping only
+//! one of them would make every count too low. Instead they keep their order, and each takes the next free millisecond. The result depends
+//! only on the request, so resending it changes nothing.
 //!
-//! Points of other requests are not seen here. So a request with moved points replaces no stored value: such points are refused.
+//! Points of other requests are not visible here. So a request with moved points never overwrites a stored value: conflicting points are
+//! rejected.
 
-/// How far a point may be moved. A series that has more than a point a millisecond for long would drift into its next request.
+/// How far a point may be moved. A series that has more than one point per millisecond for long would drift into its next request.
 pub const DELAY_MS_MAX: i64 = 100;
 
 /// When a point was measured. Ordered by series, then time, then position.

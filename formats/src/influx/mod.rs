@@ -6,11 +6,11 @@
 //! ```
 //! <https://docs.influxdata.com/influxdb/v2/reference/syntax/line-protocol/>
 //!
-//! As in VictoriaMetrics, each field becomes a series: measurement, separator and field are the metric's name, tags are labels, and
-//! the database of the request is the label `db` unless a tag has that name. Booleans are 1 and 0. Texts cannot be samples and are
-//! passed over. A line without a timestamp is of now; without a `precision` its unit is told by its size.
+//! As in VictoriaMetrics, each field becomes a series: measurement, separator and field are the metric's name, tags are labels, and the
+//! database of the request is the label `db` unless a tag has that name. Booleans are 1 and 0. String fields cannot be samples and are
+//! skipped. A line without a timestamp gets the current time; without a `precision`, a timestamp's unit is inferred from its magnitude.
 //!
-//! A field whose value is no number is refused alone, and a malformed line with its fields. The rest of the request stands.
+//! A field with an invalid number is rejected individually, and a malformed line with all its fields. The rest of the request is stored.
 
 mod milliseconds;
 mod precision;
@@ -25,16 +25,16 @@ use crate::label_forms::{self, LABELS_MAX, LabelProblem, METRIC_NAME, SERIES_BYT
 use milliseconds::{DELAY_MS_MAX, Move, PointTime};
 pub use precision::Precision;
 
-/// Fields of one line.
+/// Limit on the fields of one line.
 const FIELDS_MAX: usize = 65_536;
-/// So much of a line is quoted in a reason,
+/// How much of a line is quoted in an error.
 const QUOTED_LINE_BYTES_MAX: usize = 200;
-/// and so much of a field's name or value.
+/// How much of a field's name or value is quoted in an error.
 const QUOTED_WORD_BYTES_MAX: usize = 64;
 
 const DB_LABEL: &str = "db";
 
-/// What the request says beside its lines.
+/// The request's parameters.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'o> {
     pub precision: Precision,
@@ -44,8 +44,8 @@ pub struct Options<'o> {
     pub now_ms: i64,
 }
 
-/// Stages all good points. The others are listed in `columns.refused`, each reason with its line; an entry without samples says that
-/// there were text fields. Errors only when the request is too large; then nothing that was staged may be used.
+/// Stages all valid points. The others are listed in `columns.refused`, each with its line; an entry without samples reports that there
+/// were string fields. Fails only if the request is too large; then nothing that was staged may be used.
 pub fn decode(body: &[u8], options: Options, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "line protocol", limit_bytes: u32::MAX as usize });
@@ -63,10 +63,10 @@ pub fn decode(body: &[u8], options: Options, columns: &mut SampleColumns) -> Res
 struct Staging<'a> {
     body: &'a [u8],
     columns: &'a mut SampleColumns,
-    /// Of the points that are still to come.
+    /// The moves of the remaining points.
     moves: &'a [Move],
     times: Vec<PointTime>,
-    /// The last place that was quoted, and the number of its line.
+    /// The last position that was quoted, and the number of its line.
     counted: (usize, usize),
 }
 
@@ -75,7 +75,7 @@ impl<'a> Staging<'a> {
         Staging { body, columns, moves, times: Vec::new(), counted: (0, 1) }
     }
 
-    /// Answers with the times of all well-formed points, as they were sent.
+    /// Returns the times of all well-formed points, as they were sent.
     fn run(mut self, options: Options) -> Result<Vec<PointTime>, DecodeError> {
         let is_utf8 = std::str::from_utf8(self.body).is_ok();
         let mut reader = Reader { body: self.body, is_utf8, at: 0, line: Line::default(), first_text: None };
@@ -129,7 +129,7 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// The time at which the next point is stored, if there is one for it.
+    /// The timestamp at which the next point is stored; `None` if no millisecond is free.
     fn time(&mut self, series: u64, (timestamp_ms, fraction_ns): (i64, u32)) -> Option<i64> {
         let position = self.times.len() as u32;
         self.times.push(PointTime { series, timestamp_ms, fraction_ns, position });
@@ -204,9 +204,9 @@ struct Line {
     start: usize,
     /// Measurement and separator.
     prefix: Vec<u8>,
-    /// Tags, and the database if no tag stands for it.
+    /// The tags, and the database unless a tag has the name `db`.
     tags: Vec<u8>,
-    /// The same for every order of the tags.
+    /// A hash of the tags that is independent of their order.
     tags_hash: u64,
     /// The names of the fields one after the other, and where each ends; with their values.
     names: Vec<u8>,
@@ -240,14 +240,14 @@ impl Line {
     }
 }
 
-/// Reads a malformed line to its end too, to count its fields and to step over line breaks in its texts.
+/// Reads a malformed line to its end too, to count its fields and to skip line breaks in its strings.
 struct Reader<'a> {
     body: &'a [u8],
-    /// Whether all of the body is; else each word is checked.
+    /// Whether the whole body is valid UTF-8; if not, each word is checked.
     is_utf8: bool,
     at: usize,
     line: Line,
-    /// The name of the first field that holds a text.
+    /// The name of the first field that holds a string.
     first_text: Option<String>,
 }
 
@@ -272,7 +272,7 @@ impl<'a> Reader<'a> {
         is_next
     }
 
-    /// The cursor stands at the measurement; afterwards at the end of the line.
+    /// Parses a line. The cursor starts at the measurement and ends at the end of the line.
     fn line(&mut self, options: Options) {
         self.line.begin(self.at);
         let measurement = self.word(|byte| matches!(byte, b',' | b' '));
@@ -328,7 +328,7 @@ impl<'a> Reader<'a> {
                 self.line.fail(Problem::NoFieldName);
             }
             if !self.take(b'=') {
-                // Not this field alone: `load=1,5` must not be stored as 1.
+                // Reject the whole line: `load=1,5` must not be stored as 1.
                 self.line.fail(Problem::NoFieldEquals);
             } else if self.peek() == Some(b'"') {
                 self.skip_quoted()?;
@@ -363,7 +363,8 @@ impl<'a> Reader<'a> {
         line.fields.push((line.names.len(), value));
     }
 
-    /// Quoted texts may hold line breaks. After an error the cursor has not moved: a missing quote must not cost the following lines.
+    /// Quoted strings may contain line breaks. On error the cursor does not move, so that a missing quote does not swallow the following
+    /// lines.
     fn skip_quoted(&mut self) -> Result<(), Problem> {
         let mut at = self.at + 1;
         loop {
@@ -406,7 +407,7 @@ impl<'a> Reader<'a> {
         while let Some(&byte) = bytes.get(self.at) {
             if byte == b'\\' {
                 escaped = true;
-                // What follows does not end the word, unless it ends the line.
+                // The escaped byte does not end the word, unless it ends the line.
                 self.at += 1 + usize::from(bytes.get(self.at + 1).is_some_and(|&next| is_escapable(next)));
             } else if byte == b'\n' || ends(byte) {
                 break;
@@ -426,7 +427,7 @@ fn is_escapable(byte: u8) -> bool {
     matches!(byte, b',' | b'=' | b' ' | b'\\')
 }
 
-/// A backslash before any other character stands for itself.
+/// A backslash before any other character is literal.
 fn unescaped(raw: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(raw.len());
     let mut bytes = raw.iter().copied().peekable();

@@ -3,7 +3,8 @@
 /// The unit of a request's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precision {
-    /// Nanoseconds from 1e17 on, microseconds from 1e14, milliseconds from 1e11, else seconds: right for years from 1973 on.
+    /// Inferred from the magnitude: nanoseconds from 1e17, microseconds from 1e14, milliseconds from 1e11, otherwise seconds. Correct for
+    /// dates from 1973 on.
     BySize,
     Nanoseconds,
     Microseconds,
@@ -28,7 +29,7 @@ impl Precision {
         })
     }
 
-    /// Milliseconds, and nanoseconds after them. None if the time is beyond what milliseconds can say.
+    /// Milliseconds, and nanoseconds after them. None if the time overflows milliseconds.
     pub(super) fn split(self, timestamp: i64) -> Option<(i64, u32)> {
         let whole = |unit_ms: i64| Some((timestamp.checked_mul(unit_ms)?, 0));
         match self {

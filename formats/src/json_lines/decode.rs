@@ -1,13 +1,13 @@
-//! JSON lines as `/api/v1/export` gives them out, one series a line; the format is VictoriaMetrics'.
+//! JSON lines as `/api/v1/export` writes them, one series per line; the format is VictoriaMetrics'.
 //!
 //! ```json
 //! {"metric":{"__name__":"up","job":"node"},"values":[1,0,null],"timestamps":[1549891472010,1549891487724,1549891503438]}
 //! ```
-//! Timestamps are milliseconds. A value is a number, `null` for NaN, or a text as `sample_text` has it: `"Infinity"`,
-//! `"-Infinity"`, `"StaleNaN"`, …, or a native histogram as Tern's export writes it, `"histogram:"` and hexadecimal digits.
-//! A series may be split over several lines.
+//! Timestamps are milliseconds. A value is a number, `null` for NaN, or a string as `sample_text` defines it: `"Infinity"`, `"-Infinity"`,
+//! `"StaleNaN"`, …, or a native histogram as Tern's export writes it, `"histogram:"` and hexadecimal digits. A series may be split over
+//! several lines.
 //!
-//! Texts and numbers go straight into the columns; nothing is allocated for a sample.
+//! Strings and numbers go straight into the columns; nothing is allocated per sample.
 
 use std::fmt;
 
@@ -38,7 +38,7 @@ pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> R
     Ok(())
 }
 
-/// Samples of a line that is refused; one where that cannot be told.
+/// The number of samples in a rejected line; 1 if that cannot be determined.
 fn sample_count(line: &[u8]) -> usize {
     #[derive(serde::Deserialize)]
     struct Counted {

@@ -1,9 +1,8 @@
-//! JSON lines in VictoriaMetrics' format, one series or part of one a line:
+//! JSON lines in VictoriaMetrics' format, one series or part of one per line:
 //! `{"metric":{"__name__":"up"},"values":[1,null],"timestamps":[1549891472010,1549891487724]}`.
 //!
-//! Importing them restores every sample bit for bit: `ingest::json_lines` reads all that is written here. An ordinary NaN is
-//! `null`, which others understand; what else is no number is a text (see `sample_text`). Native histograms stand on lines of
-//! their own, as texts too.
+//! Importing them restores every sample bit for bit: the decoder reads all that is written here. An ordinary NaN is `null`, which others
+//! understand; other non-finite values are strings (see `sample_text`). Native histograms are written on separate lines, also as strings.
 
 use std::io::{self, Write};
 
@@ -15,10 +14,10 @@ use crate::number::{push_integer, push_value};
 use crate::sample_text::{push_histogram_text, word};
 use crate::stored_series::StoredSeries;
 
-/// Samples of a line unless told otherwise: it stays far below the longest line that an import takes.
+/// The default number of samples per line, far below the line limit of imports.
 pub const ROWS_DEFAULT: usize = 50_000;
 
-/// Native histograms of a line: large ones have some thousand bytes.
+/// Limit on native histograms per line: large ones take a few thousand bytes.
 const HISTOGRAMS_MAX: usize = 500;
 
 /// Writes lines of at most `rows_max` samples, one after the other: each has all labels.

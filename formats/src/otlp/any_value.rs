@@ -8,8 +8,8 @@
 //! KeyValue     { string key = 1; AnyValue value = 2; }
 //! ```
 //!
-//! Texts are borrowed; numbers are printed as JSON prints them, bytes as base64, lists and maps as JSON with sorted keys in
-//! the layout of Go's encoder.
+//! Strings are borrowed; numbers are printed as JSON prints them, bytes as base64, lists and maps as JSON with sorted keys in the layout of
+//! Go's encoder.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -31,12 +31,12 @@ const ITEM: u32 = tag(1, LENGTH);
 const KEY: u32 = tag(1, LENGTH);
 const VALUE: u32 = tag(2, LENGTH);
 
-/// Lists in lists in lists.
+/// Limit on the nesting of lists and maps.
 const DEPTH_MAX: usize = 32;
-/// A list or map of more bytes makes no label value; far above the bound of those.
+/// A larger list or map is not converted; this is far above the limit on label values.
 const STRUCTURE_BYTES_MAX: usize = 256 << 10;
 
-/// A value that is not looked into yet.
+/// A value that is not yet decoded.
 enum Value<'a> {
     Nothing,
     Text(&'a str),

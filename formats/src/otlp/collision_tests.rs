@@ -1,4 +1,4 @@
-//! Points that would become one series are kept apart, added up, or refused with the cure.
+//! Points that would become one series are kept apart, added up, or rejected with advice.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! Points that OpenTelemetry tells apart and labels do not.
+//! Handles points that are distinct in OpenTelemetry but map to the same labels.
 //!
-//! - Two scopes of a resource have one metric: it gets the labels `otel_scope_…` in both ([`shared_metrics`]).
+//! - Two scopes of a resource have the same metric: it gets the labels `otel_scope_…` in both ([`shared_metrics`]).
 //! - Attributes of two points of a sum or histogram become the same labels (`200` and `"200"`, `a.b` and `a_b`): the points are added up,
-//!   as an SDK does when a view drops an attribute. They are of one process, so they also reset together.
-//! - Any other second point of a series and millisecond is refused with the cure ([`StagedPoints`]).
+//!   as an SDK does when a view drops an attribute. They come from one process, so they also reset together.
+//! - Any other second point for the same series and millisecond is rejected with advice ([`StagedPoints`]).
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -85,7 +85,7 @@ impl Origin<'_> {
     }
 }
 
-/// What becomes of a point.
+/// What to do with a point.
 pub enum Fate {
     Stage,
     /// Its values are added to the samples from this position on.
@@ -104,7 +104,7 @@ pub struct StagedPoints<'a> {
 
 struct First<'a> {
     origin: Origin<'a>,
-    /// Computed once: the point may be large, and those that meet it many.
+    /// Computed once: the point may be large, and many points may collide with it.
     attributes_hash: Option<u64>,
     is_added_to: bool,
 }

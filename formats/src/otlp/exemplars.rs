@@ -15,20 +15,20 @@ use crate::otlp::labels::attributes;
 use crate::otlp::points::milliseconds;
 use crate::protobuf::{Cursor, FIXED64, LENGTH, tag};
 
-/// OpenMetrics' bound of an exemplar's labels; attributes are left out rather than go beyond it.
+/// OpenMetrics' limit on an exemplar's labels. Attributes are dropped rather than exceed it.
 const CHARACTERS_MAX: usize = 128;
 /// A trace id has sixteen bytes, a span id eight.
 const ID_BYTES_MAX: usize = 16;
 
-/// The exemplars under a field of a point, read as they are asked for.
+/// The exemplars under a field of a point, decoded lazily.
 pub struct Exemplars<'a> {
     point: Cursor<'a>,
     field: Option<u32>,
     /// For those without a time of their own.
     timestamp_ms: i64,
-    /// Read, and not handed out yet.
+    /// Decoded but not yet returned.
     next: Option<Exemplar>,
-    /// How many were passed over so far: they have no value, or cannot be read.
+    /// How many were skipped so far: they have no value, or cannot be read.
     pub refused: usize,
 }
 

@@ -3,10 +3,10 @@
 use crate::columns::RefusalCause;
 use crate::decode_error::DecodeError;
 
-/// How far a fault reaches.
+/// The scope of an error.
 #[derive(Debug)]
 pub enum Fault {
-    /// The bytes are no OTLP: the whole request is refused.
+    /// The bytes are not valid OTLP: the whole request is rejected.
     Broken(DecodeError),
     /// This point, metric or resource cannot be stored; the others can.
     Refused(RefusalCause, String),

@@ -1,9 +1,9 @@
-//! OTLP's JSON, turned into the protobuf that says the same, so that one walk translates both.
+//! Converts OTLP JSON to the equivalent protobuf, so that one translator handles both.
 //!
 //! The mapping is protobuf's JSON mapping with OTLP's exceptions (<https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding>):
-//! trace and span ids are hexadecimal; enums may be names or numbers; 64-bit integers texts or numbers; field names camelCase or
-//! snake_case; unknown fields are ignored; `null` is an absent field. The bytes are read once, in any order of keys, and what is
-//! written is at most a few times as long as what was read.
+//! trace and span ids are hexadecimal; enums may be names or numbers; 64-bit integers may be strings or numbers; field names camelCase or
+//! snake_case; unknown fields are ignored; `null` is an absent field. The bytes are read once, in any order of keys, and what is written is
+//! at most a few times as long as what was read.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
 use crate::protobuf::{FIXED64, LENGTH, VARINT, tag};
 
-/// A message's length is written after its content, so it always takes this many bytes; a long varint is a valid one.
+/// A message's length is written after its content, so it always takes this many bytes; a padded varint is still valid.
 const LENGTH_BYTES: usize = 5;
 
 /// An `ExportMetricsServiceRequest` as protobuf.
@@ -184,7 +184,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
     fn visit_f64<E: Error>(self, number: f64) -> Result<(), E> {
         match self.field.kind {
             Kind::Double => self.fixed(number.to_bits()),
-            // JSON has but one kind of number: 1e3 and 1000.0 are integers too.
+            // JSON has only one kind of number: 1e3 and 1000.0 are integers too.
             _ if number.fract() == 0.0 && number.abs() < 1e18 => self.integer(number as i128),
             _ => Err(E::invalid_type(serde::de::Unexpected::Float(number), &self)),
         }
@@ -272,7 +272,7 @@ fn push_varint(out: &mut Vec<u8>, mut bits: u64) {
     out.push(bits as u8);
 }
 
-/// Small numbers of either sign in few bytes.
+/// Zigzag encoding.
 fn zigzag(number: i32) -> u64 {
     u64::from((number << 1 ^ number >> 31) as u32)
 }

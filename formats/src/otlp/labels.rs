@@ -1,9 +1,9 @@
 //! Attributes of resources, scopes and points as the labels of a series.
 //!
-//! A series' labels are: the point's attributes (those whose names become the same are joined by `;`), promoted attributes of the
-//! resource where the point has none of that name, `job` and `instance` from the resource's identity, and what is known of the scope.
-//! An attribute that has the name of one of the last, or is `le` or `quantile` of a histogram or summary, is kept as `exported_…`, as
-//! in a scrape: else points that differ only in it would overwrite each other.
+//! A series' labels are: the point's attributes (those whose names become the same are joined by `;`), promoted attributes of the resource
+//! where the point has none of that name, `job` and `instance` from the resource's identity, and the scope's labels. An attribute that has
+//! the name of one of the latter, or is `le` or `quantile` of a histogram or summary, is kept as `exported_…`, as in a scrape: otherwise
+//! points that differ only in it would overwrite each other.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -19,15 +19,15 @@ use crate::otlp::names::LabelNamer;
 use crate::otlp::settings::{OtlpSettings, PromotedAttributes};
 use crate::protobuf::{Cursor, LENGTH, tag};
 
-/// Attributes that say which target a resource is.
+/// The attributes that identify a resource's target.
 pub const SERVICE_NAME: &str = "service.name";
 pub const SERVICE_NAMESPACE: &str = "service.namespace";
 pub const SERVICE_INSTANCE: &str = "service.instance.id";
 
-/// Label names built so far that are kept; a hostile request could have millions.
+/// Limit on the cache of translated label names; a hostile request could have millions.
 const NAMES_KEPT_MAX: usize = 4096;
 
-/// Of a series in a message: so many labels, and so many bytes of each name and value.
+/// Limits for a series in an error message: the number of labels, and the bytes of each name and value.
 const SHOWN_LABELS_MAX: usize = 8;
 const SHOWN_BYTES_MAX: usize = 80;
 
@@ -37,7 +37,7 @@ pub type Attributes<'a> = Vec<(&'a str, Cow<'a, str>)>;
 /// A label's name, shared by all series that have it, and its value; an empty value is no label.
 type Label<'a> = (Rc<str>, Cow<'a, str>);
 
-/// Labels of a series without its metric name. No name stands twice.
+/// Labels of a series without its metric name. Names are unique.
 #[derive(Clone, Debug, Default)]
 pub struct LabelSet<'a> {
     labels: Vec<Label<'a>>,
@@ -56,7 +56,7 @@ impl<'a> LabelSet<'a> {
         }
     }
 
-    /// Frees a name: what has it gets `exported_` before it, as often as it takes to find a free one.
+    /// Frees a label name by prefixing the existing label with `exported_`, repeatedly if that name is taken too.
     pub fn export(&mut self, name: &str) {
         let Some(position) = self.labels.iter().position(|label| &*label.0 == name) else { return };
         let mut exported = format!("exported_{name}");
@@ -74,7 +74,7 @@ impl<'a> LabelSet<'a> {
         self.set(Rc::clone(name), Cow::Borrowed(value));
     }
 
-    /// Of the series with this metric name, whatever the order of the labels.
+    /// The hash of the series with this metric name, independent of label order.
     pub fn hash(&self, metric: &str) -> u64 {
         let labels = self.iter().map(|(name, value)| xxh3_64_with_seed(value.as_bytes(), xxh3_64(name.as_bytes())));
         xxh3_64_with_seed(metric.as_bytes(), labels.fold(0, u64::wrapping_add))
@@ -84,14 +84,14 @@ impl<'a> LabelSet<'a> {
     pub fn series_text(&self, metric: &str) -> String {
         let short = |text: &'_ str| text[..text.floor_char_boundary(SHOWN_BYTES_MAX)].to_owned();
         let shown = self.labels.len().saturating_sub(SHOWN_LABELS_MAX);
-        // The last ones have `job` and `instance` among them.
+        // The last labels include `job` and `instance`.
         let labels = self.labels[shown..].iter().filter(|(_, value)| !value.is_empty());
         let mut labels: Vec<String> = labels.map(|(name, value)| format!("{}={:?}", short(name), short(value))).collect();
         labels.sort();
         format!("{}{{{}{}}}", short(metric), labels.join(","), if shown > 0 { ",…" } else { "" })
     }
 
-    /// Those that are a label of a series beside its metric name.
+    /// The non-empty labels, without the metric name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let labels = self.labels.iter().map(|(name, value)| (&**name, &**value));
         labels.filter(|(name, value)| !value.is_empty() && *name != METRIC_NAME)
@@ -111,7 +111,7 @@ pub struct Resource<'a> {
     promoted: LabelSet<'a>,
 }
 
-/// Reads the attributes that stand under a field of a message.
+/// Reads the attributes in a field of a message.
 pub fn attributes<'a>(mut message: Cursor<'a>, field: u32) -> Result<Attributes<'a>, Fault> {
     let mut attributes = Vec::new();
     while !message.is_empty() {
@@ -136,9 +136,9 @@ pub struct Labeller<'s, 'a> {
     names: HashMap<&'a str, Rc<str>>,
     job: Rc<str>,
     instance: Rc<str>,
-    /// The first two attributes whose values were joined, in words.
+    /// A description of the first two attributes whose values were joined.
     pub first_joined: Option<String>,
-    /// Of the labels of all points so far, also of those that are not staged.
+    /// The label bytes of all points so far, including those that are not staged.
     pub spelled_bytes: usize,
 }
 
@@ -160,7 +160,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
         }
     }
 
-    /// Everything that the series of a resource have from it.
+    /// The labels that a resource contributes to its series.
     pub fn resource(&mut self, attributes: Attributes<'a>) -> Result<Resource<'a>, Fault> {
         let find = |key: &str| attributes.iter().find(|(found, _)| *found == key).map(|(_, value)| value.clone());
         let job = find(SERVICE_NAME).map(|name| match find(SERVICE_NAMESPACE) {
@@ -181,7 +181,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
         Ok(Resource { attributes, job, instance, promoted })
     }
 
-    /// The labels that say which scope a series is of; none when the scope has no name.
+    /// The labels that identify a series' scope; none when the scope has no name.
     pub fn scope(&mut self, scope: Cursor<'a>, schema_url: &'a str) -> Result<LabelSet<'a>, Fault> {
         let mut labels = LabelSet::default();
         let (name, version) = name_and_version(scope)?;
@@ -226,7 +226,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
         Ok(labels)
     }
 
-    /// The labels of `target_info`; none when the resource says nothing beside its identity, or has no identity.
+    /// The labels of `target_info`; none when the resource has only identifying attributes, or has no identity.
     pub fn target_info<'r>(&mut self, resource: &'r Resource<'a>) -> Result<Option<LabelSet<'r>>, Fault> {
         let identifies = |key: &str| [SERVICE_NAME, SERVICE_NAMESPACE, SERVICE_INSTANCE].contains(&key);
         if resource.attributes.iter().all(|(key, _)| identifies(key)) {

@@ -1,4 +1,4 @@
-//! One metric of a request, its points not looked at yet. Its message stands in [`crate::otlp::translate`].
+//! One metric of a request, with its points not yet decoded. Its message is described in [`crate::otlp::translate`].
 
 use storage::MetricType;
 
@@ -8,7 +8,7 @@ use crate::otlp::names::NameKind;
 use crate::otlp::points;
 use crate::protobuf::{Cursor, LENGTH, VARINT, tag};
 
-/// Where the points of every kind of data stand.
+/// The field that holds the points, for every kind of data.
 pub const POINT: u32 = tag(1, LENGTH);
 
 pub const DELTA: u64 = 1;
@@ -25,7 +25,7 @@ pub enum DataKind {
 }
 
 impl DataKind {
-    /// Where the attributes of a point stand.
+    /// The field that holds a point's attributes.
     pub fn attributes(self) -> u32 {
         match self {
             DataKind::Gauge | DataKind::Sum | DataKind::Summary | DataKind::None => tag(7, LENGTH),
@@ -34,7 +34,7 @@ impl DataKind {
         }
     }
 
-    /// Where the exemplars of a point stand. Prometheus keeps none of gauges.
+    /// The field that holds a point's exemplars. Prometheus drops those of gauges.
     pub fn exemplars(self) -> Option<u32> {
         match self {
             DataKind::Sum => Some(tag(5, LENGTH)),
@@ -56,7 +56,7 @@ pub struct Range {
     pub last_ns: u64,
 }
 
-/// A metric whose points have not been looked at.
+/// A metric whose points are not yet decoded.
 pub struct Metric<'a> {
     pub name: &'a str,
     pub description: &'a str,
@@ -136,7 +136,7 @@ impl<'a> Metric<'a> {
         Ok(count)
     }
 
-    /// Takes the times of all points into a range, also of those that cannot be stored.
+    /// Extends the range by the times of all points, including those that cannot be stored.
     pub fn widen(&self, range: &mut Range) -> Result<(), DecodeError> {
         self.each_point(|point| {
             let time = points::period(point)?.end_ns;

@@ -1,12 +1,12 @@
 //! OpenTelemetry metrics (OTLP, `ExportMetricsServiceRequest`) as Prometheus series, translated as Prometheus 3.14 does it.
 //!
-//! A request walks: JSON becomes protobuf (`json`, by the table in `schema`) → `translate` walks resources, scopes, metrics
-//! and points over the bytes, without building the messages → each point's labels (`labels`, `names`, `any_value`) and
-//! values (`samples`) go into the columns.
+//! A request passes through: JSON becomes protobuf (`json`, by the table in `schema`) → `translate` walks resources, scopes, metrics and
+//! points over the bytes, without building the messages → each point's labels (`labels`, `names`, `any_value`) and values (`samples`) go
+//! into the columns.
 //!
-//! What differs from Prometheus, which refuses a whole request with 500 for one metric that it cannot translate: points that
-//! cannot be stored are left out and counted, the others stand, and the answer says so (OTLP's partial success). And where Prometheus
-//! lets points overwrite each other, they are kept apart (`labels`, `collisions`) or the sender is told (`replicas`).
+//! Differences from Prometheus, which rejects a whole request with 500 if it cannot translate one metric: points that cannot be stored are
+//! dropped and counted, the others are stored, and the response reports an OTLP partial success. Where Prometheus lets points overwrite
+//! each other, they are kept apart (`labels`, `collisions`) or the sender is warned (`replicas`).
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

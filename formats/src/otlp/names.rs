@@ -3,7 +3,7 @@
 //! The rules are those of Prometheus 3.14 (its `otlptranslator` library), which follow
 //! <https://opentelemetry.io/docs/specs/otel/compatibility/prometheus_and_openmetrics/>.
 
-/// What of a metric's type shows in its name.
+/// The part of a metric's type that affects its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameKind {
     Gauge,
@@ -49,7 +49,7 @@ impl MetricNamer {
     }
 }
 
-/// Only the characters are mended: runs of bad ones become one `_`.
+/// Only escapes characters: each run of invalid ones becomes one `_`.
 fn escaped(name: &str) -> String {
     let words: Vec<&str> = name.split(|c| !is_metric_character(c) && c != '_').filter(|word| !word.is_empty()).collect();
     not_beginning_with_digit(words.join("_"))
@@ -68,7 +68,7 @@ fn with_suffixes(name: &str, unit: &str, kind: NameKind) -> String {
     if kind == NameKind::Counter {
         move_last(&mut words, "total");
     }
-    // Counters of objects often have unit 1 as well; only of gauges is it sure that they are ratios.
+    // Counters of objects often have unit 1 as well; only gauges are certain to be ratios.
     if unit == "1" && kind == NameKind::Gauge {
         move_last(&mut words, "ratio");
     }
@@ -80,7 +80,7 @@ fn move_last<'a>(words: &mut Vec<&'a str>, word: &'a str) {
     words.push(word);
 }
 
-/// The same suffixes behind a name that keeps all its characters.
+/// The same suffixes appended to a name that keeps all its characters.
 fn with_suffixes_as_is(name: &str, unit: &str, kind: NameKind) -> String {
     let last = match kind {
         NameKind::Gauge if unit == "1" => "ratio",
@@ -150,7 +150,7 @@ impl LabelNamer {
     }
 }
 
-/// A unit as metadata spell it: `By/s` is `bytes_per_second`, `1` and `{requests}` are nothing.
+/// A unit as it appears in metadata: `By/s` is `bytes_per_second`, `1` and `{requests}` are empty.
 pub fn unit_name(unit: &str) -> String {
     let (main, per) = unit_suffixes(unit);
     let (main, per) = (clean_unit(&main), clean_unit(&per));
@@ -159,7 +159,7 @@ pub fn unit_name(unit: &str) -> String {
     begun.strip_suffix('_').unwrap_or(begun).to_string()
 }
 
-/// The part before the slash, and the part behind it with `per_` before it. Annotations in braces say nothing.
+/// The part before the slash, and the part after it prefixed with `per_`. Annotations in braces are ignored.
 fn unit_suffixes(unit: &str) -> (String, String) {
     let (main, per) = unit.split_once('/').unwrap_or((unit, ""));
     let plain = |part: &str| part.trim().to_string();
@@ -169,7 +169,7 @@ fn unit_suffixes(unit: &str) -> (String, String) {
     (main.unwrap_or_default(), per.map(|per| format!("per_{per}")).unwrap_or_default())
 }
 
-/// UCUM's symbols in Prometheus' words.
+/// Maps UCUM symbols to Prometheus unit names.
 fn main_unit(symbol: &str) -> Option<&'static str> {
     Some(match symbol {
         "d" => "days",
@@ -215,7 +215,7 @@ fn per_unit(symbol: &str) -> Option<&'static str> {
     })
 }
 
-/// Bad characters become `_`, several of them one, and none begins the unit.
+/// Each run of invalid characters becomes one `_`, except at the start.
 fn clean_unit(unit: &str) -> String {
     let mut clean = String::with_capacity(unit.len());
     for c in unit.chars() {

@@ -16,7 +16,7 @@ const ZERO_THRESHOLD: f64 = 1e-128;
 /// Up to so many empty buckets are cheaper than a new span.
 const GAP_MAX: i64 = 2;
 
-/// `is_delta` histograms are kept as gauges, which no reader takes for counters.
+/// `is_delta` histograms are kept as gauges, so that no query treats them as counters.
 pub fn from_exponential(point: &ExponentialPoint, is_delta: bool) -> Result<Histogram, String> {
     let ExponentialPoint { scale, .. } = *point;
     if scale < SCHEMA_MIN {
@@ -41,7 +41,7 @@ pub fn from_exponential(point: &ExponentialPoint, is_delta: bool) -> Result<Hist
     })
 }
 
-/// With the explicit bounds as custom ones: both leave the last bucket open.
+/// Converts with the explicit bounds as custom buckets; in both models the last bucket is unbounded.
 pub fn from_explicit(point: &ExplicitPoint, is_delta: bool) -> Result<Histogram, String> {
     if point.moment.is_stale {
         return Ok(Histogram { schema: CUSTOM_BUCKETS_SCHEMA, custom_values: point.bounds.clone(), ..Histogram::stale() });
@@ -64,13 +64,13 @@ fn reset_hint(is_delta: bool) -> ResetHint {
     if is_delta { ResetHint::Gauge } else { ResetHint::Unknown }
 }
 
-/// `merged`: two to this power of neighbouring buckets become one.
+/// Merges 2^`merged` neighbouring buckets into one.
 fn exponential_side(side: &Buckets, merged: u32) -> Result<(Vec<Span>, Vec<u64>), String> {
     let index = |at: usize| ((i64::from(side.offset) + at as i64) >> merged.min(63)) + 1;
     sparse(side.counts.iter().enumerate().map(|(at, &count)| (index(at), count)))
 }
 
-/// Spans and counts of buckets whose indexes do not fall; equal indexes are added up.
+/// Spans and counts of buckets with non-decreasing indexes; equal indexes are added up.
 fn sparse(buckets: impl Iterator<Item = (i64, u64)>) -> Result<(Vec<Span>, Vec<u64>), String> {
     let (mut spans, mut counts): (Vec<Span>, Vec<u64>) = (Vec::new(), Vec::new());
     let mut last = None;

@@ -22,7 +22,7 @@ use crate::otlp::fault::Fault;
 use crate::otlp::replicas::Period;
 use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 
-/// All kinds of points have their time here.
+/// The time field of every kind of point.
 pub const TIME: u32 = tag(3, FIXED64);
 /// `DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK`: the series has ended.
 const NO_RECORDED_VALUE: u64 = 1;
@@ -48,7 +48,7 @@ pub fn milliseconds(nanoseconds: u64) -> i64 {
     nanoseconds as i64 / 1_000_000
 }
 
-/// Of a point of any kind.
+/// The start and end time of a point of any kind.
 pub fn period(mut point: Cursor) -> Result<Period, DecodeError> {
     const START_TIME: u32 = tag(2, FIXED64);
     let mut period = Period::default();
@@ -62,7 +62,7 @@ pub fn period(mut point: Cursor) -> Result<Period, DecodeError> {
     Ok(period)
 }
 
-/// Of a gauge or a sum. Only the end of a series needs no value.
+/// Decodes a gauge or sum point. Only a staleness point may lack a value.
 pub fn number(mut point: Cursor) -> Result<(Moment, f64), Fault> {
     const AS_DOUBLE: u32 = tag(4, FIXED64);
     const AS_INT: u32 = tag(6, FIXED64);
@@ -223,7 +223,7 @@ fn quantile(mut pair: Cursor) -> Result<(f64, f64), DecodeError> {
     Ok((quantile, value))
 }
 
-/// A run of numbers without tags between them, as encoders write most lists of numbers.
+/// Decodes a packed repeated field.
 fn packed<'a, T>(
     mut run: Cursor<'a>,
     out: &mut Vec<T>,
@@ -240,7 +240,7 @@ fn check_count(buckets: usize) -> Result<(), Fault> {
     if buckets <= BUCKETS_MAX { Ok(()) } else { Err(Fault::value(format!("more than {BUCKETS_MAX} buckets"))) }
 }
 
-/// Zigzag: small numbers of either sign in few bytes.
+/// Decodes zigzag encoding.
 fn signed(bits: u64) -> i32 {
     let bits = bits as u32;
     (bits >> 1) as i32 ^ -((bits & 1) as i32)

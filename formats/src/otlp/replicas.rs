@@ -1,15 +1,15 @@
-//! Notices two processes that write one series, as replicas of a service without `service.instance.id` do.
+//! Detects two processes that write one series, as replicas of a service without `service.instance.id` do.
 //!
-//! Their counters alternate in the series, so `rate` sees a reset at every other sample, though nothing is refused. A cumulative point
-//! says when its process began to count. After a restart that start time only grows. When it goes back while time goes on, an older
-//! process still writes beside a younger one.
+//! Their counters alternate in the series, so `rate` sees a reset at every other sample, although nothing is rejected. A cumulative point
+//! carries the start time of its process, which only increases across restarts. If it decreases while time advances, an older process is
+//! still writing alongside a newer one.
 //!
-//! Each node remembers only what it was sent: replicas that always reach different nodes are not noticed.
+//! Each node tracks only what it receives, so replicas that always reach different nodes are not detected.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Series that are remembered, 25 bytes each. Then all are forgotten; two requests suffice to notice replicas again.
+/// Limit on tracked series, 25 bytes each. At the limit all are forgotten; two requests suffice to detect replicas again.
 const SERIES_MAX: usize = 100_000;
 
 /// The time over which a cumulative point has counted, in nanoseconds since 1970.
@@ -20,12 +20,12 @@ pub struct Period {
     pub end_ns: u64,
 }
 
-/// The period of the last point of each series, by the hash of its labels. One a node.
+/// The period of the last point of each series, by the hash of its labels. One per node.
 #[derive(Debug, Default)]
 pub struct StartTimes(Mutex<HashMap<u64, Period>>);
 
 impl StartTimes {
-    /// Remembers a point, and answers whether another process wrote the one before it.
+    /// Records a point, and returns whether another process wrote the previous one.
     pub(super) fn shows_replicas(&self, series: u64, period: Period) -> bool {
         if period.start_ns == 0 {
             return false;

@@ -16,7 +16,7 @@ use crate::otlp::points::{self, ExplicitPoint, Moment, SummaryPoint};
 use crate::otlp::settings::OtlpSettings;
 use crate::protobuf::Cursor;
 
-/// What a point holds, checked: staging it cannot be refused half way.
+/// The validated values of a point, so that staging cannot fail halfway.
 pub enum Values {
     Number(Moment, f64),
     Classic(ExplicitPoint),
@@ -136,7 +136,8 @@ impl<'c> SampleWriter<'c> {
         Ok(())
     }
 
-    /// Gives the next exemplars, up to a value or all, to the series begun last. An added point has begun none.
+    /// Attaches the next exemplars, up to `bound` or all, to the last series. A point that is added to an earlier one has no series of its
+    /// own.
     fn exemplars(&mut self, exemplars: &mut Exemplars, bound: Option<f64>) -> Result<(), DecodeError> {
         while let Some(exemplar) = exemplars.next_up_to(bound)? {
             match self.adding_to {

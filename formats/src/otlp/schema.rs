@@ -39,7 +39,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// In the words of an error.
+    /// The name of the kind in error messages.
     pub fn what(self) -> &'static str {
         match self {
             Kind::Text => "text",

@@ -1,4 +1,4 @@
-//! The messages as prost knows them: an encoder written by others.
+//! The messages as prost types, to test against an independent encoder.
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {

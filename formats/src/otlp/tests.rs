@@ -172,7 +172,7 @@ fn a_resource_is_job_instance_and_target_info() {
     let got = lines(&keep, &request(&resource, &metrics));
     let identity = "service_instance_id=i-1,service_name=shop,service_namespace=eu";
     assert_eq!(got[2], format!("target_info{{host_name=h,instance=i-1,job=eu/shop,{identity}}} 1 @1000000"));
-    // Nothing beside the identity, no identity, or no points: no target_info.
+    // No `target_info` for a resource with only identifying attributes, without them, or without points.
     for (resource, metrics) in [
         (json!({"service.name": "shop", "service.instance.id": "i-1"}), metrics.clone()),
         (json!({"host.name": "h"}), metrics.clone()),

@@ -13,8 +13,7 @@
 //! Sum             { repeated … data_points = 1; AggregationTemporality aggregation_temporality = 2; bool is_monotonic = 3; }
 //! ```
 //!
-//! Fields of a message may come in any order, so what the parts have in common is looked for first, in a pass that steps over
-//! them.
+//! Fields of a message may come in any order, so what the parts have in common is read first, in a pass that skips them.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -41,23 +40,23 @@ const PART: u32 = tag(1, LENGTH);
 const PARTS: u32 = tag(2, LENGTH);
 
 const TARGET_INFO: &str = "target_info";
-/// Samples of `target_info` that one request may have beside the last of each resource. They fill the time between the points of
-/// a resource, so a hostile request with a point in 1970 could have millions.
+/// Limit on the `target_info` samples of one request, apart from the last of each resource. They fill the time between a resource's points,
+/// so a hostile request with a point in 1970 could produce millions.
 const TARGET_INFO_SAMPLES_MAX: usize = 1 << 16;
 
 /// A reason may quote an attribute of a resource, and is given for each of its metrics.
 const REASON_BYTES_MAX: usize = 1 << 10;
 
-/// The start times of so many points of each resource are remembered. Replicas have most series in common, so a few tell.
+/// Start times are tracked for this many points per resource. Replicas share most series, so a few suffice.
 const START_TIMES_MAX: usize = 32;
 
-/// Adding deltas up would have to be exact although requests are repeated, come out of order and reach any node. That takes a state for
-/// each series in the replicated log; the sender has that state already.
+/// Deltas are not accumulated here: that would have to be exact although requests are retried, arrive out of order and reach any node. It
+/// would need per-series state in the replicated log, which the sender already has.
 const DELTA_CURE: &str = "set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative in the sender, or use the Collector's \
     deltatocumulative processor, or set otlp.accept_delta here and query with sum_over_time instead of increase";
 
-/// Bound of the labels that a request of so many bytes may spell out: the labels of a resource stand once in it, and go to every
-/// bucket of every histogram.
+/// Limit on the expanded labels of a request of `body_bytes`: a resource's labels appear once in the body, but are copied to every bucket
+/// of every histogram.
 fn arena_bytes_max(body_bytes: usize) -> usize {
     (64 * body_bytes).clamp(4 << 20, 256 << 20)
 }
@@ -110,11 +109,11 @@ struct Translation<'t, 'a> {
     writer: SampleWriter<'t>,
     staged: StagedPoints<'a>,
     start_times: &'t StartTimes,
-    /// For the resource that is read.
+    /// The remaining start times to track for the current resource.
     start_times_left: usize,
-    /// The first series that two processes write, in words.
+    /// A description of the first series that two processes write.
     first_of_replicas: Option<String>,
-    /// The first series whose points were added up, in words.
+    /// A description of the first series whose points were added up.
     first_added: Option<String>,
     /// Between two samples of `target_info`.
     interval_ns: u64,
@@ -126,7 +125,7 @@ struct Translation<'t, 'a> {
 /// What the metrics of a resource share.
 struct Source<'a> {
     resource: Resource<'a>,
-    /// Of its message.
+    /// The hash of its message.
     hash: u64,
     /// See [`collisions::shared_metrics`].
     shared_metrics: HashSet<u64>,
@@ -262,7 +261,7 @@ impl<'a> Translation<'_, 'a> {
                     let point = data.message()?;
                     self.tolerate(1, metric.name, |this| this.point(point, &context))?;
                     self.points += 1;
-                    // Points that are refused or added take no room in the columns, but time.
+                    // Points that are refused or added take no room in the columns, but cost time.
                     self.writer.check_spelled(self.labeller.spelled_bytes)?;
                     if self.points > SERIES_MAX {
                         return Err(DecodeError::TooManySeries(SERIES_MAX));
@@ -292,7 +291,7 @@ impl<'a> Translation<'_, 'a> {
         self.namer.build(name, metric.unit, metric.name_kind()).map_err(|reason| (RefusalCause::InvalidLabels, reason))
     }
 
-    /// What is refused for its own sake is listed; what is broken ends the request.
+    /// Runs `stage`. A rejection is recorded; a malformed message fails the request.
     fn tolerate(&mut self, points: usize, metric: &str, stage: impl FnOnce(&mut Self) -> Result<(), Fault>) -> Result<(), DecodeError> {
         match stage(self) {
             Ok(()) => Ok(()),

@@ -1,4 +1,4 @@
-//! Cuts a series into what becomes one chunk each, in the order of time: floats and histograms are chunks of their own.
+//! Splits a series into chunks in time order. Floats and histograms go into separate chunks.
 
 use storage::Histogram;
 use storage::histogram::chunk::Sample;

@@ -1,7 +1,7 @@
-//! The streamed answer of remote read: frames `prometheus.ChunkedReadResponse`, each with chunks of one series.
+//! The streamed response of remote read: frames `prometheus.ChunkedReadResponse`, each with chunks of one series.
 //!
-//! A frame is a varint with the message's size, its CRC-32 (Castagnoli) in four bytes, big endian, and the message. A long
-//! series goes on in further frames, so that no frame is larger than the receiver may allow.
+//! A frame is a varint with the message's size, its CRC-32 (Castagnoli) in four bytes, big endian, and the message. A long series continues
+//! in further frames, so that no frame is larger than the receiver may allow.
 
 use promql::labels::Labels;
 
@@ -39,7 +39,7 @@ impl FrameWriter {
             let before = self.chunks.len();
             put_chunk(&mut self.chunks, first, last, run.encoding(), &self.chunk);
             if self.chunks.len() > room && before > 0 {
-                // It did not fit any more: it begins the next frame.
+                // It does not fit, so it starts the next frame.
                 let rest = self.chunks.split_off(before);
                 self.put_frame(out);
                 self.chunks = rest;

@@ -1,4 +1,4 @@
-//! `prometheus.Histogram`, as plain answers carry it beside float samples.
+//! `prometheus.Histogram`, as non-streamed responses carry it alongside float samples.
 //!
 //! ```text
 //! Histogram  { oneof { uint64 count_int = 1; double count_float = 2; }  double sum = 3; sint32 schema = 4; double zero_threshold = 5;
@@ -20,7 +20,7 @@ const FIXED64: u64 = 1;
 
 /// Appends the content of the message.
 pub fn put_histogram(out: &mut Vec<u8>, timestamp_ms: i64, histogram: &Histogram) {
-    // Which member of a `oneof` stands there says whether the counts are integers: it is written also when it is zero.
+    // The member of the `oneof` shows whether the counts are integers, so it is written even if it is zero.
     match &histogram.counts {
         Counts::Integer { count, .. } => put_whole(out, 1, *count),
         Counts::Float { count, .. } => put_float(out, 2, *count),
@@ -49,7 +49,7 @@ pub fn put_histogram(out: &mut Vec<u8>, timestamp_ms: i64, histogram: &Histogram
     put_floats(out, 16, &histogram.custom_values);
 }
 
-/// What a sender said of the sample before it need not be true of the one before it here.
+/// The sender's hint refers to the previous sample that it sent, which need not be the previous one here.
 fn reset_hint(hint: ResetHint) -> u64 {
     match hint {
         ResetHint::Unknown | ResetHint::NotReset => 0,

@@ -1,4 +1,4 @@
-//! Native histograms in both kinds of answers, read by the test harness.
+//! Native histograms in both kinds of responses, read by the test harness.
 
 use promql::labels::Labels;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Writing protobuf by hand, without a tree of messages: the parts that remote read's and federation's answers are made of.
+//! Writing protobuf by hand, without a tree of messages: the parts that remote read's and federation's responses are made of.
 
 use promql::labels::Labels;
 use storage::histogram::Span;
@@ -16,7 +16,7 @@ pub fn put_integer(out: &mut Vec<u8>, field: u64, value: i64) {
     }
 }
 
-/// A whole number, small ones of either sign being short: `sint32`, `sint64`.
+/// A zigzag-encoded integer: `sint32`, `sint64`.
 pub fn put_signed(out: &mut Vec<u8>, field: u64, value: i64) {
     if value != 0 {
         varint::put(out, field << 3 | VARINT);
@@ -50,7 +50,7 @@ pub fn put_length(out: &mut Vec<u8>, field: u64, length: u64) {
     varint::put(out, length);
 }
 
-/// A message as a field: `write` writes its content. Its length, which stands before it, is put in afterwards.
+/// A message as a field: `write` writes its content. The length prefix is filled in afterwards.
 pub fn put_message(out: &mut Vec<u8>, field: u64, write: impl FnOnce(&mut Vec<u8>)) {
     varint::put(out, field << 3 | LENGTH);
     let start = out.len();
@@ -87,7 +87,7 @@ pub fn put_spans(out: &mut Vec<u8>, field: u64, spans: &[Span]) {
     }
 }
 
-/// Counts as `repeated sint64`: each less the one before it.
+/// Counts as `repeated sint64`, each as a delta from the previous one.
 pub fn put_differences(out: &mut Vec<u8>, field: u64, counts: &[u64]) {
     let mut packed = Vec::new();
     let mut before = 0u64;
@@ -116,7 +116,7 @@ pub fn with_external(labels: &Labels, external: &Labels) -> Labels {
     if external.is_empty() {
         return labels.clone();
     }
-    // Of a name given twice the last stays.
+    // For a duplicate name, the last one wins.
     external.iter().chain(labels).cloned().collect()
 }
 

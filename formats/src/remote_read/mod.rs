@@ -1,8 +1,8 @@
-//! Prometheus' remote read: what `POST /api/v1/read` is asked, and the two kinds of answers.
+//! Prometheus remote read: the request of `POST /api/v1/read`, and the two response types.
 //!
-//! A request walks: [`request`] → the selected series, one at a time → [`samples_answer`] (all samples in one message, which
-//! cannot be sent before its size is known) or [`chunked_answer`] (frames of compressed chunks, sent as they are made).
-//! Chunks have the format of Prometheus' own disk ([`crate::tsdb`]).
+//! A request passes through: [`request`] → the selected series, one at a time → [`samples_answer`] (all samples in one message, which
+//! cannot be sent before its size is known) or [`chunked_answer`] (frames of compressed chunks, sent as they are made). Chunks have the
+//! format of Prometheus' TSDB ([`crate::tsdb`]).
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -1,11 +1,11 @@
-//! `prometheus.ReadRequest`, and which kind of answer it accepts.
+//! `prometheus.ReadRequest`, and which response type it accepts.
 //!
 //! ```text
 //! ReadRequest  { repeated Query queries = 1; repeated ResponseType accepted_response_types = 2; }
 //! Query        { int64 start_timestamp_ms = 1; int64 end_timestamp_ms = 2; repeated LabelMatcher matchers = 3; ReadHints hints = 4; }
 //! LabelMatcher { Type type = 1; string name = 2; string value = 3; }
 //! ```
-//! Hints may be given and are not needed here.
+//! Hints are accepted and ignored.
 
 use promql::labels::Labels;
 use promql::matcher::{MatchOp, Matcher};
@@ -14,11 +14,11 @@ use crate::decode_error::DecodeError;
 use crate::protobuf::{Cursor, LENGTH, VARINT, tag};
 use crate::time_text::{EARLIEST_MS, LATEST_MS};
 
-/// Prometheus sends one query a request.
+/// Prometheus sends one query per request.
 const QUERIES_MAX: usize = 1000;
-/// A few bytes of a body can mean a matcher.
+/// A matcher can take as little as a few bytes of the body.
 const MATCHERS_MAX: usize = 10_000;
-/// Memory of all compiled patterns: a few bytes of one can mean megabytes.
+/// Memory limit for all compiled patterns: one of a few bytes can compile to megabytes.
 const PATTERN_BYTES_MAX: usize = 32 << 20;
 
 const SAMPLES: u64 = 0;
@@ -40,7 +40,7 @@ pub enum RequestError {
     TooManyMatchers,
     #[error("the regular expressions of this request take more than {} MiB of memory; use fewer or simpler ones", PATTERN_BYTES_MAX >> 20)]
     PatternsTooLarge,
-    /// In Prometheus' words.
+    /// With Prometheus' error message.
     #[error("server does not support any of the requested response types: {0:?}; supported: [0 (SAMPLES), 1 (STREAMED_XOR_CHUNKS)]")]
     NoAnswerKind(Vec<u64>),
 }
@@ -89,7 +89,7 @@ pub fn decode(body: &[u8]) -> Result<ReadRequest, RequestError> {
     Ok(ReadRequest { queries, answer_kind: negotiate(accepted)? })
 }
 
-/// The first accepted kind that we have; who names none gets samples.
+/// The first accepted response type that is supported; samples if the request lists none.
 fn negotiate(accepted: Vec<u64>) -> Result<AnswerKind, RequestError> {
     let known = accepted.iter().find_map(|&kind| match kind {
         SAMPLES => Some(AnswerKind::Samples),
@@ -103,7 +103,7 @@ fn negotiate(accepted: Vec<u64>) -> Result<AnswerKind, RequestError> {
     }
 }
 
-/// What the matchers of all queries take together.
+/// The totals of the matchers of all queries.
 #[derive(Default)]
 struct Taken {
     matchers: usize,
@@ -139,7 +139,7 @@ fn query(mut message: Cursor, taken: &mut Taken) -> Result<ReadQuery, RequestErr
     Ok(query)
 }
 
-/// Clients that want everything send the ends of all numbers.
+/// Clamps a timestamp: clients that want everything send the extremes of `int64`.
 fn time(varint: u64) -> i64 {
     (varint as i64).clamp(EARLIEST_MS, LATEST_MS)
 }
@@ -167,8 +167,8 @@ fn matcher(mut message: Cursor) -> Result<Matcher, RequestError> {
 }
 
 impl ReadQuery {
-    /// The matchers as the stored series see them: they do not have the external labels that Prometheus asks for, so a
-    /// condition that an external label meets becomes the condition that there is no such label.
+    /// Rewrites the matchers for the stored series, which lack the external labels: a matcher that an external label satisfies becomes a
+    /// matcher for that label being absent.
     pub fn inner_matchers(&self, external: &Labels) -> Vec<Matcher> {
         let is_met =
             |matcher: &Matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty() && external.get(&matcher.name) == &*matcher.value;

@@ -1,8 +1,8 @@
-//! The plain answer of remote read: one message `prometheus.ReadResponse` with every sample, in snappy's block format.
+//! The non-streamed response of remote read: one message `prometheus.ReadResponse` with every sample, in snappy's block format.
 //!
-//! Both the message and snappy begin with sizes that are known only at the end. But a snappy stream is a row of blocks of at
-//! most 64 KiB that do not refer to each other. So blocks are made while series come in, only these are kept, and the sizes
-//! are put before them at the end. Memory is that of the compressed answer, and bounded.
+//! Both the message and snappy begin with sizes that are known only at the end. But a snappy stream is a sequence of blocks of at most 64
+//! KiB that do not refer to each other. So blocks are compressed as series arrive, and the sizes are prepended at the end. Only the
+//! compressed response is in memory, and its size is limited.
 
 use bytes::Bytes;
 use promql::labels::Labels;
@@ -15,17 +15,17 @@ use crate::stored_series::StoredSeries;
 /// A snappy block refers back only inside itself.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The answer is refused, not cut. The texts tell what to do.
+/// The response is rejected, not truncated. The messages say what to change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerTooLarge {
-    /// In Prometheus' words.
+    /// With Prometheus' error message.
     #[error("exceeded sample limit ({0})")]
     Samples(usize),
     #[error("the answer exceeds {0} bytes (bulk_read.answer_bytes); ask for streamed chunks or a shorter range")]
     Bytes(usize),
 }
 
-/// How large an answer may become.
+/// Limits on the size of a response.
 #[derive(Clone, Copy, Debug)]
 pub struct AnswerLimits {
     pub samples: usize,
@@ -33,7 +33,7 @@ pub struct AnswerLimits {
     pub bytes: usize,
 }
 
-/// The answer while it grows.
+/// A response under construction.
 pub struct SamplesAnswer {
     limits: AnswerLimits,
     samples: usize,
@@ -76,7 +76,7 @@ impl SamplesAnswer {
         self.pack(false)
     }
 
-    /// The whole answer in pieces.
+    /// The whole response in pieces.
     pub fn finish(mut self) -> Result<Vec<Bytes>, AnswerTooLarge> {
         self.pack(true)?;
         let heads: Vec<Vec<u8>> = self.results.iter().map(QueryResult::head).collect();
@@ -92,7 +92,7 @@ impl SamplesAnswer {
         Ok(pieces)
     }
 
-    /// Compresses what fills blocks; with `all` the rest too.
+    /// Compresses all full blocks, and with `all` the remainder too.
     fn pack(&mut self, all: bool) -> Result<(), AnswerTooLarge> {
         let Some(result) = self.results.last_mut() else { return Ok(()) };
         let whole = if all { result.plain.len() } else { result.plain.len() / BLOCK_BYTES * BLOCK_BYTES };
@@ -111,7 +111,7 @@ impl SamplesAnswer {
 }
 
 impl QueryResult {
-    /// `ReadResponse { repeated QueryResult results = 1; }`: what stands before this result.
+    /// `ReadResponse { repeated QueryResult results = 1; }`: the tag and length before this result.
     fn head(&self) -> Vec<u8> {
         let mut head = Vec::new();
         put_length(&mut head, 1, self.message_bytes);

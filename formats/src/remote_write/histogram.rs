@@ -8,8 +8,8 @@
 //!              ResetHint reset_hint = 14; int64 timestamp = 15; repeated double custom_values = 16; }
 //! BucketSpan { sint32 offset = 1; uint32 length = 2; }
 //! ```
-//! Integer buckets come as differences: of the first to zero, of each other to the one before. A histogram has float counts if its
-//! count is one.
+//! Integer buckets are deltas: the first from zero, each other from the previous one. A histogram has float counts if its total count is a
+//! float.
 
 use storage::Histogram;
 use storage::histogram::{BUCKETS_MAX, Counts, ResetHint, Span, absolute_counts};
@@ -23,7 +23,7 @@ const MESSAGE_BYTES_MAX: usize = 32 * BUCKETS_MAX;
 /// A decoded histogram and its time, or what is wrong with it.
 pub type Parsed = Result<(i64, Histogram), String>;
 
-/// The numbers of a message before it is known which of them count.
+/// The raw fields of a message, before it is known which of them apply.
 #[derive(Default)]
 struct Fields {
     count_int: u64,
@@ -47,7 +47,7 @@ struct Side {
     counts: Vec<f64>,
 }
 
-/// Reads one message. An error means that the bytes are no protobuf; what is merely no valid histogram is part of the answer.
+/// Parses one message. An error means malformed protobuf; an invalid histogram is reported in the inner result.
 pub fn parse(mut message: Cursor) -> Result<Parsed, DecodeError> {
     if message.rest().len() > MESSAGE_BYTES_MAX {
         return Ok(Err(format!("a histogram has more than {MESSAGE_BYTES_MAX} bytes; lower its resolution")));
@@ -179,7 +179,7 @@ fn signed(message: &mut Cursor) -> Result<i64, DecodeError> {
 
 #[cfg(test)]
 pub(crate) mod messages {
-    //! What a message means, as prost has read it, and some that are valid.
+    //! The meaning of a message that prost has decoded, and some valid messages.
 
     use proptest::prelude::*;
     use storage::Histogram;

@@ -253,7 +253,7 @@ fn damage(mut body: Vec<u8>, changes: &[(prop::sample::Index, u8)], cut: Option<
     body
 }
 
-/// A series whose records stand in any order.
+/// A series whose records are in any order.
 fn shuffled(series: &TimeSeries, order: &[prop::sample::Index]) -> Vec<u8> {
     let one = |part: TimeSeries| part.encode_to_vec();
     let mut records: Vec<Vec<u8>> = Vec::new();

@@ -11,8 +11,8 @@
 //! ```
 //! <https://prometheus.io/docs/specs/prw/remote_write_spec/>
 //!
-//! All encoders write a series' labels in one run at its beginning: that run is the series' key and is only stepped
-//! over. Labels anywhere else are legal protobuf, so they are gathered into the arena, slowly.
+//! All encoders write a series' labels in one run at its beginning: that run is the series' key and is skipped without parsing. Labels
+//! anywhere else are legal protobuf, so they are gathered into the arena, slowly.
 
 use storage::{Exemplar, Metadata, MetricType};
 
@@ -47,9 +47,9 @@ pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeErro
     decode_with(body, columns, parse_series)
 }
 
-/// Stages a whole request without walking over the labels of each series: when the last bytes of one look like its only sample, its labels are
-/// presumed to be all the bytes before. They are if [`are_labels`] says so, or if the same key was ever staged and it did. When they are not,
-/// [`decode_again`] must follow before anything but the keys is used. The first series is walked over, so that its labels can be looked at.
+/// Stages a whole request without parsing each series' labels: if the last bytes of a series look like its only sample, all bytes before
+/// them are presumed to be its labels. That is confirmed by [`are_labels`], or by the same key having passed it earlier. If it is wrong,
+/// [`decode_again`] must run before anything but the keys is used. The first series is always parsed, so that its labels can be inspected.
 pub fn decode_presuming(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
     decode_with(body, columns, |series, columns| match only_sample(series.rest()).filter(|_| columns.series_count() > 0) {
         Some((labels, timestamp_ms, value)) => {
@@ -73,7 +73,7 @@ pub fn are_labels(key: &[u8]) -> bool {
     labels.is_empty()
 }
 
-/// What [`decode`] would have staged, instead of what [`decode_presuming`] has.
+/// Replaces what [`decode_presuming`] staged with the result of [`decode`].
 pub fn decode_again(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
     columns.restart();
     decode(body, columns)
@@ -86,10 +86,11 @@ fn only_sample(series: &[u8]) -> Option<(usize, i64, f64)> {
     last_sample(labels).is_none().then_some((labels.len(), timestamp_ms, value))
 }
 
-/// The last sample and what stands before it, as all encoders write it: with a time between 1971 and 2109, and without a value that is zero.
+/// The last sample and the bytes before it, in the layout that all encoders use: a timestamp between 1971 and 2109, and the value omitted
+/// if it is zero.
 #[inline]
 fn last_sample(series: &[u8]) -> Option<(&[u8], i64, f64)> {
-    // What stands before the time, its tag, and a varint of six bytes.
+    // The byte before the timestamp, its tag, and a six-byte varint.
     let end = u64::from_le_bytes(*series.last_chunk()?);
     let varint = end >> 16;
     if end >> 8 & 0xff != u64::from(TIMESTAMP) || varint & 0x8080_8080_8080 != 0x0080_8080_8080 {
@@ -164,7 +165,7 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
     if scattered { gather_labels(whole, columns) } else { Ok(()) }
 }
 
-/// Leaves out one histogram of the series begun last. `series` stands at the beginning of that.
+/// Rejects one histogram of the last series. `series` is positioned at the start of that series.
 #[cold]
 fn refuse_histogram(mut series: Cursor, reason: &str, columns: &mut SampleColumns) {
     columns.refuse(RefusalCause::InvalidValue, 1, || {
@@ -195,7 +196,7 @@ pub(super) fn parse_sample(mut sample: Cursor) -> Result<(i64, f64), DecodeError
     Ok((timestamp_ms, value))
 }
 
-/// All labels of a series, wherever they stand in it, as its key.
+/// Collects all labels of a series, wherever they appear in it, as its key.
 #[cold]
 fn gather_labels(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let mark = columns.arena_mark();
@@ -212,7 +213,7 @@ fn gather_labels(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), 
     Ok(())
 }
 
-/// None when a label is no text, or there are more labels than an exemplar may have characters.
+/// None when a label is not UTF-8, or there are more labels than an exemplar may have characters.
 fn parse_exemplar(mut message: Cursor) -> Result<Option<Exemplar>, DecodeError> {
     let mut exemplar = Exemplar { timestamp_ms: 0, value: 0.0, labels: Vec::new() };
     let mut is_text = true;
@@ -236,7 +237,7 @@ fn parse_exemplar(mut message: Cursor) -> Result<Option<Exemplar>, DecodeError> 
     Ok(is_text.then_some(exemplar))
 }
 
-/// None when a field is no text.
+/// None when a field is not UTF-8.
 fn parse_metadata(mut message: Cursor) -> Result<Option<Metadata>, DecodeError> {
     let (mut metric_type, mut metric, mut help, mut unit) = (MetricType::Unknown, &[][..], &[][..], &[][..]);
     while !message.is_empty() {

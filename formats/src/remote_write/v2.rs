@@ -10,12 +10,11 @@
 //! ```
 //! <https://prometheus.io/docs/specs/prw/remote_write_spec_2_0/>
 //!
-//! The symbol table is found first, in a pass that steps over the series. On the wire a symbol already stands behind its
-//! length, which is how a key in the arena wants it, so resolving a reference is one copy. References differ from request
-//! to request for the same series; the resolved key does not.
+//! The symbol table is found first, in a pass that skips the series. On the wire a symbol is already length-prefixed, as in an arena key,
+//! so resolving a reference is one copy. References differ from request to request for the same series; the resolved key does not.
 //!
-//! A series whose references or shape are wrong is refused alone, as Prometheus 3 does; its labels themselves (metric
-//! name, UTF-8, duplicates) are judged by [`SampleColumns::labels`]. Bytes that are no protobuf refuse the whole request.
+//! A series whose references or shape are wrong is rejected individually, as Prometheus 3 does; its labels themselves (metric name, UTF-8,
+//! duplicates) are validated by [`SampleColumns::labels`]. Malformed protobuf fails the whole request.
 
 use std::collections::HashSet;
 
@@ -41,17 +40,17 @@ const HISTOGRAM: u32 = tag(3, LENGTH);
 const EXEMPLAR: u32 = tag(4, LENGTH);
 const METADATA: u32 = tag(5, LENGTH);
 
-/// A text stands behind its length, a varint of at most so many bytes.
+/// The maximum size of a string's varint length prefix.
 const LENGTH_BYTES_MAX: usize = 5;
 
 const HELP: u32 = tag(3, VARINT);
 const UNIT: u32 = tag(4, VARINT);
 
-/// UTF-8 takes at most so many bytes a character.
+/// The maximum bytes per character in UTF-8.
 const CHAR_BYTES_MAX: usize = 4;
 
-/// Stages a whole request; series that are refused alone are listed in `columns.refused`. After an error nothing that was
-/// staged may be used.
+/// Stages a whole request; series that are rejected individually are listed in `columns.refused`. After an error nothing that was staged
+/// may be used.
 pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "remote write request", limit_bytes: u32::MAX as usize });
@@ -71,7 +70,7 @@ pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeErro
     Ok(())
 }
 
-/// Where every symbol stands, its length included.
+/// Records the position of every symbol, including its length prefix.
 fn find_symbols(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
     columns.symbols.clear();
     let mut request = Cursor::new(body);
@@ -88,7 +87,7 @@ fn find_symbols(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeEr
     Ok(())
 }
 
-/// What stands beside a series' samples; looked at when the series is known to be good.
+/// A series' exemplars and metadata, which are decoded once the series is known to be valid.
 #[derive(Default)]
 struct Attached<'a> {
     exemplars: Vec<Cursor<'a>>,
@@ -170,7 +169,8 @@ fn symbol<'a>(body: &'a [u8], columns: &SampleColumns, reference: u32) -> Option
     Cursor::new(&body[start as usize..end as usize]).bytes().ok()
 }
 
-/// As much of a symbol as metadata keep; empty when it is no text. The rest is not read, for every series may name the same long symbol.
+/// The part of a symbol that metadata keeps; empty if it is not UTF-8. The rest is not read, because every series may reference the same
+/// long symbol.
 fn metadata_text(symbol: &[u8]) -> &str {
     let kept = &symbol[..symbol.len().min(HELP_BYTES_MAX)];
     match std::str::from_utf8(kept) {
@@ -209,7 +209,7 @@ fn parse_exemplar(body: &[u8], mut message: Cursor, columns: &SampleColumns) -> 
         if value.is_empty() {
             continue;
         }
-        // A few references can mean much text: it is refused before it is copied.
+        // A few references can expand to much text, so it is rejected before it is copied.
         bytes += name.len() + value.len();
         if bytes > LABEL_CHARS_MAX * CHAR_BYTES_MAX {
             return Ok(None);
@@ -235,7 +235,7 @@ struct MetadataReferences {
 struct StagedMetadata {
     last: Option<MetadataReferences>,
     all: HashSet<MetadataReferences>,
-    /// Of their help texts and units.
+    /// The size of their help texts and units.
     text_bytes: usize,
 }
 
@@ -246,7 +246,7 @@ impl StagedMetadata {
     }
 }
 
-/// Every series of a metric brings the same metadata, which are staged once. Errs when many metrics name one long text.
+/// Every series of a metric brings the same metadata, which are staged once. Errs when many metrics reference one long string.
 fn stage_metadata(body: &[u8], mut message: Cursor, staged: &mut StagedMetadata, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let pairs = columns.references.chunks(2);
     let named = pairs.filter(|pair| symbol(body, columns, pair[0]) == Some(METRIC_NAME.as_bytes())).map(|pair| pair[1]).next();
@@ -362,7 +362,7 @@ fn check_metadata(mut metadata: Cursor, symbols: usize) -> Result<Option<String>
     Ok(problem)
 }
 
-/// Notes samples of the series whose references were read last.
+/// Rejects samples of the series whose references were read last.
 #[cold]
 fn refuse(body: &[u8], columns: &mut SampleColumns, cause: RefusalCause, samples: usize, position: usize, reason: &str) {
     let named = columns.references.chunks_exact(2).find(|pair| symbol(body, columns, pair[0]) == Some(METRIC_NAME.as_bytes()));

@@ -1,4 +1,4 @@
-//! The other way of [`super::bit_writer`]. `None`: there are no more bits, or they make no number.
+//! The inverse of [`super::bit_writer`]. `None` means that the bits ended or do not form a number.
 
 use crate::tsdb::bit_writer::VARBIT_WIDTHS;
 
@@ -35,7 +35,7 @@ impl<'a> BitReader<'a> {
         Some(self.held >> self.held_bits & ((1 << count) - 1))
     }
 
-    /// Ones up to the next zero, which is taken as well; or `most` ones.
+    /// Counts ones up to and including the next zero, but at most `most` ones.
     #[inline]
     pub fn take_ones(&mut self, most: u32) -> Option<u32> {
         let mut ones = 0;

@@ -1,12 +1,12 @@
-//! Bits, the highest first, as Prometheus' chunks are made of them.
+//! Writes bits, most significant first, as in Prometheus' chunks.
 
 /// How many bits a "varbit" number may take.
 pub const VARBIT_WIDTHS: [u32; 8] = [3, 6, 9, 12, 18, 25, 56, 64];
 
-/// Appends bits behind bytes. What does not fill a byte is written by [`BitWriter::finish`].
+/// Appends bits to a byte buffer. A partial last byte is written by [`BitWriter::finish`].
 pub struct BitWriter<'a> {
     out: &'a mut Vec<u8>,
-    /// The lowest `held_bits` of it wait for more.
+    /// Its lowest `held_bits` bits are not yet written.
     held: u64,
     /// Below 8 between calls.
     held_bits: u32,
@@ -53,12 +53,12 @@ impl<'a> BitWriter<'a> {
         self.put_short(value, 8);
     }
 
-    /// The same for signed numbers, small ones of either sign being short.
+    /// The same for signed numbers, zigzag-encoded.
     pub fn put_signed_varint(&mut self, value: i64) {
         self.put_varint((value << 1 ^ value >> 63) as u64);
     }
 
-    /// A "varbit" number: 0 is one bit; others stand in the narrowest of [`VARBIT_WIDTHS`], behind a prefix of ones that names it.
+    /// A "varbit" number: 0 is one bit; others are written in the narrowest of [`VARBIT_WIDTHS`], after a prefix of ones that names it.
     pub fn put_varbit(&mut self, value: u64) {
         self.put_in_width(value, |width| width == 64 || value < 1 << width);
     }

@@ -8,7 +8,7 @@ const MAGIC: u32 = 0xbaaa_d700;
 const VERSION: u8 = 2;
 /// Six offsets and a checksum at the end of the file.
 const CONTENTS_BYTES: usize = 6 * 8 + 4;
-/// Series begin at multiples of this, and are named by them.
+/// Series start at multiples of this, and their id is their offset divided by it.
 const ALIGNMENT: usize = 16;
 
 const CUT: BrokenBlock = BrokenBlock::Cut("the index");
@@ -24,7 +24,7 @@ pub struct BlockIndex<'b> {
 /// A series of a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockSeries<'b> {
-    /// What tombstones name it by.
+    /// The id by which tombstones refer to it.
     pub id: u64,
     /// Sorted by name.
     pub labels: Vec<(&'b str, &'b str)>,
@@ -38,9 +38,9 @@ pub struct ChunkPlace {
     /// Times of the first and the last sample, in milliseconds since 1970.
     pub min_ms: i64,
     pub max_ms: i64,
-    /// Of the files `chunks/000001`, `000002`, …, counted from 0.
+    /// The index, from 0, among the files `chunks/000001`, `000002`, ….
     pub file: usize,
-    /// Of its length, from the beginning of the file.
+    /// The offset of its length field in the file.
     pub offset: u64,
 }
 
@@ -72,7 +72,7 @@ impl<'b> BlockIndex<'b> {
             at = at.next_multiple_of(ALIGNMENT);
             let mut cursor = Cursor(self.bytes.get(at..self.series.end).filter(|rest| !rest.is_empty())?);
             let read = match cursor.length() {
-                // What fills up the place before the next part.
+                // Padding before the next section.
                 Some(0) => return None,
                 Some(length) => length.checked_add(4).and_then(|length| cursor.take(length)).ok_or(CUT),
                 None => Err(CUT),

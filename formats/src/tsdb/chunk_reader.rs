@@ -1,4 +1,4 @@
-//! Prometheus' chunks back to samples: the other way of [`super::xor_chunk`] and [`super::histogram_chunk`], which tell the formats.
+//! Decodes Prometheus' chunks to samples: the inverse of [`super::xor_chunk`] and [`super::histogram_chunk`], which describe the formats.
 
 use storage::Histogram;
 use storage::chunk::STALE_MARKER_BITS;
@@ -10,7 +10,7 @@ use crate::tsdb::bit_reader::BitReader;
 use crate::tsdb::cursor::Cursor;
 use crate::tsdb::histogram_chunk::{FLAG_GAUGE, FLAG_RESET};
 
-/// Encoding and content of the chunk at the beginning of these bytes, which may go on behind it: its length, both, and a checksum of them.
+/// Returns the encoding and data of the chunk at the start of `bytes`. A chunk consists of its length, encoding, data and checksum.
 pub fn unframe(bytes: &[u8]) -> Result<(u8, &[u8]), BrokenBlock> {
     const CUT: BrokenBlock = BrokenBlock::Cut("a chunk");
     let mut cursor = Cursor(bytes);
@@ -22,7 +22,7 @@ pub fn unframe(bytes: &[u8]) -> Result<(u8, &[u8]), BrokenBlock> {
     content.split_first().map(|(encoding, chunk)| (*encoding, chunk)).ok_or(CUT)
 }
 
-/// Numbers that the histograms of a chunk may have together, their layouts included. Prometheus writes chunks of some kilobytes.
+/// Limit on the numbers in all histograms of a chunk, including their layouts. Prometheus writes chunks of a few kilobytes.
 const NUMBERS_MAX: usize = 1 << 22;
 
 /// Appends the samples of a chunk without its length, encoding and checksum. `encoding`: 1 floats, 2 histograms of integers, 3 of floats.
@@ -61,11 +61,11 @@ fn floats(count: usize, bits: &mut BitReader, series: &mut StoredSeries) -> Opti
     Some(())
 }
 
-/// A column of floats, each told by its difference from the one before.
+/// A column of floats, each XOR-encoded against the previous one.
 #[derive(Clone, Default)]
 struct XorColumn {
     value: u64,
-    /// Of the window in use: zeros before it, and its bits.
+    /// The current window: its leading zeros and its length.
     leading: u32,
     length: u32,
 }
@@ -146,19 +146,19 @@ fn spans(bits: &mut BitReader) -> Option<Vec<Span>> {
     (0..count).map(|_| span(bits)).collect()
 }
 
-/// None: more than any histogram has, so that a damaged number takes no memory.
+/// `None` if there are more than any histogram can have, so that a corrupt number allocates no memory.
 fn bucket_count(spans: &[Span]) -> Option<usize> {
     let count: u64 = spans.iter().map(|span| u64::from(span.length)).sum();
     usize::try_from(count).ok().filter(|count| *count <= BUCKETS_MAX)
 }
 
-/// Where the numbers of a histogram stand in a row, before its buckets.
+/// The indexes of a histogram's numbers in a row, before its buckets.
 const COUNT: usize = 0;
 const ZERO_COUNT: usize = 1;
 const SUM: usize = 2;
 const BUCKETS: usize = 3;
 
-/// One histogram. Of integers the buckets are differences from one to the next, and the sum stands with the floats.
+/// One histogram. For integer histograms the buckets are deltas, and the sum is stored with the floats.
 struct Row {
     time: i64,
     step: i64,

@@ -37,7 +37,7 @@ impl<'a> Cursor<'a> {
         None
     }
 
-    /// The same for signed numbers, small ones of either sign being short.
+    /// The same for signed numbers, zigzag-encoded.
     pub fn signed_varint(&mut self) -> Option<i64> {
         self.varint().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
     }

@@ -8,7 +8,7 @@
 //!            then changes of their steps; the sum as XOR
 //! floats     the same; all but the time as XOR
 //! ```
-//! All samples of a chunk have one layout. Readers take it that no counter reset lies inside a chunk.
+//! All samples of a chunk have one layout. Readers assume that no counter reset lies inside a chunk.
 
 use storage::Histogram;
 use storage::histogram::chunk::Sample;
@@ -21,7 +21,7 @@ use crate::tsdb::xor_chunk::{SAMPLES_MAX, Xor};
 const INTEGERS: u64 = 2;
 const FLOATS: u64 = 3;
 
-/// Numbers in a chunk; ten bytes each at most, so that a chunk of wide histograms stays far below the size of a frame.
+/// Limit on the numbers in a chunk. Each takes at most ten bytes, so a chunk of wide histograms stays far below the frame size.
 const CELLS_MAX: usize = 16 << 10;
 
 pub const FLAG_GAUGE: u8 = 0xc0;
@@ -60,7 +60,7 @@ fn flags(before: Option<&Histogram>, first: &Histogram) -> u8 {
         ResetHint::Gauge => FLAG_GAUGE,
         ResetHint::Reset => FLAG_RESET,
         _ if before.is_some_and(|before| has_same_layout(before, first) && falls(before, first)) => FLAG_RESET,
-        // With another layout before it, the reader compares.
+        // After a layout change the hint is "unknown", and the reader compares.
         _ => 0,
     }
 }

@@ -1,4 +1,4 @@
-//! The file `tombstones` of a block: what was deleted and is in the chunks still. Format:
+//! The file `tombstones` of a block: deleted ranges that are still in the chunks. Format:
 //! <https://github.com/prometheus/prometheus/blob/main/tsdb/docs/format/tombstones.md>
 
 use std::collections::HashMap;
@@ -25,7 +25,7 @@ impl Tombstones {
             [VERSION] => {}
             version => return Err(BrokenBlock::Version { what: "the file of tombstones", version: version[0], known: VERSION }),
         }
-        // The checksum is one of the deletions alone.
+        // The checksum covers only the deletions.
         if crc32c::crc32c(cursor.0) != u32::from_be_bytes(*checksum) {
             return Err(BrokenBlock::Checksum("the file of tombstones"));
         }

@@ -7,12 +7,12 @@
 //! sample 1   varint step of time, XOR of value
 //! sample n   change of the step by prefix (0: none, 10: 14 bits, 110: 17, 1110: 20, 1111: 64), XOR of value
 //! ```
-//! XOR of value: `0` the same as before; `10` the meaningful bits in the window of the last time; `11` five bits of leading
-//! zeros, six bits of length (64 as 0), the meaningful bits.
+//! XOR of value: `0` the same as before; `10` the meaningful bits in the previous window; `11` five bits of leading zeros, six bits of
+//! length (64 as 0), the meaningful bits.
 
 use crate::tsdb::bit_writer::BitWriter;
 
-/// Prometheus begins a new chunk after so many samples; readers are used to it.
+/// Prometheus begins a new chunk after this many samples, which readers expect.
 pub const SAMPLES_MAX: usize = 120;
 
 /// More leading zeros do not fit into five bits.
@@ -46,7 +46,7 @@ pub fn encode(timestamps: &[i64], values: &[f64], out: &mut Vec<u8>) {
     bits.finish();
 }
 
-/// The change of a step between times. A number of n bits reaches from -2^(n-1)+1 to 2^(n-1).
+/// Writes a timestamp's delta of delta. A number of n bits reaches from -2^(n-1)+1 to 2^(n-1).
 fn put_change(change: i64, bits: &mut BitWriter) {
     let fits = |count: u32| (-(1i64 << (count - 1)) + 1..=1i64 << (count - 1)).contains(&change);
     if change == 0 {
@@ -66,7 +66,7 @@ fn put_change(change: i64, bits: &mut BitWriter) {
     }
 }
 
-/// One column of floats, each told by its difference from the one before.
+/// One column of floats, each XOR-encoded against the previous one.
 #[derive(Default)]
 pub struct Xor {
     /// Bits of the value before.

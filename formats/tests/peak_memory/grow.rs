@@ -1,4 +1,4 @@
-//! Makes hostile inputs of honest ones: one text becomes long, and one part is repeated. Where a decoder copies the text for each
+//! Makes hostile inputs from valid ones: one text becomes long, and one part is repeated. Where a decoder copies the text for each
 //! repetition, memory grows with the product while the input grows with the sum.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ struct Record {
 }
 
 enum Content {
-    /// As it stands behind its tag.
+    /// The raw bytes after its tag.
     Number(Vec<u8>),
     Bytes(Vec<u8>),
     Message(Vec<Record>),
@@ -51,7 +51,7 @@ fn put_number(out: &mut Vec<u8>, mut number: usize) {
     out.push(number as u8);
 }
 
-/// Bytes behind their length.
+/// Length-prefixed bytes.
 pub fn delimited(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     put_number(&mut out, bytes.len());

@@ -1,4 +1,4 @@
-//! Whatever a body holds, the memory that reading it really takes stays within a multiple of its length, or within what was granted.
+//! For any body, the peak memory of decoding stays within a multiple of its length, or within what was reserved.
 //!
 //! Decoders of requests come from the table of the fuzz targets, with their seeds, so a new one is tested without being listed here.
 
@@ -48,7 +48,7 @@ fn decoders_of_requests() {
     // Uncompressing has its limits as arguments, and its seeds are not made of texts and parts.
     for (name, property) in properties::PROPERTIES.into_iter().filter(|(name, _)| *name != "decompression") {
         let inputs = seeds(name).into_iter().flat_map(|seed| {
-            // The first byte may choose among ways.
+            // The first byte may select a variant.
             let first = seed.first().copied().unwrap_or_default();
             let behind_first =
                 grow::messages(seed.get(1..).unwrap_or_default()).map(move |(how, body)| (how, [vec![first], body].concat()));

@@ -58,7 +58,7 @@ static TRANSLATIONS: LazyLock<[OtlpSettings; 3]> = LazyLock::new(|| {
     [OtlpSettings::default(), promoting, custom]
 });
 
-/// The first byte, which chooses among ways, and the rest.
+/// The first byte, which selects a variant, and the rest.
 fn choice(bytes: &[u8]) -> (usize, &[u8]) {
     bytes.split_first().map_or((0, bytes), |(first, rest)| (usize::from(*first), rest))
 }

@@ -1,10 +1,10 @@
-//! Where something stands, and what is wrong with it.
+//! Positions and errors.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A place in a text; both counted from one. Zero in a tree that was made to be written.
+/// A position in a text; both counted from one. Zero in a tree that was built for writing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     pub line: usize,

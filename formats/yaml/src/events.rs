@@ -1,8 +1,8 @@
 //! The events of libyaml's parser, as safe values.
 //!
-//! Go's YAML library is a port of libyaml, and the files of Prometheus and Alertmanager rely on what it accepts beyond the
-//! specification: a quoted text or a flow map may go on at any indentation. Parsers that keep to YAML 1.2 refuse those files.
-//! `unsafe-libyaml` is libyaml translated to Rust and has a C interface; all `unsafe` of this crate is in this file.
+//! Go's YAML library is a port of libyaml, and the files of Prometheus and Alertmanager rely on what it accepts beyond the specification: a
+//! quoted string or a flow map may continue at any indentation. Parsers that keep to YAML 1.2 refuse those files. `unsafe-libyaml` is
+//! libyaml translated to Rust and has a C interface; all `unsafe` of this crate is in this file.
 
 use std::ffi::{CStr, c_char};
 use std::mem::MaybeUninit;
@@ -11,7 +11,7 @@ use unsafe_libyaml as sys;
 
 use super::error::{Position, YamlError};
 
-/// One step through a text. Anchors are empty where there is none.
+/// A parser event. An anchor is empty if there is none.
 pub enum Event {
     StreamStart,
     StreamEnd,
@@ -31,7 +31,7 @@ pub enum Event {
     MapStart {
         anchor: String,
     },
-    /// Of a list or a map.
+    /// The end of a list or a map.
     End,
 }
 

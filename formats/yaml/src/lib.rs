@@ -1,8 +1,8 @@
-//! YAML as people write it into configuration files: the one reader of the house.
+//! Parses YAML configuration files. All YAML in Tern is read by this crate.
 //!
-//! [`parse`] gives a tree whose parts know their places, so that errors can name them; [`from_str`] reads a type with
-//! `serde`. Scalars stay texts until somebody wants a number, as in Go's YAML library (`regex: 1` is the text `1`).
-//! Refused are keys that come twice, trees that are too deep, and aliases that would blow up the document.
+//! [`parse`] returns a tree whose nodes have positions for error messages; [`from_str`] deserializes a type with `serde`. Scalars stay
+//! strings until a number is requested, as in Go's YAML library (`regex: 1` is the string `1`). Duplicate keys, too deep nesting and
+//! aliases that would blow up the document are rejected.
 //!
 //! Modules stand from the bottom up; a module imports only modules listed above it.
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::error::{Position, YamlError};
 
-/// A value and where it stands. Cloning copies a pointer, so aliases cost little.
+/// A value and its position. Cloning copies a pointer, so aliases cost little.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
     pub position: Position,
@@ -22,7 +22,7 @@ pub enum Kind {
         is_plain: bool,
     },
     List(Arc<[Node]>),
-    /// In the order of the text, what merge keys bring at the end. No key stands twice.
+    /// Entries in document order, followed by merged ones. Keys are unique.
     Map(Arc<[(Key, Node)]>),
 }
 
@@ -34,7 +34,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// The known name that this key is so close to that it was surely meant. Other unknown keys may be those of a later version.
+    /// The known name of which this key is almost certainly a typo. Other unknown keys may come from a later version.
     pub fn misspells<'k>(&self, known: &[&'k str]) -> Option<&'k str> {
         let similar = known.iter().filter(|known| known.len().abs_diff(self.name.len()) <= 2);
         let (edits, nearest) = similar.map(|known| (strsim::osa_distance(known, &self.name), *known)).min()?;
@@ -47,9 +47,9 @@ impl Key {
     }
 }
 
-/// Trees that are made to be written.
+/// Constructors for trees that will be written.
 impl Node {
-    /// A text, in quotes where it needs them.
+    /// A string, which is quoted if necessary.
     pub fn from_text(text: impl AsRef<str>) -> Self {
         Kind::Scalar { text: text.as_ref().into(), is_plain: false }.into()
     }
@@ -75,7 +75,7 @@ impl From<Kind> for Node {
     }
 }
 
-/// What a node holds, if it is of the kind that is asked for.
+/// Accessors that return `None` for another kind of node.
 impl Node {
     pub fn is_null(&self) -> bool {
         self.kind == Kind::Null
@@ -110,14 +110,14 @@ impl Node {
     }
 }
 
-/// The same with an error that says what was found instead.
+/// Accessors that fail with an error that says what was found instead.
 impl Node {
-    /// A text; numbers and truth values count as texts too. Null is "".
+    /// A string; numbers and booleans count as strings too. Null is "".
     pub fn text(&self) -> Result<&str, YamlError> {
         if self.is_null() { Ok("") } else { self.as_text().ok_or_else(|| self.mismatch("a text")) }
     }
 
-    /// `true` or `false`, and what YAML 1.1 knew as truth values, which Go's library still reads where one is expected.
+    /// `true` or `false`, or a YAML 1.1 boolean, which Go's library still accepts where a boolean is expected.
     pub fn boolean(&self) -> Result<bool, YamlError> {
         let word = match &self.kind {
             Kind::Scalar { text, is_plain: true } => text.to_lowercase(),

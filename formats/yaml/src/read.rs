@@ -9,17 +9,16 @@ use super::error::{Position, YamlError};
 use super::events::{Event, Parser};
 use super::node::{Key, Kind, Node};
 
-/// The longest text that is read.
+/// Limit on the size of the input.
 const TEXT_BYTES_MAX: usize = 64 << 20;
 /// How deep lists and maps may be nested.
 const DEPTH_MAX: usize = 64;
-/// The most values of a document. An alias counts as often as it is used, so that a few lines cannot stand
-/// for billions.
+/// Limit on the values of a document. An alias counts each time it is used, so that a few lines cannot expand to billions.
 const NODES_MAX: usize = 2_000_000;
-/// A short document may have fewer: so many, and so many more for each of its bytes.
+/// A short document has a lower limit: this base plus an allowance per byte.
 const NODES_MIN: usize = 100_000;
 const NODES_PER_BYTE: usize = 4;
-/// Bytes of a long text that count as a value, for aliases repeat texts too.
+/// A long string counts as one value per this many bytes, because aliases repeat strings too.
 const BYTES_PER_NODE: usize = 64;
 
 /// What a text holds.
@@ -66,13 +65,13 @@ pub fn load(text: &str) -> Result<Documents, YamlError> {
     Ok(Documents { first: first.unwrap_or_else(empty), second: None })
 }
 
-/// No configuration needs more than a few short ones, and the parser does not bound them.
+/// Whether there are many or long `%TAG` directives. No configuration needs them, and the parser does not limit them.
 fn has_costly_tags(text: &str) -> bool {
     let mut directives = text.split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']).filter(|line| line.starts_with("%TAG"));
     directives.by_ref().take(8).any(|line| line.len() > 256) || directives.next().is_some()
 }
 
-/// A list or map that is not complete. The values of a map are keys and values by turns.
+/// A list or map that is not complete. The values of a map alternate between key and value.
 struct Open {
     position: Position,
     is_map: bool,
@@ -85,7 +84,7 @@ struct Open {
 #[derive(Default)]
 struct Builder {
     open: Vec<Open>,
-    /// By their names, with how many nodes they count for.
+    /// Anchors by name, each with the number of nodes that it expands to.
     anchors: HashMap<String, (Node, usize)>,
     root: Option<Node>,
     nodes: usize,
@@ -165,8 +164,7 @@ fn scalar(text: &str, is_plain: bool, tag: &str) -> Result<Kind, &'static str> {
     Ok(if is_null { Kind::Null } else { Kind::Scalar { text: Arc::from(text), is_plain } })
 }
 
-/// A map of keys and values by turns. Keys of its own win over merged ones, earlier merged ones over later
-/// ones.
+/// Builds a map from alternating keys and values. Its own keys override merged ones, and earlier merged ones override later ones.
 fn map(values: Vec<Node>) -> Result<Kind, YamlError> {
     let mut entries: Vec<(Key, Node)> = Vec::with_capacity(values.len() / 2);
     let mut merged = Vec::new();

@@ -1,4 +1,4 @@
-//! Trees are read with their places, what is written reads back, and types are read as people mean them.
+//! Trees have correct positions, written output parses back, and types deserialize as expected.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads types with `serde`. Errors have the place of the value that does not fit.
+//! Reads types with `serde`. Errors have the position of the value that does not fit.
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, IntoDeserializer, Visitor};
@@ -23,7 +23,7 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, YamlError> {
 impl<'de> Deserializer<'de> for &'de Node {
     type Error = YamlError;
 
-    /// A plain scalar is what it looks like: a truth value, a number or a text.
+    /// A plain scalar's type is inferred: a boolean, a number or a string.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, YamlError> {
         let read = match &self.kind {
             Kind::Null => visitor.visit_unit(),

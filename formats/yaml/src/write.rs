@@ -16,7 +16,7 @@ pub fn write(node: &Node) -> String {
     out
 }
 
-/// A list or map that is not empty; the first line is not indented, the caller stands there already.
+/// A list or map that is not empty; the first line is not indented, because the caller has already done so.
 fn write_block(node: &Node, indent: usize, out: &mut String) {
     let start_line = |place: usize, out: &mut String| {
         if place > 0 {
@@ -48,7 +48,7 @@ fn write_block(node: &Node, indent: usize, out: &mut String) {
     }
 }
 
-/// What stands behind a key. Lists are not indented further than their key.
+/// Writes the value after a key. Lists are not indented further than their key.
 fn write_value(value: &Node, indent: usize, out: &mut String) {
     if !is_block(value) {
         out.push(' ');
@@ -102,7 +102,7 @@ fn write_text(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// Whether a text is read back as the same text without quotes.
+/// Whether a string parses back unchanged without quotes.
 fn is_safe(text: &str) -> bool {
     let starts_well = text.starts_with(|first: char| first.is_alphanumeric() || matches!(first, '/' | '_' | '$' | '(' | '.' | '<' | '+'));
     let has_marks = text.contains(": ") || text.contains(" #") || text.ends_with([' ', ':']) || text.starts_with("<<");
@@ -114,7 +114,7 @@ fn is_safe(text: &str) -> bool {
     starts_well && !has_marks && is_simple && !is_word && !is_number
 }
 
-/// `15s` and `10.0.0.1:9090` are texts to every reader.
+/// `15s` and `10.0.0.1:9090` are strings to every YAML parser.
 fn has_letter_unit(text: &str) -> bool {
     let is_duration = text.ends_with(['s', 'm', 'h', 'd', 'w', 'y', 'B']) && text.starts_with(|first: char| first.is_ascii_digit());
     let is_hexadecimal = text.starts_with("0x") || text.starts_with("0b") || text.starts_with("0o");

@@ -63,7 +63,7 @@ impl<'a> Texts<'a> {
         templates.iter().map(|(name, template)| Ok((name.clone(), self.text(template)?))).collect()
     }
 
-    /// Renders all strings within a value. A result that parses as a JSON number, list or object becomes that value.
+    /// Renders all strings within a value. A result that parses as JSON other than a string becomes that value.
     pub fn value(&self, value: &Json) -> Result<Json, Outcome> {
         Ok(match value {
             Json::String(template) => {

@@ -6,7 +6,7 @@ use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::json::{DiscoveryError, MetaLabels, address, list, parse, parse_list, text};
 
-/// The services of a catalogue that are looked at: those in `wanted` (none: all) which have all the tags.
+/// The services of a catalogue to watch: those in `wanted` (all if it is empty) that have all the tags.
 pub fn services(body: &[u8], wanted: &[String], tags: &[String]) -> Result<Vec<String>, DiscoveryError> {
     let catalogue = parse(body, "the list of services")?;
     let services = catalogue.as_object().ok_or_else(|| DiscoveryError("the list of services is no object".to_owned()))?;
@@ -17,8 +17,8 @@ pub fn services(body: &[u8], wanted: &[String], tags: &[String]) -> Result<Vec<S
     Ok(services.iter().filter(|(name, own)| is_wanted(name, own)).map(|(name, _)| name.clone()).collect())
 }
 
-/// The instances of one service. Tags are framed by their separator, so that a rule need not care for their
-/// place.
+/// The instances of one service. The tag list starts and ends with the separator, so that a relabel rule need not consider a tag's
+/// position.
 pub fn group(service: &str, datacenter: &str, tag_separator: &str, body: &[u8]) -> Result<TargetGroup, DiscoveryError> {
     let instances = parse_list(body, "the list of instances")?;
     let mut common = MetaLabels::new("__meta_consul_");
@@ -54,7 +54,7 @@ fn target(instance: &Value, tag_separator: &str) -> crate::labels::Labels {
     meta.labels
 }
 
-/// The worst of all checks; maintenance stands above them.
+/// The worst of all checks; maintenance takes precedence.
 fn health(checks: &[Value]) -> &'static str {
     let is_maintenance = |check: &Value| {
         let id = text(check, "/CheckID");

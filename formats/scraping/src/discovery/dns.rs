@@ -1,4 +1,4 @@
-//! Records of the domain name system.
+//! DNS service discovery.
 
 use std::net::IpAddr;
 

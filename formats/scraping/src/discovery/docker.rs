@@ -38,10 +38,10 @@ pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut room: Ro
     Ok(TargetGroup { source: "Docker".to_owned(), targets, ..TargetGroup::default() })
 }
 
-/// The networks of a container by name. One that shares the network of another container has that one's.
+/// The networks of a container by name. A container that shares another's network gets that container's networks.
 fn networks_of<'v>(container: &'v Value, all: &'v [Value], only_first: bool) -> Vec<&'v Value> {
     let mut owner = container;
-    // Each step leads to another container, so there are at most as many.
+    // Each step leads to another container, so the number of containers bounds the loop.
     for _ in 0..all.len() {
         let own = owner.pointer("/NetworkSettings/Networks").and_then(Value::as_object).filter(|networks| !networks.is_empty());
         if let Some(networks) = own {

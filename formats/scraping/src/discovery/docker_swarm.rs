@@ -18,7 +18,7 @@ fn group(targets: Vec<Labels>) -> TargetGroup {
     TargetGroup { source: SOURCE.to_owned(), targets, ..TargetGroup::default() }
 }
 
-/// An address without the length of its network: `10.0.0.7/24`.
+/// Strips the prefix length from an address such as `10.0.0.7/24`.
 fn without_length(address: &str) -> &str {
     address.split('/').next().unwrap_or_default()
 }
@@ -153,7 +153,7 @@ fn by_id(objects: Vec<Value>) -> HashMap<String, Value> {
     objects.into_iter().map(|object| (text(&object, "/ID"), object)).collect()
 }
 
-/// One target a port; without ports one with that of the configuration.
+/// One target per port, or one with the configured port if there are none.
 fn at_ports<'v>(
     common: &Labels,
     network: Option<&Labels>,

@@ -35,7 +35,7 @@ fn items<'a, 'i>(node: Node<'a, 'i>, path: &str) -> impl Iterator<Item = Node<'a
     child(node, path).into_iter().flat_map(|set| set.children()).filter(|child| child.tag_name().name() == "item")
 }
 
-/// What the service says is wrong, if the answer is an error.
+/// The service's error message, if the response is an error.
 pub fn error_message(body: &str) -> Option<String> {
     let document = Document::parse(body).ok()?;
     let error = document.descendants().find(|node| node.tag_name().name() == "Error")?;
@@ -71,7 +71,7 @@ pub fn page(region: &str, port: u16, zones: &HashMap<String, String>, body: &str
     Ok(page)
 }
 
-/// Fields of an instance that are labels as they stand.
+/// Fields of an instance that become labels unchanged.
 const FIELDS: [(&str, &str); 13] = [
     ("ami", "imageId"),
     ("architecture", "architecture"),
@@ -88,7 +88,7 @@ const FIELDS: [(&str, &str); 13] = [
     ("vpc_id", "vpcId"),
 ];
 
-/// `None`: an instance without an address, as those are that have ended.
+/// `None` for an instance without an address, such as a terminated one.
 fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option<Labels> {
     FIELDS.iter().for_each(|(name, path)| meta.set(name, text(instance, path)));
     let (all, primary) = ipv6_addresses(instance);
@@ -118,15 +118,15 @@ fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option
     Some(meta.labels)
 }
 
-/// Lists are framed by commas, so that a rule need not care for places.
+/// Lists start and end with a comma, so that a relabel rule need not consider positions.
 fn framed(addresses: &[String]) -> String {
     if addresses.is_empty() { String::new() } else { format!(",{},", addresses.join(",")) }
 }
 
-/// The most interfaces that an instance can have are some dozens.
+/// Far above the few dozen interfaces that an instance can have.
 const INTERFACES_MAX: usize = 256;
 
-/// All IPv6 addresses, and the primary ones at the places of their interfaces.
+/// All IPv6 addresses, and the primary ones at the indexes of their interfaces.
 fn ipv6_addresses(instance: Node<'_, '_>) -> (Vec<String>, Vec<String>) {
     let (mut all, mut primary) = (Vec::new(), Vec::new());
     for interface in items(instance, "networkInterfaceSet").filter(|interface| child(*interface, "subnetId").is_some()) {

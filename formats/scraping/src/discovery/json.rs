@@ -1,10 +1,10 @@
-//! Reads parts of JSON documents that may lack any of them.
+//! Reads optional fields from JSON documents.
 
 use serde_json::Value;
 
 use crate::labels::{Labels, sanitized};
 
-/// Why an answer cannot be used.
+/// Why a discovery response cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct DiscoveryError(pub String);
@@ -23,7 +23,7 @@ pub fn parse_list(body: &[u8], what: &str) -> Result<Vec<Value>, DiscoveryError>
     }
 }
 
-/// A text, number or boolean at a JSON pointer; empty if there is none.
+/// A string, number or boolean at a JSON pointer; empty if there is none.
 pub fn text(value: &Value, pointer: &str) -> String {
     match value.pointer(pointer) {
         Some(Value::String(text)) => text.clone(),
@@ -49,7 +49,7 @@ pub fn address(host: &str, port: impl std::fmt::Display) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Labels with a common beginning of their names.
+/// Builds labels whose names share a prefix.
 pub struct MetaLabels<'p> {
     pub prefix: &'p str,
     pub labels: Labels,
@@ -60,7 +60,7 @@ impl<'p> MetaLabels<'p> {
         MetaLabels { prefix, labels: Labels::new() }
     }
 
-    /// An empty value is no label.
+    /// Sets a label, unless the value is empty.
     pub fn set(&mut self, name: &str, value: impl Into<String>) {
         self.labels.set(&format!("{}{name}", self.prefix), value);
     }
@@ -70,7 +70,7 @@ impl<'p> MetaLabels<'p> {
         fields.iter().for_each(|(name, pointer)| self.set(name, text(value, pointer)));
     }
 
-    /// An object of names and texts; the names become part of the labels' names.
+    /// Sets one label per entry of a JSON object; the keys become part of the label names.
     pub fn set_map(&mut self, prefix: &str, value: &Value, pointer: &str) {
         texts(value, pointer).for_each(|(name, value)| self.set(&format!("{prefix}{}", sanitized(name)), value));
     }

@@ -1,15 +1,15 @@
-//! Bounds for the memory that an answer of service discovery takes. Three bytes of JSON can mean a target of kilobytes.
+//! Memory limits for service discovery responses. Three bytes of JSON can become a target of kilobytes.
 
 use crate::labels::Labels;
 use crate::target_group::{TARGET_BYTES, TargetGroup};
 
 use super::json::DiscoveryError;
 
-/// Memory of a parsed value of JSON with its place in a list, and of an object, beside their texts.
+/// Memory overhead of a parsed JSON value and of a JSON object.
 const VALUE_BYTES: usize = 80;
 const OBJECT_BYTES: usize = 640;
 
-/// Bytes that may still be taken.
+/// A memory budget.
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
     bytes_max: usize,
@@ -21,12 +21,12 @@ impl Room {
         Room { bytes_max, taken: 0 }
     }
 
-    /// The longest answer that is worth reading, in bytes.
+    /// The size limit of a response, in bytes.
     pub fn answer_bytes_max(self) -> usize {
         self.bytes_max / 4
     }
 
-    /// Errs when the tree of a JSON text would not fit. Takes nothing, for the tree goes when its targets are made.
+    /// Fails if the parsed JSON would not fit. Reserves nothing, because the tree is freed once the targets are built.
     pub fn check_json(mut self, text: &[u8]) -> Result<(), DiscoveryError> {
         let (mut bytes, mut in_string, mut is_escaped) = (text.len(), false, false);
         for byte in text {
@@ -44,19 +44,19 @@ impl Room {
         self.take(bytes)
     }
 
-    /// Errs when so many targets would not fit. Takes nothing.
+    /// Fails if this many targets would not fit. Reserves nothing.
     pub fn check_targets(mut self, count: usize) -> Result<(), DiscoveryError> {
         self.take(count.saturating_mul(TARGET_BYTES))
     }
 
-    /// Takes room for a target, and adds it to a list.
+    /// Reserves memory for a target, and adds it to a list.
     pub fn push(&mut self, targets: &mut Vec<Labels>, target: Labels) -> Result<(), DiscoveryError> {
         self.take(TARGET_BYTES + target.bytes())?;
         targets.push(target);
         Ok(())
     }
 
-    /// Takes room for a group, and hands it back.
+    /// Reserves memory for a group, and returns the group.
     pub fn admit(&mut self, group: TargetGroup) -> Result<TargetGroup, DiscoveryError> {
         self.take(group.expanded_bytes()).map(|()| group)
     }

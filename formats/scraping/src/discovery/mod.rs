@@ -1,8 +1,7 @@
-//! What the places where targets are registered answer, as groups of targets with their `__meta_…` labels.
+//! Service discovery: converts the responses of discovery services to target groups with their `__meta_…` labels.
 //!
-//! Requests, watches and intervals are the embedder's. A body that cannot be read is an error: the old groups
-//! then stay. Names of labels are those of Prometheus 3.14; names from outside have every character but
-//! letters, digits and `_` made `_`. Source:
+//! The caller handles requests, watches and intervals. A body that cannot be parsed is an error, and the old groups then stay. Label names
+//! are those of Prometheus 3.14; in external names, every character but letters, digits and `_` becomes `_`. Source:
 //! <https://prometheus.io/docs/prometheus/latest/configuration/configuration/>
 
 mod json;

@@ -1,4 +1,4 @@
-//! Lists of targets, as files hold them (`file_sd_configs`) and servers answer them (`http_sd_configs`).
+//! Target lists from files (`file_sd_configs`) and HTTP servers (`http_sd_configs`).
 //!
 //! ```json
 //! [{"targets": ["10.0.0.1:9100"], "labels": {"rack": "7"}}]
@@ -11,7 +11,7 @@ use crate::target_group::TargetGroup;
 use super::json::{DiscoveryError, list, parse};
 use super::limits::Room;
 
-/// Reads a file; its ending says whether it is JSON or YAML. Errs also when its targets do not fit into `room`.
+/// Parses a file as JSON or YAML, by its extension. Also fails if its targets do not fit into `room`.
 pub fn read_file(path: &str, text: &str, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
     const LABEL: &str = "__meta_filepath";
     if path.rsplit('.').next().is_some_and(|ending| ending.eq_ignore_ascii_case("json")) {
@@ -24,13 +24,13 @@ pub fn read_file(path: &str, text: &str, mut room: Room) -> Result<Vec<TargetGro
     elements.iter().enumerate().map(group).collect()
 }
 
-/// Reads the answer of a server. Its `Content-Type` must be `application/json`, which [`check_content_type`]
-/// judges. Errs also when its targets do not fit into `room`.
+/// Parses a server's response. Its `Content-Type` must be `application/json`; see [`check_content_type`]. Also fails if its targets do not
+/// fit into `room`.
 pub fn read_answer(url: &str, body: &[u8], room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
     from_json(body, url, "__meta_url", room)
 }
 
-/// Refuses what is no JSON by its own words.
+/// Rejects a content type other than JSON.
 pub fn check_content_type(content_type: &str) -> Result<(), DiscoveryError> {
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     if media_type.eq_ignore_ascii_case("application/json") {

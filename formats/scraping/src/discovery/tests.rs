@@ -1,4 +1,4 @@
-//! Answers as the real services give them, shortened, and the targets that come of them.
+//! Shortened responses of the real services, and the targets that they produce.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ fn ample() -> Room {
     Room::new(256 << 20)
 }
 
-/// Checks some labels of a target; the names lack their common beginning.
+/// Checks some labels of a target; the names are given without their prefix.
 fn expect(target: &Labels, prefix: &str, expected: &[(&str, &str)]) {
     for (name, value) in expected {
         let name = if name.starts_with("__") || *name == "instance" { (*name).to_owned() } else { format!("{prefix}{name}") };

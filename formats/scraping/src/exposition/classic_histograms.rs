@@ -1,5 +1,5 @@
-//! Classic histograms (`_bucket`, `_sum`, `_count`), and what becomes of them as native ones with custom
-//! buckets (`convert_classic_histograms_to_nhcb`; Prometheus' `convertnhcb`).
+//! Classic histograms (`_bucket`, `_sum`, `_count`), and their conversion to native histograms with custom buckets
+//! (`convert_classic_histograms_to_nhcb`; Prometheus' `convertnhcb`).
 
 use std::collections::HashMap;
 
@@ -23,11 +23,11 @@ pub struct Classic {
 }
 
 impl Classic {
-    /// The same as a native histogram. `None` where counts fall, are negative, or the last one is not the
-    /// count of all. A missing count or bucket `+Inf` is made up for.
+    /// Converts to a native histogram. `None` if counts decrease or are negative, or if the last one is not the total count. A missing
+    /// count or `+Inf` bucket is derived from the other.
     pub fn to_custom_buckets(&self) -> Option<Histogram> {
         let mut buckets = self.buckets.clone();
-        // Targets may write them in any order; of two with one bound the first counts.
+        // Targets may write them in any order; of two with the same bound, the first is used.
         buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
         buckets.dedup_by(|later, first| later.0 == first.0);
         let count = self.count.or(buckets.last().map(|last| last.1)).unwrap_or_default();
@@ -88,7 +88,7 @@ pub struct Collected {
 /// writes all sums before the buckets.
 #[derive(Default)]
 pub struct Collector {
-    /// The name on the last `TYPE` line. Others below it are no parts of it.
+    /// The name on the last `TYPE` line. Samples with other names do not belong to it.
     pub family: String,
     /// By labels and time; each with its position in the family.
     histograms: HashMap<(Labels, Option<i64>), (usize, Classic, Attached)>,
@@ -102,8 +102,7 @@ enum Part {
 }
 
 impl Collector {
-    /// Takes a sample under `TYPE histogram`. Answers with the bytes of memory that keeping it takes; `None` if it is no part of a
-    /// histogram.
+    /// Adds a sample under `TYPE histogram`. Returns the bytes of memory needed to keep it, or `None` if it is not part of a histogram.
     pub fn take(&mut self, mut labels: Labels, value: f64, attached: &Attached) -> Option<usize> {
         let part = part(&mut labels).filter(|_| labels.get(METRIC_NAME) == self.family)?;
         let (position, mut bytes) = (self.histograms.len(), size_of::<(f64, f64)>());
@@ -131,7 +130,7 @@ impl Collector {
     }
 }
 
-/// Takes the suffix from the name and `le` from the labels.
+/// Removes the suffix from the name, and `le` from the labels.
 fn part(labels: &mut Labels) -> Option<Part> {
     let name = labels.get(METRIC_NAME);
     let (family, part) = if let Some(family) = name.strip_suffix("_bucket") {

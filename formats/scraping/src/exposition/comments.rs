@@ -1,6 +1,6 @@
-//! What the comments of a text say about a family: `# HELP`, `# TYPE` and `# UNIT`.
+//! Parses the metadata comments of the text formats: `# HELP`, `# TYPE` and `# UNIT`.
 //!
-//! A comment that cannot be read is a comment like any other: no sample is refused for the sake of it.
+//! A malformed one is treated as an ordinary comment, and never causes a sample to be rejected.
 
 use storage::{Metadata, MetricType};
 
@@ -16,7 +16,7 @@ pub enum Keyword {
 
 const BLANKS: [char; 2] = [' ', '\t'];
 
-/// The keyword of a comment, and what stands behind it. `line` begins with `#`.
+/// The keyword of a comment, and the rest of the line. `line` begins with `#`.
 #[inline]
 pub fn keyword(line: &[u8]) -> Option<(Keyword, &[u8])> {
     let text = line[1..].trim_ascii_start();
@@ -30,7 +30,7 @@ pub fn keyword(line: &[u8]) -> Option<(Keyword, &[u8])> {
     matches!(rest.first(), Some(b' ' | b'\t')).then_some((keyword, rest))
 }
 
-/// The type that a `TYPE` line gives; `rest` is what stands behind the keyword.
+/// The type that a `TYPE` line gives; `rest` is the text after the keyword.
 pub fn metric_type(rest: &[u8]) -> MetricType {
     let word = rest.trim_ascii_end().rsplit(|byte| matches!(byte, b' ' | b'\t')).next().unwrap_or_default();
     std::str::from_utf8(word).ok().and_then(MetricType::parse).unwrap_or_default()
@@ -42,7 +42,7 @@ pub fn family(rest: &[u8]) -> String {
     name(rest.trim_start_matches(BLANKS)).map(|(name, _)| name).unwrap_or_default()
 }
 
-/// Lines about one family that follow each other as one entry each.
+/// Merges consecutive lines about the same family into one entry.
 pub fn families<'a>(lines: impl Iterator<Item = &'a [u8]>, is_openmetrics: bool) -> Vec<Metadata> {
     let mut families: Vec<Metadata> = Vec::new();
     for line in lines {
@@ -62,7 +62,7 @@ pub fn families<'a>(lines: impl Iterator<Item = &'a [u8]>, is_openmetrics: bool)
     families
 }
 
-/// A family's name, quoted if it is none of the classic ones, and what stands behind the blanks behind it.
+/// Parses a family's name, which is quoted unless it is a classic name, and returns it with the text after the following blanks.
 fn name(text: &str) -> Option<(String, &str)> {
     let (name, rest) = match text.strip_prefix('"') {
         Some(quoted) => {

@@ -1,4 +1,4 @@
-//! Composite values of OpenMetrics 2.0 (2.0.0-rc0): a whole histogram or summary behind one name.
+//! Composite values of OpenMetrics 2.0 (2.0.0-rc0): a whole histogram or summary on one line.
 //!
 //! ```text
 //! {count:2,sum:1.2,bucket:[0.5:1,+Inf:2]}
@@ -16,11 +16,11 @@ use super::problem::Problem;
 pub enum Composite {
     Native(Box<Histogram>),
     Classic(Classic),
-    /// Quantiles stand where buckets do.
+    /// The quantiles are stored as buckets.
     Summary(Classic),
 }
 
-/// Reads what stands between the braces.
+/// Reads the text between the braces.
 pub fn parse(text: &[u8]) -> Result<Composite, Problem> {
     let text = std::str::from_utf8(text).map_err(|_| Problem::NotUtf8)?;
     let mut native = Histogram { sum: 0.0, ..Histogram::stale() };
@@ -56,7 +56,7 @@ pub fn parse(text: &[u8]) -> Result<Composite, Problem> {
     Ok(Composite::Native(Box::new(native)))
 }
 
-/// `name:value`, and what stands behind the comma. A list stands in brackets.
+/// Parses `name:value`, and returns the text after the comma too. A list is in brackets.
 fn field(text: &str) -> Result<(&str, &str, &str), Problem> {
     let (name, rest) = text.split_once(':').ok_or_else(|| wrong(text))?;
     let (value, rest) = match rest.strip_prefix('[') {

@@ -1,13 +1,11 @@
-//! Delimited protobuf: each `io.prometheus.client.MetricFamily` behind its length. The only format with
-//! native histograms.
+//! Delimited protobuf: length-prefixed `io.prometheus.client.MetricFamily` messages. The only format with native histograms.
 //!
 //! ```text
 //! MetricFamily { name 1; help 2; type 3; metric 4; unit 5 }
 //! Metric       { label 1 { name 1; value 2 }; gauge 2; counter 3; summary 4; untyped 5; timestamp_ms 6;
 //!                histogram 7 }
 //! ```
-//! A series' key is made of the family's name, the bytes of the labels as they stand, and which part of a
-//! histogram it is.
+//! A series' key is made of the family's name, the raw bytes of the labels, and which part of a histogram it is.
 
 use storage::{Metadata, MetricType};
 use xxhash_rust::xxh3::xxh3_64;
@@ -46,7 +44,7 @@ pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) 
     Ok(())
 }
 
-/// What a family says of itself, as it stands.
+/// The raw name and metadata of a family.
 #[derive(Clone, Copy, Default)]
 struct Header<'a> {
     name: &'a str,
@@ -120,8 +118,7 @@ impl<S: Sink> Families<'_, S> {
         }
     }
 
-    /// Which forms of a histogram are handed on: see the table in the documentation of
-    /// `scrape_native_histograms`.
+    /// Emits the configured forms of a histogram; see the table in the documentation of `scrape_native_histograms`.
     fn histogram(&mut self, header: &Header<'_>, metric: &Metric<'_>, histogram: &native::HistogramForms) -> Result<(), Problem> {
         if let Some(native) = histogram.native.as_ref().filter(|_| self.options.native) {
             native.validate()?;

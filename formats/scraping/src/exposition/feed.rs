@@ -1,4 +1,4 @@
-//! Between the readers and the sink: finds the handle of a series, or lets the sink meet it.
+//! Connects the parsers to the sink: finds the cached handle of a series, or asks the sink for a new one.
 
 use storage::Metadata;
 
@@ -8,10 +8,10 @@ use super::problem::Problem;
 use super::sample::{Exemplar, Sample, Sink};
 use super::series_memory::{Context, Recall, SeriesMemory};
 
-/// Labels of all series may take so many times the bytes of the body that names them: a histogram with hundreds of buckets has its labels once, and
-/// each of its series has them all.
+/// The labels of all series may take this many times the size of the body: a histogram with hundreds of buckets has its labels once in the
+/// body, but each of its series has all of them.
 const LABELS_FACTOR: usize = 64;
-/// Small bodies may have so many bytes of labels in any case.
+/// The minimum limit on label bytes, for small bodies.
 const LABELS_BYTES_MIN: usize = 1 << 20;
 
 pub struct Feed<'f, S: Sink> {
@@ -30,7 +30,7 @@ impl<'f, S: Sink> Feed<'f, S> {
 
     /// The handle of a series whose key is known, or a new one for the labels that `labels` then reads.
     pub fn series(&mut self, key: &[u8], context: Context, labels: impl FnOnce() -> Result<Labels, Problem>) -> Result<S::Handle, Problem> {
-        // Known series count too: their keys are put together and hashed at every scrape.
+        // Known series count too: their keys are assembled and hashed at every scrape.
         self.spend(key.len())?;
         let hash = self.recall.hash(key, context as u64);
         if let Some(handle) = self.recall.find(hash, key.len()) {
@@ -57,7 +57,7 @@ impl<'f, S: Sink> Feed<'f, S> {
         self.sink.reserve(bytes).map_err(Problem::Refused)
     }
 
-    /// Shows the sink the text of a series. It may take it as it is.
+    /// Offers the text of a series to the sink, which may accept it unparsed.
     pub fn see_text(&mut self, text: &[u8], is_plain: bool) -> Result<Option<S::Handle>, Problem> {
         self.sink.see_text(text, is_plain).map_err(Problem::Refused)
     }
@@ -74,7 +74,7 @@ impl<'f, S: Sink> Feed<'f, S> {
         }
         let handle = self.series(&key, Context::Composed, || Ok(labels.clone()));
         self.key = key;
-        // The exemplars of a histogram on one line come again with each of its buckets.
+        // The exemplars of a single-line histogram are repeated with each of its buckets.
         self.spend(sample.exemplars.iter().map(|exemplar| size_of::<Exemplar>() + exemplar.labels.bytes()).sum())?;
         self.sample(handle?, sample)
     }
@@ -96,7 +96,7 @@ impl<'f, S: Sink> Feed<'f, S> {
     }
 }
 
-/// What an exposition says of a sample besides its value.
+/// A sample's timestamps and exemplars.
 #[derive(Debug, Default)]
 pub struct Attached {
     pub timestamp_ms: Option<i64>,

@@ -1,9 +1,8 @@
-//! What targets answer to a scrape: the text format, OpenMetrics, and delimited protobuf.
+//! Parses scrape responses: the text format, OpenMetrics, and delimited protobuf.
 //!
-//! [`read`] walks over one body and hands every sample to a [`Sink`]. A target repeats the same series at
-//! every scrape, so a [`SeriesMemory`] keeps for each line of the last body a hash of its series text and the
-//! sink's own handle: a line that stands where it stood before costs one hash and the number behind it; its
-//! labels are not looked at.
+//! [`read`] parses one body and passes every sample to a [`Sink`]. A target repeats the same series at every scrape, so a [`SeriesMemory`]
+//! (Prometheus' scrape cache) keeps a hash of each line's series text and the sink's handle. A line at the same position as before costs
+//! one hash and the parsing of its value; its labels are not parsed.
 //!
 //! ```text
 //! # TYPE http_requests_total counter
@@ -33,20 +32,20 @@ pub use protocol::{Escaping, Format, ScrapeProtocol};
 pub use sample::{Exemplar, Sample, Sink, Value};
 pub use series_memory::SeriesMemory;
 
-/// Which histograms a job wants (`scrape_native_histograms` and its kin).
+/// Which histograms a job wants (`scrape_native_histograms` and related settings).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistogramOptions {
-    /// Native histograms are read as such; else a classic one is made of them.
+    /// Whether native histograms are ingested as such; otherwise their classic form is used.
     pub native: bool,
-    /// Classic histograms stay, also where a native one or a conversion stands for them.
+    /// Whether classic histograms are kept even when there is a native or converted one.
     pub classic_too: bool,
     /// Classic histograms become native ones with custom buckets.
     pub classic_to_custom_buckets: bool,
 }
 
-/// Reads a whole body. Samples without a time have none; the caller gives them the scrape's.
+/// Parses a whole body. The caller assigns the scrape time to samples without a timestamp.
 ///
-/// After an error nothing that the sink was given may be stored, and the memory is as it was before.
+/// After an error nothing that the sink was given may be stored, and the series memory is unchanged.
 pub fn read<S: Sink>(
     format: Format,
     body: &[u8],

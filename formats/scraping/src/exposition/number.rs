@@ -2,7 +2,7 @@
 
 use storage::histogram::NORMAL_NAN_BITS;
 
-/// A sample's value. `None` if the bytes are no number.
+/// A sample's value. `None` if the bytes are not a number.
 #[inline]
 pub fn parse_value(bytes: &[u8]) -> Option<f64> {
     if let Some(whole) = parse_digits(bytes) {
@@ -29,8 +29,8 @@ fn parse_digits(bytes: &[u8]) -> Option<u64> {
     Some(number)
 }
 
-/// Seconds with a fraction as milliseconds. NaN and infinity are refused; what is beyond 64 bits becomes the
-/// largest time, which no store accepts.
+/// Converts fractional seconds to milliseconds. NaN and infinity are rejected; a value beyond 64 bits becomes the largest timestamp, which
+/// no store accepts.
 pub fn parse_seconds(bytes: &[u8]) -> Option<i64> {
     let seconds: f64 = std::str::from_utf8(bytes).ok()?.parse().ok()?;
     seconds.is_finite().then_some((seconds * 1000.0) as i64)

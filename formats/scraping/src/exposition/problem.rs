@@ -1,17 +1,17 @@
 //! Why a body cannot be read.
 
-/// Labels of one series while it is read, empty ones and those of a target that are dropped later among them.
+/// Limit on the labels of one series during parsing, including empty ones and those that are dropped later.
 pub(super) const LABELS_MAX: usize = 1024;
-/// Exemplars of one line; further ones are left out.
+/// Limit on the exemplars of one line; further ones are dropped.
 pub(super) const EXEMPLARS_MAX: usize = 256;
-/// Bytes of the labels of one series, of a histogram on one line, and of one metric of protobuf. Reading them takes many times as much.
+/// Size limit for the labels of one series, a single-line histogram, or one protobuf metric. Parsing them takes many times as much memory.
 pub(super) const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// Metric families whose metadata are kept.
+/// Limit on the metric families whose metadata is kept.
 pub(super) const FAMILIES_MAX: usize = 100_000;
 /// Bytes of a line that an error quotes.
 const QUOTED_BYTES: usize = 200;
 
-/// What is wrong, without the place.
+/// A parse error, without its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     #[error("the body is larger than 4 GiB")]
@@ -60,7 +60,7 @@ pub enum Problem {
     Protobuf(&'static str),
     #[error("{0}")]
     Histogram(#[from] storage::histogram::HistogramProblem),
-    /// The sink's own words.
+    /// An error from the sink.
     #[error("{0}")]
     Refused(String),
 }
@@ -86,7 +86,7 @@ impl ReadError {
         ReadError { place: 1 + memchr::memchr_iter(b'\n', before).count(), is_text: true, problem, context }
     }
 
-    /// `name` is empty where the family has none that can be read; `bytes` begin with the family.
+    /// `name` is empty where the family has no readable name; `bytes` begin with the family.
     pub(super) fn in_family(number: usize, name: &str, bytes: &[u8], problem: Problem) -> Self {
         let context = match name {
             "" => format!("; it begins with `{}`", quoted(&bytes[..bytes.len().min(40)])),
@@ -96,7 +96,7 @@ impl ReadError {
     }
 }
 
-/// Up to [`QUOTED_BYTES`] as they were written. Characters that cannot be seen, such as a byte order mark, are spelled out.
+/// Quotes up to [`QUOTED_BYTES`] of input. Invisible characters, such as a byte order mark, are escaped.
 fn quoted(bytes: &[u8]) -> String {
     let mut text = String::new();
     for character in String::from_utf8_lossy(&bytes[..bytes.len().min(QUOTED_BYTES)]).chars() {
@@ -113,7 +113,7 @@ pub(super) fn check_entry(bytes: &[u8]) -> Result<&[u8], Problem> {
     if bytes.len() > ENTRY_BYTES_MAX { Err(Problem::EntryTooLarge) } else { Ok(bytes) }
 }
 
-/// The first characters of a text that is no UTF-8 for sure, for a message.
+/// The first characters of bytes that may not be UTF-8, for a message.
 pub(super) fn excerpt(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&bytes[..bytes.len().min(40)]).into_owned()
 }

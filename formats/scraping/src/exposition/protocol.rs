@@ -1,4 +1,4 @@
-//! Which formats a scrape asks for, and which one an answer is in.
+//! Content negotiation: which formats a scrape accepts, and which one a response is in.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub enum Format {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ScrapeProtocol {
     PrometheusProto,
-    /// Asked for only where it is named.
+    /// Requested only if it is configured explicitly.
     OpenMetricsText2_0_0,
     OpenMetricsText1_0_0,
     OpenMetricsText0_0_1,
@@ -82,13 +82,13 @@ impl ScrapeProtocol {
         }
     }
 
-    /// Only the texts from version 1.0.0 on can carry names with any characters.
+    /// Only the text formats from version 1.0.0 on can carry names with any characters.
     fn carries_escaping(self) -> bool {
         matches!(self, ScrapeProtocol::OpenMetricsText2_0_0 | ScrapeProtocol::OpenMetricsText1_0_0 | ScrapeProtocol::PrometheusText1_0_0)
     }
 }
 
-/// What is done with names that are not of letters, digits, `_` and `:` (`metric_name_escaping_scheme`).
+/// How to escape names with characters other than letters, digits, `_` and `:` (`metric_name_escaping_scheme`).
 /// <https://prometheus.io/docs/instrumenting/escaping_schemes/>
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Escaping {
@@ -120,8 +120,7 @@ impl Escaping {
     }
 }
 
-/// The `Accept` header: each protocol is a little less welcome than the one before it, and anything else
-/// least of all.
+/// The `Accept` header: the protocols in descending weight, and anything else last.
 pub fn accept_header(protocols: &[ScrapeProtocol], escaping: Escaping) -> String {
     let mut header = String::new();
     let mut weight = ScrapeProtocol::DEFAULTS.len().max(protocols.len().min(ScrapeProtocol::ALL.len())) + 1;
@@ -136,7 +135,7 @@ pub fn accept_header(protocols: &[ScrapeProtocol], escaping: Escaping) -> String
     header + &format!("*/*;q=0.{weight}")
 }
 
-/// An answer whose format is not known.
+/// A response whose format is not known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownFormat {
     content_type: Option<String>,
@@ -154,8 +153,8 @@ impl fmt::Display for UnknownFormat {
     }
 }
 
-/// The format of an answer. Only the media type counts, not its parameters. Without a usable one the fallback
-/// decides (`fallback_scrape_protocol`); since Prometheus 3.0 there is none by default.
+/// The format of a response. Only the media type counts, not its parameters. Without a usable one the fallback decides
+/// (`fallback_scrape_protocol`); since Prometheus 3.0 there is none by default.
 pub fn format_of_answer(content_type: Option<&str>, fallback: Option<ScrapeProtocol>) -> Result<Format, UnknownFormat> {
     let media_type = content_type.unwrap_or_default().split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     match media_type.as_str() {

@@ -1,4 +1,4 @@
-//! What a reader hands on: samples, exemplars, metadata, and the trait that takes them.
+//! The output of the parsers: samples, exemplars, metadata, and the trait that receives them.
 
 use storage::{Histogram, Metadata};
 
@@ -13,7 +13,7 @@ pub enum Value<'a> {
     Histogram(&'a Histogram),
 }
 
-/// A value that leads to more, a trace for example.
+/// An exemplar: a value with a reference, such as a trace id.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Exemplar {
     pub labels: Labels,
@@ -23,7 +23,7 @@ pub struct Exemplar {
 }
 
 impl Exemplar {
-    /// As it is stored; `timestamp_ms` is for one without a time of its own.
+    /// Converts to the stored form; `timestamp_ms` is used if it has no timestamp.
     pub fn stored(&self, timestamp_ms: i64) -> storage::Exemplar {
         let labels = self.labels.iter().filter(|(_, value)| !value.is_empty());
         let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -43,21 +43,20 @@ pub struct Sample<'a> {
 }
 
 impl Sample<'_> {
-    /// A float without anything beside it.
+    /// A float sample without start time or exemplars.
     pub fn float(value: f64, timestamp_ms: Option<i64>) -> Self {
         Sample { value: Value::Float(value), timestamp_ms, start_ms: None, exemplars: &[] }
     }
 }
 
-/// Takes what a body holds. `Handle` is the sink's own name for a series: an index, a place in the store, or
-/// "dropped".
+/// Receives the contents of a body. `Handle` is the sink's reference to a series: an index, a position in the store, or "dropped".
 pub trait Sink {
     type Handle: Copy;
 
-    /// An exemplar that cannot be read, or one too many, is left out. Its sample follows all the same.
+    /// Called when a malformed or excess exemplar is dropped. Its sample still follows.
     fn skip_exemplar(&mut self) {}
 
-    /// The reader is about to keep so many more bytes until a family ends. An error ends the reading.
+    /// Called before the parser buffers this many more bytes until the end of a family. An error stops parsing.
     fn reserve(&mut self, _bytes: usize) -> Result<(), String> {
         Ok(())
     }
@@ -65,29 +64,28 @@ pub trait Sink {
     /// Whether the sink wants to see the texts of series ([`Self::see_text`]).
     const SEES_TEXTS: bool = false;
 
-    /// Whether the sink wants to go on behind lines that cannot be read ([`Self::skip_line`]). Labels then end with their line.
+    /// Whether the sink can continue after malformed lines ([`Self::skip_line`]). Labels then cannot span lines.
     const SKIPS_LINES: bool = false;
 
-    /// The text of a series that the memory does not know, as it stands in the body. If it is plain, reading it would change nothing, and
-    /// the sink may take it as it is. `None`: its labels are read, and the sink meets them.
+    /// Offers the raw text of a series that is not cached. If it is plain, parsing would not change it, and the sink may accept it as it
+    /// is. On `None` its labels are parsed and passed to [`Self::meet`].
     fn see_text(&mut self, _text: &[u8], _is_plain: bool) -> Result<Option<Self::Handle>, String> {
         Ok(None)
     }
 
-    /// A series that the memory does not know, with all its labels, empty ones too. It may be one that the
-    /// sink met under another spelling. An error ends the reading and becomes [`super::Problem::Refused`].
+    /// Registers a series that is not cached, with all its labels, including empty ones. The sink may already know it under another
+    /// spelling. An error stops parsing and becomes [`super::Problem::Refused`].
     fn meet(&mut self, labels: &Labels) -> Result<Self::Handle, String>;
 
-    /// A sample; called for every one in the body, in its order. An error ends the reading.
+    /// Called for every sample in the body, in order. An error stops parsing.
     fn sample(&mut self, series: Self::Handle, sample: &Sample<'_>) -> Result<(), String>;
 
-    /// A line of a text format that cannot be read, with its number from 1. The sink may have met its series. Answers
-    /// whether to go on with the next line; else the reading ends with this problem.
+    /// Reports a malformed line of a text format, with its number from 1. Its series may already be registered. Returns whether to continue
+    /// with the next line; otherwise parsing stops with this error.
     fn skip_line(&mut self, _number: usize, _line: &[u8], _problem: &dyn std::fmt::Display) -> bool {
         false
     }
 
-    /// All metadata of the body, at its end, if any of it is different from the last body's. `None`: it is
-    /// the same.
+    /// Called at the end of the body with all its metadata, or with `None` if that is the same as in the previous body.
     fn metadata(&mut self, _families: Option<Vec<Metadata>>) {}
 }

@@ -1,17 +1,15 @@
-//! What was read the last time: for every line with a sample a hash of its series text, and the caller's
-//! handle.
+//! The scrape cache: for every sample line of the previous body, a hash of its series text and the caller's handle.
 //!
-//! Targets write their series in the same order every time, so the next line is first compared with the one
-//! that followed last time: its length tells where the series text must end. Only when the order breaks is a
-//! table built, for this one body.
+//! Targets write their series in the same order every time, so each line is first compared with the one that came next in the previous
+//! body, whose length shows where the series text must end. A hash table is built only when the order changes, and only for that body.
 //!
-//! The hash has 64 bits and a secret seed. A collision can only mix series of one target, whose owner can
-//! write what he likes anyway; for a million series its chance is 3 in 10^8.
+//! The hash has 64 bits and a secret seed. A collision can only mix series of one target, which can expose anything anyway; for a million
+//! series its probability is 3 in 10^8.
 
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// One per target. Costs 16 bytes a sample if a handle has four.
+/// One per target. Takes 16 bytes per sample with a four-byte handle.
 #[derive(Clone, Debug, Default)]
 pub struct SeriesMemory<H> {
     seed: u64,
@@ -54,8 +52,7 @@ impl<H: Copy> SeriesMemory<H> {
     }
 }
 
-/// What a series text means beside its bytes, as part of its hash. Under `TYPE histogram` the label `le` is
-/// written as a number.
+/// The context of a series text, which is part of its hash. For example, under `TYPE histogram` the label `le` is normalized as a number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u64)]
 pub enum Context {
@@ -65,13 +62,13 @@ pub enum Context {
     Histogram = 1,
     /// `quantile` is a number.
     Summary = 2,
-    /// The key is no text of the body but was put together from labels.
+    /// The key was assembled from labels, not taken from the body.
     Composed = 3,
     /// The key is made of protobuf.
     Protobuf = 4,
 }
 
-/// One reading: compares with the last one and writes the next.
+/// The cache during one scrape: compares lines with the previous body and records the new one.
 pub(super) struct Recall<'m, H> {
     memory: &'m mut SeriesMemory<H>,
     /// The line of the last body that is expected now.
@@ -80,7 +77,7 @@ pub(super) struct Recall<'m, H> {
     by_hash: Option<HashTable<u32>>,
 }
 
-/// Lines tried before the table is asked: a few series that vanished are stepped over.
+/// How many lines are tried before the hash table, to skip a few vanished series cheaply.
 const LOOK_AHEAD: usize = 4;
 
 impl<'m, H: Copy> Recall<'m, H> {
@@ -89,14 +86,13 @@ impl<'m, H: Copy> Recall<'m, H> {
         Recall { memory, next: 0, read, by_hash: None }
     }
 
-    /// The hash of a series text. `context` tells apart texts that mean other series under another `TYPE`.
+    /// The hash of a series text. `context` distinguishes equal texts that mean different series under another `TYPE`.
     #[inline]
     pub fn hash(&self, text: &[u8], context: u64) -> u64 {
         xxh3_64_with_seed(text, self.memory.seed ^ context)
     }
 
-    /// If the series expected now stands at the beginning of `rest`: its handle and length. `is_whole` must
-    /// say whether a series text can end there.
+    /// If `rest` starts with the expected series, returns its handle and length. `is_whole` must tell whether a series text can end there.
     #[inline]
     pub fn expected(&mut self, rest: &[u8], context: u64, is_whole: impl Fn(usize) -> bool) -> Option<(H, usize)> {
         let line = *self.memory.lines.get(self.next)?;
@@ -142,8 +138,7 @@ impl<'m, H: Copy> Recall<'m, H> {
         self.read.push(Line { hash, length: length as u32, handle });
     }
 
-    /// The body was read to its end: it is now the last one. Answers whether its metadata are the same as
-    /// before.
+    /// Completes the body, which becomes the previous one. Returns whether its metadata is unchanged.
     pub fn finish(self, metadata_hash: u64) -> bool {
         self.memory.lines = self.read;
         std::mem::replace(&mut self.memory.metadata_hash, metadata_hash) == metadata_hash

@@ -1,7 +1,6 @@
 //! The series text of a line: `name{label="value"}`, `{"any name",label="value"}`, or a name alone.
 //!
-//! [`end`] finds where it ends without judging it; [`labels`] reads it strictly. Only the first is needed for
-//! known series.
+//! [`end`] finds its end without validating it; [`labels`] parses it strictly. Cached series need only the former.
 
 use memchr::{memchr, memchr2, memchr3};
 
@@ -16,7 +15,7 @@ pub fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r')
 }
 
-/// The first place at or behind `at` that is no blank.
+/// The first position at or after `at` that is not a blank.
 #[inline]
 pub fn skip_blanks(bytes: &[u8], mut at: usize) -> usize {
     while bytes.get(at).copied().is_some_and(is_blank) {
@@ -25,8 +24,8 @@ pub fn skip_blanks(bytes: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// Whether the series text at the beginning of `bytes` can end at `end`: braces behind blanks would still
-/// belong to it, or to a composite value.
+/// Whether the series text at the beginning of `bytes` can end at `end`: braces after blanks would still belong to it, or to a composite
+/// value.
 #[inline]
 pub fn can_end(bytes: &[u8], end: usize) -> bool {
     let is_name_ended = (end > 0 && bytes[end - 1] == b'}') || bytes.get(end).copied().is_some_and(is_blank);
@@ -51,7 +50,7 @@ pub fn end(bytes: &[u8], is_openmetrics: bool) -> Result<usize, Problem> {
     }
 }
 
-/// The place of the quotation mark that ends a text beginning at `at`.
+/// The position of the quote that closes a string starting at `at`.
 pub fn quoted_end(bytes: &[u8], mut at: usize) -> Option<usize> {
     loop {
         at += memchr2(b'"', b'\\', bytes.get(at..)?)?;
@@ -90,8 +89,8 @@ pub fn labels(text: &[u8], is_openmetrics: bool, context: Context) -> Result<Lab
     Ok(labels)
 }
 
-/// Whether the text is of the form that nearly all are, `name{label="value",…}`, so that [`labels`] would read what stands there and
-/// nothing else: no blanks, quoted names or backslashes, and numbers as [`labels`] writes them. That the values are UTF-8 is not looked at.
+/// Whether the text has the common form `name{label="value",…}`, which [`labels`] would not change: no blanks, quoted names or backslashes,
+/// and numbers already normalized. It does not check that the values are UTF-8.
 pub fn is_plain(text: &[u8], context: Context) -> bool {
     let is_name = |name: &[u8], extra: u8| {
         name.first().is_some_and(|first| !first.is_ascii_digit())
@@ -128,7 +127,7 @@ fn is_written_as_number(value: &[u8]) -> bool {
     number::parse_value(value).is_none_or(|bound| number::format_bound(bound).as_bytes() == value)
 }
 
-/// The labels of an exemplar, which stand behind its opening brace, and the place behind the closing one.
+/// Parses an exemplar's labels, starting after the opening brace, and returns them with the position after the closing one.
 pub fn exemplar_labels(text: &str) -> Result<(Labels, usize), Problem> {
     let mut labels = Labels::new();
     let mut braces = Braces { text, at: 0, is_openmetrics: true };
@@ -136,7 +135,7 @@ pub fn exemplar_labels(text: &str) -> Result<(Labels, usize), Problem> {
     Ok((labels, braces.at))
 }
 
-/// Else a histogram would get other series when its target changes its format or library.
+/// Normalizes a numeric label. Otherwise a histogram's series would change when its target changes its format or library.
 fn write_as_number(labels: &mut Labels, name: &str) {
     if let Some(bound) = number::parse_value(labels.get(name).as_bytes()) {
         labels.put(name, number::format_bound(bound));
@@ -156,13 +155,13 @@ impl<'a> Braces<'a> {
 
     fn skip_blanks(&mut self) {
         self.at = skip_blanks(self.text.as_bytes(), self.at);
-        // Line breaks between labels, as the text format's blanks.
+        // The text format treats line breaks between labels as blanks.
         while !self.is_openmetrics && self.peek() == Some(b'\n') {
             self.at = skip_blanks(self.text.as_bytes(), self.at + 1);
         }
     }
 
-    /// Reads to the closing brace. Of names in quotes one may be the metric's.
+    /// Reads to the closing brace. One quoted name may be the metric name.
     fn read(&mut self, labels: &mut Labels, may_name_metric: bool) -> Result<(), Problem> {
         loop {
             self.skip_blanks();
@@ -222,7 +221,7 @@ impl<'a> Braces<'a> {
         Ok(&rest[..end])
     }
 
-    /// The cursor stands at the first quotation mark.
+    /// The cursor is at the first quotation mark.
     fn quoted(&mut self) -> Result<String, Problem> {
         let start = self.at + 1;
         let end = quoted_end(self.text.as_bytes(), start).ok_or(Problem::Unterminated)?;
@@ -235,8 +234,7 @@ impl<'a> Braces<'a> {
     }
 }
 
-/// `\n`, `\\` and, if `quotes`, `\"`. A backslash before anything else stands for itself: `C:\dir` is written
-/// so by many targets.
+/// `\n`, `\\` and, if `quotes`, `\"`. A backslash before anything else is literal: many targets write `C:\dir`.
 pub fn unescaped(text: &str, quotes: bool) -> String {
     if memchr(b'\\', text.as_bytes()).is_none() {
         return text.to_owned();

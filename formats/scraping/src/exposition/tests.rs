@@ -1,4 +1,4 @@
-//! Both readers: what small data gives, what is remembered, and that damaged input ends in an error.
+//! Tests of both parsers: small inputs, the series cache, and that damaged input gives an error.
 
 use proptest::prelude::*;
 use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts};

@@ -30,7 +30,7 @@ pub struct Text<'b, 'f, S: Sink> {
     is_openmetrics: bool,
     options: HistogramOptions,
     feed: Feed<'f, S>,
-    /// By the last `TYPE` line, whatever names follow.
+    /// Set by the last `TYPE` line, whatever names follow.
     context: Context,
     histograms: Collector,
     /// Lines with metadata.
@@ -103,7 +103,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         Ok(())
     }
 
-    /// Steps over a comment and keeps what it says. Answers whether it is the end mark.
+    /// Skips a comment and records its metadata. Returns whether it is `# EOF`.
     fn comment(&mut self) -> Result<bool, Problem> {
         let start = self.at;
         let end = memchr(b'\n', &self.body[start..]).map_or(self.body.len(), |length| start + length);
@@ -233,7 +233,8 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         Ok(())
     }
 
-    /// The sample before them was read whole, so it stands whatever they are. From a bad one on, the line is passed over.
+    /// Parses the exemplars. Their sample is already complete and is kept regardless. After a malformed exemplar the rest of the line is
+    /// skipped.
     fn exemplars(&mut self) {
         let end = memchr(b'\n', &self.body[self.at..]).map_or(self.body.len(), |length| self.at + length);
         while !self.is_line_end() {
@@ -274,7 +275,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         Ok(Exemplar { labels, value, timestamp_ms })
     }
 
-    /// A sample under `TYPE histogram` of a job that wants native ones made of them.
+    /// A sample under `TYPE histogram` in a job that converts classic histograms to native ones.
     fn convertible_sample(&mut self) -> Result<(), Problem> {
         let text = self.series_text()?;
         if self.stands_before_composite() {

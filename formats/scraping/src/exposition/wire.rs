@@ -36,7 +36,7 @@ impl<'a> Message<'a> {
         Ok(Some((number, field)))
     }
 
-    /// Bytes behind their length.
+    /// Length-prefixed bytes.
     pub fn delimited(&mut self) -> Result<&'a [u8], Problem> {
         let length = usize::try_from(self.varint()?).map_err(|_| CUT_OFF)?;
         self.take(length)
@@ -62,7 +62,7 @@ impl<'a> Message<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// A message, a text or packed numbers; empty for another type.
+    /// A message, a string or packed numbers; empty for another type.
     pub fn bytes(self) -> &'a [u8] {
         if let Field::Bytes(bytes) = self { bytes } else { &[] }
     }

@@ -22,7 +22,7 @@ section! {
 }
 
 words! {
-    /// The only version that Alertmanagers still have.
+    /// The only API version that Alertmanager still supports.
     pub enum AlertmanagerApi {
         #[default]
         V2 = "v2",

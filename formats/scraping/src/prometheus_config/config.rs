@@ -1,4 +1,4 @@
-//! The whole file, with the files that it takes in.
+//! The whole file, with the files that it includes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -22,10 +22,10 @@ use super::setting::{Context, FilePath, Setting, read_or_zero};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
     pub global: Global,
-    /// Patterns of files; relative ones were joined with the folder.
+    /// Glob patterns; relative ones are resolved against the file's directory.
     pub rule_files: Vec<FilePath>,
     pub scrape_config_files: Vec<FilePath>,
-    /// The jobs of this file and of those taken in, in this order.
+    /// The jobs of this file and of the included files, in this order.
     pub scrape_configs: Vec<ScrapeConfig>,
     pub alerting: Option<Alerting>,
     pub remote_write: Vec<RemoteWrite>,
@@ -36,16 +36,16 @@ pub struct Config {
     pub runtime: Option<Runtime>,
     /// What is accepted but may surprise, to be logged once.
     pub warnings: Vec<String>,
-    /// What cannot be used; see [`Config::load_usable`].
+    /// The invalid parts; see [`Config::load_usable`].
     pub left_out: Vec<LeftOut>,
-    /// Whether `global.evaluation_interval` is written, and not just the default.
+    /// Whether `global.evaluation_interval` is set explicitly.
     pub has_evaluation_interval: bool,
-    /// How many jobs stand in the file itself.
+    /// The number of jobs in the file itself.
     own_jobs: usize,
 }
 
 impl Config {
-    /// Reads a file and those that it names. Any mistake is an error.
+    /// Loads a file and those that it includes. Any error fails the load.
     pub fn load(path: &Path, files: &dyn Files) -> Result<Config, ConfigError> {
         Self::parse(path, &read(path, files)?, files)
     }
@@ -56,8 +56,8 @@ impl Config {
         config.left_out.first().map(|first| first.error.clone()).map_or(Ok(config), Err)
     }
 
-    /// Reads what can be used of a file and those that it names; the rest is listed in [`Config::left_out`]. Errs only when the file
-    /// itself is unreadable or no YAML map.
+    /// Loads the valid parts of a file and of those that it includes; the rest is listed in [`Config::left_out`]. Fails only if the file
+    /// itself is unreadable or not a YAML map.
     pub fn load_usable(path: &Path, files: &dyn Files) -> Result<Config, ConfigError> {
         Self::parse_usable(path, &read(path, files)?, files)
     }
@@ -104,7 +104,7 @@ impl Config {
         Ok(())
     }
 
-    /// Takes the parts that are left out here from an earlier configuration, so that a mistake stops nothing that ran. Answers whether
+    /// Fills the invalid parts from an earlier configuration, so that an error does not stop anything that was running. Returns whether
     /// there were any.
     pub fn keep_from(&mut self, earlier: &Config) -> bool {
         let lacks = |part: Part| self.left_out.iter().any(|left_out| left_out.part == part);
@@ -126,7 +126,7 @@ impl Config {
         keeps_any
     }
 
-    /// The first mistake in a setting on which others depend.
+    /// The first error in a setting on which others depend.
     pub fn shared_mistake(&self) -> Option<&ConfigError> {
         self.left_out.iter().find(|left_out| left_out.part == Part::Shared).map(|left_out| &left_out.error)
     }
@@ -172,7 +172,7 @@ impl Config {
         yaml::write(&Node::from_entries(sections.into_iter().filter_map(|(name, node)| Some((name, node?)))))
     }
 
-    /// Sections that were written, for a server that does not use all of them and must say so.
+    /// Which sections are present, so that the server can warn about those that it ignores.
     pub fn written_sections(&self) -> BTreeMap<&'static str, bool> {
         BTreeMap::from([
             ("runtime", self.runtime.is_some()),
@@ -213,7 +213,7 @@ impl<'p> Reader<'p> {
         let mut fields = Fields::new(tree)?;
         let null = Node::from(Kind::Null);
         let mut take = |name| fields.take(name).unwrap_or(&null);
-        // Rules in `global`'s own file follow its names, so it comes first.
+        // Relabel rules depend on the name validation scheme in `global`, so it is read first.
         let global = take("global");
         let has_evaluation_interval = global.get("evaluation_interval").is_some();
         let mut config = Config { global: self.global(global), has_evaluation_interval, ..Config::default() };
@@ -239,7 +239,7 @@ impl<'p> Reader<'p> {
         Ok(config)
     }
 
-    /// Leaves out the fields at which there are mistakes, one after the other.
+    /// Reads `global`, dropping invalid fields one at a time.
     fn global(&mut self, node: &Node) -> Global {
         let mut entries = self.or_left_out(Part::Shared, Fields::new(node).and_then(|_| node.map())).to_vec();
         loop {
@@ -296,7 +296,7 @@ impl<'p> Reader<'p> {
         self.left_out.push(LeftOut { part, error: ConfigError::at(self.path, error) });
     }
 
-    /// All that was left out: mistakes, then unknown fields.
+    /// All that was left out: errors, then unknown fields.
     fn finish(mut self) -> Vec<LeftOut> {
         let mut unknown = self.context.unknown_fields.take().unwrap_or_default().take();
         // A section may have been read twice: `global`, or through an alias.

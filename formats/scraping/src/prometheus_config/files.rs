@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 
 use go_regex::AnchoredRegex;
 
-/// Given by the embedder, so that this crate opens nothing itself.
+/// Implemented by the caller, so that this crate opens no files itself.
 pub trait Files {
     /// The text of a file.
     fn read(&self, path: &Path) -> io::Result<String>;
 
-    /// The files that a pattern names, sorted; none is no error. Only the last part holds `*`, `?` and `[…]`.
+    /// The files that match a glob pattern, sorted; no match is not an error. Only the last component may contain `*`, `?` and `[…]`.
     fn matching(&self, pattern: &Path) -> io::Result<Vec<PathBuf>>;
 
     /// A variable of the environment, for `global.external_labels`.
     fn variable(&self, name: &str) -> Option<String>;
 }
 
-/// Whether a pattern is one of those allowed: stars stand in its last part only.
+/// Whether a pattern has `*` only in its last component, as required.
 pub fn has_star_only_in_name(pattern: &str) -> bool {
     pattern.rsplit_once('/').is_none_or(|(folder, _)| !folder.contains('*'))
 }

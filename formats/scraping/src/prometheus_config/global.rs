@@ -1,4 +1,4 @@
-//! `global`: what jobs inherit, and labels for data that leaves.
+//! `global`: defaults for jobs, and external labels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,18 +11,18 @@ use super::section::{Check, Fields, section, word_setting};
 use super::setting::{ByteSize, Context, FilePath, Setting};
 
 section! {
-    /// The section `global`. Limits of 0 are none.
+    /// The section `global`. A limit of 0 means no limit.
     pub struct Global {
         scrape_interval: Duration = Duration::from_secs(60),
-        /// Not written: at most the interval.
+        /// If unset, it is capped at the interval.
         scrape_timeout: Duration = Duration::from_secs(10),
-        /// None: the four text ones, behind protobuf for jobs that scrape native histograms.
+        /// If empty: the four text protocols, preceded by protobuf for jobs that scrape native histograms.
         scrape_protocols: Vec<ScrapeProtocol> = Vec::new(),
         evaluation_interval: Duration = Duration::from_secs(60),
         rule_query_offset: Duration = Duration::ZERO,
         query_log_file: FilePath = FilePath::default(),
         scrape_failure_log_file: FilePath = FilePath::default(),
-        /// Added when data leaves: remote write, federation, alerts. Not stored.
+        /// Added to outgoing data: remote write, federation, alerts. Not stored.
         external_labels: BTreeMap<String, String> = BTreeMap::new(),
         body_size_limit: ByteSize = ByteSize(0),
         sample_limit: u64 = 0,
@@ -82,7 +82,7 @@ pub fn check_escaping(names: NameValidation, escaping: Option<Escaping>, fields:
     Ok(())
 }
 
-/// What the target is asked to do with names if nothing is written.
+/// The escaping scheme that is requested from targets by default.
 pub fn default_escaping(names: NameValidation) -> Escaping {
     match names {
         NameValidation::Utf8 => Escaping::AllowUtf8,

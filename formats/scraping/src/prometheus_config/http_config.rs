@@ -1,5 +1,4 @@
-//! `http_config`: how a server is reached. Its fields stand inline in scrape configs, discovery, remote write
-//! and others.
+//! `http_config`: HTTP client settings. Its fields appear inline in scrape configs, discovery, remote write and others.
 //!
 //! Source: <https://prometheus.io/docs/prometheus/latest/configuration/configuration/#http_config> and
 //! prometheus/common `config`.
@@ -13,7 +12,7 @@ use super::setting::{Context, FilePath, Secret, Setting};
 use super::web_url::WebUrl;
 
 section! {
-    /// All that can be said about a request, its URL apart.
+    /// All settings of a request except its URL.
     pub struct HttpConfig {
         basic_auth: Option<BasicAuth> = None,
         authorization: Option<Authorization> = None,
@@ -34,7 +33,7 @@ section! {
     /// The proxy to go through.
     pub struct ProxyConfig {
         proxy_url: WebUrl = WebUrl::default(),
-        /// Addresses that are reached without it, separated by commas.
+        /// Addresses that bypass the proxy, comma-separated.
         no_proxy: String = String::new(),
         /// `HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY`.
         proxy_from_environment: bool = false,
@@ -62,7 +61,7 @@ section! {
 }
 
 section! {
-    /// Credentials that a server of tokens gives for others.
+    /// OAuth 2.0 settings for fetching a token.
     pub struct OAuth2 {
         client_id: String = String::new(),
         client_secret: Secret = Secret::default(),
@@ -105,7 +104,7 @@ words! {
 }
 
 section! {
-    /// Certificates, as texts or files. Files are read for every connection.
+    /// Certificates, inline or as files. Files are read for every connection.
     pub struct TlsConfig {
         ca: String = String::new(),
         cert: String = String::new(),
@@ -113,7 +112,7 @@ section! {
         ca_file: FilePath = FilePath::default(),
         cert_file: FilePath = FilePath::default(),
         key_file: FilePath = FilePath::default(),
-        /// The name that the server's certificate must have, where it is not the address'.
+        /// The name that the server's certificate must have, if it differs from the host in the URL.
         server_name: String = String::new(),
         insecure_skip_verify: bool = false,
         min_version: Option<TlsVersion> = None,
@@ -152,12 +151,12 @@ const RESERVED_HEADERS: [&str; 18] = [
     "X-Amz-Content-Sha256",
 ];
 
-/// Whether the client sets the header itself, so that nobody else may.
+/// Whether the client sets the header itself, so that it cannot be configured.
 pub fn is_reserved_header(name: &str) -> bool {
     RESERVED_HEADERS.iter().any(|reserved| reserved.eq_ignore_ascii_case(name))
 }
 
-/// Refuses a value that is given twice, as text and as a file.
+/// Rejects a value that is given both inline and as a file.
 fn one_of(fields: &Fields<'_>, text: &'static str, text_given: bool, file: &'static str, file_given: bool) -> Result<(), YamlError> {
     let both = text_given && file_given;
     if both { Err(fields.error(file, format!("{text} and {file} are both given; keep one"))) } else { Ok(()) }

@@ -26,7 +26,7 @@ words! {
 section! {
     /// How the cluster is reached, and what is looked for.
     pub struct KubernetesSd {
-        /// Empty: this runs in a pod, whose token and certificate count.
+        /// Empty: in-cluster configuration, with the pod's token and CA certificate.
         api_server: WebUrl = WebUrl::default(),
         role: Option<KubernetesRole> = None,
         kubeconfig_file: FilePath = FilePath::default(),
@@ -38,7 +38,7 @@ section! {
 }
 
 section! {
-    /// None: all of them.
+    /// The namespaces to watch; all if none is given.
     pub struct Namespaces {
         own_namespace: bool = false,
         names: Vec<String> = Vec::new(),
@@ -46,7 +46,7 @@ section! {
 }
 
 section! {
-    /// What the API server filters.
+    /// A filter that the API server applies.
     pub struct Selector {
         role: Option<KubernetesRole> = None,
         label: String = String::new(),

@@ -1,7 +1,7 @@
-//! What is wrong with a configuration, and which part of it is left out for that.
+//! Configuration errors, and which part of the configuration each one disables.
 //!
-//! Prometheus refuses a whole file for one mistake. Here one file serves a whole cluster, and files are written for later versions of
-//! Prometheus, so a server leaves out the smallest part that stands on its own and uses the rest.
+//! Prometheus rejects a whole file for one error. Here one file serves a whole cluster, and may be written for a later version of
+//! Prometheus, so the server drops the smallest self-contained part and uses the rest.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -31,7 +31,7 @@ impl Setting for Rule {
         Rule::new(rule, context.names).map_err(|problem| node.error(problem.to_string()))
     }
 
-    /// Never asked for: an element of a list that is empty is refused before.
+    /// Never used: an empty list element is rejected earlier.
     fn zero() -> Self {
         let fields = RuleFields { regex: String::new(), target_label: "none".to_owned(), ..RuleFields::default() };
         // Invariant: an empty expression and a plain name are always valid.
@@ -48,7 +48,7 @@ impl Setting for Rule {
         if !rule.source_labels.is_empty() {
             entries.push(("source_labels", rule.source_labels.write()));
         }
-        // A rule that says `separator: ""` means it.
+        // An explicit `separator: ""` must be kept.
         let is_bare = matches!(rule.action, Action::LabelDrop | Action::LabelKeep | Action::KeepEqual | Action::DropEqual);
         let texts = [("separator", &rule.separator, &default.separator), ("regex", &rule.regex, &default.regex)];
         let more = [("target_label", &rule.target_label, &default.target_label), ("replacement", &rule.replacement, &default.replacement)];

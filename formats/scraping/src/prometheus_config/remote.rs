@@ -44,7 +44,7 @@ section! {
 }
 
 section! {
-    /// How much is sent at once, and how long is waited.
+    /// Queue sizes, batch sizes and timeouts.
     pub struct QueueConfig {
         capacity: u64 = 10_000,
         max_shards: u64 = 50,
@@ -60,7 +60,7 @@ section! {
 }
 
 section! {
-    /// How descriptions of metrics are sent.
+    /// How metric metadata is sent.
     pub struct MetadataConfig {
         send: bool = true,
         send_interval: Duration = Duration::from_secs(60),
@@ -69,7 +69,7 @@ section! {
 }
 
 section! {
-    /// Signatures of Amazon.
+    /// AWS Signature Version 4 settings.
     pub struct SigV4 {
         region: String = String::new(),
         access_key: String = String::new(),
@@ -155,16 +155,16 @@ impl Check for RemoteWrite {
 }
 
 section! {
-    /// A store that is asked too.
+    /// A remote store that is also queried.
     pub struct RemoteRead {
         url: WebUrl = WebUrl::default(),
         /// Unique.
         name: String = String::new(),
         remote_timeout: Duration = Duration::from_secs(60),
         headers: BTreeMap<String, String> = BTreeMap::new(),
-        /// Only queries with these matchers are handed on.
+        /// Only queries with these matchers are forwarded.
         required_matchers: BTreeMap<String, String> = BTreeMap::new(),
-        /// Whether it is asked for times that the own store holds completely.
+        /// Whether it is queried for time ranges that local storage covers completely.
         read_recent: bool = false,
         filter_external_labels: bool = true,
     }

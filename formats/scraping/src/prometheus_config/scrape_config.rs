@@ -16,7 +16,7 @@ use super::service_discovery::ServiceDiscovery;
 use super::setting::{ByteSize, Context, FilePath, Setting};
 
 words! {
-    /// How a server is addressed.
+    /// The URL scheme.
     pub enum Scheme {
         #[default]
         Http = "http",
@@ -25,7 +25,7 @@ words! {
 }
 
 section! {
-    /// One job. After `ScrapeConfig::inherit` nothing is left open; limits of 0 are none.
+    /// One job. After `ScrapeConfig::inherit` all fields are set; a limit of 0 means no limit.
     pub struct ScrapeConfig {
         job_name: String = String::new(),
         honor_labels: bool = false,
@@ -35,7 +35,7 @@ section! {
         scrape_interval: Duration = Duration::ZERO,
         scrape_timeout: Duration = Duration::ZERO,
         scrape_protocols: Vec<ScrapeProtocol> = Vec::new(),
-        /// For targets whose `Content-Type` says nothing usable.
+        /// For targets whose `Content-Type` is missing or unknown.
         fallback_scrape_protocol: Option<ScrapeProtocol> = None,
         scrape_native_histograms: Option<bool> = None,
         always_scrape_classic_histograms: Option<bool> = None,
@@ -75,7 +75,7 @@ impl Check for ScrapeConfig {
     }
 }
 
-/// Without rules nothing can make an address of a URL.
+/// Without relabel rules, a target that is a URL can never become a valid address.
 pub fn check_static_targets(discovery: &ServiceDiscovery, fields: &Fields<'_>) -> Result<(), YamlError> {
     let mut addresses = discovery.static_configs.iter().flat_map(|group| &group.targets).map(|target| target.get(ADDRESS));
     match addresses.find(|address| address.contains('/')) {

@@ -1,14 +1,13 @@
-//! A section: named fields with defaults, of which no other may be written.
+//! A configuration section: a fixed set of named fields with defaults.
 //!
-//! [`section!`] makes the type, its defaults, its reader and its writer from one list, so that a field stands
-//! in one place.
+//! [`section!`] makes the type, its defaults, its reader and its writer from one list, so that each field is declared once.
 
 use yaml::{Key, Node, YamlError};
 
 use super::setting::Context;
 
-/// Fields of this version that decide what is scraped or sent, and how safely. In a section that does not have them they are wrongly
-/// indented, not of a later version.
+/// Known fields that decide what is scraped or sent, and how securely. In a section that does not have them they are treated as wrongly
+/// indented, not as fields of a later version.
 const NEVER_LEFT_OUT: &str = "global alerting alertmanagers rule_files scrape_configs scrape_config_files remote_write remote_read \
     external_labels job_name scheme metrics_path params url headers http_headers static_configs file_sd_configs http_sd_configs dns_sd_configs \
     kubernetes_sd_configs consul_sd_configs docker_sd_configs dockerswarm_sd_configs ec2_sd_configs targets labels files honor_labels \
@@ -31,7 +30,7 @@ impl<'n> Fields<'n> {
         }
     }
 
-    /// What is written behind a name. The name counts as known from now on.
+    /// The value of a field. The name counts as known from now on.
     pub fn take(&mut self, name: &'static str) -> Option<&'n Node> {
         self.known.push(name);
         self.node.get(name)
@@ -53,13 +52,13 @@ impl<'n> Fields<'n> {
         YamlError::new(entry.map_or(self.node.position, |(key, _)| key.position), message)
     }
 
-    /// Refuses fields that nobody asked for.
+    /// Rejects fields that were not taken.
     pub fn finish(&self) -> Result<(), YamlError> {
         self.unknown().next().map_or(Ok(()), |key| Err(self.refusal(key)))
     }
 
-    /// The same where the context does not collect unknown fields. Else only misspelt and misplaced ones are refused: their
-    /// section would not do what was meant.
+    /// Like `finish`, unless the context collects unknown fields. Then only misspelt and misplaced fields are rejected, because their
+    /// section would not work as intended.
     pub fn finish_in(&self, context: &Context) -> Result<(), YamlError> {
         let Some(collected) = &context.unknown_fields else { return self.finish() };
         let is_mistake = |key: &&Key| key.misspells(&self.known).is_some() || NEVER_LEFT_OUT.split(' ').any(|name| name == key.name);
@@ -82,16 +81,16 @@ impl<'n> Fields<'n> {
     }
 }
 
-/// What the fields of a section must be together.
+/// Validates the fields of a section together.
 pub trait Check {
     fn check(&mut self, _fields: &Fields<'_>, _context: &Context) -> Result<(), YamlError> {
         Ok(())
     }
 }
 
-/// A section whose fields may also stand among those of another one.
+/// A section whose fields may also appear inline in another one.
 pub trait Inline: Check {
-    /// Overwrites what is written.
+    /// Overwrites the fields that are present.
     fn take(&mut self, fields: &mut Fields<'_>, context: &Context) -> Result<(), YamlError>;
 
     /// Adds the fields that are worth writing.
@@ -176,7 +175,7 @@ macro_rules! section {
     };
 }
 
-/// A field that takes one of some words.
+/// Declares an enum that is written as one of a fixed set of words.
 macro_rules! words {
     ($(#[$meta:meta])* pub enum $name:ident { $($(#[$word_meta:meta])* $variant:ident = $word:literal),* $(,)? }) => {
         $(#[$meta])*
@@ -184,7 +183,7 @@ macro_rules! words {
         pub enum $name { $($(#[$word_meta])* $variant,)* }
 
         impl $name {
-            /// In the order in which they are named to people.
+            /// In the order in which messages list them.
             pub const ALL: &'static [Self] = &[$($name::$variant),*];
 
             /// As it is written.
@@ -201,7 +200,7 @@ macro_rules! words {
     };
 }
 
-/// The same for a type that knows its words itself, by `ALL`, `as_str` and `parse`. One of them is always meant, so it is always written.
+/// The same for a type that defines its own `ALL`, `as_str` and `parse`. It has no empty value, so it is always printed.
 macro_rules! word_setting {
     ($name:ident) => {
         impl $crate::prometheus_config::setting::Setting for $name {

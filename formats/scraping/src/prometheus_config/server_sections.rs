@@ -11,7 +11,7 @@ use super::section::{Check, Fields, section, words};
 use super::setting::{ByteSize, Context};
 
 section! {
-    /// What Prometheus' own store is told.
+    /// Settings of Prometheus' local storage.
     pub struct Storage {
         tsdb: Option<Tsdb> = None,
         exemplars: Option<Exemplars> = None,
@@ -19,7 +19,7 @@ section! {
 }
 
 section! {
-    /// Its files.
+    /// `storage.tsdb`.
     pub struct Tsdb {
         out_of_order_time_window: Duration = Duration::ZERO,
         retention: Option<Retention> = None,
@@ -29,7 +29,7 @@ section! {
 }
 
 words! {
-    /// How floats are packed.
+    /// How floats are encoded.
     pub enum FloatEncoding {
         #[default]
         Xor = "xor",
@@ -38,18 +38,18 @@ words! {
 }
 
 section! {
-    /// How chunks are packed.
+    /// How chunks are encoded.
     pub struct ChunkEncoding {
         floats: Option<FloatEncoding> = None,
     }
 }
 
 section! {
-    /// How long data is kept; 0 is no bound.
+    /// How long data is kept; 0 is no limit.
     pub struct Retention {
         time: Duration = Duration::ZERO,
         size: ByteSize = ByteSize(0),
-        /// Of the disk.
+        /// A percentage of the disk.
         percentage: f64 = 0.0,
     }
 }
@@ -84,7 +84,7 @@ words! {
 }
 
 words! {
-    /// How traces are packed.
+    /// How traces are compressed.
     pub enum Compression {
         #[default]
         Gzip = "gzip",
@@ -115,7 +115,7 @@ impl Check for Tracing {
 }
 
 words! {
-    /// What becomes of names of OpenTelemetry that Prometheus would not have given.
+    /// How OpenTelemetry names are translated to Prometheus names.
     pub enum TranslationStrategy {
         #[default]
         UnderscoreEscapingWithSuffixes = "UnderscoreEscapingWithSuffixes",
@@ -138,7 +138,7 @@ impl TranslationStrategy {
 }
 
 section! {
-    /// How data of OpenTelemetry is taken in.
+    /// How OpenTelemetry data is ingested.
     pub struct Otlp {
         translation_strategy: TranslationStrategy = TranslationStrategy::UnderscoreEscapingWithSuffixes,
         promote_all_resource_attributes: bool = false,

@@ -1,5 +1,4 @@
-//! The sections `…_sd_configs`: where targets are found. Those that Tern lacks are refused by name, with the
-//! cure.
+//! The sections `…_sd_configs`: service discovery. Kinds that Tern lacks are rejected with an error that names an alternative.
 //!
 //! Source: <https://prometheus.io/docs/prometheus/latest/configuration/configuration/>
 
@@ -16,7 +15,7 @@ use super::setting::{Context, Secret, Setting};
 use super::web_url::WebUrl;
 
 section! {
-    /// All places of one job. A job may have several kinds at once, and none.
+    /// All service discovery settings of one job. A job may have several kinds, or none.
     pub struct ServiceDiscovery {
         static_configs: Vec<TargetGroup> = Vec::new(),
         file_sd_configs: Vec<FileSd> = Vec::new(),
@@ -104,7 +103,7 @@ impl Check for FileSd {
 }
 
 section! {
-    /// A server that answers a list of targets as JSON.
+    /// A server that returns a list of targets as JSON.
     pub struct HttpSd {
         url: WebUrl = WebUrl::default(),
         refresh_interval: Duration = Duration::from_secs(60),
@@ -142,7 +141,7 @@ impl RecordType {
         }
     }
 
-    /// In any case.
+    /// Case-insensitive.
     fn parse(name: &str) -> Option<RecordType> {
         Self::ALL.into_iter().find(|known| known.as_str().eq_ignore_ascii_case(name))
     }
@@ -151,7 +150,7 @@ impl RecordType {
 word_setting!(RecordType);
 
 section! {
-    /// Names that the domain name system resolves to targets.
+    /// DNS names that resolve to targets.
     pub struct DnsSd {
         names: Vec<String> = Vec::new(),
         r#type: RecordType = RecordType::Srv,
@@ -190,7 +189,7 @@ section! {
         password: Secret = Secret::default(),
         allow_stale: bool = true,
         refresh_interval: Duration = Duration::from_secs(30),
-        /// None: all.
+        /// Empty: all services.
         services: Vec<String> = Vec::new(),
         tags: Vec<String> = Vec::new(),
         node_meta: BTreeMap<String, String> = BTreeMap::new(),
@@ -233,7 +232,7 @@ section! {
         port: u16 = 80,
         filters: Vec<Filter> = Vec::new(),
         host_networking_host: String = "localhost".to_owned(),
-        /// One target a container, not one for each of its networks.
+        /// One target per container, not one for each of its networks.
         match_first_network: bool = true,
         refresh_interval: Duration = Duration::from_secs(60),
     }
@@ -252,7 +251,7 @@ impl Check for DockerSd {
 }
 
 words! {
-    /// What of a swarm becomes targets.
+    /// Which swarm objects become targets.
     pub enum SwarmRole {
         #[default]
         Services = "services",
@@ -285,7 +284,7 @@ impl Check for DockerSwarmSd {
 section! {
     /// Instances of Amazon's EC2.
     pub struct Ec2Sd {
-        /// Empty: that of the instance this runs on.
+        /// Empty: the region of the instance that this process runs on.
         region: String = String::new(),
         endpoint: String = String::new(),
         access_key: String = String::new(),

@@ -10,10 +10,10 @@ use crate::duration;
 use crate::labels::NameValidation;
 use yaml::{Node, YamlError};
 
-/// What a value's meaning depends on beside its own text.
+/// The context that a value's meaning depends on.
 #[derive(Clone, Debug, Default)]
 pub struct Context {
-    /// The folder of the file; relative paths begin there.
+    /// The file's directory, against which relative paths are resolved.
     pub folder: PathBuf,
     /// Which names rules may write.
     pub names: NameValidation,
@@ -29,13 +29,12 @@ pub trait Setting: Sized {
     /// The meaning of a field that is written without a value.
     fn zero() -> Self;
 
-    /// Whether nothing would be lost by not writing it.
+    /// Whether the field can be omitted when printing.
     fn is_zero(&self) -> bool;
 
     fn write(&self) -> Node;
 
-    /// Reads an element of a list. One without a value is refused, because a dash too many hides a section
-    /// that is missing.
+    /// Reads a list element. An empty one is rejected, because a stray dash can hide a missing section.
     fn read_element(node: &Node, context: &Context) -> Result<Self, YamlError> {
         if node.is_null() {
             Err(node.error("an element of the list is empty; write it out or delete its dash"))
@@ -45,7 +44,7 @@ pub trait Setting: Sized {
     }
 }
 
-/// Reads a field: nothing behind the colon means the zero value, not the default.
+/// Reads a field: an empty value means the zero value, not the default.
 pub fn read_or_zero<T: Setting>(node: &Node, context: &Context) -> Result<T, YamlError> {
     if node.is_null() { Ok(T::zero()) } else { T::read(node, context) }
 }
@@ -202,7 +201,7 @@ impl<T: Setting> Setting for BTreeMap<String, T> {
     }
 }
 
-/// A path as it is opened: relative ones were joined with the folder of their file.
+/// A path. A relative one is already resolved against the directory of its file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct FilePath(pub PathBuf);
 

@@ -9,7 +9,7 @@ use super::setting::{Context, Setting};
 pub struct WebUrl(pub String);
 
 impl WebUrl {
-    /// What stands before `://`, if it has the form of a scheme.
+    /// The part before `://`, if it has the form of a scheme.
     pub fn scheme(&self) -> Option<&str> {
         let (scheme, _) = self.0.split_once("://")?;
         scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.')).then_some(scheme)

@@ -11,7 +11,7 @@ use crate::relabel::{Rule, relabel_steps};
 
 use super::target::Target;
 
-/// How a target fared.
+/// The health of a target.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Health {
     /// None before the first scrape.
@@ -23,7 +23,7 @@ pub struct Health {
     pub last_duration: Duration,
 }
 
-/// What stands for "never".
+/// The timestamp that means "never".
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// An element of `activeTargets`. `outside` is host and port by which users reach this server, `own_port` the
@@ -77,8 +77,8 @@ fn rule(rule: &Rule) -> Value {
     entries.map(field).collect::<serde_json::Map<_, _>>().into()
 }
 
-/// The URL as a user outside can open it: names of this machine become its outside name, with the outside
-/// port only if the target is this server itself.
+/// The URL as an external user can open it: local host names are replaced by the external one, and the port too if the target is this
+/// server itself.
 fn global_url(url: &str, outside: &str, own_port: u16) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
     let (address, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));

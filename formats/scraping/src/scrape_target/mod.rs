@@ -1,4 +1,4 @@
-//! From groups of targets to what is scraped, and from an answer to what is written.
+//! Builds scrape targets from target groups, and decides what to write for each scrape response.
 //!
 //! ```text
 //! groups ── targets_of ──► Target (labels, URL, interval, phase)
@@ -12,8 +12,8 @@
 //!     store.write(&batch);
 //! }
 //! ```
-//! All of it follows from its arguments. In particular a target's moments depend on the target alone, so
-//! whichever node scrapes it, its samples have the same times.
+//! Everything here is a pure function of its arguments. In particular a target's scrape times depend only on the target, so its samples
+//! have the same timestamps whichever node scrapes it.
 
 mod url;
 mod target;

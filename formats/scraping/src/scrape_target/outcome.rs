@@ -1,22 +1,20 @@
-//! What a scrape comes to.
+//! The result of a scrape.
 
 use storage::Histogram;
 
 use crate::exposition::protocol::UnknownFormat;
 use crate::exposition::{Exemplar, ReadError};
 
-/// What is to be written. `S` is the store's own name for a series. Kept from scrape to scrape for its
-/// memory.
+/// The data to write. `S` is the store's reference to a series. It is reused between scrapes to keep its allocations.
 #[derive(Clone, Debug)]
 pub struct Batch<S> {
     /// Series, time in milliseconds since 1970, value.
     pub floats: Vec<(S, i64, f64)>,
-    /// So many at the end of `floats` are the scraper's own: `up` and the like.
+    /// The number of trailing `floats` that the scraper generated, such as `up`.
     pub own_floats: usize,
     pub histograms: Vec<(S, i64, Histogram)>,
     pub exemplars: Vec<(S, Exemplar)>,
-    /// Series that ended, and whether they were histograms. Only to be written where the series has nothing
-    /// newer.
+    /// Series to mark stale, and whether they were histograms. A marker is written only if the series has no newer sample.
     pub stale: Vec<(S, bool)>,
     /// The time of the stale markers.
     pub stale_at_ms: i64,
@@ -45,7 +43,7 @@ impl<S> Default for Batch<S> {
 }
 
 impl<S> Batch<S> {
-    /// Forgets the content, keeps the memory.
+    /// Clears the contents but keeps the allocations.
     pub fn clear(&mut self) {
         self.clear_samples();
         self.stale.clear();
@@ -63,22 +61,22 @@ impl<S> Batch<S> {
 /// Why a scrape failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// No connection, a timeout, a certificate: the words of the client.
+    /// A connection error, timeout or certificate error, with the HTTP client's message.
     #[error("{0}")]
     Request(String),
     #[error("the target answered with HTTP status {0}, not 200")]
     Status(u16),
     #[error("the unpacked body has {limit} bytes or more, which is body_size_limit")]
     BodyTooLarge { limit: u64 },
-    /// The answer does not fit into the memory of the node, or cannot be unpacked: the words of the embedder.
+    /// The response does not fit into the node's memory or cannot be decompressed; with the caller's message.
     #[error("{0}")]
     Refused(String),
-    /// In place of a failure that would quote the answer, where a redirect or a link-local address gave it or it repeats credentials.
+    /// Replaces a failure that would quote the response, if that came from a redirect or a link-local address, or contains credentials.
     #[error(
         "the answer cannot be used; it is not quoted after a redirect, from a link-local address or if it holds credentials, so ask with curl to see why"
     )]
     NotQuoted,
-    /// A status or a format, with the first characters of the body.
+    /// A status or format error, with the first characters of the body.
     #[error("{failure}; the answer begins with `{beginning}`")]
     Quoting { failure: Box<Failure>, beginning: String },
     #[error(transparent)]
@@ -92,7 +90,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The failure as readers may see it when the answer must not be quoted.
+    /// The failure as it may be shown when the response must not be quoted.
     pub fn without_quotes(self) -> Failure {
         match self {
             Failure::Format(_) | Failure::Body(_) => Failure::NotQuoted,
@@ -113,12 +111,12 @@ pub struct Report {
     pub after_relabeling: usize,
     /// Series that the last scrape did not have.
     pub added: usize,
-    /// Left out, because they repeat a series of the same body.
+    /// Samples dropped because they repeat a series of the same body.
     pub duplicates: usize,
-    /// Left out, because the target gave a time that is more than 10 minutes ahead.
+    /// Samples dropped because their timestamp is more than 10 minutes ahead.
     pub out_of_bounds: usize,
-    /// Left out, because the target gave a time before that of its last sample.
+    /// Samples dropped because their timestamp is before that of the series' last sample.
     pub out_of_order: usize,
-    /// Left out, because they have more than 128 characters or lack a time that they need.
+    /// Exemplars dropped because they have more than 128 characters or lack a required timestamp.
     pub exemplars_refused: usize,
 }

@@ -59,7 +59,7 @@ impl fmt::Display for TargetFailure {
     }
 }
 
-/// What became of all targets of a job.
+/// All targets of a job: active, dropped and failed.
 #[derive(Clone, Debug, Default)]
 pub struct Targets {
     pub active: Vec<Target>,
@@ -71,13 +71,13 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// Whether `target_limit` refuses the whole job: then no request is made and `up` is 0 for every target.
+    /// Whether `target_limit` fails the whole job: then no request is made and `up` is 0 for every target.
     pub fn exceed_limit(&self, job: &ScrapeConfig) -> bool {
         job.target_limit > 0 && self.active.len() as u64 > job.target_limit
     }
 }
 
-/// Makes the targets of a job. Of targets with equal labels and URL the first counts.
+/// Makes the targets of a job. Of targets with equal labels and URL, the first is kept.
 pub fn targets_of(job: &ScrapeConfig, groups: &[TargetGroup]) -> Targets {
     let (mut targets, mut seen) = (Targets::default(), HashSet::new());
     for (group, target) in groups.iter().flat_map(|group| group.targets.iter().map(move |target| (group, target))) {
@@ -159,7 +159,7 @@ fn populate(job: &ScrapeConfig, discovered: Labels) -> Result<Option<Target>, Ta
     Ok(Some(Target { labels, discovered, url, unix_socket, interval, timeout, histograms, hash }))
 }
 
-/// Those of the job; a label `__param_NAME` replaces the first value.
+/// The job's URL parameters; a label `__param_NAME` replaces the first value.
 fn parameters(job: &ScrapeConfig, labels: &Labels) -> std::collections::BTreeMap<String, Vec<String>> {
     let mut parameters = job.params.clone();
     for (name, value) in labels.iter().filter_map(|(name, value)| Some((name.strip_prefix(PARAMETER)?, value))) {

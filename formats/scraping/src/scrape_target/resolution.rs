@@ -1,4 +1,4 @@
-//! How fine the histograms of a job may be: `native_histogram_min_bucket_factor` and `native_histogram_bucket_limit`.
+//! Limits the resolution of a job's native histograms: `native_histogram_min_bucket_factor` and `native_histogram_bucket_limit`.
 
 use storage::Histogram;
 use storage::histogram::CUSTOM_BUCKETS_SCHEMA;
@@ -7,8 +7,8 @@ use storage::histogram::CUSTOM_BUCKETS_SCHEMA;
 const SCHEMA_MIN: i32 = -4;
 const SCHEMA_MAX: i32 = 8;
 
-/// Brings the resolution down until neighbouring bounds differ by this factor at least, and until there are at most so many buckets (0 is
-/// no limit). Custom buckets cannot be joined, so too many of them are an error.
+/// Reduces the resolution until neighbouring bounds differ by at least `min_bucket_factor` and there are at most `bucket_limit` buckets (0
+/// is no limit). Custom buckets cannot be merged, so too many of them are an error.
 pub fn limit(histogram: &mut Histogram, min_bucket_factor: f64, bucket_limit: usize) -> Result<(), &'static str> {
     if histogram.schema != CUSTOM_BUCKETS_SCHEMA && min_bucket_factor > 1.0 {
         histogram.lower(schema_for_factor(min_bucket_factor));

@@ -4,11 +4,11 @@ use crate::labels::{Labels, METRIC_NAME};
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::try_relabel;
 
-/// Joins the labels of the target with the exposed ones, applies `metric_relabel_configs`, and judges the
-/// result. `None`: the sample is dropped. An error fails the whole scrape.
+/// Merges the labels of the target with the exposed ones, applies `metric_relabel_configs`, and validates the result. `None`: the sample is
+/// dropped. An error fails the whole scrape.
 ///
-/// Where both have a label the target's wins and the exposed one becomes `exported_NAME`; with `honor_labels`
-/// the exposed one wins, and an exposed empty label keeps the target's away.
+/// Where both have a label the target's wins and the exposed one becomes `exported_NAME`; with `honor_labels` the exposed one wins, and an
+/// exposed empty label removes the target's.
 pub fn stored_labels(job: &ScrapeConfig, target: &Labels, exposed: &Labels) -> Result<Option<Labels>, String> {
     let mut labels = exposed.clone();
     if job.honor_labels {

@@ -1,4 +1,4 @@
-//! The stored series of one target: which there are, and which the last scrape had.
+//! The stored series of one target, and which of them the last scrape had.
 
 use hashbrown::HashTable;
 
@@ -7,22 +7,22 @@ use crate::labels::Labels;
 /// One stored series.
 #[derive(Clone, Copy, Debug)]
 pub struct Series<S> {
-    /// Of its stored labels.
+    /// The hash of its stored labels.
     hash: u64,
-    /// The store's own name for it.
+    /// The store's reference to it.
     pub stored: S,
-    /// The last scrape whose body had it, be it one that failed in the end.
+    /// The last scrape whose body had it, even if that scrape failed.
     pub seen: u32,
-    /// Whether the last successful scrape had it: then the memory of the texts knows its place.
+    /// Whether the last successful scrape had it, so that the scrape cache has its index.
     pub is_known: bool,
     /// Whether its last sample was written and no stale marker since.
     pub is_live: bool,
     pub is_histogram: bool,
-    /// Whether a stale marker is due when it vanishes: not if the target gives its times.
+    /// Whether it gets a stale marker when it vanishes. It does not if the target exposes timestamps.
     pub is_tracked: bool,
 }
 
-/// Finds series by their labels, and by the place that the memory of the texts keeps.
+/// Finds series by their labels, and by the index that the scrape cache keeps.
 #[derive(Clone, Debug)]
 pub struct SeriesTable<S> {
     series: Vec<Series<S>>,
@@ -35,8 +35,8 @@ impl<S: Copy> SeriesTable<S> {
         SeriesTable { series: Vec::new(), by_hash: HashTable::new(), free: Vec::new() }
     }
 
-    /// The place of a series. 64 bits suffice within one target, see `SeriesMemory`.
-    /// `store` names a new series; its error is passed on.
+    /// The index of a series. A 64-bit hash suffices within one target; see `SeriesMemory`. `store` creates the reference for a new series,
+    /// and its error is passed on.
     pub fn place<E>(&mut self, labels: &Labels, store: impl FnOnce(&Labels) -> Result<S, E>) -> Result<u32, E> {
         let hash = labels.stable_hash();
         let series = &self.series;
@@ -64,8 +64,7 @@ impl<S: Copy> SeriesTable<S> {
         self.series.get_mut(place as usize)
     }
 
-    /// A scrape succeeded: its series are the known ones, the others are handed to `ended` if they were live,
-    /// and forgotten.
+    /// Records a successful scrape: its series become the known ones. The others are forgotten, and passed to `ended` if they were live.
     pub fn succeed(&mut self, scrape: u32, mut ended: impl FnMut(&Series<S>)) {
         let mut seen = 0;
         for series in &mut self.series {
@@ -79,11 +78,11 @@ impl<S: Copy> SeriesTable<S> {
         if seen < self.by_hash.len() {
             self.forget_unknown();
         }
-        // A first scrape leaves up to twice the room.
+        // The first scrape can leave up to twice the needed capacity.
         self.series.shrink_to(self.series.len() + self.series.len() / 4);
     }
 
-    /// A scrape failed: all live series are handed to `ended`, and what only this scrape had is forgotten.
+    /// Records a failed scrape: all live series are passed to `ended`, and series that only this scrape had are forgotten.
     pub fn fail(&mut self, mut ended: impl FnMut(&Series<S>)) {
         for series in self.series.iter_mut().filter(|series| series.is_live) {
             ended(series);
@@ -92,7 +91,7 @@ impl<S: Copy> SeriesTable<S> {
         self.forget_unknown();
     }
 
-    /// The same for a scrape that failed by the number of its samples: they are known from now on.
+    /// The same for a scrape that exceeded the sample limit; its series are known from now on.
     pub fn fail_after_reading(&mut self, scrape: u32, ended: impl FnMut(&Series<S>)) {
         for series in &mut self.series {
             series.is_known = series.seen == scrape;
@@ -109,7 +108,7 @@ impl<S: Copy> SeriesTable<S> {
             }
             is_known
         });
-        // A scrape that failed by its size must not leave its memory behind.
+        // A scrape that failed for its size must not leave its memory allocated.
         let end = self.series.iter().rposition(|series| series.is_known).map_or(0, |last| last + 1);
         if end < self.series.len() / 2 {
             self.series.truncate(end);
@@ -121,7 +120,7 @@ impl<S: Copy> SeriesTable<S> {
         }
     }
 
-    /// Gives the store another name for every series.
+    /// Replaces the store's reference of every series.
     pub fn rename(&mut self, mut rename: impl FnMut(S) -> S) {
         for &place in &self.by_hash {
             let series = &mut self.series[place as usize];
@@ -129,7 +128,7 @@ impl<S: Copy> SeriesTable<S> {
         }
     }
 
-    /// One more than the greatest place.
+    /// One more than the greatest index.
     pub fn places(&self) -> usize {
         self.series.len()
     }

@@ -1,4 +1,4 @@
-//! What is remembered of a target from one scrape to the next, and the scrape itself as a function of it.
+//! The state of a target between scrapes, and how a scrape response updates it.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::sample_labels::stored_labels;
 use super::series_table::{Series, SeriesTable};
 use super::target::Target;
 
-/// Samples further ahead than this are left out.
+/// Samples further in the future than this are dropped.
 const AHEAD_MAX_MS: i64 = 10 * 60 * 1000;
 /// The series that the scraper itself adds; the last three only with `extra_scrape_metrics`.
 const OWN_SERIES: [&str; 8] = [
@@ -28,44 +28,44 @@ const OWN_SERIES: [&str; 8] = [
     "scrape_sample_limit",
     "scrape_body_size_bytes",
 ];
-/// The place of a series that relabelling drops.
+/// The index of a series that relabelling drops.
 const DROPPED: u32 = u32::MAX;
 
-/// Memory of one sample until it is written: in the memory of the texts, in the batch, and in the embedder's own form.
+/// Memory of one sample until it is written: in the scrape cache, in the batch, and in the caller's own form.
 const SAMPLE_BYTES: usize = 72;
-/// Of one that relabelling drops.
+/// Memory of a sample that relabelling drops.
 const DROPPED_BYTES: usize = 16;
-/// Of a new series, beside the text of its labels.
+/// Memory of a new series, apart from the text of its labels.
 const SERIES_BYTES: usize = 48;
-/// So much of the labels of a target counts as shared by its series. Longer ones count for each new series, which is stored with all of them.
+/// Target labels up to this size count as shared by its series. Longer ones are charged to each new series, which is stored with all of
+/// them.
 const SHARED_LABEL_BYTES: usize = 1 << 10;
-/// Memory is asked for in steps of this size; the first one is free.
+/// Memory is reserved in steps of this size; the first step is free.
 const RESERVED_BYTES: usize = 16 << 10;
 
-/// What is the same for every answer of one scrape.
+/// The parameters of one scrape.
 #[derive(Clone, Copy, Debug)]
 pub struct Scrape<'a> {
     pub job: &'a ScrapeConfig,
     pub target: &'a Target,
     /// Milliseconds since 1970; see [`Target::sample_time_ms`].
     pub time_ms: i64,
-    /// From the planned beginning until now.
+    /// From the scheduled start until now.
     pub duration: Duration,
-    /// How far behind its newest sample a series takes others, as the store has it.
+    /// How far behind a series' newest sample the store accepts others.
     pub out_of_order_window: Duration,
 }
 
-/// An answer with status 200.
+/// A response with status 200.
 pub struct Answer<'a> {
     pub format: Format,
-    /// Unpacked.
+    /// Decompressed.
     pub body: &'a [u8],
-    /// Asked for the bytes of memory that samples and new series take, before they do. An error fails the scrape as [`Failure::Refused`].
+    /// Called to reserve memory for samples and new series before it is allocated. An error fails the scrape with [`Failure::Refused`].
     pub reserve: &'a mut dyn FnMut(usize) -> Result<(), String>,
 }
 
-/// One per target. `S` is the store's own name for a series, given when its labels are first seen: 4 or 8
-/// bytes are good.
+/// One per target. `S` is the store's reference to a series, created when its labels are first seen; ideally 4 or 8 bytes.
 #[derive(Clone, Debug)]
 pub struct ScrapeState<S> {
     texts: SeriesMemory<u32>,
@@ -73,14 +73,14 @@ pub struct ScrapeState<S> {
     own_series: Vec<S>,
     /// Counts the scrapes, from 1.
     scrape: u32,
-    /// The newest time that the target gave for each series, by place; empty if it gives none.
+    /// The newest exposed timestamp of each series, by index; empty if the target exposes none.
     exposed_times: Vec<i64>,
     metadata: Vec<Metadata>,
     metadata_version: u64,
 }
 
 impl<S: Copy> ScrapeState<S> {
-    /// Nothing is known. The seed should be a secret of the process.
+    /// An empty state. The seed should be a per-process secret.
     pub fn new(seed: u64) -> Self {
         ScrapeState {
             texts: SeriesMemory::new(seed),
@@ -93,19 +93,18 @@ impl<S: Copy> ScrapeState<S> {
         }
     }
 
-    /// Gives the store another name for every series that is known; the names of others will not come again.
+    /// Replaces the store's reference of every known series. The references of other series are not used again.
     pub fn rename(&mut self, mut rename: impl FnMut(S) -> S) {
         self.series.rename(&mut rename);
         self.own_series.iter_mut().for_each(|series| *series = rename(*series));
     }
 
-    /// Must be called when the job's rules or limits have changed. Series that are the same under the new
-    /// rules go on.
+    /// Must be called when the job's rules or limits have changed. Series that the new rules leave unchanged continue.
     pub fn rules_changed(&mut self) {
         self.texts.clear();
     }
 
-    /// What the target said about its metrics, as of its last answer.
+    /// The metadata from the target's last response.
     pub fn metadata(&self) -> &[Metadata] {
         &self.metadata
     }
@@ -115,19 +114,18 @@ impl<S: Copy> ScrapeState<S> {
         self.metadata_version
     }
 
-    /// Stored series of the last answers.
+    /// The number of stored series in recent responses.
     pub fn series_count(&self) -> usize {
         self.series.len()
     }
 
-    /// Bytes on the heap, metadata apart.
+    /// Bytes on the heap, excluding metadata.
     pub fn heap_bytes(&self) -> usize {
         self.texts.heap_bytes() + self.series.heap_bytes() + self.own_series.capacity() * size_of::<S>() + self.exposed_times.capacity() * 8
     }
 
-    /// Turns an answer, or the failure to get one, into what is written. Start times are not, as in
-    /// Prometheus without its experimental features. `store` names a series for the store; it is called once
-    /// for each new one. `batch` is emptied first.
+    /// Turns a response, or a failure to get one, into the batch to write. Start times are not written, as in Prometheus without
+    /// experimental features. `store` is called once per new series to create its reference. `batch` is cleared first.
     pub fn apply(
         &mut self,
         scrape: &Scrape<'_>,
@@ -154,10 +152,10 @@ impl<S: Copy> ScrapeState<S> {
             }
         };
         match report.failure {
-            // Its series stay known: an exporter that starts has nothing to say yet.
+            // Its series stay known: an exporter that is starting may expose nothing yet.
             None if is_empty => self.series.fail(&mut end),
             None => self.series.succeed(self.scrape, &mut end),
-            // The body was read to its end, so the memory of the texts knows its series.
+            // The body was read to its end, so the scrape cache knows its series.
             Some(Failure::SampleLimit { .. }) => self.series.fail_after_reading(self.scrape, &mut end),
             Some(_) => self.series.fail(&mut end),
         }
@@ -170,8 +168,8 @@ impl<S: Copy> ScrapeState<S> {
         report
     }
 
-    /// The target is gone for good: everything ends, the scraper's own series too. The time should be the
-    /// first moment at which it was not scraped any more.
+    /// Marks all series of a removed target stale, including the scraper's own. The time should be that of the first scrape that did not
+    /// happen.
     pub fn end(&mut self, time_ms: i64, batch: &mut Batch<S>) {
         batch.clear();
         batch.stale_at_ms = time_ms;
@@ -232,7 +230,7 @@ impl<S: Copy> ScrapeState<S> {
     }
 }
 
-/// The place may have belonged to another series before this one.
+/// The index may have belonged to another series before this one.
 fn newest_time(times: &mut Vec<i64>, place: u32, is_new: bool) -> &mut i64 {
     let place = place as usize;
     if times.len() <= place {
@@ -244,7 +242,7 @@ fn newest_time(times: &mut Vec<i64>, place: u32, is_new: bool) -> &mut i64 {
     &mut times[place]
 }
 
-/// Judges a time that the target gave; `newest` is the newest one that it gave for this series.
+/// Validates an exposed timestamp; `newest` is the newest one so far for this series.
 fn accept_time(scrape: &Scrape<'_>, newest: &mut i64, time_ms: i64, is_repeated: bool, report: &mut Report) -> bool {
     let window = i64::try_from(scrape.out_of_order_window.as_millis()).unwrap_or(i64::MAX);
     let left_out = if time_ms > scrape.time_ms.saturating_add(AHEAD_MAX_MS) {
@@ -261,7 +259,7 @@ fn accept_time(scrape: &Scrape<'_>, newest: &mut i64, time_ms: i64, is_repeated:
     false
 }
 
-/// What the reading of one body may still take.
+/// The memory budget for parsing one body.
 struct Memory<'a> {
     reserve: &'a mut dyn FnMut(usize) -> Result<(), String>,
     /// Bytes that were granted and are not used yet.
@@ -289,7 +287,7 @@ fn new_series_bytes(labels: &Labels, target: &Labels) -> usize {
     SERIES_BYTES + text_bytes(labels).saturating_sub(shared)
 }
 
-/// In the batch, and once more encoded.
+/// A histogram's memory: once in the batch, and once encoded.
 fn histogram_bytes(histogram: &Histogram) -> usize {
     let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
     size_of::<Histogram>() + 2 * size_of::<f64>() * (histogram.bucket_count() + histogram.custom_values.len() + spans)
@@ -348,7 +346,7 @@ impl<S: Copy> Sink for Reading<'_, S> {
                 Value::Float(value) => value,
                 Value::Histogram(histogram) => histogram.sum,
             };
-            // A count that is above 0 for the first time has counted this sample.
+            // If a count has just become positive, this sample is the first that it counted.
             let Batch { first_duplicate, first_out_of_bounds, .. } = &mut *self.batch;
             for (count, first) in [(self.report.duplicates, first_duplicate), (self.report.out_of_bounds, first_out_of_bounds)] {
                 if count > 0 {
@@ -386,13 +384,13 @@ impl<S: Copy> Sink for Reading<'_, S> {
     }
 
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
-        // They stay until the target says otherwise. The copy has no capacity beyond its texts.
+        // Metadata is kept until the target changes it. The clone has no spare capacity.
         self.metadata = families.map(|families| families.into_iter().map(|family| family.shortened().clone()).collect());
     }
 }
 
 impl<S: Copy> Reading<'_, S> {
-    /// Without a time they get the sample's; on a histogram, whose exemplars are several, they need one.
+    /// Exemplars without a timestamp get the sample's. On a histogram, which can have several, they must have their own.
     fn exemplars(&mut self, stored: S, time_ms: i64, sample: &Sample<'_>) -> Result<(), String> {
         for exemplar in sample.exemplars {
             let characters: usize = exemplar.labels.iter().map(|(name, value)| name.chars().count() + value.chars().count()).sum();

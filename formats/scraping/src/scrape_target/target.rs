@@ -8,7 +8,7 @@ use crate::labels::Labels;
 /// A target that is scraped.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
-    /// What its series get; no name begins with `__`.
+    /// The labels added to its series; no name begins with `__`.
     pub labels: Labels,
     /// Before relabelling, for the API.
     pub discovered: Labels,
@@ -22,7 +22,7 @@ pub struct Target {
     pub hash: u64,
 }
 
-/// How late a scrape may begin and still have the planned time: even intervals take less space.
+/// How late a scrape may begin and still get the scheduled timestamp: regular intervals compress better.
 const TOLERANCE_MIN_MS: i64 = 10;
 
 impl Target {
@@ -36,20 +36,20 @@ impl Target {
         i64::try_from(self.interval.as_millis()).unwrap_or(i64::MAX).max(1)
     }
 
-    /// When within each interval it is scraped, in milliseconds.
+    /// Its offset within each interval, in milliseconds.
     pub fn phase_ms(&self) -> i64 {
         (self.hash % self.interval_ms().unsigned_abs()) as i64
     }
 
-    /// The first planned moment after a time, both in milliseconds since 1970.
+    /// The first scheduled scrape after a time, both in milliseconds since 1970.
     pub fn next_scrape_ms(&self, after_ms: i64) -> i64 {
         let interval = self.interval_ms();
         let since = after_ms.saturating_sub(self.phase_ms()).rem_euclid(interval);
         after_ms.saturating_add(interval - since)
     }
 
-    /// The time that samples get: the planned one if the scrape began at most 1 % of the interval after it
-    /// (10 ms are always fine), else the time at which it began.
+    /// The timestamp of the samples: the scheduled time if the scrape began at most 1 % of the interval (or 10 ms) after it, otherwise the
+    /// time at which it began.
     pub fn sample_time_ms(&self, planned_ms: i64, began_ms: i64) -> i64 {
         let tolerance = (self.interval_ms() / 100).max(TOLERANCE_MIN_MS);
         if (0..=tolerance).contains(&(began_ms.saturating_sub(planned_ms))) { planned_ms } else { began_ms }

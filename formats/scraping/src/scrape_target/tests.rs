@@ -1,4 +1,4 @@
-//! Scrapes that follow each other: what is written, and what ends.
+//! Sequences of scrapes: what is written, and which series become stale.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -195,7 +195,7 @@ fn any_scrape() -> impl Strategy<Value = (Vec<char>, bool)> {
 }
 
 proptest! {
-    /// Whatever comes, samples go to the series that they belong to, and what was live and is missing ends.
+    /// For any sequence, samples go to the right series, and live series that vanish are marked stale.
     #[test]
     fn any_sequence_of_scrapes_is_followed(scrapes in prop::collection::vec(any_scrape(), 1..12)) {
         let mut bench = Bench::new("sample_limit: 5");

@@ -20,7 +20,7 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'@');
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 
-/// Parameters are sorted by name. A `?` in the path is escaped: it begins no parameters.
+/// Parameters are sorted by name. A `?` in the path is escaped: it does not start a query string.
 pub fn scrape_url(scheme: &str, address: &str, path: &str, parameters: &BTreeMap<String, Vec<String>>) -> String {
     let slash = if path.is_empty() || path.starts_with('/') { "" } else { "/" };
     // The zone of an IPv6 address (RFC 6874).

@@ -1,4 +1,4 @@
-//! `config/`: whole configuration files, valid and invalid, and what their jobs come to.
+//! `config/`: whole configuration files, valid and invalid, and the resulting jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -139,7 +139,7 @@ fn jobs_come_to_what_they_do_in_prometheus() {
 fn the_effective_configuration_reads_back_and_hides_secrets() {
     let Some(folder) = folder().map(|folder| folder.join("config")) else { return };
     let invalid = invalid(&folder);
-    // A label that holds a dollar after its variables were put in is shown so, as Prometheus does it.
+    // A label value that contains a dollar after expansion is printed as it is, as in Prometheus.
     let reads_back = |file: &String| !invalid.contains_key(file) && file != "external_labels.good.yml";
     let cases = files(&folder).into_iter().filter(reads_back).map(|file| (file.clone(), file)).collect();
     all(cases, |file: &String| {

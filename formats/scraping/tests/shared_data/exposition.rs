@@ -1,4 +1,4 @@
-//! `exposition/`: small texts with their series, the public OpenMetrics texts, and whole answers of targets.
+//! `exposition/`: small texts with their series, the public OpenMetrics texts, and whole scrape responses.
 
 use std::path::Path;
 
@@ -85,7 +85,7 @@ fn check(format: Format, case: &Node) -> Result<(), String> {
     match read_twice(format, &body(case)) {
         Err(_) if is_true(case, "fails") => Ok(()),
         Ok(_) if is_true(case, "fails") && is_true(case, "lenient") => Ok(()),
-        // Unlike in Prometheus, a bad exemplar does not cost its sample.
+        // Unlike in Prometheus, a bad exemplar does not fail its sample.
         Ok(read) if is_true(case, "fails") && field(case, "name").starts_with("an exemplar") && read.len() == 1 => Ok(()),
         Ok(read) if is_true(case, "fails") => Err(format!("it was read: {read:?}")),
         Err(error) => Err(error),

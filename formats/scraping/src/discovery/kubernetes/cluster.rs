@@ -1,4 +1,4 @@
-//! The objects of a cluster as far as they are known.
+//! The known objects of a Kubernetes cluster.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::discovery::json::{DiscoveryError, MetaLabels, list, parse, text};
 
-/// The beginning of all labels.
+/// The prefix of all labels.
 pub const PREFIX: &str = "__meta_kubernetes_";
 
 /// Kinds of objects.
@@ -24,7 +24,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Where the API server lists them; of all namespaces if none is named.
+    /// The API path that lists them, in all namespaces if none is given.
     pub fn path(self, namespace: Option<&str>) -> String {
         let (group, name) = match self {
             Kind::Pod => ("/api/v1", "pods"),
@@ -44,14 +44,14 @@ impl Kind {
     }
 }
 
-/// What a line of a watch meant.
+/// A watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// The object `NAMESPACE/NAME` is new or different.
     Changed(String),
     /// It is gone.
     Deleted(String),
-    /// Only the version moved on.
+    /// Only the resource version advanced.
     Bookmark,
     /// The version is too old: list again.
     Expired,
@@ -63,7 +63,7 @@ pub struct Cluster {
     objects: BTreeMap<(Kind, String), Value>,
 }
 
-/// `NAMESPACE/NAME`, or the name of what lies in no namespace.
+/// `NAMESPACE/NAME`, or just the name for a cluster-scoped object.
 pub fn key(object: &Value) -> String {
     namespaced(&text(object, "/metadata/namespace"), &text(object, "/metadata/name"))
 }
@@ -73,8 +73,8 @@ pub fn namespaced(namespace: &str, name: &str) -> String {
 }
 
 impl Cluster {
-    /// Takes a list: of the kind only these objects are there now. `namespace`: the list holds only that
-    /// one's. Answers the version to watch from.
+    /// Replaces all objects of the kind, within `namespace` if given, with those of a list response. Returns the resource version to watch
+    /// from.
     pub fn replace(&mut self, kind: Kind, namespace: Option<&str>, body: &[u8]) -> Result<String, DiscoveryError> {
         let answer = parse(body, "the list of objects")?;
         let Some(items) = answer.pointer("/items") else {
@@ -88,7 +88,7 @@ impl Cluster {
         Ok(text(&answer, "/metadata/resourceVersion"))
     }
 
-    /// Takes a line of a watch. Answers the change and the version to go on from.
+    /// Applies one watch event. Returns the change and the resource version to continue from.
     pub fn change(&mut self, kind: Kind, line: &[u8]) -> Result<(Change, String), DiscoveryError> {
         let event = parse(line, "the line of the watch")?;
         let object = event.pointer("/object").ok_or_else(|| DiscoveryError("the line of the watch has no object".to_owned()))?;

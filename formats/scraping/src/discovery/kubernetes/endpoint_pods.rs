@@ -1,4 +1,4 @@
-//! Endpoints often are ports of pods: their labels are added, and the pods' other ports become targets too.
+//! Endpoints are often ports of pods. The pod's labels are added, and its other ports become targets too.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,17 @@ use crate::target_group::ADDRESS;
 use super::cluster::{Cluster, Kind, attached_labels, key, namespaced};
 use super::pod::{container_labels, containers, pod_labels};
 
-/// Memory for the targets of one object. Each has all annotations of its pod, and whoever may write an object can name one pod thousands of
-/// times. Targets beyond it are left out, and other objects keep theirs.
+/// Memory limit for the targets of one object. Each has all annotations of its pod, and an object can reference one pod thousands of times.
+/// Targets beyond the limit are dropped; other objects are unaffected.
 const OBJECT_BYTES_MAX: usize = 128 << 20;
 
-/// The targets of one object, and the pods that were met on the way.
+/// The targets of one object, and the pods that they reference.
 pub struct EndpointPods<'c> {
     pub cluster: &'c Cluster,
     pub attach: &'c AttachMetadata,
     pub targets: Vec<Labels>,
     room: Room,
-    /// With the ports that are targets already.
+    /// Each pod with the ports that already are targets.
     seen: BTreeMap<String, (&'c Value, Vec<String>)>,
 }
 

@@ -27,7 +27,7 @@ pub fn slice_labels(cluster: &Cluster, slice: &Value) -> Labels {
     meta.labels
 }
 
-/// A service with addresses of both families has each endpoint twice; only those of its first family count.
+/// A dual-stack service has each endpoint twice; only those of its primary IP family are used.
 fn is_second_family(cluster: &Cluster, slice: &Value) -> bool {
     service_of(cluster, slice).is_some_and(|service| {
         let is_dual = matches!(text(service, "/spec/ipFamilyPolicy").as_str(), "PreferDualStack" | "RequireDualStack");

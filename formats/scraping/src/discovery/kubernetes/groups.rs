@@ -87,7 +87,7 @@ impl Cluster {
         group
     }
 
-    /// A pod whose node is unknown was left out by a selector for nodes.
+    /// A pod whose node is unknown was filtered out by a node selector.
     fn attach_node(&self, pod: &Value, group: &mut TargetGroup) {
         let name = text(pod, "/spec/nodeName");
         match self.get(Kind::Node, &name) {

@@ -38,7 +38,7 @@ pub fn targets(ingress: &Value) -> Vec<Labels> {
     targets
 }
 
-/// A star stands for one part, the first.
+/// A `*` matches one DNS label, the first.
 fn covers(pattern: &str, host: &str) -> bool {
     let behind_star = pattern.strip_prefix("*.").zip(host.split_once('.'));
     pattern == host || behind_star.is_some_and(|(pattern, (_, host))| pattern == host)

@@ -1,8 +1,7 @@
 //! Kubernetes: the objects of a cluster as targets.
 //!
-//! [`Cluster`] holds what lists and watches brought; [`Cluster::groups`] gives one group for each object of a
-//! role. The embedder lists a [`Kind`] at [`Kind::path`], then watches it from the list's version on, and
-//! lists again when a watch answers [`Change::Expired`].
+//! [`Cluster`] holds the results of lists and watches; [`Cluster::groups`] returns one group per object of a role. The caller lists a
+//! [`Kind`] at [`Kind::path`], watches it from the list's resource version, and lists again when a watch returns [`Change::Expired`].
 
 mod cluster;
 mod pod;

@@ -8,7 +8,7 @@ use crate::target_group::ADDRESS;
 
 use super::cluster::{PREFIX, object_labels};
 
-/// Which address of a node counts, the best first.
+/// The address types of a node, in order of preference.
 const ADDRESS_TYPES: [&str; 6] = ["InternalIP", "InternalDNS", "ExternalIP", "ExternalDNS", "LegacyHostIP", "Hostname"];
 
 pub fn node_labels(node: &Value) -> Labels {

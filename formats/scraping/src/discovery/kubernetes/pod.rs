@@ -9,7 +9,7 @@ use crate::target_group::ADDRESS;
 
 use super::cluster::{Cluster, Kind, PREFIX, controller, namespaced, object_labels};
 
-/// Labels that every target of a pod has, its namespace apart.
+/// Labels that every target of a pod has, except its namespace.
 pub fn pod_labels(cluster: &Cluster, attach: &AttachMetadata, pod: &Value) -> Labels {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set_all(
@@ -45,7 +45,7 @@ pub fn pod_labels(cluster: &Cluster, attach: &AttachMetadata, pod: &Value) -> La
     meta.labels
 }
 
-/// Ordinary containers, then those that run before them.
+/// Ordinary containers, then init containers.
 pub fn containers(pod: &Value) -> impl Iterator<Item = (&Value, bool)> {
     let ordinary = list(pod, "/spec/containers").iter().map(|container| (container, false));
     ordinary.chain(list(pod, "/spec/initContainers").iter().map(|container| (container, true)))

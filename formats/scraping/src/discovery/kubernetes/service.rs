@@ -35,7 +35,7 @@ pub fn targets(service: &Value) -> Vec<Labels> {
     list(service, "/spec/ports").iter().map(target).collect()
 }
 
-/// As reported; else the one asked for.
+/// The load balancer IPs from the status, or else the requested one.
 fn load_balancer_ips(service: &Value) -> String {
     let ips = list(service, "/status/loadBalancer/ingress").iter().map(|ingress| text(ingress, "/ip"));
     let reported = ips.filter(|ip| !ip.is_empty()).collect::<Vec<_>>().join(",");

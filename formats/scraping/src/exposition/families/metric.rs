@@ -18,7 +18,7 @@ use super::native::{self, HistogramForms};
 use super::values::{exemplar, ordinary, timestamp_ms};
 
 pub struct Metric<'a> {
-    /// Each `LabelPair` as it stands.
+    /// The raw bytes of each `LabelPair`.
     pub labels: Vec<&'a [u8]>,
     pub attached: Attached,
     pub numbers: Numbers,
@@ -29,7 +29,7 @@ pub struct Metric<'a> {
 pub enum Numbers {
     None,
     Float(f64),
-    /// Quantiles stand where buckets do.
+    /// The quantiles are stored as buckets.
     Summary(Classic),
     Histogram(Box<HistogramForms>),
 }

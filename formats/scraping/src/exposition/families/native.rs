@@ -23,7 +23,7 @@ use super::values::{exemplar, ordinary, timestamp_ms};
 #[derive(Default)]
 pub struct HistogramForms {
     pub classic: Classic,
-    /// One place for each classic bucket.
+    /// One entry per classic bucket.
     pub bucket_exemplars: Vec<Option<Exemplar>>,
     pub native: Option<Histogram>,
 }
@@ -128,7 +128,7 @@ impl Fields {
             let (positive, negative) = (absolute_counts(&self.positive.deltas)?, absolute_counts(&self.negative.deltas)?);
             Counts::Integer { count: self.count, zero_count: self.zero_count, positive, negative }
         };
-        // A span of nothing only says that the histogram is a native one.
+        // An empty span only marks the histogram as native.
         let filled = |spans: Vec<Span>| if spans == [Span::default()] { Vec::new() } else { spans };
         let histogram = Histogram {
             reset_hint: ResetHint::Unknown,

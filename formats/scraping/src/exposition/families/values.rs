@@ -1,4 +1,4 @@
-//! What several messages hold: numbers, times, labels and exemplars.
+//! Parsers for fields that several messages share: numbers, timestamps, labels and exemplars.
 
 use storage::histogram::NORMAL_NAN_BITS;
 
@@ -37,7 +37,7 @@ pub fn ordinary(value: f64) -> f64 {
     if value.is_nan() { f64::from_bits(NORMAL_NAN_BITS) } else { value }
 }
 
-/// One that cannot be read is counted in `bad`, and does not cost its sample.
+/// A malformed exemplar is counted in `bad`; its sample is kept.
 pub fn exemplar(field: Field<'_>, bad: &mut usize) -> Option<Exemplar> {
     read_exemplar(field).inspect_err(|_| *bad += 1).ok()
 }
