@@ -1,4 +1,4 @@
-//! What a query's author should know about an answer that is not an error: warnings and infos.
+//! Annotations: the warnings and infos that accompany a query's result.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -33,7 +33,7 @@ impl HistogramOperation {
     }
 }
 
-/// One thing to say. `metric` is the metric's name, empty where it is not known.
+/// The kind and details of an annotation. `metric` is the metric name, empty if unknown.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AnnotationKind {
     InvalidQuantile {
@@ -112,7 +112,7 @@ pub enum AnnotationKind {
     Source(String),
 }
 
-/// Where and how far `histogram_quantile` had to mend its buckets.
+/// Where and by how much `histogram_quantile` had to fix non-monotonic buckets.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ForcedMonotonicity {
     pub first_ms: i64,
@@ -124,7 +124,7 @@ pub struct ForcedMonotonicity {
 }
 
 impl ForcedMonotonicity {
-    /// The extent of one mended sample.
+    /// The extent of one fixed sample.
     pub fn at(time_ms: i64, bucket_min: f64, bucket_max: f64, difference_max: f64) -> Self {
         Self { first_ms: time_ms, last_ms: time_ms, bucket_min, bucket_max, difference_max, samples: 1 }
     }
@@ -169,7 +169,7 @@ impl AnnotationKind {
         }
     }
 
-    /// Takes in another annotation of the same text.
+    /// Merges another annotation with the same text.
     fn merge(&mut self, other: &Self) {
         match (self, other) {
             (Self::ForcedMonotonicity { extent, .. }, Self::ForcedMonotonicity { extent: more, .. }) => {
@@ -277,7 +277,7 @@ impl AnnotationKind {
     }
 }
 
-/// The text by which annotations are told apart: no position and no counts in it.
+/// The text by which annotations are deduplicated; it has no position and no counts.
 impl fmt::Display for AnnotationKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Self::Source(text) = self {
@@ -336,9 +336,9 @@ impl Annotation {
     }
 }
 
-/// So many different texts are kept, and later ones are not: a query may have one for each of its steps.
+/// Limit on distinct annotations; later ones are dropped. A query may produce one per step.
 const ANNOTATIONS_MAX: usize = 10_000;
-/// The same for their length together: they quote labels, which may be long.
+/// Limit on their total length: they quote labels, which may be long.
 const ANNOTATION_BYTES_MAX: usize = 2 << 20;
 
 /// A set of annotations, each text once, in the order in which the texts first came up.
@@ -354,8 +354,8 @@ impl Annotations {
         Self::default()
     }
 
-    /// Adds an annotation; one of the same text is merged, and the position that is further back in the query stays: evaluated
-    /// from left to right that is the later one, and it does not depend on where parts are evaluated.
+    /// Adds an annotation, or merges it with one of the same text. The later position in the query is kept, as left-to-right evaluation
+    /// would, so the result does not depend on where parts are evaluated.
     pub fn add(&mut self, annotation: Annotation) {
         match self.by_text.entry(annotation.kind.to_string()) {
             std::collections::hash_map::Entry::Vacant(entry) => {
@@ -379,7 +379,7 @@ impl Annotations {
         self.add(Annotation::new(kind, position));
     }
 
-    /// Takes in all of `other`.
+    /// Merges all of `other`.
     pub fn merge(&mut self, other: Annotations) {
         for annotation in other.list {
             self.add(annotation);
@@ -394,8 +394,8 @@ impl Annotations {
         self.list.iter()
     }
 
-    /// The texts of one severity, sorted, so that they do not tell in which order parts of a query were evaluated; at most
-    /// `limit` (zero: all) and then how many were left out.
+    /// The texts of one severity, sorted so that they do not depend on evaluation order. Returns at most `limit` (zero: all), followed by
+    /// the number omitted.
     pub fn texts(&self, severity: Severity, query: &str, limit: usize) -> Vec<String> {
         let of_severity = self.list.iter().filter(|annotation| annotation.kind.severity() == severity);
         let mut texts: Vec<String> = of_severity.map(|annotation| annotation.text(query)).collect();
@@ -413,12 +413,12 @@ impl Annotations {
         texts
     }
 
-    /// The warnings, as an API answer lists them.
+    /// The warnings, as an API response lists them.
     pub fn warnings(&self, query: &str, limit: usize) -> Vec<String> {
         self.texts(Severity::Warning, query, limit)
     }
 
-    /// The infos, as an API answer lists them.
+    /// The infos, as an API response lists them.
     pub fn infos(&self, query: &str, limit: usize) -> Vec<String> {
         self.texts(Severity::Info, query, limit)
     }

@@ -46,10 +46,10 @@ pub enum Notation {
 /// A string.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StringLiteral {
-    /// The text; bytes that are no UTF-8 are replaced.
+    /// The text; invalid UTF-8 bytes are replaced.
     pub value: String,
-    /// Some when escapes named bytes that are no UTF-8: the literal in double quotes with these bytes as `\xNN`.
-    /// Such a string is read but names nothing: labels are text.
+    /// Set if escapes produced invalid UTF-8: the literal in double quotes with those bytes as `\xNN`. Such a string parses, but cannot be
+    /// a label name.
     pub invalid_utf8: Option<Arc<str>>,
     pub position: PositionRange,
 }
@@ -62,7 +62,7 @@ pub struct UnaryExpr {
     pub position: PositionRange,
 }
 
-/// Two expressions and what stands between them.
+/// A binary operation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BinaryExpr {
     pub op: BinaryOp,
@@ -75,7 +75,7 @@ pub struct BinaryExpr {
     pub position: PositionRange,
 }
 
-/// How the series of the two sides find each other.
+/// How the series of the two sides are matched.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct VectorMatching {
     pub cardinality: Cardinality,
@@ -91,7 +91,7 @@ pub struct VectorMatching {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum MatchingMode {
     On,
-    /// Also when nothing is said: ignoring no label.
+    /// The default, with no labels ignored.
     #[default]
     Ignoring,
 }
@@ -155,7 +155,7 @@ pub struct Grouping {
 /// `by` or `without`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum GroupingMode {
-    /// Also when nothing is said: by no label, one group for all.
+    /// The default, with no labels: one group for all series.
     #[default]
     By,
     Without,
@@ -176,12 +176,12 @@ pub struct ParenExpr {
     pub position: PositionRange,
 }
 
-/// A selection of series, one sample each.
+/// An instant vector selector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorSelector {
     /// The name written before the braces; empty when there is none. It is also the last of `matchers`.
     pub name: Arc<str>,
-    /// All conditions in the order written; that of `name` comes last.
+    /// All matchers in the order written; that of `name` comes last.
     pub matchers: Vec<Matcher>,
     pub at: Option<AtModifier>,
     /// How far to look back from the evaluation time; negative looks ahead.
@@ -197,7 +197,7 @@ pub struct VectorSelector {
 pub enum Extension {
     #[default]
     None,
-    /// `anchored`: the sample just before the range stands at its start.
+    /// `anchored`: the sample just before the range is used as the value at its start.
     Anchored,
     /// `smoothed`: values at the edges are interpolated.
     Smoothed,
@@ -248,7 +248,7 @@ impl Default for Span {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DurationExpr {
     pub kind: DurationKind,
-    /// Whether it stands in parentheses of its own.
+    /// Whether it is in parentheses of its own.
     pub wrapped: bool,
     pub position: PositionRange,
 }
@@ -271,7 +271,7 @@ pub enum DurationKind {
     Binary(BinaryOp, Box<DurationExpr>, Box<DurationExpr>),
 }
 
-/// A selection of series, all samples of a range each.
+/// A range vector selector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MatrixSelector {
     pub selector: VectorSelector,
@@ -353,7 +353,7 @@ impl Expr {
         }
     }
 
-    /// Shows `visit` this expression and every one below, parents first. The parser's depth limit bounds the recursion.
+    /// Calls `visit` on this expression and all its descendants, parents first. The parser's depth limit bounds the recursion.
     pub fn walk<'a>(&'a self, visit: &mut dyn FnMut(&'a Expr)) {
         visit(self);
         for child in self.children() {
@@ -390,14 +390,14 @@ impl Expr {
     }
 }
 
-/// Bits decide, so that a tree with NaN in it is equal to itself.
+/// Compares bits, so that a tree containing NaN equals itself.
 impl PartialEq for NumberLiteral {
     fn eq(&self, other: &Self) -> bool {
         same_bits(Some(self.value), Some(other.value)) && self.notation == other.notation && self.position == other.position
     }
 }
 
-/// Bits decide, so that a tree with NaN in it is equal to itself.
+/// Compares bits, so that a tree containing NaN equals itself.
 impl PartialEq for FillValues {
     fn eq(&self, other: &Self) -> bool {
         same_bits(self.left, other.left) && same_bits(self.right, other.right)

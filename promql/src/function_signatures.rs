@@ -13,14 +13,14 @@ pub struct Signature {
     pub name: &'static str,
     /// Types of the arguments in order. The last one is the optional or repeated one when `variadic` is not zero.
     pub argument_types: &'static [ValueType],
-    /// Zero: exactly as many arguments as types. Positive: the last type may stand 0 to this many times.
-    /// Negative: any number of times, none included.
+    /// Zero: exactly as many arguments as types. Positive: the last type may appear 0 to this many times. Negative: any number of times,
+    /// none included.
     pub variadic: i32,
     pub return_type: ValueType,
     pub maturity: Maturity,
 }
 
-/// Whether a function needs the experimental switch.
+/// Whether a function needs the experimental feature flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Maturity {
     Stable,
@@ -36,7 +36,7 @@ macro_rules! functions {
             $($variant,)*
         }
 
-        /// One entry a function, in the order of [`Function`], which is the order of their names.
+        /// One entry per function, in the order of [`Function`], which is the order of their names.
         static SIGNATURES: &[Signature] = &[
             $(Signature {
                 function: Function::$variant,

@@ -31,7 +31,7 @@ impl KahanSum {
         (self.sum, self.compensation) = add(increment, self.sum, self.compensation);
     }
 
-    /// The sum with its compensation. For a sum that ran over, infinity.
+    /// The sum with its compensation. For a sum that overflowed, infinity.
     #[inline]
     pub fn value(self) -> f64 {
         self.sum + self.compensation

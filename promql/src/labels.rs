@@ -1,4 +1,4 @@
-//! Label sets as the language sees them: sorted, cheap to clone, sharing their text.
+//! Label sets of PromQL: sorted, cheap to clone, sharing their strings.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -23,7 +23,7 @@ pub struct Label {
     pub value: Arc<str>,
 }
 
-/// Name before value. Series of one source share their texts, so most of them need not be read to be found equal.
+/// Orders by name, then value. Series of one source share their strings, so most comparisons need only the pointers.
 impl Ord for Label {
     fn cmp(&self, other: &Self) -> Ordering {
         let compare = |left: &Arc<str>, right: &Arc<str>| if Arc::ptr_eq(left, right) { Ordering::Equal } else { left.cmp(right) };
@@ -45,9 +45,8 @@ impl Label {
 
 /// A set of labels.
 ///
-/// Invariants: sorted by name, no name twice, no empty value (an empty value means that the label is absent).
-/// Cloning copies one pointer. The order of two sets is Prometheus's: label by label, name before value, and a
-/// set that begins the other comes first.
+/// Invariants: sorted by name, no name twice, no empty value (an empty value means that the label is absent). Cloning copies one pointer.
+/// The order of two sets is Prometheus's: label by label, name before value, and a set that is a prefix of the other comes first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Labels(Arc<[Label]>);
 
@@ -59,7 +58,7 @@ impl Labels {
         Self(Arc::clone(&EMPTY))
     }
 
-    /// Sorts `labels`, drops empty values; of a name given twice the last value stays.
+    /// Sorts `labels`, drops empty values; for a duplicate name the last value wins.
     pub fn from_vec(mut labels: Vec<Label>) -> Self {
         labels.sort_by(|a, b| a.name.cmp(&b.name));
         labels.dedup_by(|later, earlier| {
@@ -73,7 +72,7 @@ impl Labels {
         Self::from_sorted(labels)
     }
 
-    /// Takes labels that already keep the invariants.
+    /// Takes labels that already satisfy the invariants.
     pub fn from_sorted(labels: Vec<Label>) -> Self {
         debug_assert!(labels.windows(2).all(|pair| pair[0].name < pair[1].name), "labels out of order or doubled: {labels:?}");
         if labels.is_empty() { Self::empty() } else { Self(labels.into()) }
@@ -122,7 +121,7 @@ impl Labels {
         self.0.is_empty()
     }
 
-    /// Only the labels for which `keep` says so. Shares the set when nothing is dropped.
+    /// Only the labels for which `keep` returns true. Shares the set when nothing is dropped.
     pub fn filter(&self, keep: impl Fn(&str) -> bool) -> Self {
         if self.iter().all(|label| keep(&label.name)) {
             return self.clone();
@@ -205,7 +204,7 @@ impl fmt::Debug for Labels {
     }
 }
 
-/// Writes a label name as it stands in a query: bare when it is a classic name, else quoted.
+/// Writes a label name as it appears in a query: bare when it is a classic name, else quoted.
 pub(crate) fn write_label_name(out: &mut impl fmt::Write, name: &str) -> fmt::Result {
     if is_classic_label_name(name) { out.write_str(name) } else { out.write_str(&quote(name)) }
 }
@@ -252,7 +251,7 @@ impl LabelsBuilder {
         self
     }
 
-    /// Removes `name` where it is there.
+    /// Removes `name` if it is present.
     pub fn remove(&mut self, name: &str) -> &mut Self {
         if let Ok(at) = self.position(name) {
             self.labels.remove(at);
@@ -260,7 +259,7 @@ impl LabelsBuilder {
         self
     }
 
-    /// Keeps only the labels for which `keep` says so.
+    /// Keeps only the labels for which `keep` returns true.
     pub fn retain(&mut self, keep: impl Fn(&str) -> bool) -> &mut Self {
         self.labels.retain(|label| keep(&label.name));
         self
@@ -271,7 +270,7 @@ impl LabelsBuilder {
         self.position(name).map_or("", |at| &self.labels[at].value)
     }
 
-    /// The set as it stands.
+    /// The resulting label set.
     pub fn build(&self) -> Labels {
         Labels::from_sorted(self.labels.clone())
     }

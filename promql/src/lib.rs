@@ -1,4 +1,4 @@
-//! PromQL as Prometheus 3 speaks it: lexer, parser, printer, engine.
+//! PromQL, compatible with Prometheus 3: lexer, parser, printer, engine.
 //!
 //! Modules stand from the bottom up; a module imports only modules listed above it.
 

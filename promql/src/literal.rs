@@ -39,7 +39,7 @@ fn parse_integer(text: &str) -> Option<i64> {
     if unsigned { i64::from_str_radix(sign_and_digits, radix).ok() } else { None }
 }
 
-/// An underscore stands between two digits, or between the prefix of the base and a digit.
+/// An underscore must be between two digits, or between the prefix of the base and a digit.
 fn underscores_separate_digits(text: &str) -> bool {
     if !text.contains('_') {
         return true;
@@ -117,7 +117,7 @@ fn split_while(text: &str, wanted: impl Fn(u8) -> bool) -> (&str, &str) {
     text.split_at(end)
 }
 
-/// Seconds as a length of time in milliseconds: rounded to nanoseconds and then cut, as Prometheus does in two steps.
+/// Seconds as a length of time in milliseconds: rounded to nanoseconds and then truncated, as Prometheus does in two steps.
 pub fn seconds_to_millis(seconds: f64) -> i64 {
     // Saturates beyond 292 years, which callers refuse before.
     #[allow(clippy::cast_possible_truncation)]
@@ -125,13 +125,13 @@ pub fn seconds_to_millis(seconds: f64) -> i64 {
     nanos / 1_000_000
 }
 
-/// The text of a string literal: quotes off, escapes resolved, except in backquotes. Escapes name bytes; together they
-/// must make text.
+/// The text of a string literal: quotes off, escapes resolved, except in backquotes. Escapes denote bytes, which together must be valid
+/// UTF-8.
 pub fn unquote(literal: &str) -> Result<String, String> {
     String::from_utf8(unquote_bytes(literal)?).map_err(|_| refused_literal(literal))
 }
 
-/// The bytes of a string literal, which need not be text.
+/// The bytes of a string literal, which need not be UTF-8.
 pub fn unquote_bytes(literal: &str) -> Result<Vec<u8>, String> {
     let refused = || refused_literal(literal);
     let delimiter = literal.chars().next().filter(|first| "\"'`".contains(*first)).ok_or_else(refused)?;

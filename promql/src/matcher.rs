@@ -1,4 +1,4 @@
-//! A condition on one label.
+//! Label matchers.
 
 use std::any::Any;
 use std::fmt;
@@ -38,7 +38,7 @@ impl fmt::Display for MatchOp {
     }
 }
 
-/// A condition on one label. A series without the label is judged as if its value were empty.
+/// A label matcher. A missing label is treated as having the empty value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Matcher {
     pub name: Arc<str>,
@@ -49,7 +49,7 @@ pub struct Matcher {
     regex: Option<Arc<Pattern>>,
 }
 
-/// A regular expression, and what a source of data has made of it.
+/// A regular expression, and the data source's own compiled form of it.
 #[derive(Debug)]
 struct Pattern {
     regex: AnchoredRegex,
@@ -106,8 +106,8 @@ impl Matcher {
         self.regex.as_ref().map(|pattern| &pattern.regex)
     }
 
-    /// What a source of data works with instead of the pattern: `make` is asked once, and the answer is kept for as long as any copy of
-    /// this matcher (or its negation), so that a query that is evaluated again compiles nothing again. Plain comparisons keep nothing.
+    /// The data source's own form of the pattern. `make` is called once and its result is shared by all clones and negations of this
+    /// matcher, so that a repeated query compiles nothing. Equality matchers cache nothing.
     pub fn prepared<T, E>(&self, make: impl FnOnce() -> Result<T, E>) -> Result<Arc<T>, E>
     where
         T: Send + Sync + 'static,
@@ -117,13 +117,13 @@ impl Matcher {
             return Ok(known);
         }
         let made = Arc::new(make()?);
-        // Another thread may have been sooner, or another source; then this one is used once.
+        // If another thread or source has set it first, this value is used only once.
         let _ = pattern.prepared.set(made.clone());
         Ok(made)
     }
 }
 
-/// `name="value"` as it stands in a query.
+/// `name="value"` as it appears in a query.
 impl fmt::Display for Matcher {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_label_name(out, &self.name)?;

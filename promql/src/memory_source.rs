@@ -12,7 +12,7 @@ use crate::source::{SampleBucket, SelectRequest, SeriesBuffer, SeriesCursor, Sou
 #[derive(Clone, Debug, Default)]
 pub struct MemorySource {
     series: BTreeMap<Labels, MemorySeries>,
-    /// Into how many cursors an answer is split.
+    /// The number of cursors into which a selection is split.
     partitions: usize,
 }
 
@@ -33,7 +33,7 @@ impl MemorySource {
         Self::default()
     }
 
-    /// Splits every answer into this many cursors (at least one), each with a contiguous part of the series.
+    /// Splits every selection into this many cursors (at least one), each with a contiguous part of the series.
     pub fn with_partitions(mut self, partitions: usize) -> Self {
         self.partitions = partitions;
         self
@@ -54,7 +54,7 @@ impl MemorySource {
         }
     }
 
-    /// Appends a bucket in the place of samples that are not there.
+    /// Appends a bucket of downsampled samples.
     pub fn push_bucket(&mut self, labels: &Labels, bucket: SampleBucket) {
         self.series.entry(labels.clone()).or_default().buckets.push(bucket);
     }
@@ -121,7 +121,7 @@ impl Source for MemorySource {
 
 struct MemoryCursor<'a> {
     series: Vec<(&'a Labels, &'a MemorySeries)>,
-    /// All others are left out, which shows whether the engine looks at more than it asks for.
+    /// Other labels are omitted, which reveals if the engine uses more than it requests.
     labels: Option<Arc<[Arc<str>]>>,
     next: usize,
     start_ms: i64,

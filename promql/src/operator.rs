@@ -143,7 +143,7 @@ impl fmt::Display for UnaryOp {
     }
 }
 
-/// What an aggregation makes of the series of a group.
+/// An aggregation operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AggregateOp {
     Avg,
@@ -204,7 +204,7 @@ impl AggregateOp {
         matches!(self, Self::TopK | Self::BottomK | Self::CountValues | Self::Quantile | Self::LimitK | Self::LimitRatio)
     }
 
-    /// Whether the operator needs the experimental switch.
+    /// Whether the operator needs the experimental feature flag.
     pub const fn is_experimental(self) -> bool {
         matches!(self, Self::LimitK | Self::LimitRatio)
     }

@@ -1,4 +1,4 @@
-//! Where a piece of a query stands in the text, for errors, annotations and editors.
+//! Positions in the query text, for errors, annotations and editors.
 
 use std::fmt;
 
@@ -24,8 +24,8 @@ impl PositionRange {
 
     /// `line:column` of the start within `query`, both counted from one, the column in bytes.
     ///
-    /// An empty query has no position to speak of; a start beyond the text is a caller's mistake. Both are said in
-    /// words, exactly as Prometheus words them, because clients match on these texts.
+    /// An empty query and a start beyond the text have no position. Both are described with Prometheus' exact words, because clients match
+    /// on them.
     pub fn line_and_column(self, query: &str) -> LineAndColumn {
         if query.is_empty() {
             return LineAndColumn::Unknown;

@@ -13,7 +13,7 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
-/// As [`quote`], for bytes of which some are no text: each of these stands as `\xNN`.
+/// Like [`quote`], for bytes that may be invalid UTF-8; each invalid byte is written as `\xNN`.
 pub fn quote_bytes(bytes: &[u8]) -> String {
     let mut quoted = String::from('"');
     for chunk in bytes.utf8_chunks() {

@@ -1,12 +1,11 @@
 //! Where the engine gets its samples from: the one trait between the language and a database.
 //!
-//! For each selector of a query the engine calls [`Source::select`] once with the exact range of time it needs. The
-//! source answers with cursors; together they give every matching series exactly once, and they may be read by several
-//! threads at a time, one cursor each. The order of the cursors and of the series within each must not depend on
-//! chance: floats are added in that order.
+//! For each selector of a query the engine calls [`Source::select`] once with the exact range of time it needs. The source returns cursors
+//! that together yield every matching series exactly once, and they may be read by several threads at a time, one cursor each. The order of
+//! the cursors and of the series within each must be deterministic: floats are added in that order.
 //!
-//! A source whose data lie elsewhere can do better than fetch series: [`Source::select_or_evaluate`] also tells it what the
-//! engine would make of them, and each part may answer with that instead (see `engine::part`).
+//! A source with remote data can push evaluation down: [`Source::select_or_evaluate`] also passes it the subplan that the engine would run
+//! on the series, and each part may return that result instead (see `engine::part`).
 
 use std::sync::Arc;
 
@@ -42,25 +41,25 @@ impl Part<'_> {
     }
 }
 
-/// The answer of a part that evaluated a subplan: the frames that `Engine::evaluate_part` sent there.
+/// The response of a part that evaluated a subplan: the frames that `Engine::evaluate_part` sent there.
 pub trait PartAnswer<'a> {
     /// The next frame. Not called again after the last one or an error.
     fn next(&mut self) -> Result<PartFrame, SourceError>;
 
-    /// The series of the part, for when it does not know such subplans.
+    /// The raw series of the part, as a fallback if it cannot evaluate the subplan.
     fn into_series(self: Box<Self>) -> Result<Box<dyn SeriesCursor + Send + 'a>, SourceError>;
 }
 
-/// What a part says.
+/// One frame from a part.
 pub enum PartFrame {
     Bytes(Vec<u8>),
-    /// It speaks another version; only the first frame may be this.
+    /// The part has another subplan version; only the first frame may be this.
     NotUnderstood,
 }
 
 /// A part of the series of a selection, read one after the other.
 pub trait SeriesCursor {
-    /// Fills `buffer` with the next series (or part of the answer may be without samples). False: there is no further one.
+    /// Fills `buffer` with the next series, which may have no samples. Returns false at the end.
     fn next(&mut self, buffer: &mut SeriesBuffer) -> Result<bool, SourceError>;
 
     /// How many series are still to come, when that is known without reading them. Decides whether reading the
@@ -69,8 +68,8 @@ pub trait SeriesCursor {
         None
     }
 
-    /// Keeps the next `count` series and hands over those behind them, so that another thread can read them. `None` when that
-    /// is not possible.
+    /// Keeps the next `count` series and returns a cursor for the rest, so that another thread can read them. `None` when that is not
+    /// possible.
     fn split_off<'a>(&mut self, _count: usize) -> Option<Box<dyn SeriesCursor + Send + 'a>>
     where
         Self: 'a,
@@ -110,7 +109,7 @@ pub struct SelectRequest {
 /// What the query does with the series; a source may use it to read less, and may ignore it.
 #[derive(Clone, Debug, Default)]
 pub struct SelectHints {
-    /// Distance of the evaluation times; 0 for a single one.
+    /// The step between evaluation times; 0 for an instant query.
     pub step_ms: i64,
     /// Length of a range selector; 0 for an instant selector.
     pub range_ms: i64,
@@ -124,43 +123,43 @@ pub struct SelectHints {
 pub struct SeriesBuffer {
     pub labels: Labels,
     pub timestamps: Vec<i64>,
-    /// As long as `timestamps`. Staleness markers are handed through.
+    /// As long as `timestamps`. Staleness markers are passed through.
     pub values: Vec<f64>,
     /// Which of the samples are histograms (by position, ascending); their entries in `values` mean nothing.
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
-    /// When the counter behind each sample started, 0 for unknown: as long as `timestamps`, or empty.
+    /// When the counter of each sample started, 0 for unknown: as long as `timestamps`, or empty.
     pub start_timestamps: Vec<i64>,
-    /// What older samples amount to that are no longer kept, by their time.
+    /// The aggregates of older, downsampled samples, in time order.
     pub buckets: Vec<SampleBucket>,
-    /// Where only some of the histograms are left, by time.
+    /// The ranges in which histograms were downsampled, in time order.
     pub thinned: Vec<Thinned>,
 }
 
-/// A stretch of time in which there is a histogram only now and then.
+/// A time range in which histograms were downsampled to a few samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thinned {
     /// Inclusive.
     pub from_ms: i64,
     /// Exclusive.
     pub until_ms: i64,
-    /// How far apart they are at most.
+    /// The maximum interval between them.
     pub distance_ms: i64,
 }
 
 impl Thinned {
-    /// The stretch that holds a moment.
+    /// The range that contains a time.
     pub fn at(stretches: &[Thinned], time_ms: i64) -> Option<Thinned> {
         stretches.iter().find(|thinned| (thinned.from_ms..thinned.until_ms).contains(&time_ms)).copied()
     }
 
-    /// Where the last of those ends that follow this one without a gap.
+    /// The end of the run of adjacent ranges that starts with this one.
     pub fn end_ms(&self, stretches: &[Thinned]) -> i64 {
         let follow = |until_ms: i64, next: &Thinned| if next.from_ms == until_ms { next.until_ms } else { until_ms };
         stretches.iter().fold(self.until_ms, follow)
     }
 }
 
-/// The float samples of a stretch of time, of which only this is left. Staleness markers are none of them.
+/// The aggregates that replace the float samples of a time range. Staleness markers are not included.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SampleBucket {
     /// The time of the first sample.
@@ -194,25 +193,25 @@ impl SeriesBuffer {
         self.thinned.clear();
     }
 
-    /// Whether there is nothing of the series.
+    /// Whether the series has neither samples nor buckets.
     pub fn is_empty(&self) -> bool {
         self.timestamps.is_empty() && self.buckets.is_empty()
     }
 }
 
-/// Why a source could not answer.
+/// Why a source failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
-    /// Data that the query needs cannot be reached now; trying again later may help.
+    /// Data that the query needs cannot be reached now; a retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// The query's time is over.
+    /// The query timed out.
     #[error("{0}")]
     Timeout(String),
-    /// The reader of the answer is gone.
+    /// The query was canceled.
     #[error("{0}")]
     Canceled(String),
-    /// Anything else; trying again will not help.
+    /// Any other error; a retry will not help.
     #[error("{0}")]
     Failed(String),
 }

@@ -1,16 +1,15 @@
 //! A piece of a query that a part of the source can evaluate next to its data.
 //!
-//! It travels as what the user wrote: the text of the whole query, the run it is compiled for, and which node of the
-//! compiled plan is meant over which times. Whoever receives it parses and compiles the query itself, so no form of a plan
-//! has to be agreed on, and positions in annotations are those of the text. Both ends must number nodes alike, which
-//! [`SUBPLAN_VERSION`] stands for.
+//! It is sent as the text of the whole query, the run that it is compiled for, the number of a node of the plan, and the evaluation times.
+//! The receiver parses and compiles the query itself, so plans need no wire format, and positions in annotations refer to the text. Both
+//! ends must number nodes alike, which [`SUBPLAN_VERSION`] guarantees.
 
 use std::sync::Arc;
 
 use crate::parser::ParserOptions;
 
-/// Raised whenever the numbering of nodes, the meaning of a field or the bytes of an answer change. A part that knows
-/// another version is asked for raw series instead.
+/// Incremented whenever the numbering of nodes, the meaning of a field or the bytes of a response change. A part with another version is
+/// asked for raw series instead.
 pub const SUBPLAN_VERSION: u32 = 2;
 
 /// The text that a query was parsed from, and how.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-/// Milliseconds per unit, the greatest first. Years and weeks stand only where nothing is left over.
+/// Milliseconds per unit, the greatest first. Years and weeks are used only if they divide the duration exactly.
 const UNITS: [(&str, u64, bool); 7] = [
     ("y", 365 * 86_400_000, true),
     ("w", 7 * 86_400_000, true),

@@ -1,10 +1,10 @@
-//! The words of the language, and how error messages name them.
+//! The tokens of the language, and how error messages name them.
 
 use crate::operator::{AggregateOp, BinaryOp};
 use crate::position::PositionRange;
 use crate::quote::quote;
 
-/// What kind of word it is.
+/// The kind of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenKind {
     EndOfInput,
@@ -47,7 +47,7 @@ pub enum TokenKind {
     CounterResetHint(CounterResetHintWord),
 }
 
-/// Words with a meaning of their own. Most can also name a metric or a label.
+/// Keywords. Most can also name a metric or a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keyword {
     Bool,
@@ -105,7 +105,7 @@ impl TokenKind {
     /// The keyword, operator, aggregation or preprocessor of this name, in whatever case it is written; `inf` and
     /// `nan` are numbers.
     pub fn of_word(word: &str) -> Option<Self> {
-        // The longest word with a meaning has 12 letters; most identifiers are not worth lowering.
+        // The longest keyword has 12 letters, so longer identifiers need no lowercasing.
         if word.len() > 12 {
             return None;
         }
@@ -149,7 +149,7 @@ impl TokenKind {
         Some(kind)
     }
 
-    /// The words that may stand inside brackets, in whatever case.
+    /// The words that may appear inside brackets, in whatever case.
     pub fn of_duration_word(word: &str) -> Option<Self> {
         let preprocessor = match word.to_ascii_lowercase().as_str() {
             "step" => Preprocessor::Step,
@@ -184,7 +184,7 @@ impl TokenKind {
     }
 }
 
-/// One word and where it stands.
+/// A token and its position.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Token<'a> {
     pub kind: TokenKind,
@@ -198,7 +198,7 @@ impl Token<'_> {
         PositionRange::new(self.start, self.start + self.text.len())
     }
 
-    /// The word as `unexpected …` messages name it.
+    /// The token as `unexpected …` messages name it.
     pub fn describe(&self) -> String {
         match self.kind {
             TokenKind::EndOfInput => "end of input".to_owned(),

@@ -1,4 +1,4 @@
-//! What a query answers.
+//! Query results.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::labels::Labels;
 use crate::sample::SampleValue;
 use crate::value_type::ValueType;
 
-/// The answer of a query; which kind depends on the type of its expression and on whether it ran over a range.
+/// The result of a query; which kind depends on the type of its expression and on whether it ran over a range.
 #[derive(Clone, Debug)]
 pub enum Value {
     Scalar {
@@ -18,7 +18,7 @@ pub enum Value {
         time_ms: i64,
         value: Arc<str>,
     },
-    /// One sample a series, all of the same time, in the order that sorting functions gave them.
+    /// One sample per series, all with the same timestamp, in the order that sorting functions gave them.
     Vector(Vec<Sample>),
     /// Many samples a series; sorted by labels.
     Matrix(Vec<Series>),

@@ -1,5 +1,5 @@
-//! Runs test scripts, with all series in one part and in several: the project's own, and Prometheus' when they are at hand (directory `TERN_PROMQLTEST`, by default
-//! `../shared/promqltest` beside the workspace).
+//! Runs test scripts, with all series in one part and in several: the project's own, and Prometheus' when they are available (directory
+//! `TERN_PROMQLTEST`, by default `../shared/promqltest` beside the workspace).
 
 use std::path::{Path, PathBuf};
 

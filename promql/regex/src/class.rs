@@ -44,7 +44,7 @@ pub(super) fn unicode(name: &str) -> Option<ClassUnicode> {
     if !named {
         return None;
     }
-    // The tables are those of the library; the name is too plain to be anything but a name to it.
+    // Uses the library's Unicode tables. The name was checked, so the library cannot parse it as anything else.
     let parsed = regex_syntax::parse(&format!(r"\p{{{property}}}")).ok()?;
     match parsed.into_kind() {
         HirKind::Class(Class::Unicode(class)) => Some(complement_if(class, plain.is_some())),

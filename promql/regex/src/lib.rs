@@ -1,10 +1,9 @@
-//! Regular expressions as Go's `regexp` reads them. The query language, the index and templates use this one reader, so that
-//! they agree about every pattern.
+//! Regular expressions as Go's `regexp` parses them. The query language, the index and templates use this one parser, so that they agree on
+//! every pattern.
 //!
-//! The syntax is that of Go's `regexp`, which is RE2: `syntax` reads it into the intermediate form of the `regex`
-//! family of crates, which then does the matching in time linear in the text. The differences between the two syntaxes
-//! are many and quiet (`\d` is ASCII only, `\<` a plain character, `[a&&b]` a plain class, `{` may stand for itself), so
-//! a pattern is never handed to the other parser.
+//! The syntax is that of Go's `regexp`, which is RE2: `syntax` reads it into the intermediate form of the `regex` family of crates, which
+//! then does the matching in time linear in the text. The differences between the two syntaxes are many and subtle (`\d` is ASCII only,
+//! `\<` a plain character, `[a&&b]` a plain class, `{` may be a literal), so a pattern is never passed to the other parser.
 
 mod class;
 mod syntax;
@@ -39,7 +38,7 @@ pub struct AnchoredRegex {
     names: Arc<[(String, usize)]>,
 }
 
-/// Why a pattern was refused, in the words of Go's `regexp/syntax`.
+/// Why a pattern was refused, with the message of Go's `regexp/syntax`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {0}")]
 pub struct RegexError(pub String);
@@ -70,7 +69,7 @@ impl AnchoredRegex {
         &self.pattern
     }
 
-    /// Bytes of memory of the compiled pattern and of a search with it, about.
+    /// The approximate memory of the compiled pattern and of a search with it.
     pub fn memory_bytes(&self) -> usize {
         self.pattern.len() + search_bytes(&self.compiled)
     }
@@ -80,17 +79,17 @@ impl AnchoredRegex {
         self.compiled.is_match(value)
     }
 
-    /// Replaces the whole of `value`, if it matches, by `template`, in which `$1`, `${1}`, `$name` and `${name}` stand
-    /// for groups and `$$` for a dollar sign. A name reaches as far as letters, digits and underscores do; one that no
-    /// group has, and a group that took no part, stand for nothing.
+    /// Replaces the whole of `value`, if it matches, by `template`, in which `$1`, `${1}`, `$name` and `${name}` stand for groups and `$$`
+    /// for a dollar sign. A name extends over all following letters, digits and underscores. An unknown name or an unmatched group expands
+    /// to nothing.
     ///
-    /// A short template can make a long text. For templates or values from outside use [`Self::try_replace`].
+    /// A short template can produce a long string. For untrusted templates or values use [`Self::try_replace`].
     pub fn replace(&self, value: &str, template: &str) -> Option<String> {
         let Ok(replaced) = self.try_replace(value, template, |_| Ok::<(), Infallible>(()));
         replaced
     }
 
-    /// [`Self::replace`], which asks `reserve` for the length of the result in bytes before it makes it, and passes its error on.
+    /// Like [`Self::replace`], but calls `reserve` with the result's length in bytes before allocating it, and passes on its error.
     pub fn try_replace<E>(&self, value: &str, template: &str, reserve: impl FnOnce(usize) -> Result<(), E>) -> Result<Option<String>, E> {
         let mut groups = self.compiled.create_captures();
         self.compiled.captures(value, &mut groups);

@@ -2,7 +2,7 @@
 
 use regex_automata::util::captures::Captures;
 
-/// `template` with the groups of a match of `value` put in. `reserve` is asked for the length in bytes before the text is made.
+/// Expands `template` with the groups of a match of `value`. `reserve` is called with the length in bytes before allocating.
 pub(super) fn expand<E>(
     template: &str,
     value: &str,
@@ -18,7 +18,7 @@ pub(super) fn expand<E>(
     Ok(expanded)
 }
 
-/// Of groups that share a name, the first that took part counts.
+/// Of groups that share a name, the first that matched is used.
 fn for_each_piece(template: &str, value: &str, groups: &Captures, names: &[(String, usize)], mut each: impl FnMut(&str)) {
     let mut rest = template;
     while let Some((before, behind)) = rest.split_once('$') {
@@ -36,14 +36,14 @@ fn for_each_piece(template: &str, value: &str, groups: &Captures, names: &[(Stri
             each(span.and_then(|span| value.get(span.range())).unwrap_or(""));
             rest = behind;
         } else {
-            // No name follows: the dollar sign stands for itself.
+            // No name follows: the dollar sign is a literal.
             each("$");
         }
     }
     each(rest);
 }
 
-/// The name behind a dollar sign, and what follows it.
+/// The name after a dollar sign, and what follows it.
 fn group_name(text: &str) -> Option<(&str, &str)> {
     let unbraced = text.strip_prefix('{');
     let from = unbraced.unwrap_or(text);
@@ -54,7 +54,7 @@ fn group_name(text: &str) -> Option<(&str, &str)> {
     (!name.is_empty()).then_some((name, behind))
 }
 
-/// The number that a name is; a leading zero makes it a name.
+/// Parses a name as a group number; with a leading zero it stays a name.
 fn group_number(name: &str) -> Option<usize> {
     let plain = name == "0" || !name.starts_with('0');
     (plain && name.len() <= 8 && name.bytes().all(|byte| byte.is_ascii_digit())).then(|| name.parse().ok())?

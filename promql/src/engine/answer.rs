@@ -1,4 +1,4 @@
-//! From columns to the values of an answer.
+//! Converts columns to the values of a query result.
 
 use super::column::{Column, is_absent};
 use super::grid::Grid;

@@ -25,13 +25,14 @@ pub struct Budget {
     bytes: AtomicUsize,
 }
 
-/// What a thread needs for each step of a grid, however many series it makes: counts of samples, the column of the present series, its windows.
+/// The memory that a thread needs per step, regardless of the number of series: counts of samples, the column of the present series, its
+/// windows.
 const STEP_BYTES: usize = 64;
 
-/// How many samples are worked on before a query looks again whether it may go on.
+/// How many samples are processed between checks for timeout and cancellation.
 const SAMPLES_BETWEEN_CHECKS: usize = 10_000;
 
-/// Looks at the time every few thousand samples, so that a long window does not outlive its query.
+/// Checks the deadline every few thousand samples, so that a long window cannot outlive its query.
 #[derive(Debug)]
 pub struct Ticker<'b> {
     budget: &'b Budget,
@@ -39,7 +40,7 @@ pub struct Ticker<'b> {
 }
 
 impl Ticker<'_> {
-    /// So many samples are about to be worked on.
+    /// Accounts for `samples` samples that are about to be processed.
     #[inline]
     pub fn tick(&mut self, samples: usize) -> Result<(), QueryError> {
         self.samples += samples;
@@ -51,7 +52,7 @@ impl Ticker<'_> {
     }
 }
 
-/// Samples and bytes held in memory; gives them back when dropped.
+/// A reservation of samples and bytes, released on drop.
 #[derive(Debug)]
 pub struct Charge<'b> {
     budget: &'b Budget,
@@ -60,7 +61,7 @@ pub struct Charge<'b> {
 }
 
 impl Budget {
-    /// What an engine grants without an end in time.
+    /// The engine's limits, without a deadline.
     pub fn new(engine: &EngineOptions) -> Budget {
         Budget {
             samples_max: engine.samples_max,
@@ -73,7 +74,7 @@ impl Budget {
         }
     }
 
-    /// What an engine grants a query.
+    /// The limits of one query.
     pub fn of(engine: &EngineOptions, query: &QueryOptions) -> Budget {
         let timeout = Instant::now().checked_add(engine.timeout);
         let deadline = query.deadline.into_iter().chain(timeout).min();
@@ -84,7 +85,7 @@ impl Budget {
         self.samples_max
     }
 
-    /// Errs when the query was canceled or its time is over. Called at least once per series.
+    /// Fails if the query was canceled or has timed out. Called at least once per series.
     pub fn check_time(&self) -> Result<(), QueryError> {
         self.check_time_in(EVALUATION)
     }
@@ -104,12 +105,12 @@ impl Budget {
         Ok(())
     }
 
-    /// Looks at the time before work on so many samples, if they are many.
+    /// Checks the deadline before processing `samples` samples, if they are many.
     pub fn check_work(&self, samples: usize) -> Result<(), QueryError> {
         if samples < SAMPLES_BETWEEN_CHECKS { Ok(()) } else { self.check_time() }
     }
 
-    /// What so many threads need to make series over a grid. Errs when it has so many steps that a single series would not be allowed.
+    /// Reserves the per-step memory of `threads` threads. Fails if there are so many steps that a single series would exceed the limit.
     pub fn hold_steps(&self, steps: usize, threads: usize) -> Result<Charge<'_>, QueryError> {
         if steps / 2 > self.samples_max {
             return Err(QueryError::TooManySamples(EXECUTION));
@@ -119,7 +120,7 @@ impl Budget {
         Ok(charge)
     }
 
-    /// So many lists of numbers with one entry a step, that wait while something else is evaluated.
+    /// Reserves `lists` lists of one number per step, which are held while something else is evaluated.
     pub fn hold_numbers(&self, steps: usize, lists: usize) -> Result<Charge<'_>, QueryError> {
         self.check_work(steps)?;
         let mut charge = self.charge();
@@ -127,17 +128,17 @@ impl Budget {
         Ok(charge)
     }
 
-    /// Counts work between two looks at the time.
+    /// A ticker that counts the work between deadline checks.
     pub fn ticker(&self) -> Ticker<'_> {
         Ticker { budget: self, samples: 0 }
     }
 
-    /// A charge of nothing yet.
+    /// An empty reservation.
     pub fn charge(&self) -> Charge<'_> {
         Charge { budget: self, samples: 0, bytes: 0 }
     }
 
-    /// Errs when a series of so many samples could not be read beside what is held now.
+    /// Fails if a series of `samples` samples would not fit in addition to what is held now.
     pub fn check_room(&self, samples: usize) -> Result<(), QueryError> {
         if self.samples.load(Ordering::Relaxed) + samples > self.samples_max {
             return Err(QueryError::TooManySamples(EXECUTION));
@@ -145,7 +146,7 @@ impl Budget {
         self.check_bytes(samples * SAMPLE_BYTES)
     }
 
-    /// Errs when `bytes` would not fit beside what is held now.
+    /// Fails if `bytes` would not fit in addition to what is held now.
     pub fn check_bytes(&self, bytes: usize) -> Result<(), QueryError> {
         if self.bytes.load(Ordering::Relaxed).saturating_add(bytes) > self.bytes_max {
             return Err(QueryError::TooMuchMemory(EXECUTION));
@@ -171,7 +172,7 @@ impl<'b> Charge<'b> {
         self.budget.ticker()
     }
 
-    /// Holds `samples` more.
+    /// Reserves `samples` more.
     pub fn add(&mut self, samples: usize) -> Result<(), QueryError> {
         let total = self.budget.samples.fetch_add(samples, Ordering::Relaxed) + samples;
         self.samples += samples;
@@ -182,20 +183,20 @@ impl<'b> Charge<'b> {
         Ok(())
     }
 
-    /// Holds `bytes` more.
+    /// Reserves `bytes` more.
     pub fn add_bytes(&mut self, bytes: usize) -> Result<(), QueryError> {
         let total = self.budget.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         self.bytes += bytes;
         if total > self.budget.bytes_max { Err(QueryError::TooMuchMemory(EXECUTION)) } else { Ok(()) }
     }
 
-    /// Holds one more series.
+    /// Reserves one more series.
     pub fn add_column(&mut self, column: &Column) -> Result<(), QueryError> {
         self.add(column.memory_in_samples())?;
         self.add_bytes(column.bytes())
     }
 
-    /// Holds `samples` instead of what it held.
+    /// Replaces the reservation with one of `samples`.
     pub fn replace(&mut self, samples: usize) -> Result<(), QueryError> {
         self.release();
         self.add(samples)?;

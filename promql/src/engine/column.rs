@@ -6,11 +6,11 @@ use crate::histogram::FloatHistogram;
 use crate::labels::{Label, Labels, METRIC_NAME, TYPE_LABEL, UNIT_LABEL};
 use crate::sample::{STALE_MARKER, SampleValue, is_stale};
 
-/// A time and a value. Histograms count as so many samples as they are larger.
+/// The size of a timestamp and a value. A histogram counts as its size in this unit.
 pub const SAMPLE_BYTES: usize = 16;
 
-/// Stands in a column where a series has no float. No value of an expression is ever the staleness marker: selectors
-/// filter it out, and calculations make quiet NaN only.
+/// Marks a step at which a series has no float. No value of an expression is ever the staleness marker: selectors filter it out, and
+/// calculations make quiet NaN only.
 pub const ABSENT: f64 = STALE_MARKER;
 
 #[inline]
@@ -18,7 +18,7 @@ pub fn is_absent(value: f64) -> bool {
     is_stale(value)
 }
 
-/// Whether a label tells about the metric itself, so that it goes when a calculation makes something else of it.
+/// Whether a label describes the metric itself, and so is dropped together with the metric name.
 pub fn is_metadata(name: &str) -> bool {
     matches!(name, METRIC_NAME | TYPE_LABEL | UNIT_LABEL)
 }
@@ -27,7 +27,7 @@ pub fn is_metadata(name: &str) -> bool {
 const SHARED_LABEL_BYTES: usize = 64;
 
 /// Bytes of a series without values. Long labels count for every series that has them, even where the series share one copy: they are
-/// hashed, compared and written into the answer once for each.
+/// hashed, compared and written into the response once for each.
 pub fn series_bytes(labels: &Labels) -> usize {
     let label_bytes = |label: &Label| size_of::<Label>() + (label.name.len() + label.value.len()).saturating_sub(SHARED_LABEL_BYTES);
     size_of::<Column>() + labels.iter().map(label_bytes).sum::<usize>()
@@ -124,7 +124,7 @@ impl Column {
         }
     }
 
-    /// Bytes of memory that it takes, about. A histogram that holds over several steps counts once.
+    /// Its approximate memory. A histogram that repeats over several steps counts once.
     pub fn bytes(&self) -> usize {
         let mut histograms = 0;
         let mut last: Option<&Arc<FloatHistogram>> = None;
@@ -137,8 +137,7 @@ impl Column {
         series_bytes(&self.labels) + (self.floats.len() + self.histograms.len()) * size_of::<f64>() + histograms
     }
 
-    /// As how many samples its memory counts in the limit on samples: a sample is 16 bytes, a step takes 8 whether it has a
-    /// value or not.
+    /// Its memory in units of the sample limit: a sample is 16 bytes, and each step takes 8, with or without a value.
     pub fn memory_in_samples(&self) -> usize {
         let histograms: usize = self.histograms.iter().flatten().map(|histogram| histogram.size_in_samples()).sum();
         let floats = self.floats.iter().filter(|value| !is_absent(**value)).count();

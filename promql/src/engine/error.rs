@@ -1,4 +1,4 @@
-//! Why a query gave no answer. The texts are Prometheus' own, since users and dashboards know them.
+//! Query errors. The messages are Prometheus' own, since users and dashboards know them.
 
 use crate::source::SourceError;
 
@@ -19,10 +19,10 @@ pub enum QueryError {
     /// The data could not be read.
     #[error("expanding series: {0}")]
     Source(#[from] SourceError),
-    /// The query makes no sense for this run, whatever the data.
+    /// The query is invalid for this run, whatever the data.
     #[error("{0}")]
     Invalid(String),
-    /// The query cannot be evaluated: with these data.
+    /// The query cannot be evaluated over this data.
     #[error("{0}")]
     Execution(String),
 }
@@ -37,7 +37,7 @@ impl QueryError {
         QueryError::Execution(text.into())
     }
 
-    /// Two series of one answer ended up with the same labels.
+    /// Two series of one result ended up with the same labels.
     pub(super) fn duplicate_labels() -> QueryError {
         QueryError::execution("vector cannot contain metrics with the same labelset")
     }

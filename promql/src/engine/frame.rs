@@ -1,4 +1,4 @@
-//! The frames of a part's answer: some series or groups each, and a last one with notes or with the reason of failure.
+//! The frames of a part's response: each has some series or groups, and the last has notes or an error.
 //!
 //! A frame is its version, its kind, and entries up to its end. See `wire` for how entries look.
 
@@ -25,9 +25,9 @@ const FRAME_BYTES: usize = 256 * 1024;
 pub enum Frame {
     Columns(Vec<Column>),
     Groups(Vec<(Labels, Accumulator)>),
-    /// The last one.
+    /// The last frame, on success.
     End(Notes),
-    /// The last one, too.
+    /// The last frame, on failure.
     Failed(QueryError),
 }
 
@@ -64,7 +64,7 @@ fn entries<T>(from: &mut Reader, take: impl Fn(&mut Reader) -> Result<T, Malform
     Ok(entries)
 }
 
-/// Where finished frames go. Errs when nobody listens any more.
+/// Receives finished frames. Fails if the receiver is gone.
 pub type Send<'s> = &'s (dyn Fn(Vec<u8>) -> Result<(), QueryError> + Sync);
 
 /// Collects entries of one kind and sends them a frame at a time.
@@ -115,7 +115,7 @@ impl<'s> FrameWriter<'s> {
     }
 }
 
-/// The last frame of an answer.
+/// The last frame of a response.
 pub fn last(outcome: &Result<Notes, QueryError>) -> Vec<u8> {
     let mut out = match outcome {
         Ok(_) => frame(END),

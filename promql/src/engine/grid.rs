@@ -35,7 +35,7 @@ impl Grid {
         self.time_ms(self.steps.saturating_sub(1))
     }
 
-    /// Whether there is one time only, so that the order of an answer's series is kept.
+    /// Whether there is one time only, so that the order of a result's series is kept.
     pub fn is_instant(&self) -> bool {
         self.steps == 1
     }

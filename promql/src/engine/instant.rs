@@ -1,4 +1,4 @@
-//! The value of a series at an instant: its last sample before it.
+//! Instant selection: the value of a series at a time is its last sample at or before it.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::histogram::CounterResetHint;
 use crate::sample::{SampleValue, is_stale};
 use crate::source::{SeriesBuffer, Thinned};
 
-/// For each step the position of the sample that holds: the last one at or before the selector's time, not older than the
-/// lookback and not a staleness marker.
+/// For each step the position of the selected sample: the last one at or before the selector's time, not older than the lookback and not a
+/// staleness marker.
 pub fn for_each_holding(
     selector: &Selector,
     buffer: &SeriesBuffer,
@@ -33,7 +33,7 @@ pub fn for_each_holding(
         let Some(position) = after.checked_sub(1) else { continue };
         while histograms.next_if(|(at, _)| (*at as usize) < position).is_some() {}
         let histogram = histograms.peek().filter(|(at, _)| *at as usize == position);
-        // Where few histograms are left, each one holds until the next one would come.
+        // A downsampled histogram stays valid until the next one is due.
         let thinned = histogram.and_then(|_| Thinned::at(&buffer.thinned, times[position]));
         if times[position] <= reference_ms - lookback_ms - thinned.map_or(0, |thinned| thinned.distance_ms) {
             continue;
@@ -46,7 +46,7 @@ pub fn for_each_holding(
     }
 }
 
-/// The values of a selector at all steps. `column` is empty before.
+/// The values of a selector at all steps. `column` must be empty.
 pub fn values_at_steps(selector: &Selector, buffer: &SeriesBuffer, grid: &Grid, lookback_ms: i64, column: &mut Column, notes: &mut Notes) {
     for_each_holding(selector, buffer, grid, lookback_ms, |step, position, histogram| match histogram {
         None => {
@@ -64,7 +64,7 @@ pub fn values_at_steps(selector: &Selector, buffer: &SeriesBuffer, grid: &Grid, 
     });
 }
 
-/// For each step at which no sample holds, what the selector's time finds in the buckets: (step, time, value).
+/// For each step without a selected sample, the value from the buckets: (step, timestamp, value).
 pub fn for_each_holding_bucket(
     selector: &Selector,
     buffer: &SeriesBuffer,

@@ -1,5 +1,5 @@
-//! Work on series that have been read already notices that its query is over. (A query looks again at its end, so only the parts
-//! by themselves can show that they do not wait for it.)
+//! Checks that work on series already in memory notices cancellation. (A query checks again at its end, so only testing the parts directly
+//! shows that they stop early.)
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -31,7 +31,7 @@ fn grid() -> Grid {
     Grid { start_ms: 0, step_ms: 1000, steps: STEPS }
 }
 
-/// More series than are worked on between two looks at the time.
+/// More series than are worked on between two deadline checks.
 fn series(name: &str, label: &str) -> Vec<Column> {
     let columns = (0..300).map(|number: u32| {
         let labels = Labels::from_pairs([("__name__", name.to_owned()), ("instance", "a".to_owned()), (label, number.to_string())]);
@@ -45,7 +45,7 @@ fn budget(is_over: bool) -> Budget {
     Budget::of(&EngineOptions::default(), &QueryOptions { cancel, ..QueryOptions::default() })
 }
 
-/// Runs the work in a query that goes on, and in one that is over.
+/// Runs the work in a running query and in a canceled one.
 fn ends_early<T: std::fmt::Debug>(work: impl Fn(&Budget) -> Result<T, QueryError>) {
     work(&budget(false)).expect("the query goes on");
     assert_eq!(work(&budget(true)).expect_err("the query is over"), QueryError::Canceled("expression evaluation"));

@@ -1,12 +1,12 @@
 //! Evaluating queries.
 //!
-//! The walk of one query: the parsed tree is compiled into a plan for this run (`plan`); the evaluator walks the plan and
-//! evaluates every vector expression series by series over all steps at once, each series a `Column` of one
-//! value a step. Selections and the functions directly over them are streamed: one series is read into a reused buffer,
-//! its values at all steps are calculated, and an aggregation around it takes them in before the next series is read. What
-//! needs all series at hand (binary operators, `topk`, `histogram_quantile`) collects columns first.
+//! The path of one query: the parsed tree is compiled into a plan for this run (`plan`); the evaluator walks the plan and evaluates every
+//! vector expression series by series over all steps at once, each series a `Column` of one value a step. Selections and the functions
+//! directly over them are streamed: one series is read into a reused buffer, its values at all steps are calculated, and an aggregation
+//! around it consumes them before the next series is read. What needs all series in memory (binary operators, `topk`, `histogram_quantile`)
+//! collects columns first.
 //!
-//! Parts of the source that lie on other nodes are offered the work on their series (`part`).
+//! Work on parts of the source that are on other nodes is pushed down to them (`part`).
 //!
 //! Not done here: limits on the number of steps and on concurrent queries (the HTTP layer's), caching.
 
@@ -58,7 +58,7 @@ pub struct Engine {
     options: EngineOptions,
 }
 
-/// An answer and what there is to say about it.
+/// A query's result, with its annotations and statistics.
 #[derive(Clone, Debug)]
 pub struct QueryOutput {
     pub value: Value,
@@ -103,7 +103,7 @@ impl Engine {
         })
     }
 
-    /// Evaluates `query` at every time from `start_ms` to `end_ms` in steps of `step_ms`; the answer is a matrix.
+    /// Evaluates `query` at every time from `start_ms` to `end_ms` in steps of `step_ms`; the result is a matrix.
     pub fn range(
         &self,
         source: &dyn Source,
@@ -136,8 +136,8 @@ impl Engine {
         })
     }
 
-    /// Evaluates a piece of somebody else's query over the one part of it that `source` has, and hands the frames of the
-    /// answer to `send`; the last one says how it ended. Errs only when `send` does.
+    /// Evaluates a piece of another node's query over the one part that `source` has, and passes the result frames to `send`; the last
+    /// frame has the outcome. Fails only if `send` does.
     pub fn evaluate_part(
         &self,
         source: &dyn Source,
@@ -152,7 +152,7 @@ impl Engine {
         options.subquery_step_ms.unwrap_or(self.options.subquery_step_ms)
     }
 
-    /// `start` is when the query's plan was begun; `evaluate` also answers how long sorting took.
+    /// `start` is when planning began; `evaluate` also returns how long sorting took.
     fn run(
         &self,
         source: &dyn Source,

@@ -1,5 +1,5 @@
-//! What is written down while a query runs, beside its values: annotations and counts of samples. Every thread has its
-//! own; they are joined in the order of the cursors, so that the outcome does not depend on timing.
+//! The side outputs of a running query: annotations and sample counts. Every thread has its own; they are merged in cursor order, so that
+//! the outcome does not depend on timing.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub struct Notes {
     pub samples_per_step: Vec<u64>,
     /// Samples read for the first time, by the step that needed them first.
     pub read_per_step: Vec<u64>,
-    /// Windows slide over the steps of a subquery, whose samples are counted as read where they are.
+    /// Whether windows slide over a subquery's results, whose samples were already counted as read.
     pub windows_are_computed: bool,
     /// The last metric that was found not to be a counter, and where, so that a thousand series of it cost one annotation.
     pub last_non_counter: Option<(Arc<str>, PositionRange)>,
@@ -62,14 +62,14 @@ impl Notes {
         self.read_per_step.iter().sum()
     }
 
-    /// Takes in the notes of another thread on the same grid.
+    /// Merges the notes of another thread on the same grid.
     pub fn merge(&mut self, other: Notes) {
         self.annotations.merge(other.annotations);
         add(&mut self.samples_per_step, &other.samples_per_step);
         add(&mut self.read_per_step, &other.read_per_step);
     }
 
-    /// Takes in the notes of an expression that was evaluated once for all steps, so its samples were read once.
+    /// Merges the notes of an expression that was evaluated once for all steps, so its samples were read once.
     pub fn merge_invariant(&mut self, other: Notes) {
         let (samples, read) = (other.samples(), other.samples_read());
         self.annotations.merge(other.annotations);
@@ -77,9 +77,8 @@ impl Notes {
         self.read_per_step.iter_mut().take(1).for_each(|own| *own += read);
     }
 
-    /// Takes in what a subquery on the grid `inner` read: every sample belongs to the first step of `outer` that looks back at
-    /// it. What no step's range (`range_ms` long) covers is left out. Samples looked at are counted where the outer function
-    /// uses them.
+    /// Merges what a subquery on the grid `inner` read: every sample belongs to the first step of `outer` that looks back at it. What no
+    /// step's range (`range_ms` long) covers is left out. Samples looked at are counted where the outer function uses them.
     pub fn merge_subquery(&mut self, other: Notes, inner: &Grid, outer: &Grid, range_ms: i64, end_of: impl Fn(i64) -> i64) {
         self.annotations.merge(other.annotations);
         let mut step = 0;

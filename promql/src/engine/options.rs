@@ -1,4 +1,4 @@
-//! How the engine as a whole and one query in it behave.
+//! Options of the engine and of a single query.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -16,21 +16,21 @@ pub struct EngineOptions {
     pub memory_bytes_max: usize,
     /// How long a query may run.
     pub timeout: Duration,
-    /// For how long after its last sample a series still has a value.
+    /// The lookback delta: how long after its last sample a series still has a value.
     pub lookback_ms: i64,
-    /// The step of a subquery that names none.
+    /// The default step of subqueries.
     pub subquery_step_ms: i64,
     /// Remove metric names at the end of a query instead of in every function, so that `label_replace` still sees them.
     pub delayed_name_removal: bool,
     /// Judge whether a metric is a counter by its `__type__` label instead of its name.
     pub type_and_unit_labels: bool,
-    /// Let counters functions use the times at which counters started.
+    /// Let counter functions use the start times of counters.
     pub start_timestamps: bool,
     /// How many threads may read the parts of one selection.
     pub threads_max: usize,
-    /// How many values (series times steps, and some for each series) are worth a thread.
+    /// The number of values (series times steps, plus a fixed cost per series) that justifies another thread.
     pub thread_values: usize,
-    /// How many series of a part a thread takes at a time, at most. For each such slice the source begins to read anew.
+    /// The maximum number of series per slice. The source starts a new read for each slice.
     pub slice_series: usize,
 }
 
@@ -55,9 +55,9 @@ impl Default for EngineOptions {
 /// Settings of one query.
 #[derive(Clone, Debug, Default)]
 pub struct QueryOptions {
-    /// Instead of the engine's.
+    /// Overrides the engine's setting.
     pub lookback_ms: Option<i64>,
-    /// Instead of the engine's.
+    /// Overrides the engine's setting.
     pub subquery_step_ms: Option<i64>,
     /// `rate`, `irate` and `increase` count the first value of a counter that appears on a target which was scraped without it
     /// before. Not in Prometheus.
@@ -68,7 +68,7 @@ pub struct QueryOptions {
     pub deadline: Option<Instant>,
     /// Whether to count samples for every step.
     pub stats: StatsDetail,
-    /// What the query was parsed from. Without it parts of the source are asked for series only.
+    /// The query's text. Without it nothing is pushed down.
     pub text: Option<QueryText>,
 }
 

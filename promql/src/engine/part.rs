@@ -1,9 +1,9 @@
-//! Evaluating a piece of a query for somebody else.
+//! Evaluates a piece of another node's query (pushdown).
 //!
-//! The engine that runs the query offers each part of its source a [`Subplan`]. Where a part is on another node, that node
-//! parses the text, compiles it for the same run, finds the node by its number and evaluates it over its part of the data;
-//! what it sends are the states that joining needs, in frames (`frame`). Both sides run the same code over the
-//! same part, so the bits of the answer are those of reading all series in one place.
+//! The engine that runs the query offers each part of its source a [`Subplan`]. Where a part is on another node, that node parses the text,
+//! compiles it for the same run, finds the node by its number and evaluates it over its part of the data; it sends the states needed for
+//! merging, in frames (`frame`). Both sides run the same code over the same part, so the result is bit-identical to reading all series in
+//! one place.
 
 use super::budget::Budget;
 use super::error::QueryError;
@@ -17,7 +17,7 @@ use crate::parser::parse;
 use crate::source::Source;
 use crate::subplan::Subplan;
 
-/// Sends the frames of the answer; the last one says how it ended. `source` has the one part. Errs only when `send` does.
+/// Sends the result frames; the last one has the outcome. `source` has the one part. Fails only if `send` does.
 pub fn evaluate_part(
     own: &EngineOptions,
     source: &dyn Source,

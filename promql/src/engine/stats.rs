@@ -1,4 +1,4 @@
-//! How much work a query was.
+//! Query statistics.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub struct QueryStats {
     pub samples_read: u64,
     /// The most samples held in memory at a time.
     pub peak_samples: u64,
-    /// For every step its time and its share of the total, when asked for.
+    /// For every step its time and its share of the total, if requested.
     pub samples_per_step: Option<Vec<(i64, u64)>>,
     /// The same of the samples read; each belongs to the first step that uses it.
     pub read_per_step: Option<Vec<(i64, u64)>>,
@@ -19,7 +19,7 @@ pub struct QueryStats {
 }
 
 impl QueryStats {
-    /// Takes in what later steps of the same query were, which were evaluated after these.
+    /// Adds the statistics of later steps of the same query.
     pub fn add_later_steps(&mut self, later: QueryStats) {
         self.total_samples += later.total_samples;
         self.samples_read += later.samples_read;
@@ -42,6 +42,6 @@ pub struct QueryTimings {
     pub prepare: Duration,
     /// Reading and calculating.
     pub evaluate: Duration,
-    /// From columns to the sorted answer.
+    /// From columns to the sorted result.
     pub sort: Duration,
 }

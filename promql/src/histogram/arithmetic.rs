@@ -12,7 +12,7 @@ use crate::kahan::{self, KahanSum};
 #[error("cannot apply this operation on histograms with a mix of exponential and custom bucket schemas")]
 pub struct IncompatibleSchemas;
 
-/// What happened on the way.
+/// Conditions that arose during the operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Addition {
     /// One operand was marked as following a counter reset, the other as not following one.

@@ -56,12 +56,12 @@ pub fn indexes(spans: &[Span]) -> impl Iterator<Item = i32> + '_ {
 }
 
 impl FloatHistogram {
-    /// Buckets above zero, going up. Bounds that reach into the zero bucket are not cut.
+    /// Buckets above zero, in ascending order. Bounds that reach into the zero bucket are not cut.
     pub fn positive(&self) -> impl Iterator<Item = Bucket> + '_ {
         indexes(&self.positive_spans).zip(&self.positive_buckets).map(|(index, count)| self.bucket(Side::Positive, index, *count))
     }
 
-    /// Buckets below zero, going down.
+    /// Buckets below zero, in descending order.
     pub fn negative(&self) -> impl Iterator<Item = Bucket> + '_ {
         indexes(&self.negative_spans).zip(&self.negative_buckets).map(|(index, count)| self.bucket(Side::Negative, index, *count))
     }

@@ -99,7 +99,7 @@ impl FloatHistogram {
         }
     }
 
-    /// Whether any number in it is infinite, as when a sum ran over.
+    /// Whether any number in it is infinite, as when a sum overflowed.
     pub fn has_overflow(&self) -> bool {
         [self.zero_count, self.count, self.sum].iter().any(|value| value.is_infinite())
             || self.positive_buckets.iter().any(|value| value.is_infinite())

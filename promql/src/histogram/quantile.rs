@@ -7,7 +7,7 @@ use super::FloatHistogram;
 use super::buckets::{Bucket, Scale};
 use crate::kahan::KahanSum;
 
-/// What there is to say about NaN observations.
+/// How NaN observations affected a quantile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NanNote {
     /// The quantile is beyond all buckets, that is, among the NaN.
@@ -79,7 +79,7 @@ impl FloatHistogram {
         QuantileResult { value: upper, note: None }
     }
 
-    /// Gives the zero bucket and the open custom buckets the bounds that interpolation needs, or the answer itself.
+    /// Gives the zero bucket and the open custom buckets the bounds that interpolation needs, or returns the result itself.
     fn narrow(&self, bucket: &mut Bucket) -> Option<f64> {
         if !self.uses_custom_buckets() {
             if bucket.lower < 0.0 && bucket.upper > 0.0 {

@@ -1,4 +1,4 @@
-//! One side of a histogram as a list of (index, count) and back: the common ground of resolution changes and additions.
+//! One side of a histogram as a list of (index, count) and back: shared by resolution changes and additions.
 //!
 //! Counts may carry compensations (see `kahan`): `compensation` is then as long as `counts`, otherwise empty.
 

@@ -22,8 +22,8 @@ struct Kept {
 const NOTHING: Kept = Kept { count: 0.0, middle: 0.0 };
 
 impl FloatHistogram {
-    /// Removes the observations beyond `value`, interpolating within the bucket it falls into. Count and sum are
-    /// estimated anew from the buckets, unless nothing was cut.
+    /// Removes the observations beyond `value`, interpolating within the bucket it falls into. Count and sum are re-estimated from the
+    /// buckets, unless nothing was cut.
     pub fn trim(&mut self, value: f64, side: TrimSide) {
         let scale = if self.uses_custom_buckets() { Scale::Linear } else { Scale::Logarithmic };
         let trim_all = |buckets: Vec<Bucket>, at: Side| -> Vec<Option<Kept>> {
@@ -93,7 +93,7 @@ fn trim_bucket_open_below(bucket: Bucket, value: f64, side: TrimSide) -> Kept {
         TrimSide::Lower if value >= 0.0 && bucket.upper > value && finite_end => {
             Kept { count: bucket.count * (1.0 - value / bucket.upper), middle: f64::midpoint(value, bucket.upper) }
         }
-        // Where the observations lie is unknown: none of them is known to be on the right side.
+        // The distribution is unknown, so no observation is known to be on the kept side.
         _ => NOTHING,
     }
 }
@@ -127,7 +127,7 @@ fn trim_zero_bucket(zero: Bucket, value: f64, side: TrimSide, has_negative: bool
     Kept { count: zero.count * fraction, middle }
 }
 
-/// The value that stands for all observations in an interval.
+/// The value that represents all observations in an interval.
 fn middle(lower: f64, upper: f64, at: Side, scale: Scale) -> f64 {
     match (lower.is_infinite(), upper.is_infinite()) {
         (true, true) => return 0.0,

@@ -1,8 +1,8 @@
-//! Cuts a query into words.
+//! The lexer: splits a query into tokens.
 //!
-//! One [`Lexer`] walks the text once and gives one [`Token`] a call. What a character means depends on where it stands:
-//! in braces there are no operators, in brackets only durations, and a series description has a language of its own
-//! (`series`). After an error, or the end of the input, nothing sensible follows and the caller stops.
+//! A [`Lexer`] scans the text once and returns one [`Token`] per call. A character's meaning depends on context: in braces there are no
+//! operators, in brackets only durations, and a series description has its own language (`series`). The caller stops after an error or the
+//! end of the input.
 
 mod number;
 mod series;
@@ -22,14 +22,14 @@ pub enum Language {
     SeriesDescription,
 }
 
-/// Why a text has no words at some place; the rest of the text is in the range.
+/// A lexing error; its range extends to the end of the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LexError {
     pub position: PositionRange,
     pub message: String,
 }
 
-/// Where the next word stands.
+/// The context of the next token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     /// Outside of braces, or inside once `brace_open` is set.
@@ -44,13 +44,13 @@ enum Place {
     Buckets,
 }
 
-/// A walk over one text.
+/// The lexer for one text.
 pub struct Lexer<'a> {
     input: &'a str,
     language: Language,
     /// The next byte to read.
     position: usize,
-    /// The first byte of the word being read.
+    /// The first byte of the token being read.
     start: usize,
     place: Place,
     paren_depth: usize,
@@ -78,7 +78,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The next word. Comments and, except between the values of a series, spaces are passed over.
+    /// The next token. Comments are skipped, and so are spaces except between the values of a series.
     pub fn next_token(&mut self) -> Result<Token<'a>, LexError> {
         loop {
             self.start = self.position;
@@ -96,7 +96,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Outside of braces. `None`: only spaces or a comment were passed.
+    /// Outside of braces. `None`: only spaces or a comment were skipped.
     fn statement(&mut self) -> Result<Option<Token<'a>>, LexError> {
         let Some(character) = self.next() else {
             return self.end_of_input().map(Some);
@@ -153,7 +153,7 @@ impl<'a> Lexer<'a> {
         Ok(TokenKind::Operator(op))
     }
 
-    /// Go prints the end of the input, which it takes for the character -1, as the replacement character.
+    /// Go represents the end of the input as the character -1, and prints it as the replacement character.
     fn unexpected_after_bang(&self, what: &str, next: Option<char>) -> LexError {
         self.error(format!("{what}: {}", quote_char(next.unwrap_or(char::REPLACEMENT_CHARACTER))))
     }
@@ -199,14 +199,14 @@ impl<'a> Lexer<'a> {
                 Ok(TokenKind::RightParen)
             }
             None => {
-                // The parenthesis itself was taken already: the rest begins behind it.
+                // The parenthesis was already consumed, so the error's range starts after it.
                 self.start = self.position;
                 Err(self.error("unexpected right parenthesis ')'"))
             }
         }
     }
 
-    /// Inside the braces of a selector, where words have no meaning of their own.
+    /// Inside the braces of a selector, where there are no keywords.
     fn inside_braces(&mut self) -> Result<Option<Token<'a>>, LexError> {
         let Some(character) = self.next() else {
             return Err(self.error("unexpected end of input inside braces"));
@@ -243,7 +243,7 @@ impl<'a> Lexer<'a> {
         Ok(Some(self.token(kind)))
     }
 
-    /// Between `[` and the first number: durations and what calculates with them.
+    /// Between `[` and the first number: durations and their operators.
     fn duration(&mut self) -> Result<Option<Token<'a>>, LexError> {
         let Some(character) = self.next() else {
             return Err(self.error("unexpected end of input in duration expression"));
@@ -282,7 +282,7 @@ impl<'a> Lexer<'a> {
         self.number_or_duration()
     }
 
-    /// The colon itself was taken when its place is found wrong: the rest begins behind it.
+    /// The colon is already consumed when it is found to be misplaced, so the error's range starts after it.
     fn colon_in_duration(&mut self) -> Result<TokenKind, LexError> {
         let refusal = if !self.got_duration {
             "unexpected colon before duration in duration expression"
@@ -296,7 +296,7 @@ impl<'a> Lexer<'a> {
         Err(self.error(refusal))
     }
 
-    /// Prometheus does not take these words for a duration when a colon follows, by oversight: `a[step():]` is refused there.
+    /// By oversight, Prometheus does not count these words as a duration when a colon follows, and rejects `a[step():]`.
     fn duration_word(&mut self, first: char) -> Result<TokenKind, LexError> {
         let refused = |lexer: &Self| lexer.error(format!("unexpected character in duration expression: {}", quote_char(first)));
         let kind = self.preprocessor(first).ok_or_else(|| refused(self))?;
@@ -321,12 +321,12 @@ impl<'a> Lexer<'a> {
         TokenKind::of_duration_word(self.word_text())
     }
 
-    /// An identifier, or a word with a meaning.
+    /// An identifier or a keyword.
     fn word(&mut self) -> Token<'a> {
         self.skip_while(|character| is_alphanumeric(character) || character == ':');
         let text = self.word_text();
         let kind = match TokenKind::of_word(text) {
-            // Only before a parenthesis is `fill` the modifier: as a metric name it is older.
+            // `fill` is the modifier only before a parenthesis, so that existing metrics of that name still work.
             Some(TokenKind::Keyword(Keyword::Fill | Keyword::FillLeft | Keyword::FillRight)) if !self.is_before_paren() => {
                 TokenKind::Identifier
             }

@@ -1,4 +1,4 @@
-//! Numbers and durations. What is cut out here is not yet known to be a valid number: the parser reads it.
+//! Lexes numbers and durations. The parser validates them.
 
 use super::{Language, LexError, Lexer, is_alphanumeric};
 use crate::quote::quote;
@@ -61,8 +61,7 @@ impl<'a> Lexer<'a> {
                     }
                     had_dot = true;
                 }
-                // In a hexadecimal number an `e` is a digit as well, and is taken for the exponent all the same,
-                // unless it stands among digits.
+                // In a hexadecimal number an `e` is a digit as well, and is still treated as the exponent unless it is among digits.
                 Some('e' | 'E') => {
                     self.next();
                     if had_exponent {
@@ -90,7 +89,7 @@ impl<'a> Lexer<'a> {
         self.accept_if(|next| matches!(next, '.' | '_' | 'e' | 'E')) || self.peek().is_none()
     }
 
-    /// Units and more digits behind the first digits. Wrong units and wrong orders of units are found by the parser.
+    /// Units and more digits after the first digits. Wrong units and wrong orders of units are found by the parser.
     fn scan_rest_of_duration(&mut self) -> bool {
         if !self.accept_if(|unit| "smhdwy".contains(unit)) {
             return false;
@@ -104,7 +103,7 @@ impl<'a> Lexer<'a> {
             }
             self.accept('s');
         }
-        // The offending letter belongs to what the error shows.
+        // The offending letter is included in the error.
         !self.accept_if(is_alphanumeric)
     }
 }

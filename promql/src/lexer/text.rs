@@ -1,4 +1,4 @@
-//! Strings, cut out with their quotes on; the parser takes the quotes off.
+//! Lexes strings including their quotes; the parser unquotes them.
 
 use super::{LexError, Lexer};
 use crate::token::{Token, TokenKind};
@@ -10,7 +10,7 @@ impl<'a> Lexer<'a> {
             match self.next() {
                 None if quote == '`' => return Err(self.error("unterminated raw string")),
                 None => return Err(self.error("unterminated quoted string")),
-                // What Go sees in the place of bytes that are no UTF-8, and refuses even where it was written so.
+                // Go decodes invalid UTF-8 to this character, and rejects it even if it was written literally.
                 Some(char::REPLACEMENT_CHARACTER) => return Err(self.error("invalid UTF-8 rune")),
                 Some(character) if character == quote => return Ok(self.token(TokenKind::String)),
                 Some(_) if quote == '`' => {}

@@ -1,4 +1,4 @@
-//! Types: what a tree of correct syntax may still not say.
+//! The type checker.
 
 use super::error::ParseError;
 use crate::ast::{AggregateExpr, BinaryExpr, Call, Cardinality, Expr, MatchingMode, UnaryExpr, VectorSelector};
@@ -9,10 +9,10 @@ use crate::position::PositionRange;
 use crate::quote::quote;
 use crate::value_type::ValueType;
 
-/// All mistakes of type in `expr`, in the order in which Prometheus finds them.
+/// All type errors in `expr`, in the order in which Prometheus finds them.
 ///
-/// Also settles what depends on types: set operators become many-to-many, operators that are not between two vectors
-/// lose their matching, and the second argument of `info` may select everything.
+/// Also resolves what depends on types: set operators become many-to-many, operators that are not between two vectors lose their matching,
+/// and the second argument of `info` may select everything.
 pub(super) fn check(expr: &mut Expr, query: &str) -> Vec<ParseError> {
     let mut checker = Checker { query, errors: Vec::new() };
     checker.expr(expr);
@@ -146,7 +146,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Where at least one side is no vector.
+    /// Where at least one side is not a vector.
     fn drop_matching(&mut self, binary: &mut BinaryExpr) {
         let Some(matching) = binary.matching.take() else {
             return;
@@ -159,7 +159,7 @@ impl Checker<'_> {
         }
     }
 
-    /// From the first byte behind the left side that is no space; only the start matters for messages.
+    /// Starts at the first non-space byte after the left side; only the start matters for messages.
     fn operator_position(&self, binary: &BinaryExpr) -> PositionRange {
         let (left, right) = (binary.left.position().end, binary.right.position().start);
         let between = self.query.get(left..right).unwrap_or("");

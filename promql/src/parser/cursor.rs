@@ -1,17 +1,17 @@
-//! The parser's view of the words: one ahead, and what to say when it is the wrong one.
+//! The parser's token cursor: one token of lookahead, and the errors for unexpected tokens.
 
 use super::error::ParseError;
 use super::options::ParserOptions;
 use crate::lexer::{Language, Lexer};
 use crate::token::{Token, TokenKind};
 
-/// Why a rule of the grammar did not go through.
+/// Why a grammar rule failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The word ahead does not belong here. The nearest enclosing rule that has words of its own for this case turns it
-    /// into an error (see [`Parser::within`]).
+    /// The next token is unexpected. The nearest enclosing rule with its own message for this case turns it into an error (see
+    /// [`Parser::within`]).
     Unexpected,
-    /// Refused for good.
+    /// A final error.
     Refused(Box<ParseError>),
 }
 
@@ -23,8 +23,7 @@ impl From<ParseError> for Failure {
     }
 }
 
-/// A parser of one text. Reads exactly one word ahead and never more, because the order in which mistakes are found
-/// decides which of them is reported.
+/// A parser of one text. It looks exactly one token ahead, because the order in which errors are found decides which one is reported.
 pub(super) struct Parser<'a> {
     pub(super) options: &'a ParserOptions,
     lexer: Lexer<'a>,
@@ -42,7 +41,7 @@ impl<'a> Parser<'a> {
         Self { options, lexer: Lexer::new(input, language), ahead: None, depth: 0, nodes: 0, calculations: 0 }
     }
 
-    /// The word ahead.
+    /// The next token, without consuming it.
     pub(super) fn peek(&mut self) -> Parsed<Token<'a>> {
         if let Some(token) = self.ahead {
             return Ok(token);
@@ -52,33 +51,32 @@ impl<'a> Parser<'a> {
         Ok(token)
     }
 
-    /// Whether the word ahead is of this kind.
+    /// Whether the next token is of this kind.
     pub(super) fn at(&mut self, kind: TokenKind) -> Parsed<bool> {
         Ok(self.peek()?.kind == kind)
     }
 
-    /// Takes the word ahead.
+    /// Consumes the next token.
     pub(super) fn take(&mut self) -> Parsed<Token<'a>> {
         let token = self.peek()?;
-        // The end is never passed, so that it stays ahead whatever is asked.
+        // The end of input is never consumed, so it stays the next token.
         if token.kind != TokenKind::EndOfInput {
             self.ahead = None;
         }
         Ok(token)
     }
 
-    /// Takes the word ahead when it is of this kind.
+    /// Consumes the next token if it is of this kind.
     pub(super) fn take_if(&mut self, kind: TokenKind) -> Parsed<Option<Token<'a>>> {
         if self.at(kind)? { self.take().map(Some) } else { Ok(None) }
     }
 
-    /// Takes a word that must be of this kind.
+    /// Consumes a token that must be of this kind.
     pub(super) fn expect(&mut self, kind: TokenKind) -> Parsed<Token<'a>> {
         self.take_if(kind)?.ok_or(Failure::Unexpected)
     }
 
-    /// Runs a rule; a word that does not belong into it is reported as unexpected in `context`, which would rather
-    /// have had `expected` (empty: nothing in particular).
+    /// Runs a rule. An unexpected token is reported with `context` and with what was `expected` (empty: nothing in particular).
     pub(super) fn within<T>(&mut self, context: &str, expected: &str, rule: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         match rule(self) {
             Err(Failure::Unexpected) => Err(self.unexpected(context, expected)),
@@ -86,7 +84,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The rest of a list in braces whose first element is ahead. A comma may stand behind the last one. Answers the closing brace.
+    /// Parses the rest of a list in braces, starting at its first element. A trailing comma is allowed. Returns the closing brace.
     pub(super) fn list_in_braces(&mut self, context: &str, mut element: impl FnMut(&mut Self) -> Parsed<()>) -> Parsed<Token<'a>> {
         loop {
             self.within(context, "identifier or \"}\"", &mut element)?;
@@ -100,7 +98,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The refusal of the word ahead.
+    /// The error for an unexpected next token.
     pub(super) fn unexpected(&mut self, context: &str, expected: &str) -> Failure {
         let token = match self.peek() {
             Ok(token) => token,

@@ -1,7 +1,7 @@
-//! Durations in brackets and behind `offset`: literals, or calculations with them.
+//! Durations in brackets and after `offset`: literals, or calculations with them.
 //!
-//! Behind `offset` the first complete duration ends the offset, so that `a offset 5m + b` is a sum; only one that
-//! begins with a parenthesis may go on as a calculation.
+//! After `offset` the first complete duration ends the offset, so that `a offset 5m + b` is a sum. Only a duration that starts with a
+//! parenthesis may continue as a calculation.
 
 use super::cursor::{Failure, Parsed, Parser, too_deep};
 use super::error::ParseError;
@@ -26,7 +26,7 @@ impl Duration {
         }
     }
 
-    /// The byte behind the last word of the duration.
+    /// The position after the duration's last token.
     pub(super) fn end(&self) -> usize {
         self.position().end
     }
@@ -80,7 +80,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A duration behind `offset`.
+    /// A duration after `offset`.
     pub(super) fn offset_duration(&mut self) -> Parsed<Duration> {
         self.calculations = 0;
         let token = self.peek()?;
@@ -102,7 +102,7 @@ impl<'a> Parser<'a> {
                 let wrapped = self.parenthesised_duration()?;
                 self.signed_duration(op, start, wrapped)
             }
-            // More signs than one make a calculation of it.
+            // More than one sign makes it a calculation.
             kind if sign(kind).is_some() => {
                 let inner = self.duration(BinaryOp::Mul.precedence() + 1)?;
                 let first = self.signed_duration(op, start, inner)?;
@@ -193,7 +193,7 @@ impl<'a> Parser<'a> {
                 let left = self.duration(0)?.into_expr();
                 self.expect(TokenKind::Comma)?;
                 let right = self.duration(0)?.into_expr();
-                // Prometheus takes the two operands for the place of the call.
+                // Prometheus uses the two operands as the position of the call.
                 let position = left.position.to(right.position);
                 let (left, right) = (Box::new(left), Box::new(right));
                 let kind = match preprocessor {
@@ -210,7 +210,7 @@ impl<'a> Parser<'a> {
         self.duration_expr(kind, position)
     }
 
-    /// A sign becomes part of a number; a plus before anything else is nothing.
+    /// A sign becomes part of a number; a plus before anything else is dropped.
     fn signed_duration(&mut self, op: UnaryOp, start: usize, operand: Duration) -> Parsed<Duration> {
         match (operand, op) {
             (Duration::Literal(number), _) => {
@@ -227,7 +227,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Counts a new calculation. One duration may have as many as a tree may be tall, so that it is never taller.
+    /// Counts a new calculation. One duration may have as many as the depth limit, so that its tree never exceeds that limit.
     fn duration_expr(&mut self, kind: DurationKind, position: PositionRange) -> Parsed<Duration> {
         self.calculations += 1;
         if self.calculations > self.options.depth_max {

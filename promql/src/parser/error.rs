@@ -1,4 +1,4 @@
-//! Why a text is no query, and where.
+//! Parse errors and their positions.
 
 use std::fmt;
 
@@ -22,7 +22,7 @@ impl ParseError {
     }
 }
 
-/// Everything found wrong with a text: the first mistake of syntax, or all mistakes of type. Prints the first one.
+/// The errors of a text: the first syntax error, or all type errors. Displays the first one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseErrors {
     query: String,

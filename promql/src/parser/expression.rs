@@ -15,7 +15,7 @@ use crate::position::PositionRange;
 use crate::quote::quote;
 use crate::token::{Keyword, Token, TokenKind};
 
-/// The arguments between parentheses, and where these stand.
+/// The arguments between parentheses, and where they end.
 struct Arguments {
     trees: Vec<Tree>,
     end: usize,
@@ -69,7 +69,7 @@ impl<'a> Parser<'a> {
         self.tree(expr, height)
     }
 
-    /// What stands between operators: signs, and what they stand before.
+    /// An operand with its signs.
     fn operand(&mut self) -> Parsed<Tree> {
         let token = self.peek()?;
         match sign(token.kind) {
@@ -171,7 +171,7 @@ impl<'a> Parser<'a> {
         Ok(Arguments { trees, end })
     }
 
-    /// The name of an aggregation was taken: an aggregation follows, or it is a metric of that name.
+    /// After the name of an aggregation: parses the aggregation, or a metric of that name.
     fn aggregate_or_metric(&mut self, op: AggregateOp, name: Token<'a>) -> Parsed<Tree> {
         match self.peek()?.kind {
             TokenKind::LeftParen | TokenKind::Keyword(Keyword::By | Keyword::Without) => {

@@ -46,7 +46,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The sign that a word is before an operand.
+/// The unary operator of a token, if it is a sign.
 pub(super) fn sign(kind: TokenKind) -> Option<UnaryOp> {
     match kind {
         TokenKind::Operator(BinaryOp::Add) => Some(UnaryOp::Plus),

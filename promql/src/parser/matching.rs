@@ -1,4 +1,4 @@
-//! What may stand between an operator and its right side, and lists of labels.
+//! Parses the modifiers between a binary operator and its right side, and label lists.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::operator::UnaryOp;
 use crate::quote::quote;
 use crate::token::{Keyword, TokenKind};
 
-/// `bool`, `on`, `group_left`, `fill` and their kin.
+/// `bool`, `on`, `group_left`, `fill` and the other modifiers.
 pub(super) struct BinaryModifiers {
     pub(super) matching: VectorMatching,
     pub(super) return_bool: bool,
@@ -19,7 +19,7 @@ pub(super) struct BinaryModifiers {
 /// Labels between parentheses.
 pub(super) struct LabelList {
     pub(super) labels: Vec<Arc<str>>,
-    /// Behind the closing parenthesis.
+    /// The position after the closing parenthesis.
     pub(super) end: usize,
 }
 
@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    /// `(a, b, "c.d")`; a comma may stand at the end.
+    /// `(a, b, "c.d")`; a trailing comma is allowed.
     pub(super) fn grouping_labels(&mut self) -> Parsed<LabelList> {
         const CONTEXT: &str = "grouping opts";
         self.within(CONTEXT, "\"(\"", |parser| parser.expect(TokenKind::LeftParen))?;

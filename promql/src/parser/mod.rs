@@ -1,9 +1,8 @@
 //! From text to a typed tree.
 //!
-//! One walk by recursive descent, operators by precedence, one word ahead; then one walk over the tree that checks the
-//! types. The messages, and which of several mistakes is reported, are those of Prometheus 3.14, because people and
-//! tests know them by heart. Where its generated parser reports a wrong word depends on the rule it is in;
-//! `Parser::within` keeps that. Everything that recurses is bounded by [`ParserOptions`].
+//! A recursive descent parser with operator precedence and one token of lookahead, followed by a type check of the tree. The messages, and
+//! which of several errors is reported, are those of Prometheus 3.14, because users and tests rely on them. Prometheus' generated parser
+//! reports an unexpected token differently in each rule; `Parser::within` reproduces that. All recursion is bounded by [`ParserOptions`].
 
 mod options;
 mod error;
@@ -57,7 +56,7 @@ pub fn parse_metric(text: &str, options: ParserOptions) -> Result<Labels, ParseE
     })
 }
 
-/// Reads a series with its values in short, the language of test scripts.
+/// Reads a series with its values in the short notation of test scripts.
 pub fn parse_series_description(text: &str, options: ParserOptions) -> Result<SeriesDescription, ParseErrors> {
     run(text, Language::SeriesDescription, &options, |parser| parser.series_description())
 }

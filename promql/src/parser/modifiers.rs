@@ -1,4 +1,4 @@
-//! What may stand behind an operand: ranges, subqueries, `offset`, `@`, `anchored`, `smoothed`.
+//! The modifiers after an operand: ranges, subqueries, `offset`, `@`, `anchored`, `smoothed`.
 
 use super::cursor::{Failure, Parsed, Parser};
 use super::durations::Duration;

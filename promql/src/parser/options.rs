@@ -1,6 +1,6 @@
 //! What a parser accepts.
 
-/// Switches of the language and bounds on a query. The default accepts what Prometheus accepts without feature flags.
+/// Feature flags and limits of the parser. The default accepts what Prometheus accepts without feature flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParserOptions {
     /// `promql-experimental-functions`
@@ -11,15 +11,15 @@ pub struct ParserOptions {
     pub fill_modifiers: bool,
     /// The longest query, in bytes.
     pub text_bytes_max: usize,
-    /// The tallest tree. Everything that walks a tree recurses, and stacks are finite. A chain of operators
-    /// (`a + b + c`) is as tall as it is long.
+    /// The maximum depth of the tree, because everything that walks it recurses. A chain of operators (`a + b + c`) is as deep as it is
+    /// long.
     pub depth_max: usize,
     /// The most expressions in one query.
     pub nodes_max: usize,
 }
 
 impl ParserOptions {
-    /// Every experimental part of the language on.
+    /// Enables all experimental features.
     pub fn experimental() -> Self {
         Self { experimental_functions: true, extended_range_selectors: true, fill_modifiers: true, ..Self::default() }
     }

@@ -47,7 +47,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// `{a="b", "c.d"=~"e", "metric.name"}`; gives the end of the closing brace. A comma may stand at the end.
+    /// `{a="b", "c.d"=~"e", "metric.name"}`; gives the end of the closing brace. A trailing comma is allowed.
     fn matchers(&mut self, matchers: &mut Vec<Matcher>) -> Parsed<usize> {
         self.expect(TokenKind::LeftBrace)?;
         if let Some(close) = self.take_if(TokenKind::RightBrace)? {

@@ -1,4 +1,4 @@
-//! Series descriptions: a metric and its values in short, as tests and rule unit tests write them.
+//! Series descriptions: a metric and its values in short notation, as tests and rule unit tests write them.
 //!
 //! `metric{a="b"} 1 2+3x2 _ stale {{schema:1 sum:3 buckets:[1 2]}}x2` is 1, 2, 5, 8, a gap, the staleness marker and
 //! three times the same histogram. A repetition counts what follows the first value.
@@ -16,7 +16,7 @@ use crate::quote::quote;
 use crate::sample::STALE_MARKER;
 use crate::token::{CounterResetHintWord, HistogramKey, Token, TokenKind};
 
-/// The most values one description may stand for.
+/// Limit on the values that one description expands to.
 const SEQUENCE_VALUES_MAX: usize = 1 << 20;
 
 const LABEL_SET: &str = "label set";
@@ -116,7 +116,7 @@ impl<'a> Parser<'a> {
         Ok(Label::new(name, self.unquoted(value)?))
     }
 
-    /// One value, or several in short.
+    /// One value, or several in short notation.
     fn series_item(&mut self, values: &mut Vec<SequenceValue>) -> Parsed<()> {
         match self.peek()?.kind {
             TokenKind::Blank => {

@@ -1,10 +1,10 @@
-//! Expressions that were read, counted against the limits.
+//! Parsed expressions, counted against the limits.
 
 use super::cursor::{Parsed, Parser, too_deep};
 use super::error::ParseError;
 use crate::ast::Expr;
 
-/// An expression and how tall it is.
+/// An expression and the height of its tree.
 pub(super) struct Tree {
     pub(super) expr: Expr,
     pub(super) height: usize,

@@ -1,4 +1,4 @@
-//! Trees as text that reads back as the same tree, in the words of Prometheus.
+//! Prints trees as Prometheus does, as text that parses to the same tree.
 
 pub mod json;
 pub mod pretty;
@@ -57,7 +57,7 @@ impl Display for StringLiteral {
     }
 }
 
-/// The operator of a binary expression with its modifiers, as it stands between the two sides.
+/// The operator of a binary expression with its modifiers, as it is printed between the two sides.
 pub(crate) struct Operator<'a>(pub(crate) &'a BinaryExpr);
 
 impl Display for Operator<'_> {
@@ -86,7 +86,7 @@ impl Display for VectorMatching {
             write!(out, " group_{side} ({})", LabelNames(&self.include))?;
         }
         match (self.fill.left, self.fill.right) {
-            // NaN differs from itself here as in Prometheus: two modifiers stand for it.
+            // NaN differs from itself here as in Prometheus: it is printed as two modifiers.
             #[allow(clippy::float_cmp)]
             (Some(left), Some(right)) if left == right => write!(out, " fill ({})", general(left)),
             (left, right) => {
@@ -112,7 +112,7 @@ impl Display for LabelNames<'_> {
     }
 }
 
-/// The name of an aggregation with its grouping, as it stands before the parenthesis.
+/// The name of an aggregation with its grouping, as it is printed before the parenthesis.
 pub(crate) struct Aggregation<'a>(pub(crate) &'a AggregateExpr);
 
 impl Display for Aggregation<'_> {

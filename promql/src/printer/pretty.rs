@@ -1,7 +1,7 @@
 //! Trees as text over several lines, in the layout of `promtool promql format` and `/api/v1/format_query`.
 //!
-//! A node that fits in [`LINE_BYTES_MAX`] stays on one line; a longer one puts its parts on lines of their own, two
-//! spaces further in. Every level measures its nodes anew, which the bounds of the parser keep cheap.
+//! A node that fits in [`LINE_BYTES_MAX`] stays on one line; a longer one puts its parts on lines of their own, indented by two spaces.
+//! Every level measures its nodes again, which the bounds of the parser keep cheap.
 
 use crate::ast::{AggregateExpr, BinaryExpr, Call, Expr, ParenExpr, UnaryExpr};
 use crate::printer::{Aggregation, Operator, SubquerySuffix};
@@ -14,7 +14,7 @@ pub fn pretty(expr: &Expr) -> String {
     pretty_within(expr, LINE_BYTES_MAX)
 }
 
-/// The layout for lines of another length. It is a wish: what cannot be split is longer.
+/// The layout for another line length. What cannot be split may exceed it.
 pub fn pretty_within(expr: &Expr, line_bytes_max: usize) -> String {
     Layout { line_bytes_max }.of(expr, 0)
 }

@@ -1,4 +1,4 @@
-//! Comparing an answer with what a script expects.
+//! Comparing a result with what a script expects.
 
 use crate::histogram::FloatHistogram;
 use crate::parser::SequenceValue;

@@ -23,7 +23,7 @@ pub use storage::load;
 
 const MINUTE_MS: i64 = 60_000;
 
-/// What came of a script.
+/// The result of a script.
 #[derive(Debug, Default)]
 pub struct Report {
     pub passed: usize,
@@ -104,7 +104,7 @@ enum At {
     Range { start_ms: i64, end_ms: i64, step_ms: i64 },
 }
 
-/// Errs with why an evaluation is not as expected.
+/// The error says how an evaluation differs from the expectation.
 type Judgement = Result<(), String>;
 
 impl Runner {
@@ -159,7 +159,7 @@ impl Runner {
         compare::value(eval, &value, (at_ms, at_ms, 1))
     }
 
-    /// Runs a query and judges everything but its value. None: it failed, as it should.
+    /// Runs a query and checks everything but its value. `None` if it failed as expected.
     fn run_expecting(&self, eval: &Eval, query: &str, at: At) -> Result<Option<QueryOutput>, String> {
         let output = match (self.run(query, at), &eval.failure) {
             (Ok(output), None) => output,

@@ -1,4 +1,4 @@
-//! Storing the samples of a script the way Prometheus' database would hand them back.
+//! Storing the samples of a script the way Prometheus' database would return them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,8 +49,8 @@ fn store(source: &mut MemorySource, series: &LoadedSeries) {
 /// The last histogram of the chunk being written and when it was.
 type Chunk = Option<(FloatHistogram, i64)>;
 
-/// The reset hint with which the database returns a histogram: within a chunk there is no reset; what was before the
-/// first one of a chunk it does not know.
+/// The reset hint with which the database returns a histogram: within a chunk there is no reset; for the first histogram of a chunk it is
+/// unknown.
 fn with_stored_hint(histogram: FloatHistogram, time_ms: i64, chunk: &mut Chunk) -> FloatHistogram {
     let is_gauge = histogram.counter_reset_hint == CounterResetHint::Gauge;
     let continues = chunk.as_ref().is_some_and(|(last, last_ms)| {
@@ -67,7 +67,7 @@ fn with_stored_hint(histogram: FloatHistogram, time_ms: i64, chunk: &mut Chunk) 
     FloatHistogram { counter_reset_hint: hint, ..histogram }
 }
 
-/// Whether a histogram can stand behind another one in a chunk.
+/// Whether a histogram can follow another one in a chunk.
 fn fits(last: &FloatHistogram, histogram: &FloatHistogram) -> bool {
     if is_stale(last.sum) || histogram.counter_reset_hint == CounterResetHint::Reset {
         return false;

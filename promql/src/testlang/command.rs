@@ -1,4 +1,4 @@
-//! What a script says to do.
+//! The commands of a script.
 
 use super::eval::Eval;
 use super::load::Load;

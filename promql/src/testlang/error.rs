@@ -1,6 +1,6 @@
 //! Why a script cannot be read.
 
-/// A mistake in one line.
+/// An error in one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct ScriptError {

@@ -53,16 +53,16 @@ impl TextMatch {
 /// What annotations of one severity an evaluation must have.
 #[derive(Clone, Debug, Default)]
 pub enum ExpectedAnnotations {
-    /// Nothing is said about them.
+    /// They are not checked.
     #[default]
     Whatever,
     None,
-    /// Each of these is met by at least one annotation, and each annotation meets one of these.
+    /// Each of these is matched by at least one annotation, and each annotation matches one of these.
     These(Vec<TextMatch>),
 }
 
 impl ExpectedAnnotations {
-    /// Compares with what there was; says what is wrong.
+    /// Compares with the actual annotations, and returns the difference as an error.
     pub fn judge(&self, got: &[String]) -> Result<(), String> {
         match self {
             Self::Whatever => Ok(()),

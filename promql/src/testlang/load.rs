@@ -7,7 +7,7 @@ use crate::literal::parse_duration_ms;
 use crate::parser::{SequenceValue, SeriesDescription, parse_series_description};
 use crate::sample::SampleValue;
 
-/// The most values that one line of start timestamps may stand for.
+/// Limit on the values that one line of start timestamps expands to.
 const START_VALUES_MAX: usize = 1 << 20;
 
 /// Samples to store, the first of every series at time zero.
@@ -36,7 +36,7 @@ pub struct LoadedSeries {
 #[derive(Clone, Debug)]
 pub struct LoadedSample {
     pub time_ms: i64,
-    /// When the counter behind the sample started; zero: not known.
+    /// When the counter of the sample started; zero: not known.
     pub start_ms: i64,
     pub value: SampleValue,
 }

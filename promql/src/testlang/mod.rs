@@ -9,8 +9,8 @@
 //!   {job="a"} 0.03333
 //! ```
 //!
-//! A command ends at an empty line. [`parse_script`] reads a whole script; queries in it are left as text, because some
-//! are expected to be refused. Running a script is for someone who has an engine.
+//! A command ends at an empty line. [`parse_script`] reads a whole script; queries in it are left as text, because some are expected to be
+//! refused. `script_runner` runs scripts.
 
 mod error;
 mod expectation;
@@ -26,7 +26,7 @@ pub use load::{ClassicHistograms, Load, LoadedSample, LoadedSeries};
 
 use crate::parser::ParserOptions;
 
-/// Everything in the language is on in tests.
+/// Tests enable all experimental features.
 pub(crate) fn parser_options() -> ParserOptions {
     ParserOptions::experimental()
 }

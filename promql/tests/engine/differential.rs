@@ -1,4 +1,4 @@
-//! A range query is nothing but instant queries, and a range function nothing but its definition, to the last bit.
+//! A range query equals a series of instant queries, and a range function equals its definition, bit for bit.
 
 use proptest::prelude::*;
 
@@ -25,8 +25,8 @@ proptest! {
         let query = query.replace("@ end()", "@ 600");
         let together = range(&engine, &source, &query, times);
         let apart = step_by_step(&engine, &source, &query, times);
-        // Where one fails the other does; but which of several mistakes is found first may differ. And series of a range
-        // function that lose the names that told them apart are refused also when they never meet at one step.
+        // Where one fails the other does; but which of several errors is found first may differ. And series of a range function that lose
+        // the names that distinguished them are refused even if they never share a step.
         let refused = !delayed_name_removal && together.as_ref().is_err_and(|error| error.contains("same labelset"));
         if (together.is_ok() || apart.is_ok()) && !refused {
             prop_assert_eq!(together, apart, "{}", query);

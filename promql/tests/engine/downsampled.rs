@@ -1,4 +1,4 @@
-//! What queries answer where old samples have become buckets, beside what they answered before.
+//! Query results over downsampled data, compared with those over the raw samples.
 
 use promql::engine::{Engine, QueryOptions};
 use promql::labels::Labels;

@@ -1,4 +1,4 @@
-//! The memory of a query is bounded wherever it goes: into series, groups, lists of values, pairs, answers.
+//! The memory of a query is bounded wherever it goes: into series, groups, lists of values, pairs, results.
 
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions};
 use promql::labels::Labels;

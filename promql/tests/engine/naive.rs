@@ -22,7 +22,7 @@ pub fn bits(series: &[Series]) -> Vec<(String, Vec<(i64, u64)>)> {
         .collect()
 }
 
-/// All NaN are one: which operand's NaN an addition hands on is nobody's promise.
+/// All NaNs count as equal: it is unspecified which operand's NaN an addition returns.
 pub fn canonical(value: f64) -> u64 {
     if value.is_nan() { f64::NAN.to_bits() } else { value.to_bits() }
 }
@@ -90,7 +90,7 @@ fn compensated(window: &Samples) -> f64 {
     if sum.is_infinite() { sum } else { sum + lost }
 }
 
-/// By the sum; where that runs over, by a running mean with compensation.
+/// By the sum; where that overflows, by a running mean with compensation.
 fn mean(window: &Samples) -> f64 {
     let (mut sum, mut lost) = (window[0].1, 0.0f64);
     let mut running = false;
@@ -148,7 +148,7 @@ fn extreme(window: &Samples, is_beyond: impl Fn(f64, f64) -> bool) -> f64 {
     best
 }
 
-/// The difference between last and first sample, resets mended, and the factor that extrapolates it to the whole range.
+/// The difference between last and first sample, corrected for resets, and the factor that extrapolates it to the whole range.
 fn extrapolated(window: &Samples, start_ms: i64, end_ms: i64, counter: bool) -> Option<(f64, f64)> {
     if window.len() < 2 {
         return None;

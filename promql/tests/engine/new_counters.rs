@@ -1,4 +1,4 @@
-//! `count_first_value`: a counter that appears on a known target gives the answers of one that was initialised with zero.
+//! `count_first_value`: a counter that appears on a known target gives the results of one that was initialised with zero.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! Whether shards evaluate their share of a query or hand out their series must not show in the answer: not in a bit of a
-//! value, not in the order of series, not in an annotation or a count of samples.
+//! Pushdown must not change the result: not a bit of a value, the order of series, an annotation or a sample count.
 
 use std::sync::Arc;
 
@@ -34,7 +33,7 @@ proptest! {
     }
 }
 
-/// Everything there is to an answer, to the last bit.
+/// The whole result as text, bit-exact.
 fn run(engine: &Engine, source: &Shards, query: &str, (start_ms, end_ms, step_ms): (i64, i64, i64)) -> Result<String, String> {
     let parser = ParserOptions::experimental();
     let expr = parse(query, parser).map_err(|error| error.to_string())?;
@@ -67,7 +66,7 @@ fn bits(value: &Value) -> String {
     }
 }
 
-/// Series by chance in up to four shards, of which at least one is somewhere else.
+/// Random series in up to four shards, at least one of them remote.
 fn shards() -> impl Strategy<Value = Shards> {
     let place = prop_oneof![3 => Just(Place::Away), 2 => Just(Place::Here), 1 => Just(Place::Old)];
     let series = prop::collection::vec((samples(), any::<prop::sample::Index>()), 1..12);
@@ -226,7 +225,7 @@ fn choosing_aggregate(series: BoxedStrategy<String>) -> impl Strategy<Value = St
         })
 }
 
-/// What stands around the part that is pushed down.
+/// Expressions around the part that is pushed down.
 fn surroundings() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec![
         "#",
@@ -288,7 +287,7 @@ fn offers_are_made_where_they_help() {
     assert_eq!(offers("info(a_total)", 15_000), 0);
 }
 
-/// A part without series would find fault with the parameter before another part finds fault with the function.
+/// A part without series would report the invalid parameter before another part reports the function's error.
 #[test]
 fn of_two_mistakes_the_same_one_is_told() {
     let mut shards = two_shards();

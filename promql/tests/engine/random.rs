@@ -8,7 +8,7 @@ use proptest::prelude::*;
 /// Samples of one series: distances in time and values.
 pub type Samples = Vec<(i64, f64)>;
 
-/// A value that floats are usually hard on: counters, jumps, NaN, infinities, staleness markers.
+/// A value that is hard for float code: counters, jumps, NaN, infinities, staleness markers.
 pub fn value() -> impl Strategy<Value = f64> {
     prop_oneof![
         20 => (0i32..1000).prop_map(f64::from),

@@ -1,4 +1,4 @@
-//! Data in shards, each of which may be somewhere else.
+//! Data in shards, each of which may be remote.
 
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions};
 use promql::memory_source::MemorySource;
@@ -11,9 +11,9 @@ use std::sync::Mutex;
 pub enum Place {
     /// Its series are read here.
     Here,
-    /// It evaluates what it is offered, and its answer comes as bytes.
+    /// It evaluates the pushdown and returns bytes.
     Away,
-    /// It speaks another version, and gives series instead.
+    /// It has another version, and returns series instead.
     Old,
 }
 
@@ -66,7 +66,7 @@ fn cursor<'a>(shard: &'a MemorySource, request: &SelectRequest) -> Result<Option
     Ok(cursors.pop())
 }
 
-/// All frames that the shard sends; its own settings are others than the asker's.
+/// All frames that the shard sends; its own settings differ from the caller's.
 fn evaluate(shard: &MemorySource, subplan: &Subplan) -> Vec<Vec<u8>> {
     let frames = Mutex::new(Vec::new());
     let engine = Engine::new(EngineOptions { lookback_ms: 1, subquery_step_ms: 7, ..EngineOptions::default() });

@@ -92,7 +92,7 @@ fn names_are_dropped_while_streaming_and_clashes_are_found() {
     }
 }
 
-/// Two cursors, each of which goes on only when the other was asked too.
+/// Two cursors, each of which proceeds only after the other was read too.
 #[derive(Default)]
 struct Rendezvous {
     asked: Mutex<usize>,

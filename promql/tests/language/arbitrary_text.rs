@@ -1,4 +1,4 @@
-//! Any text is either a query or refused: never a panic, never a stack overflow, and the refusal names a place in it.
+//! Any text parses or is rejected with a position in it; it never causes a panic or a stack overflow.
 
 use promql::engine::{Engine, EngineOptions, QueryOptions};
 use promql::labels::Labels;

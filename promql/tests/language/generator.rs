@@ -1,8 +1,8 @@
 //! Random trees, each of which some query reads as.
 //!
-//! A tree is made from a row of random bytes, one a choice, so that proptest shrinks a failing tree by shrinking its
-//! bytes: when they run out, the simplest choice is taken. Printing adds no parentheses, so the generator puts them
-//! where the precedence of an operand asks for them.
+//! A tree is made from a row of random bytes, one per choice, so that proptest shrinks a failing tree by shrinking its bytes: when they run
+//! out, the simplest choice is taken. Printing adds no parentheses, so the generator puts them where the precedence of an operand asks for
+//! them.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! The language from outside: what parses to what, what is refused with which words, and that printing is the inverse
-//! of reading.
+//! The language from outside: what parses to what, what is rejected with which message, and that printing is the inverse of parsing.
 
 mod trees;
 mod refusals;

@@ -1,5 +1,5 @@
-//! Prometheus's own query tests, where they are at hand: they are not part of this repository. Name their folder in
-//! `PROMQLTEST_DIR`, or put them into `testdata`; without them these tests have nothing to do.
+//! Prometheus's own query tests, if they are available: they are not part of this repository. Name their folder in `PROMQLTEST_DIR`, or put
+//! them into `testdata`; without them these tests have nothing to do.
 
 use std::path::{Path, PathBuf};
 

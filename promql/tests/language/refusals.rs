@@ -1,4 +1,4 @@
-//! What is refused, where, and with which words: those of Prometheus, to the letter.
+//! Rejected queries, with their positions and Prometheus' exact messages.
 
 use promql::{ParserOptions, parse};
 

@@ -1,4 +1,4 @@
-//! Regular expressions beside another engine, where both read a pattern alike; and patterns of any kind.
+//! Regular expressions compared with another engine where both read a pattern alike, and arbitrary patterns.
 
 use promql::matcher::{MatchOp, Matcher};
 use promql::regex::AnchoredRegex;

@@ -1,7 +1,7 @@
 //! Whatever a query calls, the memory that it really takes stays within a small multiple of its budget.
 //!
-//! Calls are made from the tables of functions and operators, so a new one is tested without being listed here. Each is tried with what
-//! makes little text mean much memory: long literals, nesting, many steps, large histograms, a long label that many series share.
+//! Calls are made from the tables of functions and operators, so a new one is tested without being listed here. Each is tried with inputs
+//! that expand to much memory: long literals, nesting, many steps, large histograms, a long label that many series share.
 
 mod allocator;
 

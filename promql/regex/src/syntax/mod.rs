@@ -10,12 +10,12 @@ use super::{PATTERN_BYTES_MAX, RegexError, class};
 
 /// The greatest count in `{n,m}`, and the greatest product of nested ones.
 const REPEAT_MAX: u32 = 1000;
-/// Groups inside groups. The compiler recurses over them.
+/// Limit on nested groups: the compiler recurses over them.
 const NESTING_MAX: usize = 250;
-/// Ranges of characters in all named classes of a pattern. The three bytes of `\pL` stand for some 700 ranges.
+/// Limit on the character ranges in all named classes of a pattern. The three bytes of `\pL` expand to about 700 ranges.
 const CLASS_RANGES_MAX: usize = 1 << 20;
 
-/// Characters in all classes of a pattern that ignores case. Each is visited, and a range can have a million.
+/// Limit on the characters in all classes of a case-insensitive pattern. Each is visited, and a range can have a million.
 const FOLDED_CHARACTERS_MAX: usize = 16 << 20;
 
 /// A pattern that was read.
@@ -123,7 +123,7 @@ impl<'a> Parser<'a> {
 
     fn concatenation(&mut self) -> Result<Piece, RegexError> {
         let mut pieces: Vec<Piece> = Vec::new();
-        // Where the operator began that the last piece was repeated with.
+        // The start of the repetition operator that was applied to the last piece.
         let mut last_repeat: Option<usize> = None;
         while let Some(character) = self.peek().filter(|character| !matches!(character, '|' | ')')) {
             let start = self.position;
@@ -147,7 +147,7 @@ impl<'a> Parser<'a> {
         Ok(Piece { hir: Hir::concat(pieces.into_iter().map(|piece| piece.hir).collect()), repeats })
     }
 
-    /// `*`, `+`, `?`, `{n}`, `{n,}`, `{n,m}`. A brace that is none of these stands for itself.
+    /// `*`, `+`, `?`, `{n}`, `{n,}`, `{n,m}`. A brace that is none of these is a literal.
     fn repeat_operator(&mut self, character: char) -> Result<Option<Repeat>, RegexError> {
         let (min, max) = match character {
             '*' => (0, None),
@@ -208,7 +208,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// `\Q…\E`, every character for itself.
+    /// `\Q…\E`, in which every character is a literal.
     fn quoted(&mut self, pieces: &mut Vec<Piece>) {
         let rest = self.rest();
         let (text, behind) = rest.split_once(r"\E").unwrap_or((rest, ""));
@@ -290,7 +290,7 @@ impl<'a> Parser<'a> {
             return Err(refused("trailing backslash at end of expression", ""));
         };
         let value = match character {
-            // A single digit from 1 to 7 would be a reference to a group; there are none.
+            // A single digit from 1 to 7 would be a backreference, which is not supported.
             '1'..='7' if !self.peek().is_some_and(|next| next.is_digit(8)) => None,
             '0'..='7' => Some(self.octal(character)),
             'x' => return self.hexadecimal(start),
@@ -370,7 +370,7 @@ impl<'a> Parser<'a> {
         Ok(Some(piece))
     }
 
-    /// What stands between the parenthesis and the content of a group.
+    /// Parses the group's prefix, between the parenthesis and the content.
     fn group_head(&mut self, start: usize) -> Result<Grouping, RegexError> {
         if self.accept('?') {
             if !self.rest().starts_with("P<") && !self.rest().starts_with('<') {
@@ -398,7 +398,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// `i-s:` or `i-s)`, whose `(?` was taken. The flags hold up to the end of the group, this one or the one around.
+    /// `i-s:` or `i-s)`, whose `(?` was taken. The flags apply until the end of this group, or of the enclosing one.
     fn group_flags(&mut self, start: usize) -> Result<Grouping, RegexError> {
         let mut on = true;
         let mut any = false;

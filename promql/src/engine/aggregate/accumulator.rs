@@ -13,15 +13,15 @@ use crate::operator::AggregateOp;
 use crate::position::PositionRange;
 use crate::sample::SampleValue;
 
-/// Floats taken in so far, for each step; and for sums and means, histograms.
+/// The accumulated floats for each step and, for sums and means, histograms.
 #[derive(Clone, Debug)]
 pub struct Accumulator {
     pub(super) floats: Floats,
     /// One entry a step, or empty when there was no histogram.
     pub(super) histograms: Vec<Option<Box<HistogramTotal>>>,
-    /// Of the largest total so far, about.
+    /// The approximate size of the largest total so far.
     histogram_bytes: usize,
-    /// Of a group that keeps all its values.
+    /// The number of values, for a group that keeps all of them.
     values_held: usize,
     pub drop_name: bool,
 }
@@ -31,7 +31,7 @@ pub(super) enum Floats {
     /// Sum (absent before the first value) and compensation.
     Sum(Vec<f64>, Vec<f64>),
     Mean(Vec<Option<Mean>>),
-    /// Of floats and histograms; 0: none.
+    /// The count of floats and histograms; 0 means absent.
     Count(Vec<f64>),
     Group(Vec<f64>),
     Min(Vec<f64>),
@@ -78,7 +78,7 @@ impl Spread {
 #[derive(Clone, Copy, Debug)]
 pub struct AggregationSite {
     pub op: AggregateOp,
-    /// Where the aggregated expression stands.
+    /// The position of the aggregated expression.
     pub position: PositionRange,
 }
 
@@ -109,7 +109,7 @@ impl Accumulator {
         }
     }
 
-    /// Bytes of memory that it takes, about: the largest histogram stands for all of them, for this is asked at every series.
+    /// Its approximate memory. This is called for every series, so all histograms are assumed to be as large as the largest.
     pub fn bytes(&self) -> usize {
         let floats = match &self.floats {
             Floats::Sum(sums, _) => sums.len() * 2 * size_of::<f64>(),
@@ -121,7 +121,7 @@ impl Accumulator {
         floats + self.histograms.len() * (size_of::<usize>() + self.histogram_bytes)
     }
 
-    /// Takes in one series.
+    /// Adds one series.
     pub fn add(&mut self, column: &Column, site: AggregationSite, notes: &mut Notes) {
         self.drop_name |= column.drop_name;
         if column.has_histograms() {
@@ -167,7 +167,7 @@ impl Accumulator {
         }
         self.histograms.resize(column.steps(), None);
         for (step, histogram) in present {
-            // The buckets and what rounding has cost them.
+            // The buckets and their Kahan compensation.
             self.histogram_bytes = self.histogram_bytes.max(2 * SAMPLE_BYTES * histogram.size_in_samples());
             match &mut self.histograms[step] {
                 Some(total) => total.add(histogram, column.labels.metric_name(), site.position, notes),
@@ -177,7 +177,7 @@ impl Accumulator {
         }
     }
 
-    /// Takes in other series of the same group.
+    /// Merges the state of other series of the same group.
     pub fn merge(&mut self, other: Accumulator, site: AggregationSite, notes: &mut Notes) {
         self.drop_name |= other.drop_name;
         self.histogram_bytes = self.histogram_bytes.max(other.histogram_bytes);

@@ -34,9 +34,9 @@ impl ValueCounts {
         Ok(ValueCounts { label, index, counts: Vec::new(), steps })
     }
 
-    /// Takes in one series. What new counts take is charged before.
+    /// Adds one series. Memory for new counts is charged first.
     pub fn add(&mut self, column: &Column, charge: &mut Charge) -> Result<(), QueryError> {
-        // Values often stay the same from step to step; so does then the group.
+        // Values often stay the same from step to step, and then so does the group.
         let mut last: Option<(u64, usize)> = None;
         let mut ticker = charge.ticker();
         let work = (series_bytes(&column.labels) + self.label.len()) / SAMPLE_BYTES;
@@ -56,7 +56,7 @@ impl ValueCounts {
         Ok(())
     }
 
-    /// Takes in counts of other series.
+    /// Merges the counts of other series.
     pub fn absorb(&mut self, counts: Column, charge: &mut Charge) -> Result<(), QueryError> {
         let group = self.group_of(&counts.labels, charge)?;
         let present = counts.floats.into_iter().enumerate().filter(|(_, more)| !is_absent(*more));

@@ -1,4 +1,4 @@
-//! Which series belong together.
+//! Assigns series to aggregation groups.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ impl GroupLabels {
         GroupLabels { mode: grouping.mode, names: grouping.labels.clone() }
     }
 
-    /// As `new`; `name` also makes groups, whatever the mode.
+    /// Like `new`, but `name` is always a grouping label, whatever the mode.
     pub fn with_label(grouping: &Grouping, name: &Arc<str>) -> GroupLabels {
         let mut labels = GroupLabels::new(grouping);
         if labels.mode == GroupingMode::By {

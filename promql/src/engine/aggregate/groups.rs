@@ -1,4 +1,4 @@
-//! Aggregations that make one series of a group: `sum`, `avg`, `count`, `min`, `max`, `group`, `stddev`, `stdvar`, `quantile`.
+//! Aggregations that reduce a group to one series: `sum`, `avg`, `count`, `min`, `max`, `group`, `stddev`, `stdvar`, `quantile`.
 
 use super::super::budget::Ticker;
 use super::super::column::{Column, series_bytes};
@@ -23,7 +23,7 @@ impl Groups {
         Groups { site, index: GroupIndex::new(GroupLabels::new(grouping)), accumulators: Vec::new(), steps }
     }
 
-    /// Takes in one series; answers by how many bytes that grew.
+    /// Adds one series, and returns by how many bytes the state grew.
     pub fn add(&mut self, column: &Column, notes: &mut Notes) -> usize {
         let known = self.accumulators.len();
         let group = self.group_of(&column.labels);
@@ -51,13 +51,13 @@ impl Groups {
         self.index.groups().iter().zip(&self.accumulators)
     }
 
-    /// Takes in the state of a group that was begun elsewhere.
+    /// Merges the partial state of a group from another node.
     pub fn absorb(&mut self, labels: &Labels, state: Accumulator, notes: &mut Notes) {
         let group = self.group_of(labels);
         self.accumulators[group].merge(state, self.site, notes);
     }
 
-    /// Takes in what another thread has seen.
+    /// Merges the groups of another thread.
     pub fn merge(&mut self, other: Groups, ticker: &mut Ticker, notes: &mut Notes) -> Result<(), QueryError> {
         for (labels, accumulator) in other.index.groups().iter().zip(other.accumulators) {
             ticker.tick(accumulator.values())?;

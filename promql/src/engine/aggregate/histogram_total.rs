@@ -10,12 +10,12 @@ use crate::position::PositionRange;
 pub enum HistogramTotal {
     Sum(HistogramSum),
     Mean(HistogramMean),
-    /// Exponential and custom buckets came together: there is no total.
+    /// Exponential and custom buckets were mixed, so there is no total.
     Incompatible,
 }
 
 impl HistogramTotal {
-    /// Takes in one more histogram of the metric `metric`.
+    /// Adds one more histogram of the metric `metric`.
     pub fn add(&mut self, histogram: &FloatHistogram, metric: &str, position: PositionRange, notes: &mut Notes) {
         let added = match self {
             HistogramTotal::Sum(sum) => sum.add(histogram),
@@ -25,7 +25,7 @@ impl HistogramTotal {
         self.check(added, metric, position, notes);
     }
 
-    /// Takes in the total of other series.
+    /// Merges the total of other series.
     pub fn merge(&mut self, other: HistogramTotal, position: PositionRange, notes: &mut Notes) {
         let merged = match (&mut *self, other) {
             (HistogramTotal::Sum(own), HistogramTotal::Sum(other)) => own.merge(other),

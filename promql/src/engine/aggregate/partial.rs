@@ -1,6 +1,5 @@
-//! Running aggregates as bytes, so that a part of the source can begin an aggregation and another node go on with it. All
-//! of the state travels (compensations, the state of running means and variances), so it makes no difference where it was
-//! begun.
+//! Serializes partial aggregates, so that one node can start an aggregation and another can continue it. The whole state is sent
+//! (compensations, running means and variances), so the result does not depend on where it was started.
 
 use super::super::column::{ABSENT, is_absent};
 use super::super::functions::{HistogramMean, HistogramSum, Mean};
@@ -9,7 +8,7 @@ use super::accumulator::{Accumulator, Floats, Spread};
 use super::histogram_total::HistogramTotal;
 use crate::operator::AggregateOp;
 
-/// Whether aggregates of two lists of series can be joined into the one of both lists.
+/// Whether the aggregates of two lists of series can be merged into the aggregate of both.
 pub fn is_mergeable(op: AggregateOp) -> bool {
     use AggregateOp::{Avg, Count, Group, Max, Min, Stddev, Stdvar, Sum};
     matches!(op, Avg | Count | Group | Max | Min | Stddev | Stdvar | Sum)
@@ -30,7 +29,7 @@ impl Accumulator {
                 put_floats(&spreads.iter().map(|spread| spread.mean).collect::<Vec<_>>(), out);
                 put_floats(&spreads.iter().map(|spread| spread.squares).collect::<Vec<_>>(), out);
             }
-            // Quantiles are never offered: nothing smaller than all values is mergeable.
+            // Quantiles are never pushed down: nothing smaller than all values is mergeable.
             Floats::Values(_) => {}
         }
         let present = || self.histograms.iter().enumerate().filter_map(|(step, total)| Some((step, total.as_ref()?)));

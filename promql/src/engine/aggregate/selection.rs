@@ -14,12 +14,12 @@ use crate::number::general;
 use crate::operator::AggregateOp;
 use crate::position::PositionRange;
 
-/// Parameters must be within these to be counts.
+/// The range of valid count parameters.
 const COUNT_MIN: f64 = -9_223_372_036_854_775_808.0;
 const COUNT_MAX: f64 = 9_223_372_036_854_774_784.0;
 
-/// The chosen series. Of one step they stand in the order of the aggregation; otherwise each has the steps at which it
-/// was chosen.
+/// The selected series. For a single step they are in the aggregation's order; otherwise each has values at the steps at which it was
+/// selected.
 pub fn select(
     aggregate: &Aggregate,
     parameter: &[f64],
@@ -52,7 +52,7 @@ pub fn select(
     Ok(columns)
 }
 
-/// Whether a choice by these parameters cannot fail.
+/// Whether a selection with these parameters cannot fail.
 pub fn makes_sense(parameter: &[f64]) -> bool {
     parameter.iter().all(|value| (COUNT_MIN..COUNT_MAX).contains(value) && *value != COUNT_MIN)
 }
@@ -103,8 +103,8 @@ impl Selection<'_> {
     fn choose(&mut self, step: usize, parameter: f64) -> Vec<usize> {
         let op = self.aggregate.op;
         let mut chosen: Vec<Vec<usize>> = vec![Vec::new(); self.group_count];
-        // Groups stand in the order in which they first had something to choose from, which is the same for all series as
-        // for what was chosen from each part of them.
+        // Groups are ordered by when they first had a candidate. That order is the same over all series as over the candidates of each
+        // part.
         let mut order = Vec::new();
         let count = (parameter as i64).min(self.columns.len() as i64);
         if op != AggregateOp::LimitRatio && count < 1 {
@@ -137,8 +137,8 @@ impl Selection<'_> {
     }
 }
 
-/// A heap of the best columns with the worst of them on top. The order is total: of equal values the series whose labels
-/// come first is better. So the choice from all series is the choice from what was chosen from each part of them.
+/// A heap of the best columns, with the worst on top. The order is total: ties go to the series whose labels sort first. So selecting from
+/// each part's candidates gives the same result as selecting from all series.
 struct Ranking<'a> {
     columns: &'a [Column],
     step: usize,

@@ -9,7 +9,7 @@ use crate::operator::BinaryOp;
 use crate::position::PositionRange;
 use crate::sample::SampleValue;
 
-/// What comes of an operation.
+/// The result of an operation.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub value: SampleValue,
@@ -17,7 +17,7 @@ pub struct Outcome {
     pub holds: bool,
 }
 
-/// An operator at its place in the query.
+/// An operator and its position in the query.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
     pub op: BinaryOp,
@@ -125,7 +125,7 @@ impl Operation {
         Some(Outcome { value: SampleValue::Histogram(Arc::new(result)), holds: true })
     }
 
-    /// None: there is no result. (That a collision of reset hints has none is Prometheus' decision.)
+    /// None: there is no result. (As in Prometheus, that includes conflicting reset hints.)
     fn note_addition(
         &self,
         outcome: Result<Addition, IncompatibleSchemas>,

@@ -1,7 +1,7 @@
 //! Arithmetic, comparison and trimming between two vectors.
 //!
-//! At every step each series of the "many" side (of one-to-one matches: the left) meets the series of the "one" side with the
-//! same signature that has a sample at this step. That is done pair of series by pair of series over all steps.
+//! At every step each series of the "many" side (of one-to-one matches: the left) is matched with the series of the "one" side with the
+//! same signature that has a sample at this step. Each pair of series is processed over all steps at once.
 
 use hashbrown::HashMap;
 
@@ -107,7 +107,7 @@ impl<'a> Side<'a> {
     }
 }
 
-/// What comes of two values, and whether a comparison holds. None: nothing.
+/// The result for two values, and whether a comparison holds. `None` if there is no result.
 fn outcome(element: Operation, left: Side, right: Side, step: usize, notes: &mut Notes) -> Option<(SampleValue, bool)> {
     match (left.floats(step), right.floats(step)) {
         (Some(left), Some(right)) => element.of_floats(left, right, notes).map(|(value, holds)| (SampleValue::Float(value), holds)),
@@ -115,7 +115,7 @@ fn outcome(element: Operation, left: Side, right: Side, step: usize, notes: &mut
     }
 }
 
-/// What the result gets of it.
+/// The output value, after applying `bool` or the comparison's filter.
 fn given(operation: &VectorVector, value: SampleValue, holds: bool) -> Option<SampleValue> {
     if operation.return_bool { Some(SampleValue::Float(f64::from(u8::from(holds)))) } else { holds.then_some(value) }
 }
@@ -123,7 +123,7 @@ fn given(operation: &VectorVector, value: SampleValue, holds: bool) -> Option<Sa
 /// A series of the result.
 struct ResultSeries {
     column: Column,
-    /// The steps at which a pair has given (or, filtered out, would have given) its value.
+    /// The steps at which a pair produced a value, including filtered ones.
     taken: Vec<bool>,
 }
 
@@ -134,12 +134,12 @@ struct SeriesPairs<'a> {
     charge: Charge<'a>,
     results: Vec<ResultSeries>,
     by_key: HashMap<(usize, Labels), usize>,
-    /// For each signature, how many pairs met at each step; empty as long as none did.
+    /// For each signature, the number of matched pairs at each step; empty until there is one.
     matched: Vec<Vec<u32>>,
 }
 
 impl SeriesPairs<'_> {
-    /// Operates on two series that nothing else can meet, so that nobody has to be told apart.
+    /// The fast path for two series that are the only ones with their signature, which needs no duplicate checks.
     fn only_pair(&mut self, many: &Column, one: &Column, notes: &mut Notes) -> Result<(), QueryError> {
         let operation = self.operation;
         let element = Operation { op: operation.op, position: operation.position };
@@ -159,7 +159,7 @@ impl SeriesPairs<'_> {
         Ok(())
     }
 
-    /// Operates on two series at the steps where they meet.
+    /// Operates on two series at the steps where they match.
     fn pair(&mut self, many: Side, one: Side, signature: usize, steps: &[usize], notes: &mut Notes) -> Result<(), QueryError> {
         if steps.is_empty() {
             return Ok(());
@@ -201,7 +201,7 @@ impl SeriesPairs<'_> {
         Ok(self.results.len() - 1)
     }
 
-    /// Notes that a pair has met; errs when another one has before.
+    /// Records a match at a step; fails if another pair already matched there.
     fn take(&mut self, result: usize, signature: usize, step: usize) -> Result<(), QueryError> {
         let matched = &mut self.matched[signature];
         matched.resize(self.grid.steps, 0);

@@ -1,4 +1,4 @@
-//! The labels of what comes of two matched series.
+//! The labels of the result of two matched series.
 
 use super::super::column::is_metadata;
 use super::element::changes_meaning;
@@ -7,7 +7,7 @@ use crate::labels::{Labels, LabelsBuilder};
 
 use super::super::plan::VectorVector;
 
-/// Whether the metric name goes at once.
+/// Whether the metric name is dropped at once or at the end of the query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameRemoval {
     Now,

@@ -31,7 +31,7 @@ pub fn apply(operation: &VectorScalar, column: &mut Column, scalars: &[f64], not
     }
 }
 
-/// Arithmetic of floats. False: it is something else.
+/// The fast path for float arithmetic. Returns false for other operators.
 fn apply_arithmetic(operation: &VectorScalar, column: &mut Column, scalars: &[f64]) -> bool {
     if arithmetic(operation.op, 1.0, 1.0).is_none() {
         return false;

@@ -1,4 +1,4 @@
-//! Which series of two vectors may meet: those that agree in the labels that are matched on.
+//! Matching signatures: series of two vectors match if they agree in the matching labels.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 
@@ -23,12 +23,12 @@ fn is_matched(name: &str, matching: &VectorMatching) -> bool {
     }
 }
 
-/// As how many samples it counts to match the labels of a series: each is compared with each name that the operator lists.
+/// The cost, in samples, of matching a series' labels: each is compared with each name that the operator lists.
 pub fn work(column: &Column, matching: &VectorMatching) -> usize {
     column.labels.len() * (matching.labels.len() + matching.include.len())
 }
 
-/// A number for each series of both sides; series with the same number may meet.
+/// A number for each series of both sides; series with the same number match.
 #[derive(Debug)]
 pub struct Signatures {
     pub left: Vec<usize>,
@@ -49,7 +49,7 @@ impl Signatures {
             matched(labels, matching).for_each(|label| label.hash(&mut state));
             state.finish()
         };
-        // The first series of each signature, in the order of their numbers: no set of labels is made for comparing.
+        // The first series of each signature, by number, so that no label set is built for comparisons.
         let mut firsts: Vec<&Labels> = Vec::new();
         let mut numbers: HashTable<usize> = HashTable::with_capacity(left.len().max(right.len()));
         let mut number = |column| -> usize {

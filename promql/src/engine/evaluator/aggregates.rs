@@ -1,4 +1,4 @@
-//! Aggregations: which way each is evaluated.
+//! Chooses how each aggregation is evaluated.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl<'a> Evaluator<'a> {
             (AggregateOp::TopK | AggregateOp::BottomK | AggregateOp::LimitK | AggregateOp::LimitRatio, Some(parameter)) => {
                 let parameter = self.scalar(parameter, grid, notes)?;
                 let _held = self.budget.hold_numbers(parameter.len(), 1)?;
-                // A parameter that makes no sense is an error, but one that the child may have comes first, in whichever part.
+                // An invalid parameter is an error, but an error of the child in any part takes precedence.
                 let offer = if selection::makes_sense(&parameter) { self.subplan(node, grid) } else { None };
                 let columns = match self.streams(&aggregate.child) {
                     true => self.collect_series(&aggregate.child, offer, grid, notes)?,
@@ -56,7 +56,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// All groups. Series are taken in while they are read; the states of the parts are joined in their order.
+    /// Computes all groups. Series are aggregated as they are read; the parts' states are merged in order.
     pub(super) fn groups(
         &self,
         aggregate: &Aggregate,
@@ -122,7 +122,7 @@ impl<'a> Evaluator<'a> {
         let mut parts = self.fold(&aggregate.child, grid, &sink, notes)?.into_iter();
         let (mut all, mut charge) = parts.next().unwrap_or_else(new);
         for (part, held) in parts {
-            // Its columns go one by one.
+            // Its columns are freed one by one.
             drop(held);
             part.finish().into_iter().try_for_each(|column| all.absorb(column, &mut charge))?;
         }
@@ -130,7 +130,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// The labels that are looked at when series are grouped; None for all. What is said about a series names its metric, or depends on its type.
+/// The labels that grouping needs; `None` for all. Annotations also need a series' name and type.
 fn labels_of_groups(grouping: &Grouping) -> Option<Arc<[Arc<str>]>> {
     let metadata = [METRIC_NAME, TYPE_LABEL, UNIT_LABEL].map(Arc::from);
     (grouping.mode == GroupingMode::By).then(|| grouping.labels.iter().cloned().chain(metadata).collect())

@@ -1,4 +1,4 @@
-//! Functions that need all series of their arguments at hand.
+//! Functions that need all series of their arguments in memory.
 
 use std::sync::Arc;
 
@@ -221,7 +221,7 @@ fn note_invalid(quantiles: &[f64], position: PositionRange, notes: &mut Notes) {
     }
 }
 
-/// The text of a string argument.
+/// The value of a string argument.
 fn text(argument: &Argument) -> Result<&Text, QueryError> {
     match &argument.node {
         Node::String(text) => Ok(text),

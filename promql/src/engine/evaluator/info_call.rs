@@ -26,7 +26,7 @@ impl<'a> Evaluator<'a> {
         self.charged(same_labels::merge(query.combine(&base.columns, &infos.columns, grid, self.budget)?)?)
     }
 
-    /// Info series; their values are the times of the samples that hold.
+    /// Info series; their values are the timestamps of the selected samples.
     fn info_series(&self, call: &Call, matchers: Vec<Matcher>, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
         let (at_ms, offset_ms) = call.info_time;
         let hints = SelectHints { step_ms: grid.step_ms, ..SelectHints::default() };

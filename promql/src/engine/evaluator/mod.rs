@@ -39,7 +39,7 @@ pub struct Evaluator<'a> {
     pub options: &'a EngineOptions,
     pub lookback_ms: i64,
     pub budget: &'a Budget,
-    /// The plan of the whole query, and when parts of the source may be offered pieces of it, its text.
+    /// The plan of the whole query, and its text if parts of it may be pushed down.
     pub plan: &'a Node,
     pub times: EvaluationTimes,
     pub text: Option<&'a QueryText>,
@@ -54,7 +54,7 @@ pub struct Vector<'b> {
 }
 
 impl<'a> Evaluator<'a> {
-    /// All series of a vector expression.
+    /// Evaluates a vector expression to all its series.
     pub fn vector(&self, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
         self.budget.check_time()?;
         if grid.steps == 0 {
@@ -109,7 +109,7 @@ impl<'a> Evaluator<'a> {
         self.charged(same_labels::merge(columns)?)
     }
 
-    /// The series of a node that works series by series; of a part that takes the offer, what that gives.
+    /// Collects the series of a series-wise node, or the results of parts that accept the pushdown.
     fn collect_series(&self, node: &Node, offer: Option<Subplan>, grid: &Grid, notes: &mut Notes) -> Result<Vec<Column>, QueryError> {
         let new = || Vector { columns: Vec::new(), charge: self.budget.charge() };
         let push = |vector: &mut Vector<'a>, column: &mut Column, _: &mut Notes| {
@@ -134,7 +134,7 @@ impl<'a> Evaluator<'a> {
             let removal = if self.options.delayed_name_removal { matching::NameRemoval::Later } else { matching::NameRemoval::Now };
             matching::match_vectors(operation, &left.columns, &right.columns, (grid, self.budget), removal, notes)?
         };
-        // Kept from one side, series stay as distinct as they were.
+        // Series that all come from one side stay distinct.
         let distinct = matches!(operation.op, BinaryOp::And | BinaryOp::Unless);
         self.charged(if distinct { columns } else { same_labels::merge(columns)? })
     }
@@ -147,7 +147,7 @@ impl<'a> Evaluator<'a> {
         Ok(Vector { columns, charge })
     }
 
-    /// The values of the only step, at all steps.
+    /// Repeats the values of the only step at all steps.
     fn broadcast(&self, vector: Vector<'a>, grid: &Grid) -> Result<Vector<'a>, QueryError> {
         let mut charge = self.budget.charge();
         let mut ticker = self.budget.ticker();
@@ -162,7 +162,7 @@ impl<'a> Evaluator<'a> {
         Ok(Vector { columns, charge })
     }
 
-    /// Takes the metric name away, now or at the end of the query.
+    /// Drops the metric name, now or at the end of the query.
     fn drop_name(&self, column: &mut Column) {
         column.drop_name = true;
         if !self.options.delayed_name_removal {
@@ -170,7 +170,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Takes away the names that were left for the end.
+    /// Drops the metric names whose removal was delayed.
     pub fn remove_names(&self, mut columns: Vec<Column>) -> Result<Vec<Column>, QueryError> {
         if !self.options.delayed_name_removal {
             return Ok(columns);
@@ -182,7 +182,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// The value of the only step, at all steps.
+/// Repeats the value of the only step at all steps.
 fn broadcast(column: Column, grid: &Grid) -> Column {
     let floats = vec![column.floats[0]; grid.steps];
     let histograms = if column.has_histograms() { vec![column.histograms[0].clone(); grid.steps] } else { Vec::new() };

@@ -1,11 +1,11 @@
 //! The option `count_first_value`: a counter that appears on a known target starts at zero.
 //!
-//! Client libraries expose a labelled counter only after its first increment, so `increase(errors_total[5m])` misses the first
-//! error. The series `up` says when the target was scraped successfully: at the last such scrape before the counter appeared,
-//! it was zero. That sample is added while reading, so the answer is that of a counter which was initialised. Nothing is stored.
+//! Client libraries expose a labelled counter only after its first increment, so `increase(errors_total[5m])` misses the first error. The
+//! series `up` says when the target was scraped successfully: at the last such scrape before the counter appeared, it was zero. That sample
+//! is added while reading, so the result is that of a counter which was initialised. Nothing is stored.
 //!
-//! No zero is added where nothing is known: for a new target, whose counters may be old, for pushed samples, and for a counter
-//! that was there within [`ABSENT_MS`], for collectors fail and come back.
+//! No zero is added where nothing is known: for a new target, whose counters may be old, for pushed samples, and for a counter that had a
+//! sample within [`ABSENT_MS`], because collectors can fail and recover.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) struct Scrapes<'b> {
 }
 
 struct Target {
-    /// Those that all its series have.
+    /// The labels that all its series have.
     labels: Labels,
     /// Where `up` is 1, ascending.
     times_ms: Vec<i64>,
@@ -95,7 +95,7 @@ impl<'a> Evaluator<'a> {
 }
 
 impl Scrapes<'_> {
-    /// Adds a zero before each sample with which the series appears.
+    /// Inserts a zero before each sample at which the series appears.
     pub(super) fn add_zeros(&self, series: &mut SeriesBuffer, budget: &Budget) -> Result<(), QueryError> {
         let Some(targets) = self.targets.get(&key(&series.labels)) else { return Ok(()) };
         for position in (0..series.timestamps.len()).rev() {

@@ -1,7 +1,7 @@
 //! Reading the parts of a selection on several threads.
 //!
-//! A part with many series is cut into slices, and whoever is free makes the columns of the next one. The columns are taken in the order of the
-//! source, slice after slice, by the thread that made them. So the outcome is the one of a single thread, to the last bit.
+//! A part with many series is split into slices, and each free thread computes the columns of the next slice. Each thread then passes its
+//! columns on in source order, slice after slice. So the result is bit-identical to that of a single thread.
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock};
@@ -15,25 +15,25 @@ use super::reading::{Each, Reading, Scratch};
 use super::sink::Push;
 use crate::source::{Part, SeriesCursor};
 
-/// Columns that a thread holds until its turn comes; with more it waits.
+/// Limit on the columns that a thread buffers until its turn; beyond it the thread waits.
 const HELD_BYTES_MAX: usize = 4 << 20;
-/// With so many slices all threads end at about the same time.
+/// With this many slices per thread, all threads finish at about the same time.
 const SLICES_A_THREAD: usize = 4;
-/// Series of a slice, if there are as many.
+/// The minimum size of a slice.
 pub(super) const SLICE_SERIES_MIN: usize = 32;
-/// Who waits for its turn looks so often whether the query goes on at all.
+/// How often a thread that waits for its turn checks whether the query has ended.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 type Cursor<'p> = Box<dyn SeriesCursor + Send + 'p>;
 
-/// What becomes of one part.
+/// The shared state of one part.
 struct Place<S> {
     outcome: Mutex<Outcome<S>>,
     changed: Condvar,
 }
 
 struct Outcome<S> {
-    /// The slice whose columns are taken now.
+    /// The slice whose columns are passed on now.
     turn: usize,
     /// None while a whole part is read.
     state: Option<S>,
@@ -47,7 +47,7 @@ enum Task<'p> {
     Slice(usize, usize, Cursor<'p>),
 }
 
-/// Series that are here come first: while other nodes are still evaluating, there is enough to do with them.
+/// Local series come first: they keep the threads busy while other nodes evaluate.
 struct Tasks<'p> {
     slices: Vec<(usize, usize, Cursor<'p>)>,
     parts: VecDeque<(usize, Part<'p>)>,
@@ -57,8 +57,8 @@ struct Tasks<'p> {
 }
 
 impl<'p> Tasks<'p> {
-    /// A thread stays with its part as long as it can. Threads that read series of the same part share the counters of their labels' texts, and fight
-    /// over them.
+    /// A thread stays with its part as long as possible. Threads that read the same part contend for the reference counts of its label
+    /// strings.
     fn next(&mut self, own: &mut Option<usize>) -> Option<Task<'p>> {
         let before = own.take();
         before.inspect(|part| self.workers[*part] -= 1);
@@ -80,7 +80,7 @@ impl<'p> Tasks<'p> {
     }
 }
 
-/// The states of all parts in their order, each with what was noted.
+/// The states of all parts in their order, each with its notes.
 pub(super) fn read<S: Send>(
     evaluator: &Evaluator,
     parts: Vec<Part>,
@@ -107,7 +107,7 @@ pub(super) fn read<S: Send>(
     let work = || {
         let _alarm = Alarm(&how.failure);
         let (mut held, mut own) = (Vec::new(), None);
-        // In the head of `while let` the lock would be held until the task is done.
+        // In the condition of `while let` the lock would be held until the task is done.
         let mut next = || lock(&tasks).next(&mut own);
         while let Some(task) = next() {
             let done = match task {
@@ -121,7 +121,7 @@ pub(super) fn read<S: Send>(
         }
     };
     std::thread::scope(|scope| {
-        // Without another thread this one does all.
+        // If no thread can be spawned, this one does all the work.
         let others: Vec<_> = (1..threads).map_while(|_| std::thread::Builder::new().spawn_scoped(scope, work).ok()).collect();
         work();
         for other in others {
@@ -146,7 +146,7 @@ fn read_part<S>(evaluator: &Evaluator, part: Part, place: &Place<S>, how: &Readi
     Ok(())
 }
 
-/// Makes the columns of a slice and hands them over when its turn comes. `held` is used again from slice to slice.
+/// Makes the columns of a slice and hands them over when its turn comes. `held` is reused from slice to slice.
 fn read_slice<'p, S>(
     evaluator: &Evaluator,
     mut cursor: Cursor<'p>,
@@ -198,7 +198,7 @@ fn read_slice<'p, S>(
     Ok(())
 }
 
-/// Waits until all slices before this one were taken, and takes columns of this one.
+/// Waits until all earlier slices are consumed, then passes on the columns of this one.
 fn hand_over<'o, S>(
     evaluator: &Evaluator,
     columns: &mut [Column],
@@ -223,7 +223,7 @@ fn hand_over<'o, S>(
     Ok(outcome)
 }
 
-/// Tells the others when a thread panics: they would wait for its slice.
+/// Notifies the other threads of a panic; otherwise they would wait for this thread's slice.
 struct Alarm<'f>(&'f OnceLock<QueryError>);
 
 impl Drop for Alarm<'_> {
@@ -234,7 +234,7 @@ impl Drop for Alarm<'_> {
     }
 }
 
-/// A panic ends the query by itself, so what it left behind is read by nobody.
+/// Ignores poisoning: a panic ends the query, so nobody uses what it left behind.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }

@@ -1,4 +1,4 @@
-//! The other end of an offer: evaluating a piece of a query over one part of its data, up to where parts are joined.
+//! The receiving side of a pushdown: evaluates a piece of a query over one part of its data, up to the point where parts are merged.
 
 use super::super::aggregate::partial::is_mergeable;
 use super::super::aggregate::selection;
@@ -13,7 +13,7 @@ use super::sink::{PartOptions, Sink};
 use crate::operator::AggregateOp;
 
 impl Evaluator<'_> {
-    /// Sends what `node` makes of this part: the states of groups, the candidates of a choice, or series.
+    /// Sends the result of `node` over this part: group states, selection candidates, or series.
     pub fn send_part(&self, node: &Node, grid: &Grid, send: Send, notes: &mut Notes) -> Result<(), QueryError> {
         let Node::Aggregate(aggregate) = node else { return self.send_series(node, grid, send, notes) };
         if !self.streams(&aggregate.child) {

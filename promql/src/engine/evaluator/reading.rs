@@ -27,9 +27,9 @@ pub struct Scratch {
 
 /// What is done with every series.
 pub enum Each<'e, S> {
-    /// Everything at once.
+    /// One callback processes the whole series.
     Series(&'e (dyn Fn(&mut S, &mut Scratch, &mut Notes) -> Result<(), QueryError> + Sync)),
-    /// First a column is made of it, of several series at a time. Those that have values are taken, one after the other in the order of the source.
+    /// `make` computes a column, for several series in parallel. `take` consumes the non-empty columns in source order.
     Column { make: &'e (dyn Fn(&mut Scratch, &mut Notes) -> Result<(), QueryError> + Sync), take: Push<'e, S> },
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Reading<'r, S> {
     pub parts: PartOptions<'r, S>,
     pub each: &'r Each<'r, S>,
     pub without_buckets: bool,
-    /// Why one of them could not be read; the others are of no use then.
+    /// The first error of any part, which makes the others useless.
     pub failure: OnceLock<QueryError>,
     /// How many samples the largest series counts as.
     pub largest: AtomicUsize,
@@ -106,7 +106,7 @@ impl Evaluator<'_> {
         Ok(state)
     }
 
-    /// Reads the next series that has anything; false when there is none.
+    /// Reads the next non-empty series; false at the end.
     pub(super) fn next_series<'p, S>(
         &self,
         cursor: &mut Box<dyn SeriesCursor + Send + 'p>,

@@ -13,7 +13,7 @@ use super::sink::PartOptions;
 use super::{Evaluator, parallel};
 use crate::source::{Part, SelectHints, SelectRequest};
 
-/// Reading a series takes about as long as so many values, also for a single step.
+/// The fixed cost of reading a series, expressed in values.
 const SERIES_VALUES: usize = 16;
 
 impl Evaluator<'_> {
@@ -46,10 +46,10 @@ impl Evaluator<'_> {
         {
             let how = reading();
             let read = parallel::read(self, selected, threads, &how);
-            // A single thread reads the largest series while it holds others. Several may have held less.
+            // Checks what a single thread would have held: the largest series on top of all others. Several threads may have held less.
             let read = read.and_then(|states| self.budget.check_room(how.largest.into_inner()).map(|()| states));
             match read {
-                // Each thread holds some series. Neither whether a query fits, nor which of its errors is told, may depend on how many cores there are.
+                // Each thread holds some series. Neither whether a query fits nor which error it reports may depend on the number of cores.
                 Err(QueryError::TooManySamples(_) | QueryError::TooMuchMemory(_) | QueryError::Execution(_) | QueryError::Invalid(_)) => {
                     selected = select()?
                 }

@@ -1,4 +1,4 @@
-//! Nodes that make of each series one series: selectors, functions of ranges, functions and operators of single values.
+//! Series-wise nodes, which map each series to one series: selectors, range functions, and functions and operators on single values.
 
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ impl Evaluator<'_> {
         elementwise::is_elementwise(call.function) && !call.args.is_empty()
     }
 
-    /// Whether a node's series can be handed on one by one: it works series by series, and no two of its series
-    /// get the same labels, so that nothing is to be checked when all are there.
+    /// Whether a node's series can be streamed: it is series-wise and cannot produce duplicate label sets, so nothing needs checking at the
+    /// end.
     pub(super) fn streams(&self, node: &Node) -> bool {
         let child = match node {
             Node::Selector(_) => return true,
@@ -276,7 +276,7 @@ impl Evaluator<'_> {
         (first_ms, call.source.end_ms(grid.end_ms()) + ahead_ms)
     }
 
-    /// Says so when a function of counters is used on what does not look like one.
+    /// Adds an annotation when a counter function is applied to a metric that does not look like a counter.
     fn note_non_counter(&self, call: &RangeCall, column: &Column, notes: &mut Notes) {
         if !matches!(call.function, Function::Rate | Function::Increase) {
             return;

@@ -1,4 +1,4 @@
-//! Where the series of an expression go, and what the parts of the source may do with them instead.
+//! The sink that receives an expression's series, and the pushdown that the parts of the source may evaluate instead.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::subplan::Subplan;
 /// What is done with every series. The column may be taken.
 pub type Push<'s, S> = &'s (dyn Fn(&mut S, &mut Column, &mut Notes) -> Result<(), QueryError> + Sync);
 
-/// What is done with what a part sends in place of its series.
+/// Consumes the frames that a part sends instead of its series.
 pub type Absorb<'s, S> = &'s (dyn Fn(&mut S, Frame, &mut Notes) -> Result<(), QueryError> + Sync);
 
 /// How the parts of a selection are read.
@@ -24,7 +24,7 @@ pub struct PartOptions<'s, S> {
     /// Makes the state that each part begins with.
     pub new: &'s (dyn Fn() -> S + Sync),
     pub offer: Option<&'s Offer<'s, S>>,
-    /// The only labels that anybody looks at; None for all.
+    /// The labels that the query needs; `None` for all.
     pub labels: Option<&'s Arc<[Arc<str>]>>,
 }
 
@@ -42,8 +42,8 @@ pub struct Sink<'s, S> {
     pub push: Push<'s, S>,
 }
 
-/// What a part of the source may evaluate itself, and how its answer gets into the state. To the last bit it must not
-/// matter whether a part takes the offer.
+/// A pushdown: what a part of the source may evaluate itself, and how its result is merged into the state. The result must be bit-identical
+/// whether or not a part accepts the offer.
 pub struct Offer<'s, S> {
     pub subplan: Subplan,
     /// The aggregation whose groups come back; None for series.
@@ -79,10 +79,10 @@ impl Evaluator<'_> {
         if is_bare && !grid.is_instant() && grid.step_ms < STEP_MS_MIN { None } else { self.subplan(node, grid) }
     }
 
-    /// The piece of the query that `node` is, when it is a matter of one selection, over `grid`.
+    /// The subplan for `node` over `grid`, if the node has exactly one selector.
     pub(super) fn subplan(&self, node: &Node, grid: &Grid) -> Option<Subplan> {
         let query = self.text?;
-        // With a second selection in it, a part would have to see the series of all others.
+        // With a second selector in it, a part would have to see the series of all others.
         if node.selections() != 1 {
             return None;
         }

@@ -19,7 +19,7 @@ use crate::source::SeriesBuffer;
 use crate::value::Series;
 
 impl<'a> Evaluator<'a> {
-    /// Evaluates a subquery for all steps of `grid` and shows `each` its series as if they had been read from a source.
+    /// Evaluates a subquery for all steps of `grid` and passes its series to `each` as if they had been read from a source.
     pub(super) fn for_each_subquery_series(
         &self,
         subquery: &Subquery,
@@ -62,7 +62,7 @@ impl<'a> Evaluator<'a> {
         self.vector(&subquery.expr, inner, notes)
     }
 
-    /// A range vector as the answer of an instant query.
+    /// A range vector as the result of an instant query.
     pub fn range_vector(&self, source: &RangeSource, time_ms: i64, notes: &mut Notes) -> Result<Vec<Series>, QueryError> {
         let grid = Grid::instant(time_ms);
         match source {

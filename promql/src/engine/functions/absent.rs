@@ -6,7 +6,7 @@ use super::super::column::{ABSENT, Column};
 use crate::labels::{Labels, LabelsBuilder, METRIC_NAME};
 use crate::matcher::{MatchOp, Matcher};
 
-/// The labels that a selector with these matchers demands exactly: each name that stands in one equality matcher only.
+/// The labels that these matchers fix exactly: each name that appears in exactly one matcher, an equality.
 pub fn labels_of_matchers(matchers: &[Matcher]) -> Labels {
     let mut builder = LabelsBuilder::new();
     let mut seen = HashSet::new();

@@ -33,7 +33,7 @@ struct Sample<'a> {
     histogram: Option<&'a FloatHistogram>,
 }
 
-/// How often it happened. None when there is nothing to look at.
+/// The number of events in a window. `None` if it has no samples.
 pub fn count_events(window: &Window, event: Event) -> Option<f64> {
     let (first_float, first_histogram) = first_positions(window)?;
     let mut samples = merged(window, first_float, first_histogram);
@@ -80,8 +80,8 @@ fn merged<'a>(window: &Window<'a>, mut float: usize, mut histogram: usize) -> im
     })
 }
 
-/// From where on samples count. In an anchored range that is the last sample, of either kind, at or before its start; None
-/// when there is no sample after the start.
+/// The first samples that count. In an anchored range that is the last sample, of either kind, at or before its start; `None` if there is
+/// no sample after the start.
 fn first_positions(window: &Window) -> Option<(usize, usize)> {
     if window.extension != Extension::Anchored {
         return Some((0, 0));

@@ -1,8 +1,8 @@
-//! Functions of ranges whose old samples are no longer kept: of them there are buckets, each with a few aggregates.
+//! Range functions over downsampled data, where old samples were replaced by buckets of a few aggregates.
 //!
-//! A window that ends where buckets end gets what the samples themselves would have given: `count`, `sum`, `avg`, `min`, `max`, `last_over_time`
-//! exactly, `rate`, `increase` and `delta` up to rounding. Of a bucket that a window cuts, the part counts that lies within: within a
-//! bucket a series is taken to grow evenly and to be sampled evenly. So a window shorter than a bucket has a value too.
+//! A window that is aligned with the buckets gets the same result as from raw samples: exactly for `count`, `sum`, `avg`, `min`, `max` and
+//! `last_over_time`, and up to rounding for `rate`, `increase` and `delta`. A bucket that a window cuts counts in proportion, assuming that
+//! the series grows and is sampled evenly within it. So even a window shorter than a bucket has a value.
 
 use super::extrapolation::{RateKind, Reach};
 use super::over_time::Extreme;
@@ -11,7 +11,7 @@ use crate::function_signatures::Function;
 use crate::kahan::KahanSum;
 use crate::source::SampleBucket;
 
-/// What of a series lies in one window: buckets, then samples.
+/// The part of a series within one window: buckets, then samples.
 #[derive(Clone, Copy)]
 pub struct Downsampled<'a> {
     /// Those that touch the window, by their time; at least one.
@@ -31,7 +31,7 @@ impl Downsampled<'_> {
     /// The value of a function; the outer `None` for functions that need single samples, see [`add_ends`].
     pub fn evaluate(&self, function: Function) -> Option<Option<f64>> {
         let kind = match function {
-            // Of the last two samples nothing is known.
+            // The last two samples are unknown, so `irate` is approximated by `rate`.
             Function::Rate | Function::Irate => RateKind::Rate,
             Function::Increase => RateKind::Increase,
             Function::Delta => RateKind::Delta,
@@ -68,7 +68,7 @@ impl Downsampled<'_> {
         })
     }
 
-    /// The last value; of a bucket that the window cuts, the first one holds.
+    /// The last value. For a bucket that the window cuts, its first value is used.
     fn last(&self) -> f64 {
         let of_bucket = |bucket: &SampleBucket| if self.end_ms < bucket.last_ms { bucket.first } else { bucket.last };
         let last = self.samples.values.last().copied();
@@ -125,7 +125,7 @@ impl Downsampled<'_> {
         within + between as f64 + if self.samples.is_empty() { 0.0 } else { self.of_samples }
     }
 
-    /// As `rate` of samples: the increase from the first to the last known time, carried on to the edges of the window.
+    /// As `rate` of samples: the increase from the first to the last known time, extrapolated to the edges of the window.
     fn growth(&self, kind: RateKind) -> Option<f64> {
         let step = |before: f64, after: f64| if kind.is_counter() { counter_step(before, after) } else { finite(after) - finite(before) };
         let mut growth = 0.0;
@@ -136,7 +136,7 @@ impl Downsampled<'_> {
             let bucket = if (from_ms, to_ms) == (bucket.first_ms, bucket.last_ms) { *bucket } else { with_finite_ends(bucket) };
             let increase =
                 if kind.is_counter() && bucket.resets > 0 { bucket.increase } else { finite(bucket.last) - finite(bucket.first) };
-            // Only the first and the last bucket can be cut, and then nothing lies before or behind the cut.
+            // Only the first and the last bucket can be cut, and then nothing lies before or after the cut.
             let length = (bucket.last_ms - bucket.first_ms).max(1) as f64;
             let from = if from_ms > bucket.first_ms {
                 bucket.first + increase * ((from_ms - bucket.first_ms) as f64 / length)
@@ -169,7 +169,7 @@ impl Downsampled<'_> {
     }
 }
 
-/// In Prometheus an increase is the last value less the first, plus the value before each reset, so a NaN in between does no harm. To
+/// In Prometheus an increase is the last value minus the first, plus the value before each reset, so a NaN in between does no harm. To
 /// cancel out in a sum of steps as well, it counts as 0 there.
 fn finite(value: f64) -> f64 {
     if value.is_finite() { value } else { 0.0 }
@@ -214,8 +214,8 @@ pub fn add_ends(series: &SplitSeries) -> SplitSeries {
     with_ends
 }
 
-/// What a series was at an instant, by its buckets: (time of the sample, value). The first sample of a bucket counts until its last one;
-/// that one counts as long as any sample.
+/// The value of a series at an instant, from its buckets: (timestamp, value). A bucket's first sample applies until its last one, which
+/// then applies for the usual lookback.
 pub fn holding(buckets: &[SampleBucket], time_ms: i64, lookback_ms: i64) -> Option<(i64, f64)> {
     let after = buckets.partition_point(|bucket| bucket.first_ms <= time_ms);
     let bucket = &buckets[after.checked_sub(1)?];

@@ -18,17 +18,17 @@ impl RateKind {
         self != RateKind::Delta
     }
 
-    /// By what an increase over a range of this length is divided.
+    /// The divisor for an increase over a range of this length.
     pub fn divisor(self, range_ms: i64) -> f64 {
         if self == RateKind::Rate { seconds_of_ms(range_ms) } else { 1.0 }
     }
 }
 
-/// How far an increase is carried on beyond the first and the last sample of a range, all in seconds. It depends on times
-/// only, so it serves all series that were sampled at the same times.
+/// How far an increase is extrapolated beyond the first and last sample of a range, in seconds. It depends only on timestamps, so it serves
+/// all series with the same timestamps.
 ///
-/// Where the first or last sample is close to the edge (by 1.1 times the average distance of samples), the increase is
-/// carried on to the edge; otherwise by half the average distance.
+/// If the first or last sample is within 1.1 times the average sample interval of the edge, the increase is extrapolated to the edge;
+/// otherwise by half the average interval.
 #[derive(Clone, Copy, Debug)]
 pub struct Reach {
     /// From the first sample, or from the counter's start, to the last.
@@ -56,8 +56,7 @@ impl Reach {
         Reach { sampled: (last_ms - counter_start_ms) as f64 / 1000.0, to_start: 0.0, ..self }
     }
 
-    /// A counter is not carried on below zero: from its first value it reaches zero, at the pace of the increase `value`, before
-    /// the start of the range.
+    /// A counter is not extrapolated below zero: extrapolation stops where the increase `value` would take `first_value` back to zero.
     #[inline]
     pub fn not_below_zero(self, value: f64, first_value: f64) -> Reach {
         let to_zero = self.sampled * (first_value / value);
@@ -66,7 +65,7 @@ impl Reach {
         Reach { to_start: if goes_below { to_zero } else { self.to_start }, ..self }
     }
 
-    /// By what the increase is multiplied to cover the range.
+    /// The factor that extrapolates the increase to the range.
     #[inline]
     pub fn factor(self) -> f64 {
         let factor = (self.sampled + self.to_start + self.to_end) / self.sampled;

@@ -8,7 +8,7 @@ use super::window::Subject;
 use crate::annotations::{AnnotationKind, HistogramOperation};
 use crate::histogram::{CounterResetHint, FloatHistogram, IncompatibleSchemas};
 
-/// What came up while adding.
+/// The reset hints and conditions seen while adding.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     reset: bool,
@@ -63,7 +63,7 @@ impl HistogramSum {
         Ok(())
     }
 
-    /// Takes in the sum of other histograms.
+    /// Merges the sum of other histograms.
     pub fn merge(&mut self, other: HistogramSum) -> Result<(), IncompatibleSchemas> {
         self.seen.merge(other.seen);
         for part in std::iter::once(&other.sum).chain(&other.compensation) {
@@ -81,7 +81,7 @@ impl HistogramSum {
     }
 }
 
-/// A mean of histograms under construction: sum by count, or where the sum would run over, a running mean.
+/// A running mean of histograms: sum divided by count, or an incremental mean if the sum would overflow.
 #[derive(Clone, Debug)]
 pub struct HistogramMean {
     sum_or_mean: FloatHistogram,
@@ -131,7 +131,7 @@ impl HistogramMean {
         }
     }
 
-    /// Takes in the mean of other histograms.
+    /// Merges the mean of other histograms.
     pub fn merge(&mut self, mut other: HistogramMean) -> Result<(), IncompatibleSchemas> {
         self.seen.merge(other.seen);
         let count = self.count + other.count;
@@ -247,7 +247,7 @@ fn finish(outcome: Result<FloatHistogram, IncompatibleSchemas>, seen: Seen, subj
 }
 
 impl Seen {
-    /// Writes down what there is to say about an aggregation.
+    /// Adds the annotations of an aggregation.
     pub fn note(self, position: crate::position::PositionRange, notes: &mut Notes) {
         let operation = HistogramOperation::Aggregation;
         if self.has_collision() {

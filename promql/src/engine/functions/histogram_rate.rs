@@ -10,7 +10,7 @@ use super::window::{Samples, Subject};
 use crate::annotations::{AnnotationKind, HistogramOperation};
 use crate::histogram::{CounterResetHint, FloatHistogram};
 
-/// The value of one window; None when there are too few samples or they do not fit together.
+/// The value of one window; None when there are too few samples or they are incompatible.
 pub fn rate_of_histograms(
     samples: Samples<'_, Arc<FloatHistogram>>,
     kind: RateKind,
@@ -56,7 +56,7 @@ fn increase_between(
     if kind.is_counter() && (is_gauge(first) || is_gauge(last)) {
         subject.not_a_counter(notes);
     }
-    // After a reset the first sample's layout is nothing to be compatible with.
+    // After a reset, the first sample's layout need not be compatible.
     let second = &histograms[1];
     let reset_at_start = kind.is_counter() && (is_reset(&samples, 1) || second.detect_reset(first));
     let base = if reset_at_start {
@@ -114,7 +114,7 @@ fn add_lost_in_resets(
     Some(())
 }
 
-/// Adds, and writes down what there is to say. None: the two do not fit together.
+/// Adds, and records any annotations. `None` if the two are incompatible.
 pub fn add(result: &mut FloatHistogram, other: &FloatHistogram, subject: Subject, notes: &mut Notes) -> Option<()> {
     note(result.add(other), HistogramOperation::Addition, subject, notes)
 }

@@ -23,8 +23,8 @@ pub struct InfoQuery {
 }
 
 impl InfoQuery {
-    /// From the matchers of the second argument. Without one for the name, it is `target_info`; with negative ones only,
-    /// every metric whose name ends in `_info` that they let pass.
+    /// From the matchers of the second argument. Without one for the name, it is `target_info`; with negative ones only, every metric whose
+    /// name ends in `_info` that they match.
     pub fn new(matchers: &[Matcher]) -> Result<InfoQuery, QueryError> {
         let (mut name_matchers, label_matchers): (Vec<Matcher>, Vec<Matcher>) =
             matchers.iter().cloned().partition(|matcher| &*matcher.name == METRIC_NAME);
@@ -61,8 +61,8 @@ impl InfoQuery {
         Ok(Some(matchers))
     }
 
-    /// The series of `base` with the labels of their info series. In `infos` each value is the time of the sample that holds
-    /// at the step: of two info series for the same series the newer one counts.
+    /// The series of `base` with the labels of their info series. In `infos` each value is the timestamp of the sample selected at the
+    /// step: of two info series for the same series, the newer one wins.
     pub fn combine(&self, base: &[Column], infos: &[Column], grid: &Grid, budget: &Budget) -> Result<Vec<Column>, QueryError> {
         let (mut ticker, mut charge) = (budget.ticker(), budget.charge());
         let infos_by_target = group_by_target(infos);
@@ -80,7 +80,7 @@ impl InfoQuery {
                 continue;
             }
             let candidates = infos_by_target.get(&target_of(&column.labels));
-            // Which info series hold may change from step to step, and with them the labels of the result.
+            // Which info series apply may change from step to step, and with them the labels of the result.
             let mut results: Vec<Column> = Vec::new();
             for step in (0..grid.steps).filter(|step| column.is_present(*step)) {
                 let holding = candidates.map_or_else(Vec::new, |by_name| newest_of_each_name(by_name, infos, step));

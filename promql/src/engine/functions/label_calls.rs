@@ -9,10 +9,10 @@ use super::super::plan::Text;
 use crate::labels::METRIC_NAME;
 use crate::regex::AnchoredRegex;
 
-/// Length of a value times the size of the pattern. One match cannot be canceled, and this bounds it to seconds.
+/// Limit on the length of a value times the size of the pattern. A single match cannot be canceled, and this limits it to seconds.
 const MATCH_WORK_MAX: usize = 1 << 32;
 
-/// Where `label_replace` looks and what it writes.
+/// The arguments of `label_replace`.
 pub struct LabelReplacement {
     pub target: Arc<str>,
     pub replacement: Arc<str>,
@@ -47,7 +47,7 @@ impl LabelReplacement {
     }
 }
 
-/// What `label_join` puts together.
+/// The arguments of `label_join`.
 pub struct LabelJoin {
     pub target: Arc<str>,
     pub separator: Arc<str>,
@@ -80,7 +80,7 @@ impl LabelJoin {
 fn set(column: &mut Column, target: &Arc<str>, value: String) {
     column.labels = column.labels.with(target.clone(), value);
     if &**target == METRIC_NAME {
-        // The name was just given; no function before shall take it away.
+        // The name was just set, so an earlier function's delayed removal must not drop it.
         column.drop_name = false;
     }
 }

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 
 use super::window::Bounds;
 
-/// The `q`-quantile, interpolated between the two nearest values (NaN is before all others); puts `values` into another order.
-/// NaN when there are none or `q` is NaN, ±Inf for `q` outside of [0, 1].
+/// The `q`-quantile, interpolated between the two nearest values (NaN is before all others); reorders `values`. NaN when there are none or
+/// `q` is NaN, ±Inf for `q` outside of [0, 1].
 pub fn quantile_of(q: f64, values: &mut [f64]) -> f64 {
     if let Some(value) = without_values(q, values.len()) {
         return value;
@@ -28,7 +28,7 @@ fn without_values(q: f64, count: usize) -> Option<f64> {
     (q > 1.0).then_some(f64::INFINITY)
 }
 
-/// Between which places of the sorted values a quantile lies, and how far it is from the lower one.
+/// The two indexes of the sorted values between which a quantile lies, and its distance from the lower one.
 struct Rank {
     lower: usize,
     upper: usize,

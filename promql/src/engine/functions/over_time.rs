@@ -7,19 +7,19 @@ pub fn sum(values: &[f64]) -> f64 {
     sum_from((0.0, 0.0), values)
 }
 
-/// Goes on with a sum and its compensation.
+/// Continues a sum and its compensation.
 pub fn sum_from((sum, compensation): (f64, f64), values: &[f64]) -> f64 {
     let mut sum = KahanSum { sum, compensation };
     values.iter().for_each(|value| sum.add(*value));
     if sum.sum.is_infinite() { sum.sum } else { sum.value() }
 }
 
-/// The mean: sum by count, or where the sum would run over, a running mean. `values` has at least one.
+/// The mean: sum divided by count, or an incremental mean if the sum would overflow. `values` must not be empty.
 pub fn average(values: &[f64]) -> f64 {
     average_from(Mean::new(values[0]), &values[1..])
 }
 
-/// Goes on with a mean.
+/// Continues a mean.
 pub fn average_from(mut mean: Mean, values: &[f64]) -> f64 {
     values.iter().for_each(|value| mean.add(*value));
     mean.value()
@@ -28,7 +28,7 @@ pub fn average_from(mut mean: Mean, values: &[f64]) -> f64 {
 /// A mean under construction.
 #[derive(Clone, Copy, Debug)]
 pub struct Mean {
-    /// The sum, or once that would have run over, the mean so far.
+    /// The sum, or once that would have overflowed, the mean so far.
     sum_or_mean: f64,
     compensation: f64,
     pub count: f64,
@@ -70,7 +70,7 @@ impl Mean {
         self.compensation /= count;
     }
 
-    /// Takes in the mean of other values.
+    /// Merges the mean of other values.
     pub fn merge(&mut self, mut other: Mean) {
         let count = self.count + other.count;
         if !self.incremental && !other.incremental {
@@ -99,7 +99,7 @@ pub fn variance(values: &[f64]) -> f64 {
     variance_from((0.0, (0.0, 0.0), (0.0, 0.0)), values)
 }
 
-/// Goes on with a count of values, and the sums (with compensations) of which mean and variance are made.
+/// Continues a variance from a count of values and the compensated sums for mean and variance.
 pub fn variance_from((mut count, mean, squares): (f64, (f64, f64), (f64, f64)), values: &[f64]) -> f64 {
     let [mut mean, mut squares] = [mean, squares].map(|(sum, compensation)| KahanSum { sum, compensation });
     for value in values {
@@ -111,7 +111,7 @@ pub fn variance_from((mut count, mean, squares): (f64, (f64, f64), (f64, f64)), 
     squares.value() / count
 }
 
-/// The median of the distances to the median; NaN when a value is.
+/// The median of the distances to the median; NaN if any value is NaN.
 pub fn median_absolute_deviation(values: &[f64]) -> f64 {
     if values.iter().any(|value| value.is_nan()) {
         return f64::NAN;

@@ -34,7 +34,7 @@ pub struct RangeFunction<'a> {
     call: &'a RangeCall,
     grid: Grid,
     lookback_ms: i64,
-    /// One list a scalar argument, one value a step.
+    /// One list per scalar argument, with one value per step.
     scalars: &'a [Vec<f64>],
     budget: &'a Budget,
 }
@@ -44,8 +44,8 @@ impl<'a> RangeFunction<'a> {
         RangeFunction { call, grid, lookback_ms, scalars, budget }
     }
 
-    /// The values of the function for `series` at all steps. `column` is empty before. `windows` are those of this function and
-    /// no other, new before its first series.
+    /// Evaluates the function for `series` at all steps into the empty `column`. `windows` belongs to this function alone, and must be new
+    /// for its first series.
     pub fn evaluate(
         &self,
         series: &SplitSeries,
@@ -120,7 +120,8 @@ impl<'a> RangeFunction<'a> {
             let time_ms = self.grid.time_ms(step);
             let mut window = self.window(time_ms);
             if let Some(thinned) = self.thinned_at(series, &window) {
-                // Between two of the few that are left a histogram grows evenly. Behind them nothing later than the window counts.
+                // A histogram is assumed to grow evenly between two downsampled samples. After the downsampled range, samples later than
+                // the window are not used.
                 let until_ms = window.end_ms.max((window.end_ms + thinned.distance_ms).min(thinned.end_ms(&series.thinned) - 1));
                 let around = Bounds::find(&series.histograms.times, window.start_ms - thinned.distance_ms, until_ms);
                 if around.len() > 0 {
@@ -150,13 +151,13 @@ impl<'a> RangeFunction<'a> {
         Ok(())
     }
 
-    /// For rates in windows that begin where only some of the histograms are left.
+    /// For rates: the downsampled histogram range in which the window starts, if any.
     fn thinned_at(&self, series: &SplitSeries, window: &Window) -> Option<Thinned> {
         let is_rate = window.extension == Extension::None && rate_kind_of(self.call.function).is_some();
         Thinned::at(&series.thinned, window.start_ms).filter(|_| is_rate && !series.histograms.times.is_empty())
     }
 
-    /// Functions of floats that are evaluated over all windows at once. False: do it the general way.
+    /// The fast path for float functions, over all windows at once. Returns false if the general path is needed.
     fn evaluate_fast(
         &self,
         series: &SplitSeries,
@@ -209,7 +210,7 @@ impl<'a> RangeFunction<'a> {
         Ok(true)
     }
 
-    /// After which time each step's window begins, and until which time it reaches.
+    /// The exclusive start and inclusive end of each step's window.
     fn ranges(&self) -> impl Iterator<Item = (i64, i64)> {
         let source = &self.call.source;
         self.grid.times_ms().map(|time_ms| (source.end_ms(time_ms) - source.range_ms(), source.end_ms(time_ms)))
@@ -229,7 +230,7 @@ impl<'a> RangeFunction<'a> {
         Window::empty(start_ms, end_ms, time_ms, self.call.source.extension())
     }
 
-    /// After which and until which time samples belong to a window, its extension included.
+    /// The exclusive start and inclusive end of a window's samples, including its extension.
     fn reach(&self, window: &Window) -> (i64, i64) {
         match window.extension {
             Extension::None => (window.start_ms, window.end_ms),

@@ -54,9 +54,9 @@ pub fn note_overlap(subject: Subject, notes: &mut Notes) {
     notes.push(AnnotationKind::StartTimeOverlap { metric: subject.metric(), occurrences: 1 }, subject.position);
 }
 
-/// The values of all windows for a series of floats without start times and without extension, in O(samples + steps): the
-/// increase in a window is its last value minus its first, plus the values before the resets in it, which are found once.
-/// `windows` know how far increases are carried on.
+/// The values of all windows for a series of floats without start times and without extension, in O(samples + steps): the increase in a
+/// window is its last value minus its first, plus the values before the resets in it, which are found once. `windows` provides the
+/// extrapolation.
 pub fn rate_over_windows(values: &[f64], kind: RateKind, windows: &mut Windows, range_ms: i64, column: &mut Column) {
     let floats = column.floats.as_mut_slice();
     let mut firsts = std::mem::take(&mut windows.room);
@@ -93,8 +93,8 @@ fn add_lost_in_resets(values: &[f64], windows: &[Bounds], increases: &mut [f64])
     }
 }
 
-/// The positions of the samples that are lower than the one before. Most blocks of samples have none, which is found without
-/// a branch a sample.
+/// The positions of the samples that are lower than the one before. Most blocks of samples have none, which is found without a branch per
+/// sample.
 fn resets_of(values: &[f64]) -> Vec<usize> {
     const BLOCK: usize = 16;
     let mut resets = Vec::new();

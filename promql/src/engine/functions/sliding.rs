@@ -1,9 +1,9 @@
 //! Functions of floats over all windows of a series at once.
 //!
-//! Where a window's value can be had from that of the window before it without another bit (counts, extremes, order), each
-//! sample is looked at when it enters and when it leaves. Sums are not like that: Prometheus adds a window's samples from its
-//! first to its last with compensation, and taking samples out again would give other bits. So sums and variances look at every
-//! sample of every window, but at several windows side by side, which keeps the processor's adders busy.
+//! Where a window's value can be derived bit-exactly from the previous window's (counts, extremes, order), each sample is visited only when
+//! it enters and leaves. Sums cannot: Prometheus adds a window's samples in order with compensation, and subtracting samples would give
+//! different bits. So sums and variances visit every sample of every window, but process several windows in parallel lanes, which keeps the
+//! CPU's adders busy.
 
 use super::super::budget::Ticker;
 use super::super::column::Column;
@@ -28,7 +28,7 @@ impl Sums {
         Sums { sum, compensation: [0.0; LANES] }
     }
 
-    /// As `kahan::add`, except for sums that run over: those never become finite again, and are done anew.
+    /// Like `kahan::add`, except for sums that overflow: they never become finite again, and are recomputed.
     #[inline(always)]
     fn add(&mut self, increments: [f64; LANES]) {
         for ((sum, compensation), increment) in self.sum.iter_mut().zip(&mut self.compensation).zip(increments) {
@@ -115,14 +115,14 @@ pub fn averages(values: &[f64], windows: &[Bounds], column: &mut Column, ticker:
             let (sum, compensation) = sums.lane(lane);
             let begun = over_time::Mean::from_parts((sum, compensation, block.shortest as f64, false));
             let mean = over_time::average_from(begun, &values[window.from + block.shortest..window.to]);
-            // A sum that ran over would have become a running mean.
+            // A sum that overflowed would have become a running mean.
             if sum.is_finite() { floats[first + lane].set(mean) } else { one(first + lane, *window) }
         }
     };
     in_blocks(windows, ticker, block, one)
 }
 
-/// `stdvar_over_time`, or of its values what `finish` makes of them.
+/// `stdvar_over_time`, with `finish` applied to each value.
 pub fn variances(
     values: &[f64],
     windows: &[Bounds],
@@ -216,8 +216,8 @@ pub fn last_extremes(values: &[f64], windows: &[Bounds], extreme: Extreme, time_
     extremes_by_queue(values, windows, extreme, Ties::Last, |step, position| column.floats[step] = time_of(position));
 }
 
-/// The best value in each window. Of every position the best of 2, 4, 8 … samples from there on is found, and a window of n
-/// samples is covered by two such spans of the largest power of two that fits. No branch depends on a value.
+/// The best value in each window, by a sparse table: for every position it finds the best of the next 2, 4, 8 … samples, and covers a
+/// window with two spans of the largest power of two that fits. No branch depends on a value.
 fn extremes_by_doubling(values: &[f64], windows: &[Bounds], room: &mut Vec<f64>, column: &mut Column, better: impl Fn(f64, f64) -> f64) {
     let lengths = || windows.iter().map(Bounds::len).filter(|length| *length > 0);
     let (shortest, longest) = (lengths().min().unwrap_or(0), lengths().max().unwrap_or(0));
@@ -234,7 +234,7 @@ fn extremes_by_doubling(values: &[f64], windows: &[Bounds], room: &mut Vec<f64>,
                 }
             }
         }
-        // Behind the last whole span nothing is asked for.
+        // Positions after the last whole span are never read.
         for ((next, one), other) in next.iter_mut().zip(&best[..]).zip(&best[span..]) {
             *next = better(*one, *other);
         }

@@ -2,10 +2,10 @@
 
 use super::window::Samples;
 
-/// Whether the counter was started anew between the samples at `position - 1` and `position`.
+/// Whether the counter restarted between the samples at `position - 1` and `position`.
 ///
-/// A start of 0, at or after its own sample, is unknown or invalid. A start exactly at the sample before is a reset in a
-/// series of deltas, but also how OpenTelemetry marks "unknown": the start of the sample before tells them apart.
+/// A start time of 0, or at or after its own sample, is unknown or invalid. A start exactly at the previous sample is a reset in a series
+/// of deltas, but also how OpenTelemetry marks "unknown"; the previous sample's start distinguishes the two.
 pub fn is_reset<T>(samples: &Samples<'_, T>, position: usize) -> bool {
     if samples.starts.is_empty() {
         return false;
@@ -23,7 +23,7 @@ pub fn restarted(previous_start: i64, previous_time: i64, start: i64, time: i64)
     start > previous_time || (previous_start < previous_time && previous_start != 0)
 }
 
-/// Whether some sample claims to have started before the sample before it, but not together with it.
+/// Whether some sample's start time is before the previous sample but differs from that sample's start time.
 pub fn has_overlap<T>(samples: &Samples<'_, T>) -> bool {
     let starts = samples.starts.windows(2);
     starts.zip(samples.times).any(|(pair, previous_time)| pair[1] != 0 && pair[1] < *previous_time && pair[1] != pair[0])

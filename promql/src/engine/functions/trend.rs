@@ -4,8 +4,7 @@ use super::super::error::QueryError;
 use super::window::Samples;
 use crate::kahan::KahanSum;
 
-/// The line through the samples with the smallest squared distances: its slope per second and its value at `at_ms`. There are at
-/// least two samples.
+/// The least-squares line through the samples: its slope per second and its value at `at_ms`. Needs at least two samples.
 pub fn linear_regression(samples: Samples<'_, f64>, at_ms: i64) -> (f64, f64) {
     let first = samples.values[0];
     let mut sums = [KahanSum::default(); 4];

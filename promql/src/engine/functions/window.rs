@@ -12,16 +12,16 @@ use crate::source::{SampleBucket, SeriesBuffer, Thinned};
 
 use super::super::notes::Notes;
 
-/// The samples of a series without staleness markers, floats and histograms apart. Reused from series to series.
+/// The samples of a series without staleness markers, with floats and histograms separated. Reused from series to series.
 #[derive(Debug, Default)]
 pub struct SplitSeries {
     pub floats: SampleList<f64>,
     pub histograms: SampleList<Arc<FloatHistogram>>,
     /// For each position in `histograms`, the size in samples of all before it.
     sizes: Vec<usize>,
-    /// What older floats amount to that are no longer kept.
+    /// The aggregates of older, downsampled floats.
     pub buckets: Vec<SampleBucket>,
-    /// Where only some of the histograms are left.
+    /// The ranges in which histograms were downsampled.
     pub thinned: Vec<Thinned>,
 }
 
@@ -70,10 +70,10 @@ impl SplitSeries {
         if start_times == StartTimes::Ignore {
             buffer.start_timestamps.clear();
         }
-        // Without a branch a value, for there is seldom a marker.
+        // Branch-free, because stale markers are rare.
         let has_markers = buffer.values.iter().fold(false, |found, value| found | is_stale(*value));
         if buffer.histograms.is_empty() && !has_markers {
-            // The usual case: nothing to sort out.
+            // The usual case: nothing to filter or separate.
             std::mem::swap(&mut self.floats.times, &mut buffer.timestamps);
             std::mem::swap(&mut self.floats.values, &mut buffer.values);
             std::mem::swap(&mut self.floats.starts, &mut buffer.start_timestamps);
@@ -98,7 +98,7 @@ impl SplitSeries {
         self.put_old_floats_into_buckets();
     }
 
-    /// Makes buckets of the floats that are older than some bucket, so that all buckets come first. Seldom are there any.
+    /// Converts floats that are older than some bucket to buckets, so that all buckets come first. Such floats are rare.
     fn put_old_floats_into_buckets(&mut self) {
         let Some(last_ms) = self.buckets.last().map(|bucket| bucket.last_ms) else { return };
         let old = self.floats.times.partition_point(|time_ms| *time_ms <= last_ms);
@@ -137,7 +137,7 @@ impl SplitSeries {
     }
 }
 
-/// Whether functions shall see the times at which counters started.
+/// Whether functions see the start times of counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartTimes {
     Use,
@@ -159,8 +159,8 @@ impl Bounds {
         Bounds { from, to: times.partition_point(|time| *time <= until_ms).max(from) }
     }
 
-    /// Moves to the window of samples after `after_ms` up to and including `until_ms`. The answer is the part of the window
-    /// that was not in the one before.
+    /// Moves to the window of samples after `after_ms` up to and including `until_ms`. Returns the part of the window that was not in the
+    /// previous one.
     #[inline]
     pub fn advance(&mut self, times: &[i64], after_ms: i64, until_ms: i64) -> Bounds {
         let known = self.to;
@@ -237,7 +237,7 @@ impl Window<'static> {
     }
 }
 
-/// Of which series and for which part of the query a function is evaluated: what annotations name.
+/// The series and query position that annotations refer to.
 #[derive(Clone, Copy)]
 pub struct Subject<'a> {
     pub labels: &'a Labels,

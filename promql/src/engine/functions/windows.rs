@@ -1,7 +1,7 @@
 //! The windows of a range function over one series, for all steps at once.
 //!
-//! A target gives all its series at the same times. So what depends on times only (which samples a window holds, how far an
-//! increase is carried on) is kept from series to series and calculated again only when the times differ.
+//! All series of a target have the same timestamps. So whatever depends only on timestamps (the samples in each window, the extrapolation)
+//! is reused from series to series, and recomputed only when the timestamps differ.
 
 use super::extrapolation::Reach;
 use super::window::Bounds;
@@ -14,7 +14,7 @@ pub struct Windows {
     samples: Vec<u64>,
     read: Vec<u64>,
     reaches: Reaches,
-    /// Room for calculations, one or more entries a sample or step.
+    /// Scratch space, with one or more entries per sample or step.
     pub room: Vec<f64>,
 }
 
@@ -27,8 +27,7 @@ pub struct Reaches {
 }
 
 impl Windows {
-    /// Finds the windows among `times`. `ranges` tells for each step after which time its window begins and until which time
-    /// it reaches.
+    /// Finds the windows among `times`. `ranges` gives the exclusive start and inclusive end of each step's window.
     pub fn find(&mut self, times: &[i64], ranges: impl Iterator<Item = (i64, i64)>) {
         if self.times == times && !self.bounds.is_empty() {
             return;
@@ -63,7 +62,7 @@ impl Windows {
         &self.read
     }
 
-    /// Finds how far increases are carried on, unless it is known. `ranges` as for [`Windows::find`].
+    /// Computes the extrapolation, unless it is cached. `ranges` as for [`Windows::find`].
     pub fn find_reaches(&mut self, ranges: impl Iterator<Item = (i64, i64)>) {
         if !self.reaches.sampled.is_empty() {
             return;
@@ -81,8 +80,8 @@ impl Windows {
         }
     }
 
-    /// Replaces `increases`, one a window, by what they are when carried on to the whole range and divided. `firsts`: each
-    /// window's first value, below which a counter did not start; none for gauges.
+    /// Extrapolates `increases`, one per window, to the whole range and divides them. `firsts` has each window's first value, which limits
+    /// a counter's extrapolation; `None` for gauges.
     pub fn extrapolate(&self, increases: &mut [f64], firsts: Option<&[f64]>, divisor: f64) {
         let Reaches { sampled, to_start, to_end } = &self.reaches;
         let reaches = sampled.iter().zip(to_start).zip(to_end);

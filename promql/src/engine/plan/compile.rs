@@ -25,7 +25,7 @@ struct Compiler {
     times: EvaluationTimes,
 }
 
-/// What stands around an expression.
+/// The context of an expression.
 #[derive(Clone, Copy, Default)]
 struct Surroundings {
     /// The step of the subquery around it.
@@ -33,7 +33,7 @@ struct Surroundings {
     histograms: HistogramUse,
 }
 
-/// What the expressions around a selector make of histograms.
+/// How the enclosing expressions use a selector's histograms.
 #[derive(Clone, Copy, Default)]
 struct HistogramUse {
     /// One of them takes only the count and the sum.
@@ -152,7 +152,7 @@ impl Compiler {
         let child = self.compile(inner, &Surroundings { histograms, ..*around })?;
         let parameter = match aggregate.param.as_deref().map(Expr::unparenthesised) {
             None => None,
-            // Whether the parameter varies is deliberately not asked: Prometheus does not either.
+            // As in Prometheus, it is deliberately ignored whether the parameter varies.
             Some(parameter) => {
                 let node = self.compile(parameter, around)?.wrapped();
                 Some(Argument { node, position: parameter.position() })
@@ -330,7 +330,7 @@ pub fn depends_on_evaluation_time(function: Function) -> bool {
     )
 }
 
-/// `anchored` and `smoothed` ranges hold samples from outside, which few functions can deal with.
+/// `anchored` and `smoothed` ranges include samples from outside the range, which few functions support.
 fn check_extension(function: Function, source: &RangeSource) -> Result<(), QueryError> {
     use crate::ast::Extension;
     let (modifier, safe): (_, &[Function]) = match source.extension() {

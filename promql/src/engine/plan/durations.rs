@@ -16,7 +16,7 @@ pub struct EvaluationTimes {
     pub subquery_step_ms: i64,
 }
 
-/// Which lengths of time make sense.
+/// Which durations are valid.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Sign {
     Any,

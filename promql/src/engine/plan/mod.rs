@@ -1,4 +1,4 @@
-//! A query made ready for evaluation.
+//! The plan: a query prepared for evaluation.
 //!
 //! The syntax tree is compiled for one run: spans, `@ start()` and the like become numbers, parentheses vanish, parts
 //! whose value is the same at every step are marked so that they are evaluated once, and each operation becomes the node
@@ -54,7 +54,7 @@ pub enum Node {
 #[derive(Clone, Debug)]
 pub struct Text {
     pub value: Arc<str>,
-    /// When the bytes were not UTF-8 (those of `value` are mended): the literal as it is printed.
+    /// If the bytes were not UTF-8 (`value` has replacement characters): the literal as it is printed.
     pub invalid_utf8: Option<Arc<str>>,
 }
 
@@ -72,7 +72,7 @@ pub enum SampleTime {
     CounterStart,
 }
 
-/// A selection of series, one sample each.
+/// An instant vector selector.
 #[derive(Clone, Debug)]
 pub struct Selector {
     pub matchers: Vec<Matcher>,
@@ -96,7 +96,7 @@ pub enum HistogramDetail {
 }
 
 impl Selector {
-    /// The time that is meant at a step.
+    /// The time that the selector reads at a step, after `@` and offset.
     pub fn reference_ms(&self, step_time_ms: i64) -> i64 {
         self.at_ms.unwrap_or(step_time_ms) - self.offset_ms
     }
@@ -151,7 +151,7 @@ impl RangeSource {
     }
 }
 
-/// On which side of an operator the scalar stands.
+/// Which side of an operator the scalar is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScalarSide {
     Left,
@@ -188,7 +188,7 @@ pub struct Aggregate {
     pub position: PositionRange,
 }
 
-/// An argument and where it stands.
+/// An argument and its position.
 #[derive(Clone, Debug)]
 pub struct Argument {
     pub node: Node,
@@ -201,7 +201,7 @@ pub struct RangeCall {
     pub source: RangeSource,
     /// The other arguments, all scalars, in order.
     pub scalars: Vec<Node>,
-    /// Where the first argument stands (not always the range).
+    /// The position of the first argument, which is not always the range.
     pub position: PositionRange,
     /// For `absent_over_time`: the matchers of the selector.
     pub matchers: Vec<Matcher>,

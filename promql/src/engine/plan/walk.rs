@@ -3,7 +3,7 @@
 use super::{Node, RangeSource};
 
 impl Node {
-    /// The nodes directly below, in the order in which they stand in the query.
+    /// The nodes directly below, in query order.
     pub fn children(&self) -> Vec<&Node> {
         match self {
             Node::Number(_) | Node::String(_) | Node::Selector(_) | Node::SampleTime { .. } => Vec::new(),
@@ -20,7 +20,7 @@ impl Node {
         }
     }
 
-    /// The number of a node of this plan (the very one, not one like it): how many come before it, parents before children.
+    /// The pre-order index of a node of this plan, found by identity rather than equality.
     pub fn number_of(&self, node: &Node) -> Option<u32> {
         let mut number = 0;
         self.find(&mut |candidate| {
@@ -41,7 +41,7 @@ impl Node {
         })
     }
 
-    /// How many selections of series are in it.
+    /// The number of selectors in it.
     pub fn selections(&self) -> usize {
         let own = match self {
             Node::Selector(_) | Node::SampleTime { .. } => 1,

@@ -1,4 +1,4 @@
-//! Writing and reading the plainest things: numbers, texts, lists.
+//! Writes and reads the primitives: numbers, strings, lists.
 
 /// Bytes under construction.
 #[derive(Debug, Default)]
@@ -6,12 +6,12 @@ pub struct Writer {
     pub bytes: Vec<u8>,
 }
 
-/// Bytes that are no answer of this version. Never trusted, never fatal.
+/// Bytes that are not a valid response of this version. Input is never trusted and never causes a panic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed partial answer: {0}")]
 pub struct Malformed(pub &'static str);
 
-/// What has a form as bytes.
+/// A type with a binary encoding.
 pub trait Wire: Sized {
     fn put(&self, out: &mut Writer);
     fn take(from: &mut Reader) -> Result<Self, Malformed>;
@@ -26,7 +26,7 @@ impl Writer {
         self.byte(u8::from(flag));
     }
 
-    /// Seven bits a byte, the lowest first.
+    /// An unsigned varint.
     pub fn number(&mut self, mut number: u64) {
         while number >= 0x80 {
             self.byte(number as u8 | 0x80);
@@ -35,7 +35,7 @@ impl Writer {
         self.byte(number as u8);
     }
 
-    /// Small for numbers near zero on either side.
+    /// A zigzag-encoded varint.
     pub fn signed(&mut self, number: i64) {
         self.number((number << 1 ^ number >> 63) as u64);
     }
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.take(length)?).map_err(|_| Malformed("text that is not UTF-8"))
     }
 
-    /// The length of a list whose entries take at least one byte each, so that a short message cannot ask for much memory.
+    /// The length of a list whose entries take at least one byte each, so that a short message cannot allocate much memory.
     pub fn length(&mut self) -> Result<usize, Malformed> {
         let length = self.number()?;
         if length > self.bytes.len() as u64 { Err(Malformed("a list longer than the message")) } else { Ok(length as usize) }

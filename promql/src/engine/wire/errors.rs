@@ -1,4 +1,4 @@
-//! Why a part has no answer, so that the query fails with the same words wherever it was evaluated.
+//! Encodes the error of a part, so that a query fails with the same message wherever it was evaluated.
 
 use super::super::error::QueryError;
 use super::bytes::{Malformed, Reader, Wire, Writer};

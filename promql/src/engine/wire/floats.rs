@@ -1,5 +1,5 @@
-//! One float a step. Neighbouring steps often have the same value, or one that shares sign, exponent and a short mantissa:
-//! each is stored as the bytes in which it differs from the one before.
+//! One float per step. Neighbouring steps often have the same value, or one that shares sign, exponent and a short mantissa: each is stored
+//! as the bytes in which it differs from the one before.
 
 use super::bytes::{Malformed, Reader, Writer};
 

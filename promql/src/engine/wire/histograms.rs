@@ -80,7 +80,7 @@ impl Wire for FloatHistogram {
     }
 }
 
-/// Spans and a count for each of their buckets. All indices stay far from the ends of their type.
+/// Spans and a count for each of their buckets. All indices are limited so that they cannot overflow.
 fn take_side(from: &mut Reader) -> Result<(Vec<Span>, Vec<f64>), Malformed> {
     const INDEX_MAX: i64 = 1 << 30;
     let spans: Vec<Span> = from.list()?;

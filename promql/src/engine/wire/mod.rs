@@ -1,7 +1,7 @@
-//! How partial answers travel between nodes: the bytes of columns, histograms, annotations and notes.
+//! The wire format of partial results between nodes: columns, histograms, annotations and notes.
 //!
-//! A compact binary form, little endian, without padding. What reads it trusts nothing: every length is checked against the
-//! bytes that are left before anything is allocated, and whatever does not fit is [`Malformed`].
+//! A compact binary form, little endian, without padding. The reader trusts nothing: every length is checked against the bytes that are
+//! left before anything is allocated, and anything invalid is [`Malformed`].
 
 mod bytes;
 mod floats;

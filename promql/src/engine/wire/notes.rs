@@ -23,7 +23,7 @@ impl Notes {
     }
 }
 
-/// One a step, each so small that a sum over all shards stays within its type.
+/// One count per step, limited so that a sum over all shards cannot overflow.
 fn counts(steps: usize, from: &mut Reader) -> Result<Vec<u64>, Malformed> {
     let count = |_| from.number().and_then(|samples| if samples > 1 << 48 { Err(Malformed("too many samples")) } else { Ok(samples) });
     (0..steps).map(count).collect()

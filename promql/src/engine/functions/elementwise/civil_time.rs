@@ -5,7 +5,7 @@ use crate::time_text::civil_from_days;
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// What a date function says about a Unix time in seconds. None: it is no date function.
+/// The result of a date function for a Unix time in seconds. `None` for other functions.
 pub fn part_of(function: Function, unix_seconds: i64) -> Option<f64> {
     let days = unix_seconds.div_euclid(SECONDS_PER_DAY);
     let seconds = unix_seconds.rem_euclid(SECONDS_PER_DAY);

@@ -65,7 +65,7 @@ fn round(value: f64, to_nearest: f64) -> f64 {
     (value * inverse + 0.5).floor() / inverse
 }
 
-/// Nothing when the bounds are the wrong way round.
+/// Absent if `max` is less than `min`.
 fn clamp(value: f64, min: f64, max: f64) -> f64 {
     if max < min { ABSENT } else { max_of(min, min_of(max, value)) }
 }

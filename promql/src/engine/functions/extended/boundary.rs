@@ -7,7 +7,7 @@ use super::super::histogram_rate::{add, sub};
 use super::super::window::{Samples, Subject};
 use crate::histogram::{CounterResetHint, FloatHistogram};
 
-/// Whether a falling value is a counter that started anew.
+/// Whether a decrease is a counter reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Monotonicity {
     Counter,
@@ -21,7 +21,7 @@ pub fn interpolate(first: (i64, f64), second: (i64, f64), time: i64, monotonicit
     from + (second.1 - from) * (time - first.0) as f64 / (second.0 - first.0) as f64
 }
 
-/// As [`interpolate`], for histograms. None when the two do not fit together.
+/// As [`interpolate`], for histograms. None if the two are incompatible.
 pub fn interpolate_histograms(
     first: (i64, &FloatHistogram),
     second: (i64, &FloatHistogram),
@@ -48,8 +48,8 @@ pub fn interpolate_histograms(
     Some(result)
 }
 
-/// Which samples of an extended window stand for a range: from the last one at or before its start (or the first after
-/// it) to the last one in it (smoothed: or the first at or after its end).
+/// Which samples of an extended window represent a range: from the last one at or before its start (or the first after it) to the last one
+/// in it (smoothed: or the first at or after its end).
 #[derive(Clone, Copy, Debug)]
 pub struct Edges {
     pub first: usize,
@@ -57,7 +57,7 @@ pub struct Edges {
 }
 
 impl Edges {
-    /// None: no sample says anything about the range.
+    /// `None` if no sample is relevant to the range.
     pub fn find<T>(samples: &Samples<'_, T>, start_ms: i64, end_ms: i64, smoothed: bool) -> Option<Edges> {
         let times = samples.times;
         let mut last = times.len().checked_sub(1)?;

@@ -93,8 +93,7 @@ fn check_kinds(histograms: &[Arc<FloatHistogram>], kind: RateKind, subject: Subj
     Some(())
 }
 
-/// The sum of what was there before each reset; the inner None when there was none, the outer when histograms do not fit
-/// together.
+/// The sum of the values before each reset. The inner `None` means no reset, the outer one incompatible histograms.
 fn histogram_lost_in_resets(
     samples: &Samples<'_, Arc<FloatHistogram>>,
     edges: Edges,
@@ -107,7 +106,7 @@ fn histogram_lost_in_resets(
     let mut from = first + 1;
     let mut previous = left;
     if left_interpolated && samples.values[first + 1].detect_reset(&samples.values[first]) {
-        // The interpolation went over this reset already.
+        // The interpolation already accounted for this reset.
         previous = &samples.values[first + 1];
         from += 1;
     }

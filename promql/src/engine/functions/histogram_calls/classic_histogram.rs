@@ -1,6 +1,6 @@
 //! Quantiles and fractions of classic histograms: cumulative buckets in separate series.
 
-/// Differences between buckets below this share are taken for floating point errors.
+/// Differences between buckets below this share are treated as floating point errors.
 const TOLERANCE: f64 = 1e-12;
 const MIN_POSITIVE_NORMAL: f64 = f64::MIN_POSITIVE;
 
@@ -11,7 +11,7 @@ pub struct ClassicBucket {
     pub count: f64,
 }
 
-/// How far counts had to be raised so that they do not fall from bucket to bucket.
+/// How much counts had to be raised to be monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Mended {
     pub bucket_min: f64,
@@ -19,7 +19,7 @@ pub struct Mended {
     pub difference_max: f64,
 }
 
-/// The `q`-quantile, interpolated linearly. `buckets` has at least one; it is sorted and mended.
+/// The `q`-quantile, interpolated linearly. `buckets` must not be empty; it is sorted and made monotonic in place.
 pub fn quantile(q: f64, buckets: &mut Vec<ClassicBucket>) -> (f64, Option<Mended>) {
     if q.is_nan() {
         return (f64::NAN, None);
@@ -58,7 +58,7 @@ fn quantile_of_mended(q: f64, buckets: &[ClassicBucket]) -> f64 {
     before.upper + (bucket.upper - before.upper) * (rank / (bucket.count - before.count))
 }
 
-/// The share of observations between `lower` and `upper`. `buckets` has at least one; it is sorted.
+/// The share of observations between `lower` and `upper`. `buckets` must not be empty; it is sorted in place.
 pub fn fraction(lower: f64, upper: f64, buckets: &mut Vec<ClassicBucket>) -> f64 {
     if !sort_and_join(buckets) {
         return f64::NAN;
@@ -108,7 +108,7 @@ fn sort_and_join(buckets: &mut Vec<ClassicBucket>) -> bool {
     true
 }
 
-/// Evens out tiny differences and raises counts that fall.
+/// Ignores tiny differences and raises decreasing counts.
 fn mend(buckets: &mut [ClassicBucket]) -> Option<Mended> {
     let mut mended: Option<Mended> = None;
     let mut previous = buckets[0].count;

@@ -19,13 +19,13 @@ use classic_histogram::ClassicBucket;
 /// So much of a label is quoted in a warning. No stored value is longer.
 const QUOTED_BYTES_MAX: usize = 16 << 10;
 
-/// What is asked of each histogram; numbers have one value a step.
+/// What to compute for each histogram; parameters have one value per step.
 pub enum Question<'a> {
     Quantile(&'a [f64]),
     Fraction { lower: &'a [f64], upper: &'a [f64] },
 }
 
-/// The histograms among the series of a vector: the series of a classic histogram gathered, native ones by themselves.
+/// The histograms in a vector: the bucket series of each classic histogram grouped together, and each native one separately.
 pub struct Histograms<'a> {
     columns: &'a [Column],
     classic: Vec<ClassicSeries>,
@@ -48,7 +48,7 @@ struct ClassicSeries {
 }
 
 impl<'a> Histograms<'a> {
-    /// Sorts out `columns`. Series of floats without a bucket label are left out with a warning.
+    /// Groups `columns` into histograms. Float series without a bucket label are dropped with a warning.
     pub fn gather(columns: &'a [Column], position: PositionRange, naming: Naming, notes: &mut Notes) -> Histograms<'a> {
         let mut histograms = Histograms { columns, classic: Vec::new(), classic_by_labels: HashMap::new(), position, naming };
         for (at, column) in columns.iter().enumerate().filter(|(_, column)| column.has_floats()) {
@@ -73,7 +73,7 @@ impl<'a> Histograms<'a> {
         if self.naming == Naming::Known { labels.metric_name().to_owned() } else { String::new() }
     }
 
-    /// The answers for all histograms at all steps.
+    /// The results for all histograms at all steps.
     pub fn answer(&self, question: &Question, grid: &Grid, budget: &Budget, notes: &mut Notes) -> Result<Vec<Column>, QueryError> {
         let (mut ticker, mut charge) = (budget.ticker(), budget.charge());
         let mut conflicts: Vec<Vec<bool>> = self.classic.iter().map(|_| Vec::new()).collect();

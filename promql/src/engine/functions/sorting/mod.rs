@@ -24,10 +24,10 @@ pub fn sort_by_value(function: Function, columns: &mut Vec<Column>) {
     });
 }
 
-/// Sorts the series of a vector by the values of `labels`, as people read them; equal ones by all labels.
+/// Sorts the series of a vector by the values of `labels`, in natural order; ties are broken by all labels.
 pub fn sort_by_label(function: Function, columns: &mut [Column], labels: &[&Text]) {
     let descending = function == Function::SortByLabelDesc;
-    // Sorting cannot be canceled, so names that decide nothing are left out: repeated ones, and those that no series has.
+    // Sorting cannot be canceled, so names that cannot affect the order are skipped: repeated ones, and those that no series has.
     let mut present: HashSet<&str> = columns.iter().flat_map(|column| &column.labels).map(|label| &*label.name).collect();
     let labels: Vec<&Text> = labels.iter().copied().filter(|name| present.remove(&*name.value)).collect();
     columns.sort_by(|left, right| {

@@ -1,4 +1,4 @@
-//! Comparing texts with numbers in them the way people do: `node2` before `node10`.
+//! Natural sort order for strings with numbers: `node2` before `node10`.
 
 use std::cmp::Ordering;
 
