@@ -1,4 +1,4 @@
-//! The alert manager on running nodes: people are told once, also while the node that tells them dies, and Debian's amtool works.
+//! The alert manager on running nodes: each notification is sent once, even while the sending node dies, and Debian's amtool works.
 
 #[path = "../alerting/tests/manager/has.rs"]
 mod has;

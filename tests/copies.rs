@@ -1,4 +1,4 @@
-//! Samples come in and out whole: `tern import` from a Prometheus and a VictoriaMetrics, `tern backup` and `tern restore`.
+//! Complete copies of data: `tern import` from Prometheus and VictoriaMetrics, `tern backup` and `tern restore`.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! A real Prometheus and three nodes of Tern get the same samples by remote write and answer the same queries, templates and random ones; what they
-//! answer must be the same, but for what later versions of Prometheus have changed ([`rules`]).
+//! A real Prometheus and three Tern nodes get the same samples by remote write and run the same templated and random queries. The results
+//! must be equal, except for what later versions of Prometheus have changed ([`rules`]).
 //!
 //! It is the first `prometheus` in `PATH`: Debian 12's 2.42 in `make test`, today's in `make compare`. Prometheus 3 is also asked about native
 //! histograms and its newer syntax ([`version_3`]), and at times that put samples on the edges of ranges.

@@ -1,4 +1,4 @@
-//! `remote_write` of the Prometheus configuration: another store gets every sample, whoever dies meanwhile.
+//! `remote_write` of the Prometheus configuration: another store gets every sample, whichever node dies meanwhile.
 
 use std::time::Duration;
 

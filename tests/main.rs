@@ -1,8 +1,8 @@
-//! Drives the built `tern` from outside, as users do, and proves the house rules.
+//! Drives the built `tern` from outside, as users do, and checks the repository's conventions.
 //!
-//! Each file is one promise, and each folder one kind of them. Tests run beside each other, on ports and in folders of their own; those that need nothing but a plain cluster
-//! share one ([`shared`]). They wait for conditions and never for times, and stop what they started by its id. Everything a cluster can be made
-//! to do from outside is in the `tern-jepsen` library; here are only the promises.
+//! Each file tests one guarantee, and each folder one kind of them. Tests run in parallel, each with its own ports and directories; those
+//! that need only a plain cluster share one ([`shared`]). They wait for conditions, never for fixed times, and stop their processes by id.
+//! The `tern-jepsen` library has everything for controlling a cluster; only the assertions are here.
 
 mod support;
 mod shared;

@@ -1,5 +1,5 @@
-//! What people run Tern with: `tern init` makes a cluster with TLS and accounts that starts as it is, `tern admin status` says what is wrong, and each
-//! alert about Tern fires, has a section in the runbook, and finds its metrics on a real node.
+//! Operator tools: `tern init` creates a cluster with TLS and accounts that starts unchanged, `tern admin status` reports what is wrong,
+//! and each alert about Tern fires, has a section in the runbook, and finds its metrics on a real node.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

@@ -1,4 +1,4 @@
-//! Five nodes, three replicas of each shard: no node holds everything, and every node gives the same answer to the last digit.
+//! Five nodes, three replicas of each shard: no node holds everything, and every node gives the same result to the last digit.
 
 use serde_json::{Value, json};
 use tern_jepsen::client::Client;

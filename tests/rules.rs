@@ -1,4 +1,5 @@
-//! Rules: an alert fires once and not too early though its evaluators die, recorded series have no hole, and wrong rules change nothing.
+//! Rules: an alert fires once and not too early although its evaluators die, recorded series have no gaps, and invalid rules change
+//! nothing.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! As much of OpenAPI's JSON schemas as Prometheus' description and Tern's own use.
+//! A validator for the subset of OpenAPI's JSON schemas that Prometheus' and Tern's descriptions use.
 
 use anyhow::Context;
 use serde_json::{Map, Value};

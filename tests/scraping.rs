@@ -1,4 +1,4 @@
-//! Scraping, from Prometheus' configuration file to samples: targets of the tests' own, shared out over three nodes.
+//! Scraping, from Prometheus' configuration file to samples: test targets, distributed over three nodes.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

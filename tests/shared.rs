@@ -1,12 +1,12 @@
 //! One plain cluster of three for all tests that need none of their own.
 //!
-//! nextest gives each test a process, so this cluster has one too: its keeper, which is this test program again. The first test that asks for
-//! the cluster starts the keeper; the others find its addresses in a file. Who is there is told by locks, which the kernel releases however a
-//! process ends: the keeper holds that file, and each test holds another one together with the others. Some seconds after the last test has
+//! nextest gives each test a process, so this cluster has one too: its keeper, which is this test program again. The first test that asks
+//! for the cluster starts the keeper; the others find its addresses in a file. Presence is tracked by file locks, which the kernel releases
+//! however a process ends: the keeper holds that file, and the tests share a lock on another one. Some seconds after the last test has
 //! gone, the keeper ends the cluster and itself.
 //!
 //! Tests do not disturb each other here because no two of them use the same names of metrics, labels or keys, and none asks for everything
-//! that there is. A test that cannot keep to that, or that hurts a node, starts a cluster of its own.
+//! that there is. A test that cannot keep to that, or that injects faults, starts a cluster of its own.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::process::CommandExt;

@@ -1,4 +1,4 @@
-//! Targets that cost little themselves: all answer with the same texts, which were written and packed before any clock starts.
+//! Cheap scrape targets: all serve the same responses, which are generated and compressed before the measurement starts.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use flate2::write::GzEncoder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Whole answers, head and body, one for each scrape; behind the last comes the first.
+/// Complete responses with headers, one per scrape, served in a cycle.
 pub struct Answers {
     packed: Vec<Vec<u8>>,
     plain: Vec<Vec<u8>>,
@@ -33,7 +33,7 @@ fn answer(encoding: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// Serves one target until the process ends; answers its address.
+/// Serves one target until the process ends; returns its address.
 pub async fn expose(answers: &Arc<Answers>) -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
@@ -41,7 +41,7 @@ pub async fn expose(answers: &Arc<Answers>) -> std::io::Result<String> {
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (answers, scrapes) = (Arc::clone(&answers), Arc::clone(&scrapes));
-            // A connection that breaks is the scraper's business.
+            // Connection errors are left to the scraper.
             tokio::spawn(async move { serve(stream, &answers, &scrapes).await });
         }
     });

@@ -1,4 +1,4 @@
-//! What node_exporter and a web service look like to a database: 700 series a target, 8 labels each.
+//! A load that resembles node_exporter and a web service: 700 series per target, with 8 labels each.
 //!
 //! Values are of the kinds that real targets have, in about their real proportions: constants, integer counters (many of them idle), CPU seconds
 //! with two decimals, byte gauges in pages of 4096, loads with two decimals and ratios with all their digits. Series are split over
@@ -14,8 +14,8 @@ use tern_jepsen::history::Sample;
 use tern_jepsen::remote_write::{TimeSeries, encode_v1};
 
 pub const SCRAPE_INTERVAL_MS: i64 = 15_000;
-/// Where in the interval scrapes happen. Not on whole minutes: there the queries have the ends of their windows, which Prometheus 2 takes into the
-/// window on both sides and Prometheus 3, as Tern, on one side only.
+/// The offset of scrapes within the interval. Not on whole minutes, where query windows end: Prometheus 2 includes both ends of a window,
+/// but Prometheus 3 and Tern only one.
 const SCRAPE_OFFSET_MS: i64 = 7_000;
 const SERIES_A_TARGET: usize = 700;
 /// The same load in every run.
@@ -41,7 +41,7 @@ pub struct Body {
 pub struct Load {
     /// For each connection its bodies in the order of sending.
     pub connections: Vec<Vec<Body>>,
-    /// How many bodies bring all series for the first time. They stand first, spread evenly over the connections.
+    /// How many bodies introduce the series. They come first, spread evenly over the connections.
     pub introductions: usize,
     pub series: usize,
     pub samples: u64,
@@ -65,16 +65,16 @@ impl fmt::Display for Load {
 }
 
 impl Load {
-    /// Encodes everything, group of series by group: ten million series with their labels would not fit into memory beside the servers. The newest
-    /// scrape is of this or the last minute, since Debian's Prometheus refuses samples that are far from now. It is the first one in its minute: the
-    /// queries end with whole minutes, and find all others of a short load.
+    /// Encodes everything, one group of series at a time: ten million series with their labels would not fit into memory next to the
+    /// servers. The newest scrape is in this or the previous minute, since Debian's Prometheus rejects samples far from now. It is the
+    /// first one in its minute, so queries that end on a whole minute find all other scrapes of a short load.
     pub fn generate(options: &LoadOptions) -> Load {
         let end_ms = last_scrape_ms() / 60_000 * 60_000 + SCRAPE_OFFSET_MS;
         let count = options.targets * SERIES_A_TARGET;
         let rounds = count.div_ceil(options.connections * options.batch_samples).max(1);
         let group_size = count.div_ceil(options.connections * rounds);
         let mut random = StdRng::seed_from_u64(SEED);
-        // A sender that is behind fills its requests: few series a connection give several scrapes a request.
+        // A sender that is behind fills its requests, so with few series per connection a request has several scrapes.
         let scrapes_together = (options.batch_samples / group_size.max(1)).clamp(1, options.scrapes.max(1));
         let time_of = |scrape: usize| end_ms - (options.scrapes - 1 - scrape) as i64 * SCRAPE_INTERVAL_MS;
         let times: Vec<i64> = (0..options.scrapes).map(time_of).collect();
@@ -106,14 +106,14 @@ pub fn last_scrape_ms() -> i64 {
     (now_ms - SCRAPE_OFFSET_MS) / SCRAPE_INTERVAL_MS * SCRAPE_INTERVAL_MS + SCRAPE_OFFSET_MS
 }
 
-/// Targets whose scrapes are encoded one after the other, for loads that last.
+/// Targets whose scrapes are encoded one after the other, for sustained loads.
 pub struct EndlessTargets {
     series: Vec<Series>,
     random: StdRng,
 }
 
 impl EndlessTargets {
-    /// With `has_noise` every value has all its digits: a sample then takes eight bytes however it is packed.
+    /// With `has_noise` every value has all its digits: a sample then takes eight bytes however it is compressed.
     pub fn new(targets: std::ops::Range<usize>, has_noise: bool) -> EndlessTargets {
         let random = StdRng::seed_from_u64(SEED + targets.start as u64);
         let mut series: Vec<Series> = series_of(targets).collect();
@@ -140,16 +140,16 @@ fn scrapes_of(members: &mut [Series], times_ms: &[i64], random: &mut StdRng) -> 
     Body { samples: samples.len() as u64, bytes: encode_v1(encoded).into() }
 }
 
-/// How the values of a series go on, with the present one.
+/// How the values of a series evolve, and the current one.
 #[derive(Clone, Debug)]
 enum Values {
     Constant(f64),
-    /// An integer that grows by up to `step` a scrape; 0 for an idle counter.
+    /// An integer that grows by up to `step` per scrape; 0 for an idle counter.
     Counter {
         value: u64,
         step: u64,
     },
-    /// Seconds with two decimals that grow by up to `step` hundredths a scrape.
+    /// Seconds with two decimals that grow by up to `step` hundredths per scrape.
     Seconds {
         hundredths: u64,
         step: u64,
@@ -212,7 +212,7 @@ fn series_of(targets: std::ops::Range<usize>) -> impl Iterator<Item = Series> {
     targets.flat_map(move |target| Target::new(target).series(&mut random))
 }
 
-/// What a target with so many samples exposes at scrapes that follow each other, as text without the labels that scrapers add.
+/// The responses of a target with `samples` samples for consecutive scrapes, as text without target labels.
 pub fn texts(samples: usize, scrapes: usize) -> Vec<String> {
     // Those of several machines differ by their rack.
     let mut series: Vec<Series> = series_of(0..samples.div_ceil(SERIES_A_TARGET)).collect();

@@ -1,11 +1,11 @@
 //! `tern-bench`: one load, four systems, one table.
 //!
-//! The load ([`load`]) is encoded before any clock starts. Then each system ([`system`]) is started fresh, takes the load as fast as it can
-//! ([`sender`]), settles, answers what dashboards ask ([`queries`]), and is stopped before the next one starts, so that each has the machine for
-//! itself. The table ([`report`]) puts Tern's figures beside the peers'.
+//! The load ([`load`]) is encoded before any clock starts. Then each system ([`system`]) is started fresh, ingests the load as fast as it
+//! can ([`sender`]), settles, answers dashboard queries ([`queries`]), and is stopped before the next one starts, so that each has the
+//! machine for itself. The table ([`report`]) puts Tern's figures next to the peers'.
 //!
-//! `tern-bench rules` ([`rules`]) measures something else: what many cheap rules cost three nodes.
-//! `tern-bench scraping` measures what scraping costs Tern alone ([`scraping`]), `tern-bench soak` how Tern bears a load that lasts ([`soak`]).
+//! `tern-bench rules` ([`rules`]) measures something else: what many cheap rules cost three nodes. `tern-bench scraping` measures what
+//! scraping costs Tern alone ([`scraping`]), `tern-bench soak` how Tern handles a sustained load ([`soak`]).
 //!
 //! It deliberately does not tune the peers beyond their defaults, and does not hide the client: its CPU time is a row of the table.
 
@@ -49,25 +49,25 @@ struct Arguments {
     /// Connections, each with one request in flight.
     #[arg(long, default_value_t = 24)]
     connections: usize,
-    /// Runs of each query at least; the median counts.
+    /// The minimum number of runs of each query; the median is reported.
     #[arg(long, default_value_t = 9)]
     query_runs: usize,
-    /// Systems to run, in this order. Prometheus should be the first: its answers are what others are compared with.
+    /// Systems to run, in this order. Prometheus should be the first: its results are the reference.
     #[arg(long, value_delimiter = ',', default_value = "prometheus,victoria-metrics,tern-one,tern-three")]
     systems: Vec<System>,
     /// The server to measure.
     #[arg(long, default_value = "target/release/tern")]
     tern: PathBuf,
-    /// Longest time that one system may take for the load; what was sent until then counts.
+    /// Time limit per system for the load; what was sent until then counts.
     #[arg(long, default_value_t = 90)]
     load_seconds_max: u64,
-    /// Does not ask the systems to write everything out before the questions: answers come from what waits in memory too.
+    /// Do not flush the systems before the queries, so that results also come from memory.
     #[arg(long)]
     unsealed: bool,
-    /// Ends with the load: no questions, no restart, no sizes on disk. For many pairs in a short time.
+    /// Stop after the load: no queries, restart or disk sizes. For many comparisons in a short time.
     #[arg(long)]
     writes_only: bool,
-    /// After its questions each system stays up for so long, for profilers and questions by hand; its address is printed.
+    /// Keep each system up this long after its queries, for profilers and manual queries; its address is printed.
     #[arg(long, default_value_t = 0)]
     hold_seconds: u64,
     /// Writes the table to this file too.
@@ -82,7 +82,7 @@ enum Other {
     Rules(rules::RuleOptions),
     /// What scraping costs a cluster, and what 10 000 targets would
     Scraping(scraping::Options),
-    /// Whether memory, latency and log stay level under a load that lasts
+    /// Whether memory, latency and log stay stable under a sustained load
     Soak(soak::Options),
 }
 
@@ -122,7 +122,7 @@ async fn main() -> anyhow::Result<ExitCode> {
             std::fs::write(file, table)?;
         }
     }
-    // Why is told above, where it happened.
+    // The reasons were printed above.
     Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

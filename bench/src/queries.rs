@@ -1,7 +1,8 @@
-//! What dashboards ask: ten queries over the last hour in steps of a minute, two of one moment, and the look-ups behind menus and completion.
+//! Typical dashboard queries: ten range queries over the last hour in steps of a minute, two instant queries, and the label lookups behind
+//! menus and completion.
 //!
-//! Answers are compared with those of the first system. Prometheus is the reference; VictoriaMetrics computes `rate` differently by design,
-//! so its differences are no faults.
+//! Results are compared with those of the first system. Prometheus is the reference; VictoriaMetrics computes `rate` differently by design,
+//! so its differences are not errors.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,12 +13,12 @@ use tern_jepsen::client::{Client, parse_sample, parse_samples};
 
 const SPAN_SECONDS: i64 = 3600;
 const STEP_SECONDS: &str = "60";
-/// A quick question is asked again and again for so long: what a few milliseconds show depends on how busy the machine is just then.
+/// A fast query is repeated for this long, because a few milliseconds depend too much on the machine's load.
 const ASKED_FOR: Duration = Duration::from_millis(400);
 /// Relative difference below which two values are the same: summation order may differ.
 const TOLERANCE: f64 = 1e-9;
 
-/// One question, in the terms of the Prometheus API.
+/// One request of the Prometheus API.
 #[derive(Clone, Copy, Debug)]
 pub enum Question {
     /// `query_range` over the last hour.
@@ -70,10 +71,10 @@ pub const QUESTIONS: [(&str, Question); 17] = [
 /// Series by their labels, as text.
 type Matrix = BTreeMap<String, Vec<(i64, f64)>>;
 
-/// The answer to one query and how long it took.
+/// The result of one query and how long it took.
 #[derive(Clone, Debug)]
 pub struct QueryAnswer {
-    /// None: the system refused to answer.
+    /// `None` if the query failed.
     pub median: Option<Duration>,
     matrix: Matrix,
 }
@@ -84,7 +85,7 @@ impl QueryAnswer {
     }
 }
 
-/// Asks every question at least `runs` times; keeps the median time. What is refused is told, and the others are asked all the same.
+/// Runs every query at least `runs` times and keeps the median time. A failure is reported, and the other queries still run.
 pub async fn run_all(address: &str, end_ms: i64, runs: usize) -> Vec<QueryAnswer> {
     let client = Client::new(address);
     let mut answers = Vec::with_capacity(QUESTIONS.len());
@@ -104,7 +105,7 @@ async fn run(client: &Client, question: Question, end_ms: i64, runs: usize) -> a
     let range = [("start", start_text.as_str()), ("end", &end_text)];
     let (path, parameters) = match question {
         Question::Range(query) => ("/api/v1/query_range".to_owned(), {
-            // Both Tern and VictoriaMetrics remember answers, and that would tell nothing about evaluating them.
+            // Both Tern and VictoriaMetrics cache results, which would hide the cost of evaluation.
             [&range[..], &[("query", query), ("step", STEP_SECONDS), ("nocache", "1")]].concat()
         }),
         Question::Instant(query) => ("/api/v1/query".to_owned(), vec![("query", query), ("time", end_text.as_str())]),
@@ -141,7 +142,7 @@ fn matrix_of(data: &Value) -> anyhow::Result<Matrix> {
     series.iter().map(|one| Ok((one["metric"].to_string(), points(one)?))).collect()
 }
 
-/// For each query: `None` when both answers are the same, or what differs first.
+/// For each query: `None` when both results are the same, or what differs first.
 pub fn differences(reference: &[QueryAnswer], answers: &[QueryAnswer]) -> Vec<Option<String>> {
     reference.iter().zip(answers).map(|(expected, got)| difference(&expected.matrix, &got.matrix)).collect()
 }

@@ -10,7 +10,7 @@ use crate::system::System;
 pub struct Figures {
     pub system: System,
     pub samples_a_second: f64,
-    /// From when all series were known.
+    /// The rate after all series were created.
     pub samples_a_second_when_known: f64,
     pub cpu_micros_a_sample: f64,
     pub cpu_micros_a_sample_settled: f64,
@@ -19,7 +19,7 @@ pub struct Figures {
     pub acknowledged_p99: Duration,
     pub retries: u64,
     pub resident_bytes: u64,
-    /// Until everything was readable again after all processes were killed; only Tern is asked for it.
+    /// Until everything was readable again after all processes were killed; measured for Tern only.
     pub restart: Option<Duration>,
     /// Of one replica.
     pub disk_bytes_a_sample: f64,
@@ -47,7 +47,7 @@ const ROWS: [Row; 12] = [
     ("killed and readable again, s", |figures| figures.restart.map_or(f64::NAN, |restart| restart.as_secs_f64())),
 ];
 
-/// Figures of all systems with, behind each of Tern's, its ratio to each peer.
+/// Figures of all systems with, after each of Tern's, its ratio to each peer.
 pub fn table(load: &str, all_figures: &[Figures]) -> String {
     let mut out = format!("Load: {load}.\nIn brackets: Tern's figure as a multiple of each peer's, in the order of the columns.\n\n");
     header(&mut out, all_figures);
@@ -104,7 +104,7 @@ fn milliseconds(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
-/// Three digits that matter.
+/// Three significant digits.
 fn short(figure: f64) -> String {
     match figure.abs() {
         magnitude if !magnitude.is_finite() => "-".to_owned(),

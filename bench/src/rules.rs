@@ -1,7 +1,7 @@
 //! What rules cost: N cheap ones in groups, each evaluated once a minute, on three nodes of loopback.
 //!
-//! Half of them record a sum of one series, half are alerts that do not fire. The nodes' processor time is taken from `/proc`, first without any
-//! rules, then while every rule is evaluated once. Several binaries take turns, so that each meets the same machine.
+//! Half of them record a sum of one series, half are alerts that do not fire. The nodes' processor time is taken from `/proc`, first
+//! without any rules, then while every rule is evaluated once. Several binaries take turns, so that all run under the same conditions.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ pub struct RuleOptions {
     tern: Vec<PathBuf>,
 }
 
-/// Shares of one core, a node.
+/// CPU use per node, in cores.
 struct Cost {
     idle: Vec<f64>,
     busy: Vec<f64>,

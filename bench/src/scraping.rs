@@ -15,7 +15,7 @@ use tern_jepsen::wait;
 use crate::exposer::{Answers, expose};
 use crate::load;
 
-/// Different texts, which come round after two minutes at 5 s.
+/// The number of distinct responses; at 5 s they repeat after two minutes.
 const TEXTS: usize = 24;
 /// Until all targets were scraped for the first time.
 const BEGIN_LIMIT: Duration = Duration::from_secs(120);
@@ -35,7 +35,7 @@ pub struct Options {
     interval: u64,
     #[arg(long, default_value_t = 3)]
     nodes: u64,
-    /// Length of the measurement, behind the first scrapes.
+    /// Length of the measurement, after the first scrapes.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// Further lines of the job, such as `enable_compression: false`.
@@ -77,7 +77,7 @@ pub async fn run(options: &Options) -> anyhow::Result<String> {
         if up == all { Ok(()) } else { Err(format!("{up} are up")) }
     })
     .await?;
-    // The first scrapes make series; that is no part of what goes on.
+    // The first scrapes create the series, which is not part of the steady state.
     wait::pace(Duration::from_secs(options.interval * 2)).await;
     let (usage, cores) = measure(&cluster, Duration::from_secs(options.seconds)).await?;
     ensure!(up().await? == Some(all), "some targets are down");

@@ -15,12 +15,12 @@ use tokio::task::JoinSet;
 
 use crate::load::{Body, Load};
 
-/// Pause before a request that was refused for overload is sent again.
+/// Pause before a request that was rejected for overload is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Refusals of one request in a row that end the run.
+/// The run ends after this many consecutive rejections of one request.
 const RETRIES_MAX: u32 = 200;
 
-/// What came of a load.
+/// The result of sending a load.
 #[derive(Debug, Default)]
 pub struct Sent {
     pub samples: u64,
@@ -37,7 +37,7 @@ pub struct Sent {
 struct Acknowledged {
     at: Instant,
     samples: u64,
-    /// It brought series for the first time.
+    /// Whether it created series.
     is_introduction: bool,
 }
 
@@ -111,7 +111,7 @@ impl Connection {
         Ok(Connection { address: address.to_owned(), requests })
     }
 
-    /// Returns how often the server asked to come again.
+    /// Returns how often the server asked for a retry.
     pub async fn send_until_acknowledged(&mut self, body: &Bytes) -> anyhow::Result<u64> {
         for retry in 0..RETRIES_MAX {
             self.requests.ready().await.context("wait for the connection")?;

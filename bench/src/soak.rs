@@ -1,7 +1,8 @@
-//! A load that lasts: whether memory, latency and log stay level at a part of what the servers can take, and how long a restart takes after it.
+//! A sustained load: whether memory, latency and log size stay stable at a fraction of the servers' capacity, and how long a restart takes
+//! afterwards.
 //!
-//! Scrapes follow each other as fast as the rate asks for, so an hour of them passes within a minute or less. Time begins days ago, and the newest sample
-//! is never younger than now.
+//! Scrapes follow each other as fast as the rate asks for, so an hour of them passes within a minute or less. Timestamps start days ago,
+//! and are never in the future.
 
 use std::cell::Cell;
 use std::fmt::Write;
@@ -29,7 +30,7 @@ pub struct Options {
     system: System,
     #[arg(long, default_value_t = 30)]
     minutes: u64,
-    /// Samples a second; 0: what the servers take in the first seconds, times the share.
+    /// Samples per second; 0: the rate that the servers reach in the first seconds, times `share`.
     #[arg(long, default_value_t = 0.0)]
     rate: f64,
     #[arg(long, default_value_t = 0.8)]
@@ -61,7 +62,7 @@ struct Progress {
     samples: Cell<u64>,
     newest_ms: Cell<i64>,
     latencies: Cell<Vec<Duration>>,
-    /// Samples a second that all together may send; 0: any.
+    /// The total rate limit in samples per second; 0: none.
     rate: Cell<f64>,
     /// From when on, and from how many samples, the rate counts.
     paced_from: Cell<Option<(Instant, u64)>>,
@@ -140,7 +141,7 @@ async fn send(mut targets: EndlessTargets, address: String, from_ms: i64, batch_
 async fn watch(options: &Options, running: &Running, progress: &Progress, report: &mut String) -> anyhow::Result<()> {
     let mut rate = options.rate;
     if rate == 0.0 {
-        // The first seconds make the series.
+        // The first seconds create the series.
         wait::pace(Duration::from_secs(options.calibration_seconds / 2)).await;
         let (before, began) = (progress.samples.get(), Instant::now());
         wait::pace(Duration::from_secs(options.calibration_seconds)).await;

@@ -42,7 +42,7 @@ impl System {
 /// Sizes of what a system has written.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskBytes {
-    /// Samples and indexes in their lasting form.
+    /// Samples and indexes in their final form.
     pub data_bytes: u64,
     /// With logs that will be dropped later.
     pub all_bytes: u64,
@@ -80,7 +80,7 @@ impl Running {
         Ok(Running { servers, addresses, directory })
     }
 
-    /// The good end: nothing is kept.
+    /// Ends a successful run and removes its files.
     pub fn finish(mut self) -> anyhow::Result<()> {
         self.directory.succeeded();
         if let Servers::Tern(cluster) = self.servers { cluster.finish() } else { Ok(()) }
@@ -158,7 +158,7 @@ impl Running {
         Ok(())
     }
 
-    /// Of all replicas together. Prometheus keeps the last hours in its log; a snapshot shows them in their lasting form.
+    /// Of all replicas together. Prometheus keeps the last hours in its log; a snapshot shows them in their final form.
     pub async fn disk_bytes(&self) -> anyhow::Result<DiskBytes> {
         match &self.servers {
             Servers::Tern(cluster) => {
@@ -166,7 +166,7 @@ impl Running {
                 for number in cluster.numbers() {
                     let directory = cluster.data_directory(number)?;
                     sum.data_bytes += size_of(&directory.join("state"))?;
-                    // Room that is kept back for a full disk is no data.
+                    // The disk space reserve is not data.
                     let reserve = std::fs::metadata(directory.join("reserve")).map_or(0, |file| file.len());
                     sum.all_bytes += size_of(directory)?.saturating_sub(reserve);
                 }

@@ -1,4 +1,4 @@
-//! Certificates for runs with TLS: an authority that issues what a test asks for, also what nobody should trust.
+//! Certificates for runs with TLS: an authority that issues whatever a test needs, including invalid certificates.
 
 use std::path::{Path, PathBuf};
 
@@ -45,8 +45,8 @@ impl Authority {
         std::fs::write(path, &self.pem).with_context(|| format!("write {}", path.display()))
     }
 
-    /// Writes a certificate for these names and addresses, and its key, to `NAME.pem` and `NAME.key`. The key first, so that whoever
-    /// looks in between sees two files that do not fit.
+    /// Writes a certificate for these names and addresses, and its key, to `NAME.pem` and `NAME.key`. The key is written first, so that a
+    /// reader in between sees a mismatched pair.
     pub fn issue(&self, directory: &Path, name: &str, subjects: &[&str], validity: Validity) -> anyhow::Result<Files> {
         let key = KeyPair::generate().context("generate a key")?;
         let mut parameters = CertificateParams::new(subjects.iter().map(|&subject| subject.to_owned()).collect::<Vec<_>>())?;
@@ -63,7 +63,7 @@ impl Authority {
     }
 }
 
-/// OpenSSL takes a certificate that is named like its issuer for one that signed itself.
+/// OpenSSL treats a certificate with the same name as its issuer as self-signed.
 fn common_name(name: &str) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);

@@ -1,7 +1,7 @@
 //! A client of one address (a node or the load balancer).
 //!
-//! It returns what came over the wire, status and all, since most tests are about exactly that. No retries: those are the business of
-//! whoever wants to know about failures.
+//! It returns the raw response with its status, since most tests are about exactly that. It never retries, so that callers see every
+//! failure.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use serde_json::Value;
 use crate::history::{Outcome, Sample};
 use crate::remote_write::{CONTENT_TYPE_V1, CONTENT_TYPE_V2};
 
-/// Longest wait for one answer. Above the server's own write deadline, so that the server's word is heard.
+/// The request timeout. It is above the server's own write timeout, so that the server's error arrives.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Longest wait for a connection: an address that drops packets shall not look like one that thinks.
+/// The connect timeout, so that an address that drops packets does not look like a slow server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Which remote write specification a body follows.
@@ -24,7 +24,7 @@ pub enum RemoteWriteVersion {
     V2,
 }
 
-/// An HTTP answer, complete.
+/// A complete HTTP response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub status: u16,
@@ -53,7 +53,7 @@ impl Answer {
     }
 }
 
-/// What a write with this answer, or without one, tells about its samples.
+/// The outcome of a write, given its response or transport error.
 pub fn outcome_of(result: &Result<Answer, reqwest::Error>) -> Outcome {
     match result {
         Ok(answer) if (200..300).contains(&answer.status) => Outcome::Ok,
@@ -65,7 +65,7 @@ pub fn outcome_of(result: &Result<Answer, reqwest::Error>) -> Outcome {
     }
 }
 
-/// A series of a range vector answer: its labels and samples.
+/// A series of a range vector result: its labels and samples.
 #[derive(Clone, Debug)]
 pub struct RangeSeries {
     pub labels: Value,
@@ -85,14 +85,14 @@ impl Client {
         Client::with_timeout(address, REQUEST_TIMEOUT)
     }
 
-    /// A client that waits no longer than this for an answer.
+    /// A client with this request timeout.
     pub fn with_timeout(address: &str, timeout: Duration) -> Client {
         let http =
             reqwest::Client::builder().no_proxy().timeout(timeout).connect_timeout(timeout.min(CONNECT_TIMEOUT)).tcp_nodelay(true).build();
         Client { http: http.expect("a client without TLS and proxies has nothing that can fail"), base: format!("http://{address}") }
     }
 
-    /// A client that trusts an authority and shows credentials. `base` is a URL without a path.
+    /// A client that trusts an authority and sends credentials. `base` is a URL without a path.
     pub fn secure(base: &str, authority_pem: Option<&str>, authorization: Option<&str>) -> anyhow::Result<Client> {
         let mut builder = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).tcp_nodelay(true);
         if let Some(pem) = authority_pem {
@@ -122,7 +122,7 @@ impl Client {
         receive(self.http.get(format!("{}{path}", self.base)).query(parameters)).await
     }
 
-    /// Any method, with parameters in the address and a body.
+    /// Any method, with parameters in the URL and a body.
     pub async fn request(
         &self,
         method: reqwest::Method,
@@ -174,7 +174,7 @@ impl Client {
         series.iter().map(|one| Ok(RangeSeries { labels: one["metric"].clone(), samples: parse_samples(&one["values"])? })).collect()
     }
 
-    /// The only value of an instant query's vector or scalar answer; `None` when it is an empty vector.
+    /// The only value of an instant query's vector or scalar result; `None` when it is an empty vector.
     pub async fn number(&self, query: &str, time_seconds: f64) -> anyhow::Result<Option<f64>> {
         let data = self.instant(query, time_seconds).await?;
         if data["resultType"] == "scalar" {

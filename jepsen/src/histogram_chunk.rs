@@ -14,7 +14,7 @@ pub struct Histogram {
     pub zero_threshold: f64,
     pub count: f64,
     pub zero_count: f64,
-    /// As bits: a stale one is no number.
+    /// As bits: a stale one is NaN.
     pub sum_bits: u64,
     /// Of the positive buckets and of the negative ones: offset and length.
     pub spans: [Vec<(i32, u32)>; 2],
@@ -22,7 +22,7 @@ pub struct Histogram {
     pub custom_values: Vec<f64>,
 }
 
-/// A number of three to sixty-four bits behind a prefix of ones.
+/// A number of three to sixty-four bits after a prefix of ones.
 fn varbit(bits: &mut Bits, is_signed: bool) -> anyhow::Result<u64> {
     let mut ones = 0;
     while ones < 8 && bits.take(1)? == 1 {
@@ -149,7 +149,7 @@ fn floats(frame: &Histogram, count: usize, bits: &mut Bits) -> anyhow::Result<Ve
     Ok(all)
 }
 
-/// A column of floats by their differences.
+/// A column of XOR-encoded floats.
 #[derive(Clone, Default)]
 struct XorColumn {
     value: u64,

@@ -1,4 +1,4 @@
-//! What happened in a run, one line an operation.
+//! What happened in a run, one line per operation.
 //!
 //! A history is a JSON-lines file, so that a run can be judged again later, by a better checker. Times are nanoseconds on the
 //! monotonic clock of the one process that recorded the run.
@@ -17,13 +17,13 @@ pub type Sample = (i64, f64);
 pub enum Outcome {
     /// Acknowledged: every sample must be there from now on.
     Ok,
-    /// Refused for certain: no sample may ever appear.
+    /// Definitely rejected: no sample may ever appear.
     Fail,
     /// Unknown (time-out, connection cut, 503): may be there or not, now or later.
     Info,
 }
 
-/// The samples of one series in a write or in an answer.
+/// The samples of one series in a write or in a response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SeriesSamples {
     pub series: String,
@@ -48,8 +48,7 @@ pub struct StreamSeries {
     pub strangers: Vec<i64>,
 }
 
-/// A sample that is older than retention by no more than this may be there or not, and so may one that is
-/// younger by no more: nodes agree on a time now and then only, and it need not be ours.
+/// Samples within this margin of the retention may be present or absent: nodes agree on a time only occasionally, and it need not be ours.
 pub const RETENTION_MARGIN_MS: i64 = 180_000;
 
 /// When the samples of a stream may go, and when they must have gone. Sample `number` has the time `start_ms
@@ -80,7 +79,7 @@ impl Lifetime {
     }
 }
 
-/// How fresh an answer has to be.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
@@ -88,11 +87,11 @@ pub enum Level {
     Eventual,
 }
 
-/// What a fault keeps the cluster from while it lasts.
+/// What a fault prevents while it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Harm {
-    /// Doing anything in time. When a minority dies, that is a moment: others take over.
+    /// All timely work. When a minority dies this lasts only an instant, because others take over.
     Work,
     /// Reaching the receiver of notifications.
     Notifications,
@@ -100,7 +99,7 @@ pub enum Harm {
     Clocks,
 }
 
-/// What a client asked of a register, and what a read or an answered write told it. Values are unique within a run.
+/// A client's call on a register, with the result of a read or of a completed write. Values are unique within a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "kebab-case")]
 pub enum RegisterCall {
@@ -141,20 +140,20 @@ pub struct Scraping {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrapeRequest {
     pub at_ms: i64,
-    /// Who asked.
+    /// The node that sent it.
     pub node: u64,
-    /// Whether the target answered well. It answers every request at once.
+    /// Whether the target responded successfully. It responds to every request at once.
     pub good: bool,
 }
 
-/// A target: what it was asked, and what the cluster returned of it at the end.
+/// A target: the requests that it received, and its samples in the cluster at the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrapedTarget {
     pub target: u32,
     pub requests: Vec<ScrapeRequest>,
     /// Times and values of `up`; none for a stale marker.
     pub up: Vec<(i64, Option<u64>)>,
-    /// The same of a series whose values are places in `requests`.
+    /// The same of a series whose values are indexes into `requests`.
     pub scrapes: Vec<(i64, Option<u64>)>,
 }
 
@@ -190,7 +189,7 @@ pub struct Forwarding {
     pub stores: Vec<StoreContent>,
     /// The most samples that one round of requests of all shards carries to one store.
     pub round_samples_max: u64,
-    /// How many rounds the faults may have interrupted; 0 if all faults were orderly.
+    /// How many rounds the faults may have interrupted; 0 if all faults were graceful.
     pub interrupted_rounds: u64,
     /// How often a shard was resent by time because no Raft log reached back far enough.
     pub resends: u64,
@@ -204,8 +203,8 @@ pub enum Action {
         outcome: Outcome,
         data: Vec<SeriesSamples>,
     },
-    /// A strong read that answered. `series` are all the series asked for, `start_ms..=end_ms` the range asked for; a series that is missing in
-    /// `data` was answered as empty. Reads that failed are not recorded: they promise nothing.
+    /// A strong read that succeeded. `series` are all the series asked for, `start_ms..=end_ms` the range asked for; a series that is
+    /// missing in `data` was empty. Reads that failed are not recorded: they prove nothing.
     Read {
         series: Vec<String>,
         start_ms: i64,
@@ -218,8 +217,8 @@ pub enum Action {
         #[serde(flatten)]
         lifetime: Lifetime,
     },
-    /// A node's clock was behind meanwhile. With another node away there is no majority of right clocks, and
-    /// the cluster rather keeps and takes what has expired.
+    /// A node's clock was behind meanwhile. With another node away there is no majority of right clocks, and the cluster errs on the side
+    /// of keeping and accepting expired samples.
     ClockBehind,
     /// Samples `first..first + count` of all series of a client's stream.
     StreamWrite {
@@ -247,8 +246,8 @@ pub enum Action {
         outcome: Outcome,
         number: u64,
     },
-    /// The newest number that the session was shown. `generation` tells the process that answered, and for
-    /// eventual reads its replica, from its predecessors on the same node.
+    /// The newest number that the session read. `generation` distinguishes the responding process, and for eventual reads its replica, from
+    /// earlier ones on the same node.
     SessionRead {
         level: Level,
         generation: u64,
@@ -279,8 +278,8 @@ pub enum Action {
         count: u64,
         present: Vec<(u64, u64)>,
     },
-    /// The rule that watches the alerts of this process: how long a condition must hold, how often it is
-    /// looked at, and how often its groups are flushed.
+    /// The rule that watches the alerts of this process: how long a condition must hold, how often it is evaluated, and how often its
+    /// groups are flushed.
     AlertRule {
         for_ms: u64,
         interval_ms: u64,
@@ -298,7 +297,7 @@ pub enum Action {
         episode: u64,
         until_ns: u64,
     },
-    /// A notification about an episode came from `node`, and was answered with success.
+    /// A notification about an episode came from `node`, and was acknowledged.
     AlertTold {
         episode: u64,
         is_firing: bool,

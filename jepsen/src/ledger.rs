@@ -37,7 +37,7 @@ pub struct Line {
     pub acknowledged: u64,
     /// How often each fault took effect.
     pub nemeses: BTreeMap<String, u64>,
-    /// How much each check has looked at.
+    /// How much each check covered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checked: BTreeMap<String, u64>,
     pub verdict: Verdict,

@@ -1,7 +1,8 @@
-//! What runs create in the system besides files of their own, and how it is found again after a crash.
+//! The system resources that runs create apart from their own files, and their cleanup after a crash.
 //!
-//! Names tell the run: namespaces and interfaces `tern-XXXX…`, mounts below `/run/tern-jepsen/XXXX`, images `/dev/shm/tern-jepsen-XXXX-…`, control
-//! groups `tern-XXXX-…`. `/run/tern-jepsen/XXXX/owner` names the process that the run belongs to; a run whose process is gone is litter.
+//! Names identify the run: namespaces and interfaces `tern-XXXX…`, mounts below `/run/tern-jepsen/XXXX`, images
+//! `/dev/shm/tern-jepsen-XXXX-…`, control groups `tern-XXXX-…`. `/run/tern-jepsen/XXXX/owner` names the process that the run belongs to; a
+//! run whose process is gone is cleaned up.
 
 use std::path::{Path, PathBuf};
 
@@ -32,7 +33,7 @@ pub fn state_directory(run_name: &str) -> PathBuf {
     Path::new(STATE).join(run_name)
 }
 
-/// A run's claim to its name, ended when dropped.
+/// A run's claim to its name, released on drop.
 #[derive(Debug)]
 pub struct Claim {
     run_name: String,
@@ -70,7 +71,7 @@ impl Drop for Claim {
     }
 }
 
-/// The time a process was started, in kernel ticks: tells it from a later process with the same id.
+/// The time a process was started, in kernel ticks: distinguishes it from a later process with the same id.
 fn start_of(process_id: u32) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{process_id}/stat")).ok()?;
     Some(stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(19)?.to_owned())
@@ -96,7 +97,7 @@ fn is_owned(run_name: &str) -> bool {
     start_of_name(process_id).is_some_and(|found| found == start)
 }
 
-/// Removes everything of a run: its processes, namespaces, mounts, images and control groups. What is not there is not missed.
+/// Removes everything of a run: its processes, namespaces, mounts, images and control groups. Missing items are ignored.
 pub fn sweep(run_name: &str) {
     let mine = format!("{PREFIX}{run_name}-");
     let namespaces = run("ip", &["netns", "list"]).unwrap_or_default();

@@ -1,17 +1,16 @@
-//! The outside view of a Tern cluster: start it, load it, break it, judge it.
+//! Black-box testing of a Tern cluster: start it, load it, inject faults, and check the history.
 //!
-//! Nothing here links the server. Every judgement is made through the doors that users have (HTTP and the process table), so a bug
-//! that hides inside the server cannot hide from this crate as well. The integration tests and the benchmarks stand on it.
+//! Nothing here links the server. Every check uses only what users have (HTTP and the process table), so a bug inside the server cannot
+//! hide in this crate too. The integration tests and the benchmarks are built on it.
 //!
-//! One run reads: [`run`] claims a name ([`leftovers`]) and builds a [`network`] of namespaces and [`disk`]s
-//! of its own; [`cluster`] starts processes ([`process`]) there; each [`workload`] writes and reads through
-//! [`client`], which speaks remote write through the encoder in [`remote_write`]; every call becomes a line
-//! of [`history`]; [`nemesis`] hurts the cluster meanwhile; [`observers`] look after the nodes and read the Raft
-//! logs before they are purged; [`checker`] reads it all and says which promise was broken, if any; [`ledger`]
-//! keeps a line of the run. [`commands::failover`] measures how long writes stop. Tests use the same parts with a cluster on loopback,
-//! at [`ports`] that nobody else takes.
+//! The path of one run: [`run`] claims a name ([`leftovers`]) and builds a [`network`] of namespaces and [`disk`]s of its own; [`cluster`]
+//! starts processes ([`process`]) there; each [`workload`] writes and reads through [`client`], which speaks remote write through the
+//! encoder in [`remote_write`]; every call becomes a line of [`history`]; [`nemesis`] injects faults meanwhile; [`observers`] monitor the
+//! nodes and read the Raft logs before they are purged; [`checker`] reads it all and reports which guarantee was violated, if any;
+//! [`ledger`] keeps a line of the run. [`commands::failover`] measures how long writes stop. Tests use the same parts with a cluster on
+//! loopback, at [`ports`] that nobody else takes.
 //!
-//! It deliberately has no model of Raft, shards or disks: promises are judged, not mechanisms.
+//! It deliberately has no model of Raft, shards or disks: it checks guarantees, not mechanisms.
 
 pub mod wait;
 pub mod shell;

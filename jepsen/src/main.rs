@@ -1,4 +1,5 @@
-//! `jepsen run`: hurts a cluster and judges it. `jepsen check FILE`: judges a recorded history again. `jepsen clean`: removes what crashed runs left.
+//! `jepsen run` injects faults into a cluster and checks the history. `jepsen check FILE` checks a recorded history again. `jepsen clean`
+//! removes what crashed runs left behind.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -20,11 +21,11 @@ use tern_jepsen::{history, ledger, leftovers, profile};
 #[derive(Parser)]
 #[command(name = "jepsen", about = "Judges what a Tern cluster did under faults")]
 enum Arguments {
-    /// Reads a history of JSON lines and says whether every promise was kept. Exit code 1 when not, 2 when that cannot be told.
+    /// Checks a history of JSON lines. Exit code 1 if a guarantee was violated, 2 if the result is unknown.
     Check { file: PathBuf },
-    /// Starts a cluster in network namespaces, loads it, hurts it, and judges. Exit codes as for check. Needs root.
+    /// Starts a cluster in network namespaces, loads it, injects faults, and checks the history. Exit codes as for check. Needs root.
     Run(Box<RunArguments>),
-    /// Starts a cluster in network namespaces for experiments by hand (partition.sh), and stops it on Ctrl-C or SIGTERM. Needs root.
+    /// Starts a cluster in network namespaces for manual experiments (partition.sh), and stops it on Ctrl-C or SIGTERM. Needs root.
     Up {
         #[arg(long, default_value = "target/release/tern")]
         tern: PathBuf,
@@ -34,13 +35,13 @@ enum Arguments {
         #[arg(long, default_value = "run/cluster-netns.env")]
         state: PathBuf,
     },
-    /// Measures how long writes stop when a leader is killed, restarted in good order, drained, or cut off. Needs root.
+    /// Measures how long writes stop when a leader is killed, restarted gracefully, drained, or cut off. Needs root.
     Failover {
         #[arg(long, default_value = "target/release/tern")]
         tern: PathBuf,
         #[arg(long, default_value_t = 3)]
         nodes: u64,
-        /// How many leaders are killed; of the other deeds a quarter as many.
+        /// How many leaders are killed; each other fault is injected a quarter as often.
         #[arg(long, default_value_t = 100)]
         kills: u32,
     },
@@ -83,16 +84,16 @@ struct RunArguments {
     /// Targets that the cluster scrapes every 5 s, at least 10; 0: none.
     #[arg(long, default_value_t = 0)]
     targets: u32,
-    /// A directory with `prometheus` and `victoria-metrics`. Both receive the cluster's remote write, are restarted, and are judged.
+    /// A directory with `prometheus` and `victoria-metrics`. Both receive the cluster's remote write, are restarted, and are checked.
     #[arg(long)]
     stores: Option<PathBuf>,
     /// Where the run's line is added.
     #[arg(long, default_value = "jepsen/ledger.jsonl")]
     ledger: PathBuf,
-    /// What stands as commit in the ledger. Default: that of the current folder.
+    /// The commit recorded in the ledger. Default: that of the current directory.
     #[arg(long)]
     commit: Option<String>,
-    /// Keep the files also after a good end.
+    /// Keep the files even after a successful run.
     #[arg(long)]
     keep: bool,
 }

@@ -24,7 +24,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// Takes the first free port of loopback, starting somewhere that depends on the process so that parallel tests seldom meet.
+    /// Takes the first free port of loopback, starting somewhere that depends on the process so that parallel tests rarely collide.
     pub fn take() -> anyhow::Result<Port> {
         let directory = lock_directory()?;
         let span = u32::from(LAST - FIRST) + 1;

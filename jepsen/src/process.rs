@@ -1,6 +1,6 @@
-//! A server process of ours: started, paused, killed and read about, by its id.
+//! A server process that the harness starts, pauses, kills and inspects by its id.
 //!
-//! Signals go through kill(1): no unsafe code for a few calls a run. The process ends when its [`Process`] is dropped.
+//! Signals go through kill(1): no unsafe code for a few calls per run. The process ends when its [`Process`] is dropped.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::ExitStatusExt;
@@ -116,7 +116,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Already gone is fine, and there is nobody to tell about anything else.
+        // It may already be gone, and other errors cannot be reported here.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

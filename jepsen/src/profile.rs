@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::ledger::Profile;
 
-/// Of an aged cluster: samples expire within a run.
+/// The retention of an aged cluster: samples expire within a run.
 pub const RETENTION: Duration = Duration::from_secs(3600);
 /// Its time when a run begins, after midnight. Four minutes later the day before is older than retention, and
 /// whatever the server drops together with it (hours or a whole day) goes.
@@ -16,10 +16,10 @@ const AGED_START_SECONDS: u64 = 56 * 60;
 const AGED_SHARDS: u64 = 18;
 /// In shorter runs too little expires.
 const AGED_LENGTH_MIN: Duration = Duration::from_secs(600);
-/// One run in so many is aged, where nobody says which.
+/// One run in this many is aged, unless the profile is given.
 const AGED_SHARE: u64 = 4;
 
-/// The profile of a run that was not told one.
+/// Draws the profile of a run that was not given one.
 pub fn draw_profile(seed: u64, length: Duration) -> Profile {
     let is_aged = length >= AGED_LENGTH_MIN && StdRng::seed_from_u64(seed ^ 8 << 40).random_range(0..AGED_SHARE) == 0;
     if is_aged { Profile::Aged } else { Profile::Ordinary }
@@ -36,8 +36,7 @@ pub fn arguments(seed: u64, profile: Profile, nodes: u64) -> Vec<String> {
             arguments.push(format!("--storage-retention {}s --storage-retention-5m 0s --storage-retention-1h 0s", RETENTION.as_secs()));
             arguments.push(format!("--cluster-shards-per-node {}", AGED_SHARDS.div_ceil(nodes)));
         }
-        // Every other seed seals and purges all the time, so that whoever was away for some seconds needs a
-        // snapshot.
+        // Every other seed seals and purges all the time, so that a node that was down for some seconds needs a snapshot.
         Profile::Ordinary if seed % 2 == 1 => {
             arguments.push("--storage-head-age 10s --storage-log-bytes 2MiB --raft-log-retain-bytes 256KiB".to_owned());
         }

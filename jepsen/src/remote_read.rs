@@ -1,6 +1,7 @@
 //! Prometheus remote read as a client sees it, decoded by hand, so that the harness shares nothing with the server that it judges.
 //!
-//! Requests; the plain answer (`ReadResponse`, snappy); the streamed answer (frames of `ChunkedReadResponse`), and in it XOR chunks.
+//! Requests; the non-streamed response (`ReadResponse`, snappy); the streamed response (frames of `ChunkedReadResponse`), and in it XOR
+//! chunks.
 
 use anyhow::{Context, bail, ensure};
 
@@ -32,7 +33,7 @@ pub struct Query<'a> {
     pub matchers: Vec<(Match, &'a str, &'a str)>,
 }
 
-/// A series of an answer.
+/// A series of a response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series {
     pub labels: Vec<(String, String)>,
@@ -40,7 +41,7 @@ pub struct Series {
     pub histograms: Vec<Histogram>,
 }
 
-/// A frame of a streamed answer: one series or a part of it, with its chunks as they came.
+/// A frame of a streamed response: one series or a part of it, with its chunks as they came.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Frame {
     pub query_index: u64,
@@ -84,7 +85,7 @@ pub fn encode_request(queries: &[Query], accepted: &[u64]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(&request).expect("a request is far below 4 GiB")
 }
 
-/// The series of each query of a plain answer.
+/// The series of each query of a non-streamed response.
 pub fn decode_samples(body: &[u8]) -> anyhow::Result<Vec<Vec<Series>>> {
     let plain = snap::raw::Decoder::new().decompress_vec(body).context("uncompress the answer")?;
     let results = fields(&plain)?.into_iter().filter(|(number, _)| *number == 1);
@@ -122,7 +123,7 @@ fn decode_label(message: &[u8]) -> anyhow::Result<(String, String)> {
     Ok((name, value))
 }
 
-/// The frames of a streamed answer, their checksums compared.
+/// The frames of a streamed response, with their checksums verified.
 pub fn decode_frames(mut body: &[u8]) -> anyhow::Result<Vec<Frame>> {
     let mut frames = Vec::new();
     while !body.is_empty() {
@@ -166,7 +167,7 @@ fn decode_chunk(message: &[u8]) -> anyhow::Result<Chunk> {
     Ok(chunk)
 }
 
-/// The series of one query of a streamed answer; those that came in several frames are joined.
+/// The series of one query of a streamed response; those that came in several frames are joined.
 pub fn series_of_frames(frames: &[Frame], query_index: u64) -> anyhow::Result<Vec<Series>> {
     let mut all: Vec<Series> = Vec::new();
     for frame in frames.iter().filter(|frame| frame.query_index == query_index) {

@@ -1,5 +1,5 @@
-//! The messages of Prometheus remote write 1.0 and 2.0 as prost reads and writes them: for tests that send what [`crate::remote_write`] has
-//! no words for (exemplars, metadata, native histograms, mistakes).
+//! The messages of Prometheus remote write 1.0 and 2.0 as prost reads and writes them: for tests that send what [`crate::remote_write`]
+//! cannot encode (exemplars, metadata, native histograms, invalid requests).
 //!
 //! <https://prometheus.io/docs/specs/prw/remote_write_spec/>, <https://prometheus.io/docs/specs/prw/remote_write_spec_2_0/>
 
@@ -118,7 +118,7 @@ pub struct BucketSpan {
     pub length: u32,
 }
 
-/// `io.prometheus.write.v2.Request`: `…_refs` are places in `symbols`.
+/// `io.prometheus.write.v2.Request`: `…_refs` are indexes into `symbols`.
 #[derive(Clone, PartialEq, Message)]
 pub struct RequestV2 {
     #[prost(string, repeated, tag = "4")]

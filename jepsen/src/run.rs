@@ -1,4 +1,4 @@
-//! One run from nothing to a verdict: build the cluster, load it, hurt it, heal it, read everything back, judge.
+//! One run from start to verdict: build the cluster, load it, inject faults, recover, read everything back, and check.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -39,9 +39,9 @@ use crate::workload::streams::Streams;
 use crate::workload::targets::Targets;
 use crate::workload::{alerts, idle, prune, register, sessions};
 
-/// Before the first fault: the cluster shall have something to lose.
+/// The time before the first fault, so that the cluster has data to lose.
 const WARM_UP: Duration = Duration::from_secs(5);
-/// After the last fault: within this time everything must be well again.
+/// After the last fault, the cluster must recover within this time.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 /// The load goes on for a while after the recovery.
 const COOL_DOWN: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ pub struct Plan {
     /// Targets that the cluster scrapes.
     pub targets: u32,
     pub commit: String,
-    /// Files are kept also after a good end.
+    /// Keep the files even after a successful run.
     pub keep: bool,
 }
 
@@ -84,7 +84,7 @@ pub struct Outcome {
     pub directory: Option<PathBuf>,
 }
 
-/// Carries out a run. An error is a fault of the harness or of the machine; what the cluster did wrong is in the outcome.
+/// Carries out a run. An error means that the harness or the machine failed; the cluster's violations are in the outcome.
 pub async fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     run_with_stores(plan, None).await
 }
@@ -151,7 +151,7 @@ async fn build(
     config: &Arc<PrometheusConfig>,
     kinds: &[Kind],
 ) -> anyhow::Result<(Arc<World>, Option<Targets>)> {
-    // Reading a false clock costs time, so only runs that want one have it.
+    // A faked clock is slow to read, so only runs with clock faults use it.
     let needs_clocks = kinds.iter().any(|kind| matches!(kind, Kind::ClockJump | Kind::ClockDrift | Kind::ClockDays));
     let (clocks, times) = match plan.profile {
         Profile::Aged => {
@@ -190,11 +190,11 @@ struct Run {
     others: Vec<JoinHandle<()>>,
     watch: JoinHandle<()>,
     checks: JoinHandle<u64>,
-    /// What is wrong already, apart from what histories tell.
+    /// Violations found so far, apart from those in the history.
     faults: Arc<Mutex<Vec<String>>>,
-    /// What keeps the run from being a proof.
+    /// Reasons why the verdict cannot be "valid".
     doubts: Vec<String>,
-    /// How much each check has looked at.
+    /// How much each check covered.
     checked: BTreeMap<String, u64>,
     most_descriptors: Arc<AtomicU64>,
     most_resident: Arc<AtomicU64>,
@@ -261,12 +261,11 @@ impl Run {
             Err(error) => self.fault(format!("not recovered: {error:#}")),
         }
         self.world.field.pause(COOL_DOWN).await;
-        // Whoever was kept from its work by the faults does some now; who does none is told by
-        // `look_for_doubts`.
+        // Workloads that the faults blocked get time to run now. One that still does nothing is reported as a doubt.
         let _ = wait::until("every load to have done something", RECOVERY_LIMIT, || async { self.idle_load().map_or(Ok(()), Err) }).await;
     }
 
-    /// A load that has not yet left anything to be judged.
+    /// A workload that has not yet recorded anything to check.
     fn idle_load(&self) -> Option<String> {
         let done = |is_wanted: fn(&Action) -> bool| self.world.field.count(is_wanted) > 0;
         let works = [

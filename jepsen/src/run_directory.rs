@@ -21,7 +21,7 @@ impl RunDirectory {
         &self.path
     }
 
-    /// Nobody will want to look into these files.
+    /// Marks the run as successful, so that its files are removed.
     pub fn succeeded(&mut self) {
         self.succeeded = true;
     }

@@ -1,6 +1,6 @@
-//! Programs of the system (ip, nft, tc, mount, …), run to their end.
+//! Programs of the system (ip, nft, tc, mount, …), run to completion.
 //!
-//! The harness leaves to them what the kernel offers through them: they are there on every Debian, and what they did can be repeated by hand.
+//! The harness uses them instead of system calls: they exist on every Debian, and their commands can be repeated by hand.
 
 use std::fs::File;
 use std::io::Write;
@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
 
-/// Runs a program and returns what it printed; its complaint when it fails.
+/// Runs a program and returns its output, or its error output if it fails.
 pub fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     run_with_input(program, arguments, "")
 }
@@ -35,7 +35,7 @@ pub fn lock_machine() -> anyhow::Result<File> {
     Ok(file)
 }
 
-/// Namespaces, mounts and packet filters are root's.
+/// Namespaces, mounts and packet filters require root.
 pub fn require_root() -> anyhow::Result<()> {
     let id = run("id", &["-u"])?;
     ensure!(id.trim() == "0", "this needs root: network namespaces, mounts and packet filters (run it with sudo)");

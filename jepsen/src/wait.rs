@@ -1,11 +1,11 @@
-//! Waiting for conditions, always with a bound.
+//! Waiting for conditions, always with a timeout.
 //!
 //! This is the one place of the harness that sleeps: a test waits for what it wants to see, never for a time in which it hopes to see it.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// Pause between two looks at a condition.
+/// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A condition did not become true in time.
@@ -24,7 +24,7 @@ impl std::fmt::Display for TimedOut {
 
 impl std::error::Error for TimedOut {}
 
-/// Polls `look` until it gives a value; gives up after `limit`. An `Err` from `look` is what was seen instead, and is told on giving up.
+/// Polls `look` until it gives a value; gives up after `limit`. An `Err` from `look` is what was seen instead, and is reported on timeout.
 pub async fn until<T, Look, Seen>(what: &str, limit: Duration, mut look: Look) -> Result<T, TimedOut>
 where
     Look: FnMut() -> Seen,

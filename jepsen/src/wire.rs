@@ -55,7 +55,7 @@ impl<'a> Bits<'a> {
         bail!("a varint without an end")
     }
 
-    /// The change of the step between two times.
+    /// A timestamp's delta of delta.
     pub(crate) fn change(&mut self) -> anyhow::Result<i64> {
         let mut ones = 0;
         while ones < 4 && self.take(1)? == 1 {

@@ -1,6 +1,6 @@
 //! Tern's wire: the messages and services of `proto/*.proto`, generated; no logic.
 //!
-//! Every `bytes` field is a [`bytes::Bytes`], so that a payload is neither copied nor looked into on its way.
+//! Every `bytes` field is a [`bytes::Bytes`], so that a payload is neither copied nor parsed in transit.
 
 /// Raft between nodes, and the operator's commands (`raft.proto`).
 #[allow(clippy::all, clippy::pedantic, missing_docs)]

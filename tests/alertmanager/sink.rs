@@ -1,4 +1,4 @@
-//! A receiver of the test's own: takes webhooks, remembers them with their times, and is in trouble when it is told to.
+//! A webhook receiver for tests: records notifications with their times, and fails on request.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,4 +1,4 @@
-//! What people bring from Prometheus works: its configuration with parts that Tern cannot use, long queries, addresses as curl sends them.
+//! What users bring from Prometheus works: a configuration with parts that Tern cannot use, long queries, and URLs as curl sends them.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Whatever is sent: a clear refusal, good samples stored all the same, and a server that goes on.
+//! Invalid input gets a clear error, valid samples in the same request are stored, and the server keeps running.
 
 use serde_json::{Value, json};
 use tern_jepsen::client::Client;

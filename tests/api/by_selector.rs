@@ -1,4 +1,4 @@
-//! Some series are kept for a shorter time than others, and some may only be so many.
+//! Retention and series limits by selector.
 
 use serde_json::{Value, json};
 use tern_jepsen::client::Client;

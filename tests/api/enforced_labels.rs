@@ -1,4 +1,4 @@
-//! Conditions that a proxy adds to requests: no answer holds a series that does not meet them.
+//! Matchers that a proxy enforces: no response contains a series that does not match them.
 
 use serde_json::json;
 use tern_jepsen::cluster::Cluster;

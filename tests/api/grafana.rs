@@ -1,5 +1,5 @@
-//! The calls that Grafana's Prometheus data source makes, as it makes them (forms by POST, gzip, `limit=40000`, `match[]`), and what it expects of the
-//! answers: its health check, dashboards, the query builder, exemplars, and the list of alert rules.
+//! The calls that Grafana's Prometheus data source makes, as it makes them (forms by POST, gzip, `limit=40000`, `match[]`), and what it
+//! expects of the responses: its health check, dashboards, the query builder, exemplars, and the list of alert rules.
 
 use std::collections::BTreeMap;
 use std::io::Read;

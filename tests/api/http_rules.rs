@@ -1,4 +1,4 @@
-//! What holds for every call of the Prometheus API: packing, cross-origin scripts, forms, ends of queries, lifecycle.
+//! Behaviour common to all calls of the Prometheus API: compression, CORS, forms, query cancellation, lifecycle.
 
 use std::io::Read;
 use std::time::Duration;

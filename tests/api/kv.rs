@@ -1,4 +1,4 @@
-//! `/api/v1/kv`: what one node has answered every node knows, and of two that change the same version one is refused.
+//! `/api/v1/kv`: a write that one node acknowledged is visible on every node, and of two writes to the same version one is rejected.
 
 use anyhow::Context;
 use tern_jepsen::client::{Answer, Client};

@@ -1,4 +1,4 @@
-//! One node alone: it starts with nothing but a folder and an address, and keeps what it has acknowledged.
+//! A single node: it starts with only a directory and an address, and keeps what it has acknowledged.
 
 use serde_json::json;
 use tern_jepsen::client::RemoteWriteVersion;

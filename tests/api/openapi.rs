@@ -1,7 +1,8 @@
-//! Tern's answers against two descriptions: its own (`/api/v1/openapi.yaml`) and Prometheus' of its API (`prometheus-openapi-3.1.yaml`).
-//! Every path and method that they list is called, with good parameters and with bad ones, and the status and the body must be as described.
+//! Checks Tern's responses against two OpenAPI descriptions: its own (`/api/v1/openapi.yaml`) and Prometheus' of its API
+//! (`prometheus-openapi-3.1.yaml`). Every path and method that they list is called, with good parameters and with bad ones, and the status
+//! and the body must be as described.
 //!
-//! Prometheus' description lies beside the repository; where it is missing the test says so and holds the answers only against Tern's.
+//! Prometheus' description is stored next to the repository; if it is missing, the test says so and checks only against Tern's.
 
 use std::collections::BTreeSet;
 use std::path::Path;

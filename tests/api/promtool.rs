@@ -1,4 +1,4 @@
-//! Debian's promtool asks Tern through the load balancer, with the project's own HAProxy configuration, and prints what it would print of a Prometheus.
+//! Debian's promtool queries Tern through the project's HAProxy configuration, and prints what it would print for a Prometheus.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

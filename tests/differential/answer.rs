@@ -1,4 +1,4 @@
-//! What a database answered to a query, in a form that can be compared.
+//! A query result in a form that can be compared.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The series that both databases get: those of Prometheus's compliance suite, and shapes that it lacks.
 //!
-//! All samples stand at a fraction of [`FRACTION_MS`] of a second, and queries ask at other fractions. So no sample ever lies on the boundary of
-//! a range or of the lookback, where Prometheus 2 includes what Prometheus 3 leaves out.
+//! All samples are at a fraction of [`FRACTION_MS`] of a second, and queries ask at other fractions. So no sample ever lies on the boundary
+//! of a range or of the lookback, where Prometheus 2 includes what Prometheus 3 leaves out.
 //!
 //! Values are integers and quarters as far as possible: sums of them are exact, so the order of adding does not show.
 

@@ -1,4 +1,4 @@
-//! A node that lets queries have little memory evaluates ranges a few steps at a time, and answers as one that has enough.
+//! A node with a low query memory limit evaluates ranges a few steps at a time, and returns the same results as one with enough memory.
 
 use tern_jepsen::cluster::Cluster;
 

@@ -1,10 +1,10 @@
 //! Random expressions from a seed.
 //!
 //! Two kinds: *exact* ones, which both engines compute to the same bit because no step of them depends on the order of adding or on a
-//! mathematical library; and all others. What jumps (comparing, rounding, choosing, formatting) is only applied to exact ones: a last bit that
-//! differs must not become another answer. Where addition could cancel, the operands are exact as well.
+//! mathematical library; and all others. Anything discontinuous (comparing, rounding, choosing, formatting) is only applied to exact ones:
+//! a last bit that differs must not change the result. Where addition could cancel, the operands are exact as well.
 //!
-//! Subqueries inside of subqueries are evaluated at multiples of ten seconds, so their ranges are none: no evaluation lies on a boundary.
+//! Nested subqueries are evaluated at multiples of ten seconds, so their ranges avoid such multiples: no evaluation lies on a boundary.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

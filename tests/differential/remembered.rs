@@ -1,4 +1,4 @@
-//! Whatever is written and deleted between two requests of a dashboard, what the server remembers of the first never shows in the second.
+//! Whatever is written and deleted between two dashboard requests, the result cache never makes the second one stale.
 
 use anyhow::Context;
 use tern_jepsen::cluster::Cluster;

@@ -1,5 +1,5 @@
-//! Where Tern, which follows Prometheus 3.15, may answer other than an older Prometheus. Each rule knows the shape of its difference, so that
-//! it excuses nothing else.
+//! The allowed differences between Tern, which follows Prometheus 3.15, and an older Prometheus. Each rule matches only its own difference,
+//! so that it excuses nothing else.
 
 use super::answer::{Answer, near};
 

@@ -1,4 +1,5 @@
-//! What only Prometheus 3 can be asked: native histograms, calculated durations, its newer functions, and ranges with samples on their edges.
+//! Queries that only Prometheus 3 supports: native histograms, calculated durations, its newer functions, and ranges with samples on their
+//! edges.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

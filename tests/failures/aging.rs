@@ -1,5 +1,5 @@
-//! What happens to a cluster that grows old: everything expires or is deleted, nodes restart between that, clocks are wrong. Nothing that
-//! was acknowledged and is young enough may go, whatever a node thinks of its own disk.
+//! An aging cluster: everything expires or is deleted, nodes restart in between, and clocks are wrong. No acknowledged sample within the
+//! retention may be lost, whatever a node believes about its own disk.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

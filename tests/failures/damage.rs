@@ -1,5 +1,5 @@
-//! Any one file of one node is damaged: it is noticed before anybody is served from it, the node mends itself from the others, and
-//! nothing that was acknowledged is lost.
+//! Any one file of one node is damaged: the damage is detected before any data is served from it, the node repairs itself from its peers,
+//! and nothing acknowledged is lost.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;

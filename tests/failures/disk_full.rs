@@ -1,4 +1,4 @@
-//! A node's disk runs full: it says so, others lead, nothing is lost or corrupted, and it goes on by itself when there is room again.
+//! A node's disk fills up: it reports that, others lead, nothing is lost or corrupted, and it resumes by itself when space is free again.
 //!
 //! The disks are real: ext4 in files, mounted. That needs root.
 

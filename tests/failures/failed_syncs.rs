@@ -1,6 +1,6 @@
-//! A sync that fails ends the process with a reason: what is on the disk is unknown then. The next start reads what really is there.
+//! A failed sync ends the process with an error, because the state of the disk is then unknown. The next start reads what is really there.
 //!
-//! strace lets the system call fail in the running process. It need not be installed: then nothing is proven, and the test says so.
+//! strace makes the system call fail in the running process. If it is not installed, the test proves nothing and says so.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

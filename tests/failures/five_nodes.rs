@@ -1,4 +1,4 @@
-//! What five nodes survive: one that hangs holds nobody up, and with two dead every shard that has a majority serves.
+//! What five nodes survive: one that hangs delays no one, and with two dead, every shard that has a quorum keeps serving.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! What is older than the retention of raw samples: days that have become aggregates answer as they did before.
+//! Downsampling: queries over days that were replaced by aggregates return what they did before.
 
 use std::time::Duration;
 

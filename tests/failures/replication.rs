@@ -1,4 +1,4 @@
-//! Three nodes are one database: written anywhere, there for everyone at once; without a quorum, an honest refusal.
+//! Three nodes act as one database: a write to any node is visible on all at once, and without a quorum requests fail with a clear error.
 
 use std::time::Duration;
 

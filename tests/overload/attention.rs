@@ -1,4 +1,4 @@
-//! Watches how long a node lets others wait, and how much memory it takes, while it is given something to chew on.
+//! Measures how long a node delays other requests, and how much memory it uses, while it handles an expensive one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! `deploy/haproxy.cfg`: a request that a node may have died of reaches one node only, and administration reaches none.
+//! `deploy/haproxy.cfg`: a request that may have crashed a node is not retried on another, and admin paths are blocked.
 
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Small requests that would become much work or memory are bounded or refused, and meanwhile a node answers others: `/-/healthy` and a
-//! small write within a tenth of a second.
+//! Small requests that would cause much work or memory are limited or rejected, and meanwhile the node serves `/-/healthy` and a small
+//! write within a tenth of a second.
 
 mod attention;
 mod balancer;

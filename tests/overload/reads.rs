@@ -1,4 +1,4 @@
-//! Reads: what is asked is bounded before anything is looked for.
+//! Reads: a request's size is limited before any data is looked up.
 
 use std::time::{Duration, Instant};
 

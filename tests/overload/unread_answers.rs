@@ -1,4 +1,5 @@
-//! Clients that ask and do not read: others are served, memory is bounded, and in the end they are closed. Raw sockets, since clients read.
+//! Clients that do not read their responses: others are served, memory is bounded, and their connections are eventually closed. Uses raw
+//! sockets, because HTTP clients always read.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Writes: what a body becomes in memory is bounded, and one sample that cannot be stored costs neither time nor its neighbours.
+//! Writes: a body's decoded size is bounded, and one invalid sample neither slows the request nor fails the other samples.
 
 use std::io::Write;
 use std::time::{Duration, Instant};

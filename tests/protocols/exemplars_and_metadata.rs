@@ -1,4 +1,4 @@
-//! What stands beside samples, and taking samples away: exemplars, metadata, deletions, snapshots of a node.
+//! Exemplars, metadata, deletions, and snapshots of a node.
 
 use anyhow::Context;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

@@ -1,4 +1,4 @@
-//! Two Prometheus servers that scrape the same and write it both: their samples become one series, and what one misses the other one fills.
+//! An HA pair of Prometheus servers writes the same targets: their samples become one series, and each fills the other's gaps.
 
 use tern_jepsen::client::{Client, RemoteWriteVersion};
 use tern_jepsen::cluster::Cluster;

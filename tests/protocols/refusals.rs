@@ -1,4 +1,4 @@
-//! Through every protocol: what is stored and what is named as refused add up to what was sent.
+//! For every protocol: the stored samples and those reported as rejected add up to what was sent.
 
 use std::collections::BTreeMap;
 use std::process::Command;

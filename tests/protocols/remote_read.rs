@@ -1,4 +1,4 @@
-//! Remote read: a real Prometheus answers queries with Tern's data, and both kinds of answers hold every bit.
+//! Remote read: a real Prometheus answers queries with Tern's data, and both response types are lossless.
 
 use serde_json::json;
 use tern_jepsen::client::{Answer, Client, RemoteWriteVersion};

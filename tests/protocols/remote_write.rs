@@ -1,5 +1,5 @@
-//! Remote write as its receivers are judged: which requests are taken, which are refused with which status, and what is said to have
-//! been written. The cases are those of the public compliance suite for receivers, in our own words.
+//! Remote write receiver compliance: which requests are accepted, which are rejected with which status, and what is reported as written.
+//! The cases are those of the public compliance suite, rewritten.
 
 use tern_jepsen::client::{Answer, Client, RemoteWriteVersion};
 use tern_jepsen::remote_write::{CONTENT_TYPE_V1, CONTENT_TYPE_V2, TimeSeries, encode_v1, encode_v2};

@@ -1,4 +1,4 @@
-//! Puts what both have written side by side, turn by turn.
+//! Compares what both scrapers wrote, turn by turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What the targets answer, turn by turn, and how their jobs are configured.
+//! The targets' responses, turn by turn, and how their jobs are configured.
 
 use std::time::Duration;
 

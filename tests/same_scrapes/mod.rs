@@ -1,7 +1,7 @@
 //! Debian's Prometheus and Tern scrape the same fifty targets by the same file; afterwards both must have the same series, values and stale
 //! markers. The targets ([`kinds`]) speak every format, and some are slow, broken, silent, too large, or leave.
 //!
-//! `make test` runs this shortened, `TERN_ACCEPTANCE_SECONDS=600` at length. Differences that are right are in [`rules`], with their reasons.
+//! `make test` runs this shortened, `TERN_ACCEPTANCE_SECONDS=600` at length. Expected differences are in [`rules`], with their reasons.
 
 mod server;
 mod kinds;

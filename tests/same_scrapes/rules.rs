@@ -1,4 +1,5 @@
-//! Where Tern may write other than Debian's Prometheus 2.42. Each rule knows the shape of its difference, so that it excuses nothing else.
+//! The allowed differences between Tern and Debian's Prometheus 2.42. Each rule matches only its own difference, so that it excuses nothing
+//! else.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

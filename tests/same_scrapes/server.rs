@@ -1,7 +1,8 @@
-//! Targets whose content depends on the time alone, so that whoever asks gets the same.
+//! Targets whose content depends on the time alone, so that both scrapers get the same.
 //!
-//! Two scrapers have different phases. Time is cut into turns, each one interval long, and each scraper asks once in a turn. Whoever asks for the
-//! first time takes the turn of that moment; its turns begin with its own phase, so a request that is a little late does not slip into the next.
+//! The two scrapers have different phases. Time is divided into turns of one interval, and each scraper scrapes once per turn. A scraper's
+//! first request gets the current turn, and its later turns start at its own phase, so a slightly late request does not slip into the next
+//! turn.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Which account may do what, and that nothing tells a secret.
+//! Which account may do what, and that no response reveals a secret.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The accounts that these tests know, and their file, made with the tool that users make theirs with.
+//! The test accounts and their file, created with the same tool that users use.
 
 use std::io::Write;
 use std::path::Path;

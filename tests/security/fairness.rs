@@ -1,5 +1,5 @@
-//! A client that asks for much does not keep others from being served. The expensive requests here outlast every test, so an answer that
-//! arrives at all has not waited for them.
+//! A client with expensive requests does not block others. Those requests outlast every test, so any response that arrives has not waited
+//! for them.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream};

@@ -1,4 +1,5 @@
-//! Who sends slowly, too much, or nothing at all gives up its place, and others are served meanwhile. Raw sockets, since clients behave.
+//! A client that sends slowly, too much, or nothing loses its slot, and others are served meanwhile. Uses raw sockets, because HTTP clients
+//! behave well.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

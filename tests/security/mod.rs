@@ -1,4 +1,4 @@
-//! Who may take part, who may ask, and how much patience those get who only hold a place.
+//! Security: which nodes may join, which clients may call what, and the timeouts for clients that only hold a slot.
 
 mod accounts;
 mod nodes;

@@ -1,4 +1,4 @@
-//! Nodes of a cluster with TLS believe only certificates of their authority, and only about the ids that they name.
+//! With TLS, nodes trust only certificates from their authority, and only for the ids that these name.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The time of day in the simulated world, and what each machine's clock shows of it. Days can pass in a moment.
+//! The time of day in the simulated world, and what each machine's clock shows of it. Days can pass instantly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Clients that write and read through any node, as gateways do, and remember what they were told.
+//! Clients that write and read through any node, as gateways do, and record the results.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! One simulated process: its tasks end, or stand still, together.
+//! One simulated process: its tasks end, or are paused, together.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! group and its controller, tonic's codecs and services. Simulated is what lies below: the transport of HTTP/2
 //! ([`network`]), the disks under the databases (`storage::MemoryDisk`), threads and processes ([`host`]), randomness.
 //!
-//! A seed draws its plan ([`plan`]), founds a cluster ([`cluster`]), lets clients write and read ([`client`], [`oracle`]) while
-//! a [`nemesis`] does harm and [`invariants`] look on; then there is peace, and everything must come back to life.
+//! A seed draws its plan ([`plan`]), founds a cluster ([`cluster`]), lets clients write and read ([`client`], [`oracle`]) while a
+//! [`nemesis`] injects faults and [`invariants`] are checked; then the faults end, and the cluster must recover.
 //!
 //! Each seed runs in a process of its own, because tokio counts runtimes in a process for its random choices.
 //! `make sim SEED=7` repeats one and prints what happened; `make sim SEEDS=10000` runs many.

@@ -1,4 +1,4 @@
-//! Whoever does harm: begins faults by the seed's plan, and ends them.
+//! The nemesis: starts and ends faults by the seed's plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

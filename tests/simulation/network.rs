@@ -1,8 +1,8 @@
 //! The network between machines: calls travel, frame by frame, and may be late, lost, broken off or delivered twice.
 //!
-//! It stands in HTTP/2's place, right below tonic: a call is an HTTP request whose body is a stream of frames. Frames of one
-//! stream keep their order, as in a TCP connection; streams overtake each other. A link that is cut holds frames back; if it
-//! stays cut for longer than the keep-alive the stream breaks on both ends. A call that breaks may have been served.
+//! It replaces HTTP/2, right below tonic: a call is an HTTP request whose body is a stream of frames. Frames of one stream keep their
+//! order, as in a TCP connection; streams overtake each other. A link that is cut holds frames back; if it stays cut for longer than the
+//! keep-alive the stream breaks on both ends. A call that breaks may have been served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

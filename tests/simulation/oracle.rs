@@ -1,4 +1,4 @@
-//! What clients wrote and what they were told, and whether a read fits.
+//! Records the clients' writes and their results, and checks reads against them.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! All randomness of a run comes from its seed.
 //!
-//! What the simulation itself decides, it draws from a [`Chance`]. Everything else (tokio's choice among ready branches, hash
-//! maps, `rand`'s generators, from which openraft takes its timeouts) asks the operating system for a seed in the end, by
-//! `getrandom`. This program has a function of that name, which the linker prefers over libc's: on a thread that belongs to a
-//! run it answers from the run's seed, elsewhere it asks the kernel as libc does.
+//! What the simulation itself decides, it draws from a [`Chance`]. Everything else (tokio's choice among ready branches, hash maps,
+//! `rand`'s generators, from which openraft takes its timeouts) asks the operating system for a seed in the end, by `getrandom`. This
+//! program has a function of that name, which the linker prefers over libc's: on a thread that belongs to a run it draws from the run's
+//! seed, elsewhere it asks the kernel as libc does.
 
 use std::cell::Cell;
 use std::time::Duration;

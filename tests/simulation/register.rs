@@ -1,5 +1,5 @@
-//! A client's own key of the meta group, which it changes by compare-and-set. Nobody else touches it, so a condition that
-//! fails although every earlier answer is known means that a change happened twice or not at all.
+//! A client's own key of the meta group, which it changes by compare-and-set. Nobody else touches it, so a condition that fails although
+//! every earlier result is known means that a change happened twice or not at all.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One seed from beginning to end: found a cluster, do harm, make peace, and see that it lives and has forgotten nothing.
+//! One seed from start to end: found a cluster, inject faults, end them, and check that it recovers and has lost nothing.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Documents name only files and folders that are there.
+//! Documents name only files and folders that exist.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A heavy dependency enters through one door, and crates know only the crates below them.
+//! Each heavy dependency is used in only one place, and crates depend only on the crates below them.
 
 use super::source::SourceFile;
 

@@ -1,4 +1,4 @@
-//! Folders: a module imports only what the folder's `mod.rs` lists above it, and no folder holds more files than one can take in.
+//! Folders: a module imports only what the folder's `mod.rs` lists above it, and no folder holds too many files.
 
 use std::collections::BTreeMap;
 

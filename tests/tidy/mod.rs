@@ -1,7 +1,7 @@
-//! The house rules, as a test. Each message ends with the mend.
+//! The repository's conventions, as a test. Each message ends with how to fix it.
 //!
-//! A rule is a pure function from source text to findings, so each is shown here to fail on a planted breach, and then run over the house.
-//! A new rule that was learnt the hard way belongs here.
+//! A rule is a pure function from source text to findings, so each is first shown to fail on a planted violation, and then run over the
+//! repository. New rules belong here.
 
 mod source;
 mod doors;

@@ -1,4 +1,4 @@
-//! The shape of files: length, story, doors of folders, and no panic on what comes from outside.
+//! The shape of files: length, module documentation, a `mod.rs` per folder, and no panic on external input.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! CSV rows of an import, behind a line that describes them.
+//! CSV rows of an import, after a line that describes them.
 #![no_main]
 
 #[path = "../../../formats/tests/properties/mod.rs"]

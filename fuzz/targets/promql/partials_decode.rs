@@ -1,5 +1,5 @@
-//! What a peer sends in place of series is never trusted: any bytes, also those of a real answer with a few of them changed,
-//! give an answer or an error, without a panic.
+//! A peer's partial results are never trusted: any bytes, including a real response with a few bytes changed, give a result or an error,
+//! without a panic.
 #![no_main]
 
 #[path = "data.rs"]

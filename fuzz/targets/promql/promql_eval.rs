@@ -1,5 +1,4 @@
-//! Evaluating any query ends within its limits and without a panic; and whether shards evaluate their share or hand out
-//! their series does not show in the answer, to the last bit.
+//! Evaluating any query ends within its limits and without a panic, and the result is bit-identical with and without pushdown.
 #![no_main]
 
 #[path = "data.rs"]

@@ -1,16 +1,15 @@
-//! Alerts: everybody is told once, in time, and neither too early nor in spite of a silence.
+//! Checks alerts: each notification is sent once and in time, not too early, and not despite a silence.
 //!
 //! An episode begins when its series goes over the threshold, and ends when it goes back. What counts is when
 //! the sample was acknowledged: from then on the cluster must know, and from the first attempt on it may.
 //!
-//! The bound of "in time": the condition is seen at the next evaluation at the latest, and its alert fires at
-//! the first one after `for`. Then its group is flushed. So a notification is due `for` + 2 intervals + 1 flush
-//! after the acknowledgement, and `SLACK_NS` later it is late. This is counted in calm time only: a fault takes
-//! the time that it lasts and one failover (`FAILOVER_NS`) after it. The death of a minority lasts for a moment,
-//! however long the nodes stay away.
+//! The limit for "in time": the condition is seen by the next evaluation, and its alert fires at the first one after `for`. Then its group
+//! is flushed. So a notification is due `for` + 2 intervals + 1 flush after the acknowledgement, and is late `SLACK_NS` after that. Only
+//! fault-free time counts: a fault excludes its duration and one failover (`FAILOVER_NS`) after it. The death of a minority counts as an
+//! instant, however long the nodes stay down.
 //!
-//! A notification comes a second time only when its answer may have been lost: once for each new leader of the
-//! meta group, or the same one after it had no majority, and while the receiver is cut off. It has the same key then.
+//! A notification may be repeated, with the same key, only if its response may have been lost: once for each new leader of the meta group
+//! (or the same one after it lost its quorum), and while the receiver is partitioned.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,10 +20,10 @@ use crate::history::{Action, Harm, Operation, Outcome};
 
 /// Two commits, a query and a request, on a machine that is busy.
 const SLACK_NS: u64 = 3 * SECOND_NS;
-/// Of a node that dies: 1.5 s until it is given up, 0.5 s until that is noticed, an election meanwhile, and the
-/// state that its successors read.
+/// The failover time after a node dies: 1.5 s until it is declared dead, 0.5 s until that is noticed, an election meanwhile, and its
+/// successors loading the state.
 const FAILOVER_NS: u64 = 4 * SECOND_NS;
-/// A new term is seen so late.
+/// The maximum delay until a new term is observed.
 const TERM_SEEN_NS: u64 = 2 * SECOND_NS;
 /// With wrong clocks two nodes differ by so much: each may be half a second off the time of the majority.
 const CLOCKS_NS: u64 = SECOND_NS;
@@ -37,7 +36,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 pub struct Report {
     /// Episodes whose beginning was acknowledged.
     pub episodes: u64,
-    /// Notifications that came, and those among them that came again with the same key.
+    /// Notifications received, and those among them that were repeats with the same key.
     pub told: u64,
     pub repeated: u64,
     /// Episodes that a silence held back first.
@@ -51,9 +50,9 @@ pub struct Report {
     pub late: Class,
     pub despite_silence: Class,
     pub resolved_early: Class,
-    /// With another key, though nothing had changed.
+    /// Repeats with another key, although nothing had changed.
     pub told_anew: Class,
-    /// With the same key, though its answer cannot have been lost.
+    /// Repeats with the same key, although the response cannot have been lost.
     pub needlessly_repeated: Class,
 }
 
@@ -95,7 +94,7 @@ impl fmt::Display for Report {
 #[derive(Clone, Copy, Default)]
 struct Rule {
     for_ns: u64,
-    /// How much later than `for` an alert may be told when nothing is wrong.
+    /// How much later than `for` an alert may be notified when nothing is wrong.
     allowance_ns: u64,
 }
 
@@ -122,7 +121,7 @@ struct Episode<'a> {
     told: Vec<Told<'a>>,
 }
 
-/// What else happened.
+/// The faults and leader changes of the run.
 #[derive(Default)]
 struct Circumstances {
     /// Faults with a failover after each.
@@ -153,7 +152,7 @@ impl Circumstances {
         self.faults.iter().any(|(other, fault)| *other == harm && fault.start < time.end && time.start < fault.end)
     }
 
-    /// How much of a time no fault kept the cluster from its work.
+    /// How much of a time range was free of faults.
     fn calm_ns(&self, time: Range<u64>) -> u64 {
         let (mut calm_ns, mut seen_ns) = (0, time.start);
         for (_, fault) in &self.faults {
@@ -163,8 +162,7 @@ impl Circumstances {
         calm_ns + time.end.saturating_sub(seen_ns)
     }
 
-    /// How often somebody may have begun to notify: with each new term, and when a fault has kept the leader from its
-    /// majority for a while.
+    /// How often a leader may have started to notify: once per new term, and whenever a fault cost the leader its quorum for a while.
     fn new_leaders(&self, time: &Range<u64>) -> u64 {
         let until = |end_ns: u64| self.terms.iter().take_while(|(at_ns, _)| *at_ns <= end_ns).last().map_or(0, |(_, term)| *term);
         let lasting = |(harm, fault): &&(Harm, Range<u64>)| {
@@ -243,7 +241,7 @@ fn judge(number: u64, episode: &Episode<'_>, circumstances: &Circumstances, repo
     }
     if let Some(acknowledged_ns) = episode.over.acknowledged_ns.filter(|_| !is_brief) {
         let due_ns = episode.silent_until_ns.max(acknowledged_ns + episode.rule.for_ns);
-        // Nobody need be told of what is over.
+        // An episode that has ended needs no notification.
         let last_ns = firing.map_or(episode.back.begun_ns.unwrap_or(circumstances.end_ns), |told| told.at_ns);
         let is_late = circumstances.calm_ns(due_ns..last_ns) > episode.rule.allowance_ns;
         match firing {
@@ -267,7 +265,7 @@ fn judge(number: u64, episode: &Episode<'_>, circumstances: &Circumstances, repo
     }
 }
 
-/// `told`: what was told of one beginning, or of one end.
+/// `told` holds the notifications of one start or one end of an episode.
 fn judge_repetitions(name: &dyn Fn(u64) -> String, told: &[&Told<'_>], circumstances: &Circumstances, report: &mut Report) {
     let Some(first) = told.first() else { return };
     let others = || told.iter().filter(|told| told.key != first.key);
@@ -294,7 +292,7 @@ fn seconds(at_ns: u64) -> String {
 mod tests {
     use super::*;
 
-    /// Of the rule below: `for` 4 s, and told at most 2 * 2 + 2 + 3 s later.
+    /// Of the rule below: `for` 4 s, and notified at most 2 * 2 + 2 + 3 s later.
     const DUE: u64 = 4;
     const ALLOWED: u64 = 9;
 

@@ -87,7 +87,7 @@ fn check_store(content: &StoreContent, writes: &Writes, forwarding: &Forwarding)
             report.add_series(&format!("{}/{index}", stream.client), series, written);
         }
     }
-    // Prometheus drops duplicates itself. Orderly faults give no reason for a resend, so a resend alone allows none.
+    // Prometheus drops duplicates itself. Graceful faults give no reason for a resend, so a resend alone allows none.
     if content.store == Store::VictoriaMetrics && forwarding.interrupted_rounds > 0 {
         report.duplicates_max = forwarding.interrupted_rounds * forwarding.round_samples_max + forwarding.resends * report.samples;
     }

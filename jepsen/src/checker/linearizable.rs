@@ -1,8 +1,8 @@
-//! Whether a history of one object can be put into an order that explains every answer: the algorithm of Wing and Gong with Lowe's memory of
-//! configurations seen (G. Lowe, "Testing for linearizability", 2017).
+//! Checks whether the history of one object is linearizable: the algorithm of Wing and Gong with Lowe's memoization of configurations (G.
+//! Lowe, "Testing for linearizability", 2017).
 //!
-//! Calls whose outcome is unknown may have taken effect at any time after they began, or never. The work grows with the number of calls that
-//! overlap, so callers keep histories short; beyond a bound of steps the answer is "not known".
+//! Calls whose outcome is unknown may have taken effect at any time after they began, or never. The work grows with the number of calls
+//! that overlap, so callers keep histories short; beyond a step limit the result is "unknown".
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -17,7 +17,7 @@ pub trait Model {
 
     fn initial(&self) -> Self::State;
 
-    /// The state after the call, if the call can have had its answer in this state.
+    /// The state after the call, if the call can have returned its result in this state.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 }
 
@@ -33,7 +33,7 @@ pub struct Timed<Call> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
     Linearizable,
-    /// No order explains the answers.
+    /// No order explains the results.
     Violation,
     GaveUp,
 }

@@ -1,9 +1,7 @@
-//! Raft logs, read from the disks of all nodes while a run is under way and again at its end: at the same
-//! index of a group there is the same entry everywhere, whenever it is read, and whatever an acknowledgement
-//! named is there.
+//! Checks the Raft logs, which are read from all nodes during a run and again at its end: an index of a group has the same entry on every
+//! node at every time, and every entry that an acknowledgement named exists.
 //!
-//! Entries are kept from the first time that they are read. So the witnesses of an acknowledgement outlive
-//! logs that are purged and nodes that are replaced.
+//! Entries are kept from when they are first read, so the evidence for an acknowledgement survives purged logs and replaced nodes.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -24,7 +22,7 @@ pub struct LogLine {
 /// Entries that acknowledgements named: (group, index) → term.
 pub type Named = BTreeMap<(u64, u64), u64>;
 
-/// What all looks at the logs have shown so far.
+/// Everything read from the logs so far.
 #[derive(Debug, Default)]
 pub struct Logs {
     /// By group and index, as the first node had it.
@@ -44,15 +42,14 @@ pub struct ReadBack {
 }
 
 impl ReadBack {
-    /// Who looked at less than half of what was named has not looked.
+    /// The verdict is unknown unless at least half of the named entries were found.
     pub fn verdict(&self) -> Verdict {
         if self.named > 0 && self.found * 2 >= self.named { Verdict::Valid } else { Verdict::Unknown }
     }
 }
 
 impl Logs {
-    /// A stretch of a group's log, as a node has it. It must hold nothing that the node has not `applied`:
-    /// the rest may be replaced.
+    /// Adds a range of a group's log from one node. It must contain only entries that the node has `applied`; later ones may be replaced.
     pub fn add(&mut self, group: u64, node: u64, applied: u64, lines: &[LogLine]) -> anyhow::Result<()> {
         let furthest = self.applied.entry(group).or_default();
         *furthest = applied.max(*furthest);
@@ -72,7 +69,7 @@ impl Logs {
         Ok(())
     }
 
-    /// When all nodes were looked at: what was acknowledged is applied, and is what the logs had.
+    /// After all nodes were read: checks that every acknowledged entry is applied and matches the logs.
     pub fn judge(&self, named: &Named) -> anyhow::Result<ReadBack> {
         let mut read_back = ReadBack { named: named.len() as u64, found: 0 };
         for ((group, index), term) in named {

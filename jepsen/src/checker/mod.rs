@@ -1,4 +1,4 @@
-//! Judges of recorded histories. Each file is one promise; [`judge`] asks them all.
+//! Checkers for recorded histories. Each file checks one guarantee; [`judge`] runs them all.
 
 pub mod sample_set;
 pub mod streams;
@@ -16,7 +16,7 @@ use std::fmt;
 use crate::history::Operation;
 use sample_set::Verdict;
 
-/// What all judges found.
+/// The reports of all checkers.
 #[derive(Debug)]
 pub struct Judgement {
     pub sample_set: sample_set::Report,
@@ -58,7 +58,7 @@ impl Judgement {
         verdicts.into_iter().max().unwrap_or(Verdict::Unknown)
     }
 
-    /// How much was looked at.
+    /// How much each checker covered.
     pub fn checked(&self) -> impl Iterator<Item = (String, u64)> {
         let counts = [
             ("stream reads", self.streams.reads),

@@ -1,4 +1,4 @@
-//! Deleting: what was deleted does not come back, and what was not deleted does not go with it.
+//! Checks deletion: deleted samples do not come back, and other samples are not lost.
 //!
 //! One client (process) writes numbered samples to a series of its own, deletes ranges of what was acknowledged, and reads. Numbers are never
 //! written again after their deletion began.
@@ -42,7 +42,7 @@ impl fmt::Display for Report {
 #[derive(Clone, Copy, Default)]
 struct Element {
     acknowledged_ns: Option<u64>,
-    /// A write of it has an unknown outcome: it may come late, also after a deletion.
+    /// A write of it has an unknown outcome: it may be applied late, even after a deletion.
     loose: bool,
     delete_begun_ns: Option<u64>,
     delete_done_ns: Option<u64>,

@@ -1,8 +1,8 @@
-//! Registers (keys of the configuration API) behave as if there were one copy and calls happened one after the other.
+//! Checks that registers (keys of the key-value API) are linearizable.
 //!
-//! Each key is judged alone: a history is linearizable if it is so for every object (Herlihy and Wing, 1990). Beside the search, which believes
-//! nothing but the answers, versions are looked at: one version never names two values, and of two successful writes to a key the one that began
-//! after the other ended has the higher version.
+//! Each key is checked separately: a history is linearizable if it is so for every object (Herlihy and Wing, 1990). In addition to the
+//! search, which uses only the results, versions are checked: one version never names two values, and of two successful writes to a key the
+//! one that began after the other ended has the higher version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,7 +20,7 @@ pub struct Report {
     pub violations: Class,
     /// Versions that contradict each other.
     pub versions: Class,
-    /// Keys whose history is too tangled to be judged.
+    /// Keys whose history is too complex to check.
     pub given_up: Class,
 }
 
@@ -45,7 +45,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// A call with its answer.
+/// A call with its result.
 #[derive(Clone, Debug)]
 struct Answered {
     call: RegisterCall,
@@ -77,7 +77,7 @@ impl Model for Register {
     }
 }
 
-/// The same, where versions in answers never fall. That leaves far fewer orders to be tried.
+/// The same, assuming that returned versions never decrease, which leaves far fewer orders to try.
 struct VersionedRegister;
 
 impl Model for VersionedRegister {
@@ -98,8 +98,8 @@ impl Model for VersionedRegister {
     }
 }
 
-/// An order in which versions rise and unknown writes whose value nobody has seen never happened is an order; only where there is none all
-/// others are tried.
+/// First searches only orders in which versions increase and unobserved writes of unknown outcome never happened. Only if there is none are
+/// all other orders tried.
 fn judge(calls: &[Timed<Answered>]) -> Found {
     let seen: BTreeSet<u64> = calls.iter().filter_map(|timed| seen_value(&timed.call)).collect();
     let likely: Vec<Timed<Answered>> =
@@ -126,7 +126,7 @@ fn may_be_seen(call: &RegisterCall, seen: &BTreeSet<u64>) -> bool {
     }
 }
 
-/// A conditional write that took place needs its condition; one that was refused needs its contrary.
+/// A successful conditional write requires its condition to hold; a rejected one requires that it does not.
 fn conditional(holds: bool, refused: bool, state: &Option<u64>, value: u64) -> Option<Option<u64>> {
     match (holds, refused) {
         (true, false) => Some(Some(value)),
@@ -160,11 +160,11 @@ pub fn check(operations: &[Operation]) -> Report {
 fn timed(operation: &Operation) -> Option<Timed<Answered>> {
     let Action::Register { outcome, call, version, .. } = &operation.action else { return None };
     let unconditional = matches!(call, RegisterCall::Put { .. } | RegisterCall::Delete);
-    // Refused for certain, and not because of a condition: it never was.
+    // Definitely rejected, and not because of a condition, so it never happened.
     if *outcome == Outcome::Fail && unconditional {
         return None;
     }
-    // Changed nothing and said nothing.
+    // A failed read has no effect and no result.
     if *outcome == Outcome::Info && matches!(call, RegisterCall::Get { .. }) {
         return None;
     }
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_refusal_although_the_condition_held_is_red() {
-        // What a blind second attempt of a write that had been applied looks like.
+        // What a blind retry of an already applied write looks like.
         assert_eq!(check(&[put(0, 1, 1), swap(10, Outcome::Fail, 1, 2), get(20, Some((2, 2)))]).violations.count, 1);
     }
 

@@ -1,4 +1,4 @@
-//! No acknowledged sample is lost, and nothing is invented.
+//! Checks that no acknowledged sample is lost, and that no sample is invented.
 //!
 //! The idea is Jepsen's `set-full` with linearizable reads, extended by a look at values. An element is one (series, timestamp). It becomes
 //! *known* when a write that carries it is acknowledged, or when a read has returned it, whichever completes first. Every read that begins
@@ -8,10 +8,10 @@
 //! |---|---|---|
 //! | lost | known, and absent in the last read that began later | invalid |
 //! | unstable | known, absent in some later read, present in the last one (a stale read) | invalid |
-//! | phantom | returned, but never attempted before the read ended, or refused for certain | invalid |
+//! | phantom | returned, but never attempted before the read ended, or definitely rejected | invalid |
 //! | wrong | returned with a value nobody wrote there | invalid |
-//! | duplicate | returned twice in one answer | invalid |
-//! | overdue | returned, or taken, although it is older than retention | invalid |
+//! | duplicate | returned twice in one response | invalid |
+//! | overdue | returned, or accepted, although it is older than retention | invalid |
 //! | never read | acknowledged, and no read that covers it began later | unknown |
 //! | recovered | outcome unknown to the writer, later seen | fine, counted |
 
@@ -25,12 +25,12 @@ use crate::history::{Action, Operation, Outcome, Sample, SeriesSamples};
 /// How many elements of each class the report names.
 const EXAMPLES_MAX: usize = 5;
 
-/// The answer of a checker; the worst of several counts.
+/// The verdict of a checker; of several, the worst counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
     Valid,
-    /// Nothing wrong was seen, but something acknowledged was never looked at.
+    /// Nothing wrong was seen, but something acknowledged was never read.
     Unknown,
     Invalid,
 }
@@ -62,9 +62,9 @@ pub struct Report {
     pub phantom: Class,
     pub wrong: Class,
     pub duplicate: Class,
-    /// Counts that cannot be, given what was known and what was attempted.
+    /// Counts that are impossible, given what was known and what was attempted.
     pub miscounted: Class,
-    /// Older than retention, and returned or taken nevertheless.
+    /// Older than retention, and returned or accepted nevertheless.
     pub overdue: Class,
     pub never_read: Class,
     pub recovered: u64,
@@ -121,7 +121,7 @@ impl fmt::Display for Report {
 /// What is known about one (series, timestamp).
 #[derive(Debug, Default)]
 struct Element {
-    /// Values somebody tried to write, each with the time the attempt began and whether it was refused for certain.
+    /// Values somebody tried to write, each with the time the attempt began and whether it was definitely rejected.
     attempts: Vec<Attempt>,
     /// When the first acknowledgement arrived.
     acknowledged_ns: Option<u64>,

@@ -1,18 +1,19 @@
-//! Targets go on while nodes fail: nothing is missed for longer than a failure explains, nothing is doubled, and no bad news is false.
+//! Checks scraping while nodes fail: no gap is longer than a failure explains, no sample is duplicated, and no target is falsely reported
+//! as down or stale.
 //!
-//! A target is scraped once an interval, always at the same moment of it. A *slot* is the time from one of these moments to the next.
+//! A target is scraped once per interval, always at the same offset. A *slot* is the time from one scheduled scrape to the next.
 //!
 //! | class | meaning |
 //! |---|---|
-//! | missed | a slot without a sample in calm times, or a second one for the same failure |
-//! | late | a dead node's target was not asked by anybody for longer than [`TAKE_OVER_MS`] and an interval |
-//! | doubled | two samples of one slot, or of one answer |
-//! | false up | `up` is not what the target answered: 0 although it answered well, or was reached by others meanwhile; 1 without a good answer |
-//! | false marker | a stale marker in a series whose target answered well and was in the configuration |
+//! | missed | a slot without a sample without any failure, or a second one for the same failure |
+//! | late | a dead node's target was not scraped by any node for longer than [`TAKE_OVER_MS`] and an interval |
+//! | doubled | two samples of one slot, or of one response |
+//! | false up | `up` contradicts the target's response: 0 although it responded successfully, or was reached by others meanwhile; 1 without a successful response |
+//! | false marker | a stale marker in a series whose target responded successfully and was in the configuration |
 //! | endless | a target left the configuration, and its series did not end |
 //!
-//! Failures that take a majority away, or that overlap, promise nothing about missed samples; these slots are not judged. What is wrong to
-//! write is always wrong, but for times at which a node's clock was.
+//! Nothing is guaranteed about missed samples during overlapping failures or a loss of quorum, so those slots are not checked. A wrong
+//! sample is always an error, except while a node's clock was wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,19 +22,19 @@ use std::ops::RangeInclusive;
 use super::sample_set::{Class, Verdict};
 use crate::history::{Action, Operation, ScrapedTarget, Scraping};
 
-/// Within this time others know that a node is dead: an election (about 1.1 s) if it led, 2 s of silence, half a second between two looks, and
-/// the time-out of the last one. Then each target waits for its next moment, an interval at most.
+/// Within this time others know that a node is dead: an election (about 1.1 s) if it led, 2 s of silence, half a second between two probes,
+/// and the timeout of the last one. Then each target waits for its next scrape, an interval at most.
 pub const TAKE_OVER_MS: i64 = 5000;
-/// After its end a failure still explains a missed sample for so long: the node is started, or heard again, and gets its targets back.
+/// A failure explains missed samples for this long after its end: the node restarts or reconnects, and gets its targets back.
 const SETTLING_MS: i64 = 10_000;
-/// After failures that promise nothing.
+/// The same after failures for which nothing is guaranteed.
 const LONG_SETTLING_MS: i64 = 20_000;
-/// Samples may be dated so wrongly by a node whose clock is: beyond it the cluster's time is used.
+/// The maximum timestamp error from a node with a wrong clock: beyond it the node uses the cluster's time.
 const FALSE_CLOCK_MS: i64 = 130_000;
 /// How much earlier than planned a scrape may begin, and how much earlier than its sample's time a request may seem to come.
 const SLACK_MS: i64 = 50;
 
-/// How much longer than its time-out a request may take to get here.
+/// How much longer than its timeout a request may take to arrive.
 const ON_ITS_WAY_MS: i64 = 250;
 
 /// Failures that leave a connected majority, one node of which reaches all targets.
@@ -47,19 +48,19 @@ const SINGLE: [&str; 8] = [
     "partition-isolated",
     "client-partition",
 ];
-/// Nothing of them concerns targets.
+/// Faults that do not affect scraping.
 const HARMLESS: [&str; 2] = ["seal", "receiver-partition"];
 
 /// What was found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     pub targets: u64,
-    /// Slots that had to have a sample, but for one a failure.
+    /// Slots that needed a sample, apart from one per failure.
     pub slots: u64,
-    /// Targets that others took over from a dead node, and the longest time that one was not asked.
+    /// Targets that others took over from a dead node, and the longest time that one was not scraped.
     pub taken_over: u64,
     pub longest_ms: i64,
-    /// `up` 0 and stale markers that are right.
+    /// `up` 0 and stale markers that are correct.
     pub down: u64,
     pub markers: u64,
     pub missed: Class,
@@ -112,7 +113,7 @@ impl fmt::Display for Report {
 
 struct Judge<'a> {
     run: &'a Scraping,
-    /// When each node asked any target.
+    /// When each node scraped any target.
     asked: BTreeMap<u64, Vec<i64>>,
     report: Report,
 }
@@ -144,8 +145,8 @@ pub fn check(operations: &[Operation]) -> Report {
 }
 
 impl Judge<'_> {
-    /// Places of the failures that may explain a missed sample of some time: none in calm times. `None` if nothing is promised then, because
-    /// a failure takes too much away, or two overlap.
+    /// The indexes of the failures that may explain a missed sample at `at_ms`; empty without failures. `None` if nothing is guaranteed
+    /// then, because a failure is too severe or two overlap.
     fn failures(&self, at_ms: i64) -> Option<Vec<usize>> {
         let mut found: Vec<usize> = Vec::new();
         for (place, (name, begin_ms, end_ms)) in
@@ -171,7 +172,7 @@ impl Judge<'_> {
         self.run.faults.iter().any(|(name, begin_ms, end_ms)| name.starts_with("clock-") && is_near(*begin_ms, *end_ms))
     }
 
-    /// Whether nobody can say who reached the targets and was a member of the cluster as well.
+    /// Whether it is unknown which nodes both reached the targets and were connected to the cluster.
     fn is_torn(&self, at_ms: i64) -> bool {
         let near = |name: &str| {
             let is_near = |begin_ms: i64, end_ms: i64| (begin_ms - self.run.timeout_ms..=end_ms + SETTLING_MS).contains(&at_ms);
@@ -180,7 +181,7 @@ impl Judge<'_> {
         near("client-partition") && self.failures(at_ms).is_none()
     }
 
-    /// When requests come of which a sample with this time tells.
+    /// The times at which the request for a sample with this timestamp can arrive.
     fn span(&self, time_ms: i64) -> RangeInclusive<i64> {
         time_ms - SLACK_MS..=time_ms + self.run.timeout_ms + ON_ITS_WAY_MS
     }
@@ -253,7 +254,8 @@ impl Judge<'_> {
             }
         }
         for &(time_ms, _) in target.scrapes.iter().filter(|(_, value)| value.is_none()) {
-            // A node that is cut off keeps its `up` 0 for ever and its markers until it is back; those are right if the target was broken.
+            // A partitioned node withholds its `up` 0 forever, and its stale markers until it reconnects; those are correct if the target
+            // was broken.
             let is_right = down.contains(&time_ms) || self.has_answered(target, time_ms, false);
             match is_right || time_ms >= run.until_ms - SLACK_MS {
                 true => self.report.markers += 1,
@@ -265,7 +267,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Looks at failures by which a process stood still while nothing else was wrong.
+    /// Checks takeover for failures in which a process stopped while nothing else was wrong.
     fn taken_over(&mut self, targets: &[&ScrapedTarget]) {
         let limit_ms = TAKE_OVER_MS + self.run.interval_ms;
         for (name, begin_ms, end_ms) in &self.run.faults {
@@ -292,7 +294,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Nodes that stopped asking during a failure for longer than an interval, with the time of their last request.
+    /// Nodes that stopped scraping during a failure for longer than an interval, with the time of their last request.
     fn silent(&self, begin_ms: i64, end_ms: i64) -> Vec<(u64, i64)> {
         let silence = |times: &Vec<i64>| {
             let last = times.partition_point(|at_ms| *at_ms <= end_ms);
@@ -358,7 +360,7 @@ mod tests {
             target.scrapes.push((time_ms, good.then_some(target.requests.len() as u64 - 1)));
         }
 
-        /// The target was neither asked nor is there a sample.
+        /// The target was neither scraped nor is there a sample.
         fn miss(&mut self, target: u32, slots: std::ops::Range<i64>) {
             let is_missed = |time_ms: i64| slots.contains(&(time_ms / INTERVAL_MS));
             let target = self.of(target);

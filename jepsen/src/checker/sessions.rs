@@ -1,8 +1,9 @@
-//! What one client is promised about its own writes and reads.
+//! Checks the session guarantees of one client's writes and reads.
 //!
-//! A session appends growing numbers to a series of its own and asks for the newest. Strong reads, from any node: at least what was
-//! acknowledged before (read your writes), and at least what was shown before (monotonic reads). Eventual reads of nodes that hold a replica
-//! of everything: never less than the same process of the same node has shown this session before. Never anything that was not written.
+//! A session appends growing numbers to a series of its own and reads the newest. Strong reads from any node return at least what was
+//! acknowledged before (read your writes), and at least what was shown before (monotonic reads). Eventual reads from a node with a local
+//! replica never return less than the same process of the same node has shown this session before. No read returns anything that was not
+//! written.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -109,7 +110,7 @@ impl Session {
                     report.eventual_went_back.add(told(*shown));
                 }
                 *shown = (*shown).max(newest);
-                // What was shown here may have been shown by a node that a later strong read must not fall behind: it was committed.
+                // A value that an eventual read returned was committed, so a later strong read must not fall behind it.
                 self.shown = self.shown.max(newest);
             }
         }

@@ -1,7 +1,7 @@
-//! The sample set again, for millions of samples: streams whose samples are numbered, so that what is known of each fits into a few arrays.
+//! The sample set checker for millions of samples: samples are numbered within streams, so their state fits into a few arrays.
 //!
-//! The classes are those of [`super::sample_set`], which explains them. Beside them counts are judged: a strong count over a range can be no less than
-//! what was known before it began, and no more than what was attempted before it ended.
+//! The classes are those of [`super::sample_set`], which explains them. Counts are checked too: a strong count over a range can be no less
+//! than what was known before it began, and no more than what was attempted before it ended.
 //!
 //! Samples of a stream with a [`Lifetime`] expire. Only those that a read had to return count as absent, and
 //! those that it must not return any more are `overdue` when it does.
@@ -13,16 +13,16 @@ use std::rc::Rc;
 use super::sample_set::Report;
 use crate::history::{Action, Lifetime, Operation, Outcome, RETENTION_MARGIN_MS, StreamSeries};
 
-/// Stands for: not yet, never.
+/// Means "not yet" or "never".
 const NEVER: u64 = u64::MAX;
 
-/// So long after a clock was right again the cluster's time may still be what that clock had said.
+/// For this long after a clock is corrected, the cluster's time may still be that clock's.
 const BEHIND_AFTER_NS: u64 = 150_000_000_000;
 
 /// What is known of a stream. All series of a client are written together.
 #[derive(Default)]
 struct Stream {
-    /// By number: when the first attempt began that was not refused for certain.
+    /// By number: when the first attempt began that was not definitely rejected.
     attempted_ns: Vec<u64>,
     /// By number: when the first acknowledgement came.
     acknowledged_ns: Vec<u64>,
@@ -123,12 +123,12 @@ impl Stream {
         self.written.resize(length, false);
     }
 
-    /// Numbers from this one on are there for a read that ends then.
+    /// Numbers from this one on must be present in a read that ends at `at_ns`.
     fn kept_from(&self, at_ns: u64) -> u64 {
         self.lifetime.map_or(0, |lifetime| lifetime.kept_from(at_ns))
     }
 
-    /// Numbers below this one have gone for a read that begins then.
+    /// Numbers below this one must be absent from a read that starts at `at_ns`.
     fn gone_below(&self, at_ns: u64) -> u64 {
         let is_behind = self.behind.iter().any(|period| period.contains(&at_ns));
         self.lifetime.filter(|_| !is_behind).map_or(0, |lifetime| lifetime.gone_below(at_ns))

@@ -35,7 +35,7 @@ const HTTP_PORT: u16 = 9201;
 const GRPC_PORT: u16 = 9301;
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 
-/// How a node comes to be a member.
+/// How a node becomes a member.
 #[derive(Clone, Debug)]
 enum Membership {
     /// A cluster of one, started with nothing but a data directory and an address.
@@ -46,7 +46,7 @@ enum Membership {
     Joins(String),
 }
 
-/// What a cluster stands on.
+/// The environment of a cluster: network, disks and clocks.
 #[derive(Clone, Debug)]
 pub struct Ground {
     /// `None`: loopback.
@@ -78,9 +78,9 @@ pub struct Node {
     directory: PathBuf,
     membership: Membership,
     binary: PathBuf,
-    /// Counts starts: tells one process of the node from the next.
+    /// Counts starts: distinguishes successive processes of the node.
     starts: u64,
-    /// It has left the cluster for good.
+    /// It has left the cluster permanently.
     retired: bool,
     process: Option<Process>,
     // After the process, so that nothing uses the disk when it goes.
@@ -110,7 +110,7 @@ impl Cluster {
         Cluster::start_on(Ground::loopback(), binary, size, extra_arguments).await
     }
 
-    /// As [`Cluster::start_with`], on other ground.
+    /// As [`Cluster::start_with`], in another environment.
     pub async fn start_on(ground: Ground, binary: impl Into<PathBuf>, size: u64, extra_arguments: &[&str]) -> anyhow::Result<Cluster> {
         let extra_arguments = extra_arguments.iter().map(|&argument| argument.to_owned()).collect();
         let mut cluster = Cluster { binary: binary.into(), nodes: Vec::new(), extra_arguments, ground, directory: RunDirectory::create()? };
@@ -162,7 +162,7 @@ impl Cluster {
         Ok(number)
     }
 
-    /// All nodes but those that have left for good.
+    /// All nodes but those that have left permanently.
     pub fn numbers(&self) -> Vec<u64> {
         self.nodes.iter().filter(|node| !node.retired).map(|node| node.number).collect()
     }
@@ -179,7 +179,7 @@ impl Cluster {
         self.nodes.iter_mut().find(|node| node.number == number).with_context(|| format!("no node {number}"))
     }
 
-    /// A client of one node. A node that is not there is a mistake of the test.
+    /// A client of one node. Panics if the node does not exist.
     pub fn client(&self, number: u64) -> Client {
         let node = self.node(number).expect("a client of a node of this cluster");
         Client::new(&node.http.address())
@@ -226,7 +226,7 @@ impl Cluster {
             }
         };
         if let Some(ahead_seconds) = self.ground.clocks {
-            // It keeps the last speed that it was told, so the speed is always named.
+            // libfaketime keeps the last speed, so the speed is always given.
             self.set_clock(number, &format!("{ahead_seconds:+}s x1.0"))?;
             // Only the wall clock: timers and elections run on the monotonic one, which no administrator can set either.
             command.env("LD_PRELOAD", FAKETIME).env("FAKETIME_TIMESTAMP_FILE", self.clock_file(number));
@@ -282,10 +282,10 @@ impl Cluster {
         self.node(number)?.process.as_ref().with_context(|| format!("node {number} is not running"))?.signal(signal)
     }
 
-    /// Sets a node's wall clock, in libfaketime's words: `+120s`, `-3600s`, `+0 x2.0`. It is noticed within a second.
+    /// Sets a node's wall clock, in libfaketime's syntax: `+120s`, `-3600s`, `+0 x2.0`. It takes effect within a second.
     pub fn set_clock(&self, number: u64, offset: &str) -> anyhow::Result<()> {
         let file = self.clock_file(number);
-        // Replaced at once: a node must never read half of it.
+        // Replaced atomically: a node must never read half of it.
         let new = file.with_extension("new");
         std::fs::write(&new, format!("{offset}\n"))
             .and_then(|()| std::fs::rename(&new, &file))
@@ -296,7 +296,7 @@ impl Cluster {
         self.directory.path().join(format!("node{number}.clock"))
     }
 
-    /// What [`Cluster::start_with`] was given, anew for all nodes from their next start on.
+    /// Replaces the arguments of [`Cluster::start_with`] for all nodes, from their next start.
     pub fn set_arguments(&mut self, extra_arguments: &[&str]) {
         self.extra_arguments = extra_arguments.iter().map(|&argument| argument.to_owned()).collect();
     }
@@ -307,7 +307,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The node has left the cluster for good: it is not waited for, read or compared any more. Its process ends.
+    /// The node has left the cluster permanently: it is not waited for, read or compared any more. Its process ends.
     pub fn retire(&mut self, number: u64) -> anyhow::Result<()> {
         let node = self.node_mut(number)?;
         node.retired = true;
@@ -327,7 +327,7 @@ impl Cluster {
         Some((node.process.as_ref()?.id(), node.starts))
     }
 
-    /// Whether the process of a node that should run has ended by itself, and with what last words. Its end is noted.
+    /// If the process of a node that should be running has exited, records that and returns its last log output.
     pub fn notice_end(&mut self, number: u64) -> Option<String> {
         let node = self.node_mut(number).ok()?;
         let error = node.process.as_mut()?.check_alive().err()?;
@@ -345,7 +345,7 @@ impl Cluster {
         self.directory.path().join(format!("node{number}.log"))
     }
 
-    /// Forgets what a dead node had on disk.
+    /// Deletes the data of a stopped node.
     pub fn wipe(&mut self, number: u64) -> anyhow::Result<()> {
         let node = self.node(number)?;
         ensure!(node.process.is_none(), "wipe node {number} while it runs");
@@ -430,7 +430,7 @@ impl Cluster {
         self.numbers().into_iter().max_by_key(|&number| led(number)).context("no nodes")
     }
 
-    /// Waits until every group that `seen_by` knows is led, and by others than `deposed`.
+    /// Waits until every group that `seen_by` knows has a leader other than `deposed`.
     pub async fn wait_led_by_others(&self, seen_by: u64, deposed: u64) -> anyhow::Result<()> {
         wait::until(&format!("leaders other than node {deposed}"), READY_LIMIT, || async {
             let status = self.status(seen_by).await.map_err(|error| format!("{error:#}"))?;
@@ -471,7 +471,7 @@ impl Cluster {
         Ok(hashes)
     }
 
-    /// The good end of a run: no node has panicked. Stops everything and removes the files, which otherwise are kept.
+    /// Ends a successful run: checks that no node has panicked, stops everything and removes the files, which are otherwise kept.
     pub fn finish(mut self) -> anyhow::Result<()> {
         let panics = self.panics()?;
         ensure!(panics.is_empty(), "nodes have panicked: {panics:#?}");

@@ -1,4 +1,4 @@
-//! A cluster in network namespaces that stays up for experiments by hand.
+//! A cluster in network namespaces that stays up for manual experiments.
 
 use std::path::Path;
 use std::sync::Arc;

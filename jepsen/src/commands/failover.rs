@@ -1,7 +1,7 @@
-//! How long writes stop: measured by a client that begins a write every few milliseconds, at a node that is not hurt.
+//! Measures write outages with a client that starts a write every few milliseconds at a healthy node.
 //!
-//! Every write touches all shards, so the slowest shard counts. An outage is the longest time between two acknowledgements from shortly before the deed
-//! until writes flow again.
+//! Every write touches all shards, so the slowest shard counts. An outage is the longest time between two acknowledgements from shortly
+//! before the fault until writes flow again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ use crate::workload::field::{Field, Times};
 const PERIOD: Duration = Duration::from_millis(5);
 /// Series in each write: enough to touch every shard.
 const SERIES: u32 = 24;
-/// Writes flow before the deed for this long.
+/// Writes flow for this long before the fault.
 const BEFORE: Duration = Duration::from_millis(300);
-/// ... and after it, once they flow again.
+/// Writes flow for this long after they have resumed.
 const AFTER: Duration = Duration::from_millis(300);
 const OUTAGE_LIMIT: Duration = Duration::from_secs(20);
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ struct Shot {
     good: bool,
 }
 
-/// A client that writes without waiting for its answers.
+/// A client that writes without waiting for its responses.
 struct Probe {
     began: Instant,
     stop: Arc<AtomicBool>,
@@ -93,7 +93,7 @@ impl Probe {
         Ok(())
     }
 
-    /// Stops, waits for all answers, and returns the shots in the order of their ends.
+    /// Stops, waits for all responses, and returns the shots in the order of their ends.
     async fn finish(mut self) -> Vec<Shot> {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.task.await;
@@ -118,7 +118,7 @@ fn outage(shots: &[Shot], from: Duration) -> Duration {
     good.windows(2).filter(|pair| pair[1] > from).map(|pair| pair[1] - pair[0]).max().unwrap_or(OUTAGE_LIMIT)
 }
 
-/// Measured outages of one deed, and writes that were not acknowledged.
+/// Measured outages of one fault, and writes that were not acknowledged.
 #[derive(Default)]
 struct Series {
     outages: Vec<Duration>,
@@ -143,7 +143,7 @@ impl Series {
     }
 }
 
-/// Measures all deeds and prints a table.
+/// Measures all faults and prints a table.
 pub async fn measure(binary: &Path, nodes: u64, kills: u32) -> anyhow::Result<()> {
     shell::require_root()?;
     let claim = Claim::take(u64::from(std::process::id()))?;
@@ -174,7 +174,7 @@ async fn measure_claimed(claim: &Claim, binary: &Path, nodes: u64, kills: u32) -
     world.into_cluster()?.finish()
 }
 
-/// All deeds of a run.
+/// The measurements of all faults of a run.
 #[derive(Default)]
 struct Measured {
     killed: Series,
@@ -279,7 +279,7 @@ async fn drain(world: &World, series: &mut Series) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What one side of a partition answers.
+/// How one side of a partition responds.
 #[derive(Default)]
 struct Minority {
     writes: usize,

@@ -1,4 +1,4 @@
-//! What the program does beside runs: a cluster for experiments by hand, and how long writes stop.
+//! Commands other than runs: a cluster for manual experiments, and the failover measurement.
 
 pub mod by_hand;
 pub mod failover;

@@ -1,6 +1,6 @@
 //! Damage to files of a stopped node: one flipped bit, or a lost end.
 //!
-//! Which file plays which part is told by RocksDB's names: `log/NNN.log` holds the newest Raft entries, `*.sst` what was compacted or sealed.
+//! Files are identified by RocksDB's names: `log/NNN.log` holds the newest Raft entries, and `*.sst` compacted or sealed data.
 
 use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -48,7 +48,7 @@ impl Target {
     }
 }
 
-/// Damages a file at a place that `dice` decides; says what was done.
+/// Damages a file at a position chosen by `dice`, and describes the damage.
 pub fn inflict(deed: Deed, file: &Path, dice: u64) -> anyhow::Result<String> {
     let bytes = file.metadata().with_context(|| format!("look at {}", file.display()))?.len();
     ensure!(bytes > 64, "{} is too short to be damaged", file.display());

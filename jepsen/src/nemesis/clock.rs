@@ -12,9 +12,9 @@ use crate::history::Action;
 use crate::shell::run;
 use crate::wait;
 
-/// An offset below this may be the time that the majority's clocks took to be told.
+/// A smaller offset may be only the delay in comparing with the majority's clocks.
 const NOTICEABLE_SECONDS: f64 = 2.5;
-/// A fast or slow clock is as much off after this time.
+/// The time that a fast or slow clock needs to reach a noticeable offset.
 const DRIFT_HOLD_MIN: Duration = Duration::from_secs(10);
 
 /// A node's clock goes forward or back by up to an hour.
@@ -37,7 +37,7 @@ pub async fn days(world: &World, dice: &mut StdRng, hold: Duration) -> anyhow::R
     falsify(world, &nodes, hold, 86_400 * dice.random_range(2..40), 1.0).await
 }
 
-/// Clocks are never false on more than a minority: one of these faults comes after the other.
+/// Clocks are never wrong on more than a minority, because these faults run one at a time.
 async fn falsify(world: &World, nodes: &[u64], hold: Duration, seconds: i64, speed: f64) -> anyhow::Result<Effect> {
     let ahead = world.cluster().await.ground().clocks.context("nodes have no clocks of their own")?;
     let text = |seconds: i64, speed: f64| format!("{:+}s x{speed:.1}", ahead + seconds);
@@ -53,7 +53,7 @@ async fn falsify(world: &World, nodes: &[u64], hold: Duration, seconds: i64, spe
     let (mut seen, mut missed) = (Vec::new(), Vec::new());
     for (&node, before) in nodes.iter().zip(before) {
         let deviation = deviation(world, node).await;
-        // One that died meanwhile proves nothing; it starts with a right clock.
+        // A node that died meanwhile proves nothing: it restarts with a correct clock.
         let is_same = before.is_some() && world.cluster().await.running(node) == before;
         match deviation {
             Some(deviation) if deviation.abs() > NOTICEABLE_SECONDS => seen.push(format!("{deviation:+.1} s")),
@@ -77,9 +77,8 @@ async fn falsify(world: &World, nodes: &[u64], hold: Duration, seconds: i64, spe
     })
 }
 
-/// How far a node's clock is ahead of the right time, as the node itself compares it with the majority's. (The
-/// dates of its answers would not do: they never go back.) It is asked inside its own namespace, where no
-/// partition stands between.
+/// How far a node's clock is ahead of the right time, as the node itself compares it with the majority's. (The `Date` of its responses
+/// would not do: it never goes back.) It is queried inside its own namespace, which no partition affects.
 async fn deviation(world: &World, node: u64) -> Option<f64> {
     let url = format!("http://{}/metrics", world.cluster().await.node(node).ok()?.http.address());
     let mut command = world.lan.enter(node);

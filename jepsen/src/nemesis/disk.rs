@@ -1,4 +1,4 @@
-//! Disks that fill up, slow down, fail, lose power, or hand back other bytes.
+//! Disks that fill up, slow down, fail, lose power, or return corrupt data.
 
 use std::fs;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ pub async fn full(world: &World, dice: &mut StdRng, hold: Duration) -> anyhow::R
         let image = cluster.image(node)?;
         (image.mount_point().join("filler"), image.space()?.1)
     };
-    // Without room it cannot follow, and lets others answer.
+    // Without disk space it cannot follow, and forwards reads to others.
     world.obscure(node).await;
     // What is left for others meanwhile is taken with the second file.
     let name = filler.display().to_string();
@@ -84,15 +84,15 @@ impl Injection {
         fs::read_to_string(&self.log).unwrap_or_default().lines().filter(|line| line.contains(sign)).count()
     }
 
-    /// strace held the process, and there was no call to be hurt: a node that is cut off has nothing to sync.
+    /// Whether strace was attached but no call was affected: a partitioned node has nothing to sync.
     fn met_nothing(&self) -> bool {
         let is_attached = fs::read_to_string(self.log.with_extension("strace.out")).is_ok_and(|said| said.contains(" attached"));
         is_attached && self.count("sync(") == 0
     }
 
-    /// Lets go of the process.
+    /// Detaches from the process.
     async fn end(self) {
-        // Asked to, strace detaches; killed, it would leave its tracee stopped.
+        // On SIGTERM strace detaches; if killed, it would leave its tracee stopped.
         let _ = self.process.terminate(Duration::from_secs(10)).await;
     }
 }
@@ -157,7 +157,7 @@ async fn lose_power(world: &World, nodes: Vec<u64>, hold: Duration) -> anyhow::R
     let mut refused = 0;
     {
         let mut cluster = world.cluster().await;
-        // All at the same moment, as near as it goes.
+        // All at the same moment, as nearly as possible.
         for &node in &claim.nodes {
             // The disks before this one are without power already, and must get it back.
             if let Err(error) = power::cut(cluster.image(node)?.mount_point()) {
@@ -171,7 +171,7 @@ async fn lose_power(world: &World, nodes: Vec<u64>, hold: Duration) -> anyhow::R
             if cluster.running(node).is_some() {
                 cluster.kill(node)?;
             }
-            // A disk without power takes nothing.
+            // A disk without power rejects writes.
             let image = cluster.image(node)?;
             refused += usize::from(fs::write(image.mount_point().join("proof"), "x").is_err());
             restore_power(image).await?;
@@ -183,10 +183,10 @@ async fn lose_power(world: &World, nodes: Vec<u64>, hold: Duration) -> anyhow::R
     Ok(if refused == nodes.len() { Effect::Seen(said) } else { Effect::Unproven(said) })
 }
 
-/// Mounts a disk without power anew. A mount namespace that is being made at that moment may keep the old mount, and with it the file system that
-/// takes nothing any more, until its process ends: that a new mount takes something has to be seen.
+/// Remounts a disk after a power cut. A mount namespace that is being created at that moment may keep the old, dead mount until its process
+/// ends, so this checks that the new mount accepts writes.
 async fn restore_power(image: &Image) -> anyhow::Result<()> {
-    // Whatever looks at the disk at that moment lets go of it.
+    // Wait for anything that is using the disk to release it.
     wait::until("the disk to be unmounted", REMOUNT_LIMIT, || async { image.unmount().map_err(|error| format!("{error:#}")) }).await?;
     let again = || async {
         image.mount().map_err(|error| format!("{error:#}"))?;
@@ -197,7 +197,7 @@ async fn restore_power(image: &Image) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One file of one stopped node is damaged. The node must notice: mend it, or refuse to start and be replaced.
+/// One file of one stopped node is damaged. The node must detect it, and either repair it or refuse to start and be replaced.
 pub async fn damage(world: &World, deed: Deed, dice: &mut StdRng) -> anyhow::Result<Effect> {
     let Ok(_copies) = world.copies.try_acquire() else { return Ok(Effect::Skipped("copies are missing already".to_owned())) };
     if let Err(skipped) = member::refuse_second_loss(world).await {
@@ -238,7 +238,7 @@ async fn start_again(world: &World, node: u64) -> anyhow::Result<()> {
     }
 }
 
-/// What the damaged node does of itself, and what its operator does then.
+/// Checks how the damaged node recovers, and then acts as its operator.
 async fn judge_damaged(world: &World, claim: &Claim<'_>, node: u64) -> anyhow::Result<&'static str> {
     if wait_ready(world, node, DAMAGED_START_LIMIT).await {
         // A node that lost its log comes back under a new id and is ready before it has taken the old one's place everywhere.

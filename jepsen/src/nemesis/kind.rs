@@ -1,4 +1,4 @@
-//! The names of all faults, as they stand in the ledger.
+//! The names of all faults, as they appear in the ledger.
 
 use std::fmt;
 use std::str::FromStr;

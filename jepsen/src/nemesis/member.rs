@@ -11,7 +11,7 @@ use super::world::{Claim, Effect, World, pick, shuffle};
 use crate::client::Client;
 use crate::wait;
 
-/// Longest wait for a new member to hold all it should, while other faults go on.
+/// Longest wait for a new member to catch up while other faults continue.
 pub const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 /// Replicas of a shard, where there are enough nodes.
 const REPLICAS: usize = 3;
@@ -27,7 +27,7 @@ async fn command(world: &World, path: &str) -> anyhow::Result<()> {
             for (_, address) in world.running_nodes().await {
                 match Client::with_timeout(&address, ADMIN_LIMIT).post(path, &[], "").await {
                     Ok(answer) if answer.status == 200 => return Ok(()),
-                    // An earlier call was obeyed, and its answer did not come.
+                    // An earlier call succeeded, but its response was lost.
                     Ok(answer) if answer.text().contains("was removed") => return Ok(()),
                     Ok(answer) => last = format!("{}: {:.300}", answer.status, answer.text()),
                     Err(error) => last = format!("{error:?}"),
@@ -85,7 +85,7 @@ async fn groups(world: &World) -> BTreeMap<u64, Seen> {
     newest
 }
 
-/// Which group lacks a copy, or counts on a node that has gone. None: as many copies may be destroyed as ever.
+/// A group that lacks a replica or relies on a removed node. `None` if the cluster is fully replicated.
 async fn missing_copy(world: &World) -> Option<String> {
     let groups = groups(world).await;
     let cluster = world.cluster().await;
@@ -101,7 +101,7 @@ async fn missing_copy(world: &World) -> Option<String> {
     lacking.map(|(group, seen)| format!("group {group} has voters {:?}, learners {:?} of nodes {ids:?}", seen.voters, seen.learners))
 }
 
-/// To be asked before anything is destroyed: a cluster that still mends an earlier loss must not suffer another one.
+/// Call before destroying data: a cluster that is still repairing an earlier loss must not suffer another.
 pub async fn refuse_second_loss(world: &World) -> Result<(), Effect> {
     match missing_copy(world).await {
         None => Ok(()),
@@ -181,7 +181,7 @@ pub async fn replace_dead(world: &World, claim: &Claim<'_>, node: u64) -> anyhow
     Ok(successor)
 }
 
-/// A node dies for good, disk and all.
+/// A node dies permanently, with its disk.
 pub async fn replace(world: &World, dice: &mut StdRng) -> anyhow::Result<Effect> {
     let Ok(_copies) = world.copies.try_acquire() else { return Ok(Effect::Skipped("copies are missing already".to_owned())) };
     if let Err(skipped) = refuse_second_loss(world).await {

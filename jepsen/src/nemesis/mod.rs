@@ -1,7 +1,7 @@
-//! Faults: what they are, how each is brought about, and what proves that it took effect.
+//! Faults: what they are, how each is injected, and what proves that it took effect.
 //!
-//! [`kind`] names them all; [`world`] is what they act upon; the other files bring them about, one family a file; [`swarm`] picks them at random
-//! and lets them overlap. A fault that cannot prove its effect makes the run's verdict unknown.
+//! [`kind`] names them all; [`world`] is what they act upon; the other files inject them, one family per file; [`swarm`] picks them at
+//! random and lets them overlap. A fault that cannot prove its effect makes the run's verdict unknown.
 
 pub mod kind;
 pub mod world;

@@ -14,7 +14,7 @@ use crate::network::shape::{Cut, Shape};
 use crate::shell::run;
 use crate::wait;
 
-/// Who uses less than this share of a link need not wait for it: a node without a majority has little to say.
+/// A node that uses less than this share of a link is not slowed by it: a node without a quorum sends little.
 const BUSY_SHARE_MIN: f64 = 0.25;
 
 /// A fault that should have hit fewer packets than this may by chance have hit none.
@@ -50,7 +50,7 @@ impl<'a> Blockade<'a> {
         Ok(toll)
     }
 
-    /// As [`Blockade::end`], judged.
+    /// Like [`Blockade::end`], and checks that the fault took effect.
     fn judge(self, said: String) -> anyhow::Result<Effect> {
         let percent = self.percent;
         Ok(effect(self.end()?, percent, said))
@@ -73,7 +73,7 @@ fn by_receiver(world: &World, cuts: &BTreeSet<Cut>) -> BTreeMap<u64, Vec<Ipv4Add
     senders
 }
 
-/// `percent` of the packets should have been dropped. Nodes that are down, stand still or are cut off already send none.
+/// `percent` of the packets should have been dropped. Nodes that are down, are paused or are cut off already send none.
 fn effect(Toll { arrived, dropped }: Toll, percent: u32, said: String) -> Effect {
     match dropped {
         0 if arrived * u64::from(percent) < EXPECTED_MIN * 100 => Effect::Skipped(format!("{said}: {arrived} packets came")),
@@ -118,7 +118,7 @@ pub async fn client_partition(world: &World, dice: &mut StdRng, hold: Duration) 
     blockade.judge(format!("nodes {nodes:?}"))
 }
 
-/// Notifications do not get through: what their receiver answers reaches no node.
+/// Notifications do not get through: no response of their receiver reaches a node.
 pub async fn receiver_partition(world: &World, hold: Duration) -> anyhow::Result<Effect> {
     let senders = world.nodes().await.into_iter().map(|node| (node, vec![world.lan.receiver_address()])).collect();
     let blockade = Blockade::begin(world, &senders, 100)?;
@@ -200,7 +200,7 @@ async fn process_of(world: &World, node: u64) -> Option<u32> {
     world.cluster().await.running(node).map(|(process, _)| process)
 }
 
-/// What `tc -s` says behind a word.
+/// The number after `word` in the output of `tc -s`.
 fn count(word: &str, statistics: &str) -> u64 {
     let words: Vec<&str> = statistics.split_ascii_whitespace().map(|word| word.trim_start_matches('(')).collect();
     words.windows(2).find(|pair| pair[0] == word).and_then(|pair| pair[1].parse().ok()).unwrap_or(0)

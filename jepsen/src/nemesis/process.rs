@@ -14,7 +14,7 @@ use crate::leftovers::control_group;
 use crate::process::{Signal, usage_of};
 use crate::wait;
 
-/// Longest wait for a restarted node; afterwards it catches up by itself, and the end of the run insists.
+/// Longest wait for a restarted node. After that it catches up by itself, which the end of the run verifies.
 const READY_LIMIT: Duration = Duration::from_secs(20);
 /// Service managers kill what has not ended after so long.
 const TERMINATE_LIMIT: Duration = Duration::from_secs(90);
@@ -25,7 +25,7 @@ pub async fn kill_leader(world: &World, dice: &mut StdRng, hold: Duration) -> an
     kill(world, vec![leader], hold).await
 }
 
-/// kill -9 of the node that leads the meta group: it notifies, and says who evaluates rules.
+/// kill -9 of the node that leads the meta group: it notifies, and assigns rule groups.
 pub async fn kill_meta_leader(world: &World, hold: Duration) -> anyhow::Result<Effect> {
     match world.meta_leader().await {
         Some(leader) => kill(world, vec![leader], hold).await,
@@ -115,7 +115,7 @@ pub async fn wait_ready(world: &World, node: u64, limit: Duration) -> bool {
     seen.await.unwrap_or(false)
 }
 
-/// Whether the process of a node runs. (A zombie does not; it is left to whoever notices ends.)
+/// Whether the process of a node runs. (A zombie does not; the watcher reaps it.)
 pub async fn is_alive(world: &World, node: u64) -> bool {
     let process = world.cluster().await.running(node);
     process.is_some_and(|(id, _)| state_of(id).is_some_and(|state| state != 'Z'))
@@ -186,12 +186,12 @@ pub async fn rolling_restart(world: &World) -> anyhow::Result<Effect> {
     Ok(if restarted > 0 { Effect::Seen(said) } else { Effect::Skipped(said) })
 }
 
-/// SIGTERM; the node must end in good order.
+/// SIGTERM; the node must shut down gracefully.
 async fn terminate(world: &World, node: u64) -> anyhow::Result<()> {
     // Not with the cluster locked: it takes seconds.
     let process = world.cluster().await.take_process(node)?;
     let status = process.terminate(TERMINATE_LIMIT).await.map_err(|late| Broken(format!("node {node}: {late:#}")))?;
-    // The signal itself ends only a process that has not begun to listen for it: it has nothing to put in order.
+    // The signal itself kills only a process that has not installed its handler yet, and so has nothing to clean up.
     let is_early = status.signal() == Some(libc::SIGTERM);
     ensure!(status.success() || is_early, Broken(format!("node {node} ended with {status} after SIGTERM")));
     Ok(())
@@ -204,7 +204,7 @@ pub async fn restart_twice(world: &World, nodes: Vec<u64>, hold: Duration) -> an
     for _ in 0..2 {
         let running = world.running_nodes().await;
         let running = running.iter().filter(|(node, _)| claim.nodes.contains(node));
-        // However they end: whoever was told to end is started again.
+        // Every node that was told to stop is restarted, however it ended.
         let ended = futures::future::join_all(running.map(|(node, _)| terminate(world, *node))).await;
         start(world, &claim).await?;
         ended.into_iter().collect::<anyhow::Result<()>>()?;
@@ -213,7 +213,7 @@ pub async fn restart_twice(world: &World, nodes: Vec<u64>, hold: Duration) -> an
     Ok(Effect::Seen(format!("nodes {nodes:?}, each twice")))
 }
 
-/// Runs the program that came before on one node after the other for a while, and goes back.
+/// Runs the previous version on one node after the other for a while, and goes back.
 pub async fn upgrade(world: &World, hold: Duration) -> anyhow::Result<Effect> {
     let previous = world.previous.clone().context("no previous program was given")?;
     let nodes = world.nodes().await;
@@ -265,7 +265,7 @@ pub async fn memory_limit(world: &World, dice: &mut StdRng, hold: Duration) -> a
     let said = format!("node {node} with {} MiB", limit_bytes >> 20);
     Ok(match killed {
         true => Effect::Seen(format!("{said}: killed by the kernel")),
-        // It got along with that: nothing was asked of it.
+        // It stayed within the limit, so the fault had no effect.
         false => Effect::Skipped(format!("{said}: it did not need more")),
     })
 }

@@ -18,20 +18,20 @@ use super::{clock, disk, member, network, process};
 use crate::history::{Action, Harm};
 use crate::wait;
 
-/// How long faults last on average, in seconds, where nobody says otherwise.
+/// How long faults last on average, in seconds, by default.
 pub const STROKE_SECONDS: f64 = 10.0;
 /// Shares of that: how long a fault lasts, and the pause before the next one of its lane.
 const HOLD_SHARE: std::ops::Range<f64> = 0.5..1.5;
 const PAUSE_SHARE: std::ops::Range<f64> = 0.1..0.6;
-/// A fault that the end of all faults ends sooner need not show an effect.
+/// A fault that the end of the run cuts shorter than this need not show an effect.
 const CUT_SHORT: Duration = Duration::from_secs(3);
 /// Faults of a subset, in each lane.
 const SUBSET: [(Lane, usize); 3] = [(Lane::Node, 5), (Lane::Network, 4), (Lane::Mild, 2)];
 
-/// How often a run comes back to a fault that had nothing to do, before chance alone decides.
+/// How often a run retries a skipped fault before it chooses purely at random.
 const TRIES_MAX: u32 = 3;
 
-/// A fault that was brought about.
+/// One injected fault.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stroke {
     pub nemesis: String,
@@ -41,7 +41,7 @@ pub struct Stroke {
     pub note: String,
 }
 
-/// What became of a fault, in one word.
+/// The outcome of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Fate {
@@ -49,11 +49,11 @@ pub enum Fate {
     Seen,
     /// It had nothing to do, and does not count.
     Skipped,
-    /// It had something to do, and nothing shows that it did it.
+    /// It was injected, but nothing shows that it took effect.
     Unproven,
-    /// The harness could not bring it about or end it.
+    /// The harness could not inject it or end it.
     Failed,
-    /// The cluster did what it must never do.
+    /// The cluster violated a guarantee.
     Broken,
 }
 
@@ -71,7 +71,7 @@ pub fn subset(possible: &[Kind], seed: u64) -> Vec<Kind> {
     chosen
 }
 
-/// What a run has for its faults.
+/// The capabilities of a run that faults depend on.
 #[derive(Clone, Copy, Debug)]
 pub struct Means {
     /// Disks on loop devices.
@@ -104,8 +104,8 @@ pub struct Swarm {
 }
 
 impl Swarm {
-    /// Lets faults of `kinds` happen until [`World::end_faults`]. One that stands there twice comes twice as often.
-    /// Those of [`Lane::Node`] last `node_seconds` on average.
+    /// Lets faults of `kinds` happen until [`World::end_faults`]. A kind that is listed twice occurs twice as often. Those of
+    /// [`Lane::Node`] last `node_seconds` on average.
     pub fn start(world: &Arc<World>, kinds: &[Kind], node_seconds: f64, seed: u64) -> Swarm {
         let strokes: Arc<Mutex<Vec<Stroke>>> = Arc::default();
         let lane = |(number, lane): (u64, Lane)| {
@@ -118,7 +118,7 @@ impl Swarm {
         Swarm { lanes: lanes.into(), strokes }
     }
 
-    /// Waits until the faults under way are over, and tells what happened.
+    /// Waits until the faults under way are over, and returns their outcomes.
     pub async fn ended(self) -> Vec<Stroke> {
         for lane in self.lanes {
             if let Err(error) = lane.await {
@@ -132,7 +132,7 @@ impl Swarm {
 async fn run_lane(world: Arc<World>, kinds: Vec<Kind>, seconds: f64, mut dice: StdRng, strokes: Arc<Mutex<Vec<Stroke>>>) {
     let mut draw = Draw::new(kinds);
     while !draw.kinds.is_empty() {
-        // Instead of a fault that had nothing to do another one comes at once.
+        // After a skipped fault the next one starts at once.
         if draw.idle.is_empty() {
             world.hold(Duration::from_secs_f64(seconds * dice.random_range(PAUSE_SHARE))).await;
         }
@@ -150,8 +150,7 @@ async fn run_lane(world: Arc<World>, kinds: Vec<Kind>, seconds: f64, mut dice: S
     }
 }
 
-/// The order of a lane's faults: every kind once, in an order of its own, before chance alone decides, so
-/// that short runs see all of their subset.
+/// The order of a lane's faults: every kind once, in shuffled order, and then at random, so that short runs see all of their subset.
 struct Draw {
     kinds: Vec<Kind>,
     /// Still to come for the first time.
@@ -193,7 +192,7 @@ impl Draw {
     }
 }
 
-/// Brings about one fault and tells what became of it.
+/// Injects one fault and returns its outcome.
 pub async fn strike(world: &World, kind: Kind, dice: &mut StdRng, hold: Duration) -> Stroke {
     let (begin_ns, began) = (world.field.now_ns(), Instant::now());
     let result = bring_about(world, kind, dice, hold).await;
@@ -206,7 +205,7 @@ pub async fn strike(world: &World, kind: Kind, dice: &mut StdRng, hold: Duration
         Err(error) if error.is::<Broken>() => (Fate::Broken, format!("{error:#}")),
         Err(error) => (Fate::Failed, format!("{error:#}")),
     };
-    // A clock was wrong though nobody could be asked how much.
+    // A clock was wrong, even if its offset could not be measured.
     if let Some(harm) = kind.harm().filter(|harm| effect != Fate::Skipped || *harm == Harm::Clocks) {
         world.field.record(0, 0, begin_ns, Action::Fault { harm });
     }
@@ -214,8 +213,8 @@ pub async fn strike(world: &World, kind: Kind, dice: &mut StdRng, hold: Duration
     Stroke { nemesis: kind.name().to_owned(), begin_ns, end_ns: world.field.now_ns(), effect, note }
 }
 
-/// What the faults of a run leave in doubt. One that once had no visible effect is not counted; a kind that
-/// never had any may be without effect always, and one that failed may have left something behind.
+/// The doubts that the faults of a run leave. A fault without a visible effect is not counted; a kind that never had an effect may never
+/// work, and a fault that failed may have left something behind.
 pub fn doubts(strokes: &[Stroke]) -> Vec<String> {
     let seen: BTreeSet<&str> = strokes.iter().filter(|stroke| stroke.effect == Fate::Seen).map(|stroke| stroke.nemesis.as_str()).collect();
     let is_doubtful = |stroke: &&Stroke| match stroke.effect {

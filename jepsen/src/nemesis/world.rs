@@ -1,4 +1,4 @@
-//! What faults act upon: the cluster, its network, and who is hurt at the moment.
+//! What faults act upon: the cluster, its network, and which nodes are currently affected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,24 +20,23 @@ use crate::network::lan::Lan;
 use crate::wait;
 use crate::workload::field::Field;
 
-/// A node that does not say how it sees the cluster within this time is taken for one that does not answer.
+/// A node that does not return its status within this time counts as unresponsive.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
 /// Between two polls of all nodes during a long wait.
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What became of a fault.
+/// The outcome of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// It took effect, as this observation shows.
     Seen(String),
-    /// It was brought about, and nothing shows that it took effect.
+    /// It was injected, but nothing shows that it took effect.
     Unproven(String),
     /// It was not possible at that moment, and not begun.
     Skipped(String),
 }
 
-/// The cluster did what it must never do. As the error of a fault it makes the run invalid, where other
-/// errors only leave it unknown.
+/// The cluster violated a guarantee. As the error of a fault it makes the run invalid, where other errors only leave it unknown.
 #[derive(Debug)]
 pub struct Broken(pub String);
 
@@ -60,7 +59,7 @@ pub struct World {
     /// Only one fault at a time may destroy data, until the cluster has as many copies again.
     pub copies: Semaphore,
     claims: Mutex<BTreeSet<u64>>,
-    /// Processes (node and start) whose eventual reads may come from another node.
+    /// Processes (node and start) whose eventual reads may be served by another node.
     obscured: Mutex<BTreeSet<(u64, u64)>>,
     faults: AtomicU64,
     over: AtomicBool,
@@ -79,7 +78,7 @@ impl Drop for Quiet<'_> {
     }
 }
 
-/// Nodes that one fault has to itself.
+/// Nodes that one fault has claimed exclusively.
 pub struct Claim<'a> {
     world: &'a World,
     pub nodes: Vec<u64>,
@@ -142,14 +141,13 @@ impl World {
         Quiet { world: self }
     }
 
-    /// Faults shall end and none shall begin: for good, or because one of them needs a calm cluster.
+    /// Whether faults must end and none may start: at the end of the run, or because one fault needs a healthy cluster.
     pub fn is_quiet(&self) -> bool {
         self.is_over() || self.quiet.load(Ordering::Relaxed) > 0
     }
 
-    /// Waits for what the cluster does of itself, such as making a new copy. If it takes longer than `limit`
-    /// while other faults go on, it gets as long again without them. What it has not done then, it does not
-    /// do.
+    /// Waits for something that the cluster does by itself, such as creating a replica. If that takes longer than `limit` while other
+    /// faults continue, it gets the same time again without them, and then fails.
     pub async fn until_done<T, Look, Seen>(&self, what: &str, limit: Duration, mut look: Look) -> anyhow::Result<T>
     where
         Look: FnMut() -> Seen,
@@ -176,7 +174,7 @@ impl World {
         Ok(wait::until(what, limit, look).await.map_err(|late| Broken(format!("{late}, the last half of it without other faults")))?)
     }
 
-    /// Lets a fault last.
+    /// Waits for the duration of a fault.
     pub async fn hold(&self, hold: Duration) {
         let until = Instant::now() + hold;
         while !self.is_quiet() && Instant::now() < until {
@@ -198,8 +196,7 @@ impl World {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
     }
 
-    /// From now until its next start, eventual reads of a node may come from now one, now another of the
-    /// others.
+    /// Marks that, until its next start, a node's eventual reads may be served by varying other nodes.
     pub async fn obscure(&self, node: u64) {
         if let Some((_, start)) = self.cluster().await.running(node) {
             self.obscured.lock().unwrap_or_else(PoisonError::into_inner).insert((node, start));
@@ -233,7 +230,7 @@ impl World {
                 statuses.insert(number, status);
             }
         }
-        // A node that lost its log goes on under a new id by itself.
+        // A node that lost its log continues under a new id by itself.
         let mut cluster = self.cluster().await;
         for (&number, status) in &statuses {
             if let Some(id) = status["nodeId"].as_u64().filter(|&id| id > 0) {
@@ -288,7 +285,7 @@ impl World {
         nodes
     }
 
-    /// Renews what the loads know of the members.
+    /// Updates the workloads' list of members.
     pub async fn refresh_targets(&self) {
         let targets = self.cluster().await.clients();
         self.field.set_targets(targets);

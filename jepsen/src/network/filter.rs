@@ -27,7 +27,7 @@ pub fn drop_from(namespace: &str, fault: &str, senders: &[Ipv4Addr], percent: u3
     nft(namespace, &script)
 }
 
-/// Packets that a fault was concerned with.
+/// The packets that a fault matched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Toll {
     pub arrived: u64,
@@ -41,7 +41,7 @@ impl std::ops::AddAssign for Toll {
     }
 }
 
-/// What a fault has met and dropped so far.
+/// What a fault has matched and dropped so far.
 pub fn toll(namespace: &str, fault: &str) -> anyhow::Result<Toll> {
     let listing = run("ip", &["netns", "exec", namespace, "nft", "list", "chain", "inet", "tern", fault])?;
     counted(&listing).with_context(|| format!("counters of {fault}: {listing}"))

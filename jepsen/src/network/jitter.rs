@@ -1,8 +1,8 @@
 //! Packets that arrive late, in another order, or twice.
 //!
-//! The kernels of small machines often lack netem, so packets go through a queue to this process (NFQUEUE), which lets each go on after a time
-//! of its own: jitter reorders by itself. Duplication is done by nftables on the way in. The queue is served by a thread that has entered the namespace
-//! of the receiving node; when it ends, `--queue-bypass` lets packets pass again.
+//! The kernels of small machines often lack netem, so packets go through a queue to this process (NFQUEUE), which releases each after its
+//! own delay: jitter reorders by itself. Duplication is done by nftables on the way in. The queue is served by a thread that has entered
+//! the namespace of the receiving node; when it ends, `--queue-bypass` lets packets pass again.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -26,7 +26,7 @@ use crate::shell::run;
 const QUEUE: u16 = 0;
 /// Packets that may wait in the kernel; more are dropped there, as a full router does.
 const QUEUE_LENGTH: u32 = 20_000;
-/// How closely the thread looks at the time.
+/// The timer resolution of the thread.
 const TICK: Duration = Duration::from_micros(500);
 const BIND_LIMIT: Duration = Duration::from_secs(3);
 const BIND_INTERVAL: Duration = Duration::from_millis(20);
@@ -80,7 +80,7 @@ fn own_address(namespace: &str) -> anyhow::Result<String> {
     Ok(address.split('/').next().unwrap_or(address).to_owned())
 }
 
-/// A packet and the time when it may go on.
+/// A packet and the time when it is released.
 struct Held {
     due: Instant,
     serial: u64,
@@ -115,7 +115,7 @@ pub struct Jitter {
 }
 
 impl Jitter {
-    /// Every packet goes on after `delay` and a random part of `jitter`.
+    /// Every packet is released after `delay` and a random part of `jitter`.
     pub fn start(namespace: &str, delay: Duration, jitter: Duration) -> anyhow::Result<Jitter> {
         let stop = Arc::new(AtomicBool::new(false));
         let (opened, is_open) = mpsc::channel();
@@ -169,7 +169,7 @@ fn open() -> anyhow::Result<Queue> {
     Ok(queue)
 }
 
-/// A child that is being started holds a copy of the last queue's socket until it has become its program; till then the queue is taken.
+/// A child that is being started holds a copy of the last queue's socket until it calls exec; until then the queue is busy.
 fn bind(queue: &mut Queue) -> anyhow::Result<()> {
     let until = Instant::now() + BIND_LIMIT;
     loop {
@@ -197,7 +197,7 @@ fn serve(mut queue: Queue, delay: Duration, jitter: Duration, stop: &AtomicBool)
     let mut held: BinaryHeap<Reverse<Held>> = BinaryHeap::new();
     let mut dice = StdRng::seed_from_u64(0);
     let mut serial = 0;
-    // What is still held at the end goes on at once.
+    // What is still held at the end is released at once.
     while !stop.load(Ordering::Relaxed) || !held.is_empty() {
         match queue.recv() {
             Ok(message) => {

@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 
 use crate::shell::{lock_machine, run};
 
-/// Begins the name of everything that a run creates in the system.
+/// The name prefix of everything that a run creates in the system.
 pub const PREFIX: &str = "tern-";
 /// Host part of the machine's own address.
 const CLIENT_HOST: u8 = 254;
@@ -108,8 +108,7 @@ impl Lan {
         Ipv4Addr::new(first, second, third, host)
     }
 
-    /// What starts a program inside a node's namespace; the program's arguments follow. The program takes the place of nsenter, so the process
-    /// id is its own.
+    /// The command prefix that runs a program inside a node's namespace. nsenter execs the program, so the process id is the program's.
     pub fn enter(&self, number: u64) -> Vec<String> {
         vec!["nsenter".to_owned(), format!("--net={}", namespace_file(&self.namespace(number)).display())]
     }
@@ -129,7 +128,7 @@ impl Drop for Lan {
                 eprintln!("{error:#}");
             }
         }
-        // The machine's own end goes with its other end; nobody minds when it was quicker.
+        // The host's end of the link disappears with its peer, so it may already be gone.
         let _ = run("ip", &["link", "del", &self.client_interface()]);
     }
 }

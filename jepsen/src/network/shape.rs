@@ -1,6 +1,6 @@
-//! Who no longer hears whom: partitions as lists of (receiver, sender).
+//! Network partitions as lists of blocked (receiver, sender) pairs.
 //!
-//! Pure, so that each shape can be looked at for what it is said to be.
+//! Pure, so that each shape can be unit-tested.
 
 use std::collections::BTreeSet;
 

@@ -15,7 +15,7 @@ use crate::workload::streams::Streams;
 /// Each node deletes expired blocks on its own schedule.
 const DELETION_LIMIT: Duration = Duration::from_secs(480);
 
-/// Waits until the checker accepts no expired sample in an answer, then reads all streams from all nodes.
+/// Waits until the checker accepts no expired sample in a response, then reads all streams from all nodes.
 pub async fn read_expired(streams: &Streams) -> anyhow::Result<()> {
     let from_ns = streams.field.with_operations(checker::streams::expiry_judged_from_ns);
     let pause = Duration::from_nanos(from_ns.saturating_sub(streams.field.now_ns()));

@@ -1,5 +1,5 @@
-//! Reads the Raft logs of all nodes while a run is under way, through `/debug/log`: logs are purged and nodes
-//! are replaced, and with them would go what shows that acknowledged entries were there.
+//! Reads the Raft logs of all nodes through `/debug/log` during a run. Logs are purged and nodes replaced, which would destroy the evidence
+//! that acknowledged entries existed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,11 +16,11 @@ use crate::nemesis::world::World;
 use crate::wait;
 use crate::workload::field::Field;
 
-/// Between two looks at a node: less than a head lives, so little is purged unread.
+/// The polling interval per node. It is shorter than the life of a head, so little is purged unread.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The same at a low rate. The checker of alerts expects a new term to be seen within 2 s.
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// A node that does not answer for so long is asked again later.
+/// A node that does not respond within this time is retried later.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const FAULTS_MAX: usize = 10;
 const META_GROUP: u64 = 0;
@@ -31,7 +31,7 @@ struct Kept {
     logs: Logs,
     /// By node and group: the first entry that was not read yet.
     next: BTreeMap<(u64, u64), u64>,
-    /// The newest of the meta group.
+    /// The newest term of the meta group.
     meta_term: u64,
     /// Contradictions between logs.
     faults: Vec<String>,
@@ -51,8 +51,8 @@ impl LogKeeper {
         LogKeeper { task: tokio::spawn(read_on(world, kept.clone())), kept }
     }
 
-    /// Reads the whole logs of all nodes once more, and judges.
-    /// Answers what it found of the `named` entries, contradictions, and how often an entry was found again.
+    /// Reads the whole logs of all nodes once more, and checks them. Answers what it found of the `named` entries, contradictions, and how
+    /// often an entry was found again.
     pub async fn finish(&mut self, nodes: &[(u64, Client)], named: &Named) -> (anyhow::Result<ReadBack>, Vec<String>, u64) {
         self.task.abort();
         let _ = (&mut self.task).await;
@@ -82,7 +82,7 @@ impl Kept {
 }
 
 async fn read_on(world: Arc<World>, kept: Arc<Mutex<Kept>>) {
-    // One that hangs must not keep the others waiting.
+    // A node that hangs must not delay the others.
     let mut readers: BTreeMap<u64, JoinHandle<()>> = BTreeMap::new();
     loop {
         for (node, address) in world.running_nodes().await {

@@ -1,4 +1,4 @@
-//! Those who look on while a run is under way: at the nodes' processes, Raft logs, consistency checks and retention.
+//! Observers that monitor a run: the nodes' processes, Raft logs, consistency checks and retention.
 
 pub mod consistency;
 pub mod expiry;

@@ -1,4 +1,4 @@
-//! Looks after the nodes while a run is under way.
+//! Monitors the node processes during a run.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use crate::wait;
 const DESCRIPTORS_MAX: usize = 4096;
 const RESIDENT_BYTES_MAX: u64 = 3 << 30;
 
-/// Who ended that nobody hurt, and who takes too much.
+/// Detects nodes that exit without a fault, or use too many resources.
 pub struct Watch {
     pub world: Arc<World>,
     pub faults: Arc<Mutex<Vec<String>>>,
@@ -45,7 +45,7 @@ impl Watch {
         if let Some((process, _)) = running {
             self.weigh(node, process);
         }
-        // A fault that has the node to itself notices its end itself.
+        // A fault that has claimed the node handles its exit itself.
         if self.world.is_claimed(node) {
             return;
         }

@@ -1,4 +1,4 @@
-//! Answers a few requests as S3 does: objects whole and in parts, lists of two at a time. It checks no signature.
+//! A minimal S3 server: whole and multipart objects, and listings of two keys per page. It checks no signature.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! What the loads of a run share: the nodes to ask, the clock of the record, and the record.
+//! The state that the workloads of a run share: the nodes, the history and its clock.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -14,14 +14,14 @@ use crate::client::{Answer, Client};
 use crate::history::{Action, Lifetime, Operation, Outcome};
 use crate::wait;
 
-/// How long a client turns away from a node that failed it, as a load balancer does.
+/// How long a client avoids a node that failed it, as a load balancer does.
 const SHUNNED_FOR: Duration = Duration::from_secs(3);
 
 /// Where the timestamps of loads begin, before now: so far back that no jump of a clock by hours puts them
 /// into the future.
 const START_BEFORE_NOW_MS: i64 = 24 * 3_600_000;
 
-/// In this time every load has written to all its shards, as long as nobody hurts the cluster.
+/// In this time every load has written to all its shards, as long as there are no faults.
 const SETTLING: Duration = Duration::from_secs(4);
 
 /// Below this many samples a second, all workloads slow down in proportion.
@@ -56,7 +56,7 @@ pub struct Field {
     busy: Mutex<BTreeSet<u64>>,
 }
 
-/// Entries of the Raft logs that acknowledgements named, and answers that contradict each other.
+/// Entries of the Raft logs that acknowledgements named, and responses that contradict each other.
 #[derive(Clone, Debug, Default)]
 pub struct NamedEntries {
     pub terms: Named,
@@ -64,7 +64,7 @@ pub struct NamedEntries {
 }
 
 impl NamedEntries {
-    /// Takes the header `X-Tern-Log` of an answer: `SHARD/TERM/INDEX …`. Answers the shards.
+    /// Records the header `X-Tern-Log` of a response (`SHARD/TERM/INDEX …`), and returns the shards.
     fn take(&mut self, header: &str) -> Vec<u64> {
         let mut shards = Vec::new();
         for entry in header.split_ascii_whitespace() {
@@ -139,8 +139,7 @@ impl Field {
         self.wall_ms + (at_ns / 1_000_000) as i64
     }
 
-    /// What the machine's clock says now, as the cluster's would. [`Field::wall_ms`] does not follow it when it is
-    /// set right.
+    /// What the machine's clock says now, as the cluster's would. [`Field::wall_ms`] does not follow it when it is corrected.
     pub fn clock_ms(&self) -> i64 {
         machine_ms() + self.times.ahead_ms
     }
@@ -198,7 +197,7 @@ impl Field {
         self.busy.lock().unwrap_or_else(PoisonError::into_inner).extend(shards);
     }
 
-    /// Whoever looks for an idle shard lets the others find theirs first.
+    /// Waits, so that the other workloads find their shards before an idle one is chosen.
     pub async fn let_others_settle(&self) {
         self.pause(SETTLING).await;
     }
@@ -248,7 +247,7 @@ impl Field {
         }
     }
 
-    /// Repeats what may fail while a run is being healed: final reads.
+    /// Retries something that may fail while the cluster recovers, such as the final reads.
     pub async fn insist<T, F, R>(&self, what: &str, limit: Duration, attempt: F) -> anyhow::Result<T>
     where
         F: Fn() -> R,

@@ -1,4 +1,4 @@
-//! Shards that stand idle until everything in them has expired, and are then written again.
+//! Shards that stay idle until everything in them has expired, and are then written again.
 //!
 //! Each client looks for a shard that no other load writes to: it tries series until an acknowledgement names
 //! one. It writes a little three times in a run, and only reads in between.

@@ -1,14 +1,14 @@
-//! Loads that record what they do, each for one checker.
+//! Workloads that record their operations, each for one checker.
 //!
-//! | | load | judged by |
+//! | | load | checked by |
 //! |---|---|---|
 //! | W1, W2 | [`streams`]: batches of samples over all shards, late, out of order, sent twice | sample set: lost, phantom, wrong, duplicate, unstable |
 //! | W3 | [`sessions`] | read your writes, monotonic reads, by level |
 //! | W4 | [`register`]: versions and compare-and-set | linearizability |
 //! | W5 | counts in [`streams`] | bounds from what is known and what was attempted |
-//! | W6 | [`alerts`]: episodes that the cluster's rules should tell a webhook of | missed, late, too early, told twice |
-//! | W9 | [`prune`]: deletions among writes | nothing lost, nothing risen |
-//! | | [`targets`]: what the cluster scrapes | missed, doubled, false news |
+//! | W6 | [`alerts`]: episodes that the cluster's rules should send to a webhook | missed, late, too early, notified twice |
+//! | W9 | [`prune`]: deletions among writes | nothing lost, nothing resurrected |
+//! | | [`targets`]: what the cluster scrapes | missed, duplicated, false `up` or stale markers |
 //! | | [`idle`]: shards that are left alone until all has expired | as W1 |
 //!
 //! W7 (membership), W8 (snapshots), W10 (power) and W11 (upgrade) are these loads under the nemeses of the same names.

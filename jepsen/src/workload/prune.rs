@@ -60,7 +60,7 @@ struct Pruner {
     field: Arc<Field>,
     number: u64,
     start_ms: i64,
-    /// Where its series is, as an acknowledgement told.
+    /// The shard of its series, from an acknowledgement.
     shard: Option<u64>,
     /// Numbers below this have been attempted.
     written: u64,
@@ -101,18 +101,18 @@ impl Pruner {
         self.read_everywhere().await;
     }
 
-    /// A read that fails promises nothing.
+    /// A read that fails proves nothing.
     async fn read_somewhere(&mut self, chooser: &mut Chooser) {
         if let Some((node, target)) = chooser.choose(&self.field, &mut self.dice) {
             let _ = self.read(node, &target).await;
         }
     }
 
-    /// The last word: what every node has when all is over.
+    /// The final reads from every node.
     async fn read_everywhere(&self) {
         for (node, target) in self.field.targets().into_iter().filter(|_| self.written > 0) {
             let what = format!("node {node} to answer client {}", self.number);
-            // Whoever does not answer now is found by the final reads of the streams.
+            // A node that does not respond now is caught by the final reads of the streams.
             let _ = self.field.insist(&what, LAST_READ_LIMIT, || self.read(node, &target)).await;
         }
     }

@@ -66,7 +66,7 @@ impl Registers {
         }
     }
 
-    /// Makes the call and records it. Also answers what a read found.
+    /// Makes the call and records it. Also returns what a read found.
     async fn call(&self, node: u64, target: &Client, key: &str, mut call: RegisterCall) -> (Outcome, Option<(u64, u64)>) {
         let invoke_ns = self.field.now_ns();
         let result = send(target, key, &call).await;
@@ -77,10 +77,10 @@ impl Registers {
             match &result {
                 Ok(answer) if answer.status == 200 => *found = content(answer),
                 Ok(answer) if answer.status == 404 => *found = None,
-                // Says nothing.
+                // No information.
                 _ => return (Outcome::Info, None),
             }
-            // An answer that cannot be read is no answer.
+            // An unparsable response counts as none.
             if found.is_none() && outcome == Outcome::Ok {
                 return (Outcome::Info, None);
             }
@@ -88,7 +88,7 @@ impl Registers {
         } else if let Ok(answer) = &result {
             version = data(answer)["version"].as_u64();
             let is_conditional = matches!(call, RegisterCall::Swap { .. } | RegisterCall::Create { .. });
-            // Refused for another reason than the condition: not understood, and so not to be judged.
+            // Rejected for a reason other than the condition, so the outcome is unknown.
             if is_conditional && outcome == Outcome::Fail && answer.status != 412 {
                 outcome = Outcome::Info;
             }

@@ -1,8 +1,8 @@
-//! Writes samples whose values follow from their place, and reads them back all the time.
+//! Writes samples whose values are determined by their series and timestamp, and reads them back all the time.
 //!
-//! A few clients write batches through changing nodes and in all three formats; a batch that was not acknowledged is sent again until
-//! it is, as real senders do (each attempt is an operation of its own). Readers ask for the newest stretch meanwhile. At the end every node is
-//! asked for everything. [`crate::checker::sample_set`] judges the record.
+//! A few clients write batches through changing nodes and in all three formats; a batch that was not acknowledged is sent again until it
+//! is, as real senders do (each attempt is an operation of its own). Readers ask for the newest range meanwhile. At the end every node is
+//! asked for everything. [`crate::checker::sample_set`] checks the history.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -143,7 +143,7 @@ impl Recording {
         times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
     }
 
-    /// Writes that the server refused for certain although it was reached; a healthy run has none.
+    /// Writes that the server definitely rejected although it was reached; a healthy run has none.
     pub fn refused(&self) -> usize {
         let refused = |operation: &&Operation| matches!(operation.action, Action::Write { outcome: Outcome::Fail, .. });
         self.operations.iter().filter(refused).count()
@@ -160,7 +160,7 @@ fn labels_of(client: usize, index: usize) -> Vec<(String, String)> {
         .to_vec()
 }
 
-/// The only value that is ever written at a place.
+/// The only value that is ever written for a series and timestamp.
 pub fn value_of(client: usize, index: usize, timestamp_ms: i64) -> f64 {
     values::value_of(index, (client as u64) << 48 ^ (index as u64) << 56, (timestamp_ms / STEP_MS) as u64)
 }
@@ -224,7 +224,7 @@ async fn read_until_stopped(shared: Arc<Shared>, writer: usize) -> anyhow::Resul
             break;
         }
         let (node, target) = &shared.nodes[turn % shared.nodes.len()];
-        // A read that fails promises nothing; the final reads must succeed.
+        // A read that fails proves nothing; the final reads must succeed.
         let _ = read(&shared, *node, target, writer, RECENT_MS).await;
         wait::pace(READ_PAUSE).await;
     }
@@ -241,7 +241,7 @@ async fn read_everything(shared: &Shared, node: u64, target: &Client, writer: us
     Ok(())
 }
 
-/// Asks for the newest `span_ms` of one client's series and records the answer.
+/// Asks for the newest `span_ms` of one client's series and records the result.
 async fn read(shared: &Shared, node: u64, target: &Client, writer: usize, span_ms: i64) -> anyhow::Result<()> {
     let invoke_ns = shared.now_ns();
     let end_ms = shared.frontiers_ms[writer].load(Ordering::Relaxed);
@@ -293,7 +293,7 @@ mod tests {
         assert_eq!(report.verdict(), Verdict::Valid, "{report}");
         assert!(report.acknowledged >= 20 * 160 && report.reads > 0, "{report}");
 
-        // And it does notice when an answer is short of one sample.
+        // And it does notice when a result lacks one sample.
         let mut damaged = recording.operations;
         let last_read = damaged.iter_mut().rev().find_map(|operation| match &mut operation.action {
             Action::Read { data, .. } => Some(data),

@@ -1,4 +1,5 @@
-//! Sessions: a client appends to a series of its own and asks for the newest sample, strongly at any node and eventually at one.
+//! Sessions: a client appends to a series of its own and reads the newest sample, with strong consistency at any node and eventual
+//! consistency at one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,9 +25,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The process of a node that runs now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Running {
-    /// Tells it from those before.
+    /// Distinguishes it from earlier processes.
     pub generation: u64,
-    /// Its eventual reads may come from now one, now another of the others.
+    /// Its eventual reads may be served by varying other nodes.
     pub is_obscured: bool,
 }
 
@@ -56,7 +57,7 @@ struct Session {
     start_ms: i64,
     /// The number to be written next.
     next: u64,
-    /// Where its series is, as an acknowledgement told.
+    /// The shard of its series, from an acknowledgement.
     shard: Option<u64>,
     /// By node and generation: a number for the time in which it was seen to read the shard from its own replica, without a break.
     tenures: BTreeMap<(u64, u64), u64>,
@@ -107,8 +108,8 @@ impl Session {
         let tenure = self.tenure(node, before, level, target).await;
         let invoke_ns = self.field.now_ns();
         let Ok(newest) = self.newest(target, level).await else { return Outcome::Info };
-        // A node without the shard asks one of the others, another one when that fails, and they need not be
-        // equally far. Between two processes of a node nobody can say which one answered.
+        // A node without the shard forwards to another node, or to a third on failure, and they may lag differently. Across a restart it is
+        // unknown which process responded.
         let after = (self.generation)(node);
         if let Some(generation) = tenure
             && after == before
@@ -119,9 +120,9 @@ impl Session {
         Outcome::Ok
     }
 
-    /// What an answer is to be compared with: those of the same process, and, if it answers from its own
-    /// replica alone, of the same replica. `None`: with nothing. Being a voter is not enough: a node asks others,
-    /// now one, now another, until it has heard that the cluster counts on its replica (seed 7304).
+    /// The key of the results that this result is compared with: those of the same process and, if it reads only its own replica, of the
+    /// same replica. `None`: no comparison. Being a voter is not enough: a node forwards to varying nodes until it learns that its replica
+    /// is in the shard map (seed 7304).
     async fn tenure(&mut self, node: u64, running: Option<Running>, level: Level, target: &Client) -> Option<u64> {
         let Running { generation, is_obscured } = running?;
         if level == Level::Strong {

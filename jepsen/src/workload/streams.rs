@@ -1,7 +1,7 @@
 //! Samples by the million: every client writes the same numbered samples to all its series, so that each batch touches all shards.
 //!
-//! Some batches are given up while their outcome is unknown, some are sent again although they were acknowledged, some come after their
-//! successors. Readers ask for the newest stretch, for old ones, and for counts. [`crate::checker::streams`] judges.
+//! Some batches are abandoned while their outcome is unknown, some are sent again although they were acknowledged, some come after their
+//! successors. Readers ask for the newest range, for old ones, and for counts. [`crate::checker::streams`] checks the history.
 //!
 //! Where samples expire within a run, each client writes samples of one age: from a minute old to so old that
 //! they expire in a minute and a half.
@@ -46,7 +46,7 @@ const PERCENT_GIVEN_UP: u32 = 25;
 const LEFT_SECONDS: [i64; 4] = [90, 480, 1800, 3540];
 /// Series of each client there: so few that some shards are left alone.
 const AGED_SERIES: u32 = 3;
-/// Numbers a second there: a little less than the time goes on.
+/// Numbers per second there: a little slower than real time.
 const AGED_SPEED: f64 = 90.0;
 /// Of a hundred batches there: samples that are older than retention, which must be refused.
 const PERCENT_OVERDUE: u32 = 3;
@@ -156,7 +156,7 @@ fn timestamp_of(start_ms: i64, number: u64) -> i64 {
     start_ms + number as i64 * STEP_MS
 }
 
-/// The only value that is ever written at a place.
+/// The only value that is ever written for a series and number.
 pub fn value_of(client: u32, index: u32, number: u64) -> f64 {
     values::value_of(index as usize, u64::from(client) << 40 ^ u64::from(index) << 56, number)
 }
@@ -212,7 +212,7 @@ impl Stream {
         Batch { first, count }
     }
 
-    /// Whether a part of the batch is older than retention, or will be in a moment: nobody need take it.
+    /// Whether a part of the batch is older than retention, or will be in a moment: the cluster may reject it.
     fn is_outdated(&self, batch: Batch) -> bool {
         self.lifetime.is_some_and(|lifetime| batch.first < lifetime.number_at(self.field.now_ns(), lifetime.retention_ms - 1000))
     }
@@ -305,7 +305,7 @@ async fn read_until_stopped(stream: Arc<Stream>, mut dice: StdRng) {
 }
 
 impl Stream {
-    /// Asks any node for the newest stretch, an older one, or a count.
+    /// Asks any node for the newest range, an older one, or a count.
     pub async fn read_somewhere(&self, chooser: &mut Chooser, dice: &mut StdRng) {
         let Some((node, target)) = chooser.choose(&self.field, dice) else { return };
         let frontier = self.frontier();
@@ -314,7 +314,7 @@ impl Stream {
         }
         let recent = frontier.saturating_sub(RECENT);
         let first = if dice.random_range(0..4) == 0 { dice.random_range(0..frontier) } else { recent };
-        // A read that fails promises nothing; the final reads must succeed.
+        // A read that fails proves nothing; the final reads must succeed.
         let result = match dice.random_range(0..3) {
             0 => self.count(node, &target, first, frontier - first).await,
             _ => self.read(node, &target, first, RECENT.min(frontier - first)).await,

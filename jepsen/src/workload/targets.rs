@@ -1,7 +1,7 @@
-//! Targets that the cluster scrapes while it is hurt: one HTTP server at the machine's own address, which notes every request.
+//! Targets that the cluster scrapes during faults: one HTTP server on the host's own address, which records every request.
 //!
-//! Each answer has a number of its own, so every stored sample tells which request it is from. Some targets are broken for half of the time, and
-//! in the end all leave the configuration, so that real `up` 0 and real stale markers are there to be found.
+//! Each response has a unique number, so every stored sample identifies its request. Some targets are broken half of the time, and at the
+//! end all are removed from the configuration, so that there are real `up` 0 samples and stale markers to find.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -26,7 +26,7 @@ const JOB: &str = "jepsen_targets";
 /// Its value is the number of the request that it answers.
 const SERIES: &str = "jepsen_scrapes";
 const INTERVAL_MS: i64 = 5000;
-/// Shorter than the interval, so that a node that is cut off from its targets knows it before the next moment.
+/// Shorter than the interval, so that a node that is cut off from its targets knows it before the next scrape.
 const TIMEOUT_MS: i64 = 3000;
 /// One target in so many is broken now and then, for so long, and well again for as long.
 const BROKEN_SHARE: u32 = 10;
@@ -41,7 +41,7 @@ const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 type Requests = Arc<Mutex<Vec<Vec<ScrapeRequest>>>>;
 
-/// See the module's story.
+/// The scrape targets of a run and the server behind them.
 pub struct Targets {
     count: u32,
     requests: Requests,
@@ -101,7 +101,7 @@ impl Targets {
             let open = series.values().filter(|samples| samples.last().is_some_and(|(_, value)| value.is_some())).count();
             if open == 0 && !series.is_empty() { Ok(()) } else { Err(format!("{open} of {} go on", series.len())) }
         });
-        // Whoever has not ended is told by the judge.
+        // The checker reports series that have not ended.
         let _ = ended.await;
         let this = &self;
         let all = |name: &'static str| field.insist("the samples of all targets", READ_LIMIT, move || this.read(field, name, 0));

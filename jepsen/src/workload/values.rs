@@ -1,7 +1,7 @@
-//! The values that loads write: each follows from its place alone, so that what is read can be judged without the history.
+//! The values that workloads write. Each is determined by its series and number, so reads can be checked without the history.
 
-/// The value of sample `number` of a series. Series take turns in four kinds, which take different ways through the codec:
-/// counters, decimals, noise, repetition. `salt` tells series apart.
+/// The value of sample `number` of a series. Series take turns in four kinds, which take different paths through the codec: counters,
+/// decimals, noise, repetition. `salt` tells series apart.
 pub fn value_of(series: usize, salt: u64, number: u64) -> f64 {
     let noise = mix(number ^ salt);
     match series % 4 {

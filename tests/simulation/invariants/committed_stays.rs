@@ -1,4 +1,4 @@
-//! What was committed at an index is never another thing, on any node, before or after a restart.
+//! A committed entry never changes, on any node, before or after a restart.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Nobody leads twice with one vote: not two nodes, and not one node before and after a restart, which would mean that it had
-//! forgotten its vote and asked for it again.
+//! No vote elects a leader twice: neither two nodes, nor one node before and after a restart, which would mean that it had forgotten its
+//! vote and requested it again.
 
 use std::collections::BTreeMap;
 

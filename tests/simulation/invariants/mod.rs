@@ -1,5 +1,4 @@
-//! What must hold at every moment, one file each. They look at all nodes that are up, from outside, after every step of the
-//! nemesis.
+//! The invariants, one per file. They inspect all running nodes from outside after every step of the nemesis.
 
 mod election_safety;
 mod log_matching;

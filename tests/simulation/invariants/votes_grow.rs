@@ -1,4 +1,4 @@
-//! A node's vote never goes back while it runs, and a leader's vote for itself not even over a crash.
+//! A node's vote never decreases while it runs, and a leader's vote for itself not even across a crash.
 
 use std::collections::BTreeMap;
 

@@ -18,22 +18,22 @@ const FIRST_PROCESS: u64 = 5000;
 /// Episodes of one client in a run, at most.
 const EPISODES_MAX: u64 = 100_000;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A node that does not answer for so long is not waited for.
+/// A node that does not respond within this time is skipped.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
-/// What is still to come when the run is over and the cluster is well comes in this time.
+/// After the run, outstanding notifications must arrive within this time once the cluster is healthy.
 const LAST_WAIT: Duration = Duration::from_secs(60);
 
-/// Seconds between episodes, and for how long one goes on after it was told.
+/// Seconds between episodes, and for how long one continues after its notification.
 const PAUSE_SECONDS: std::ops::Range<f64> = 0.5..6.0;
 const SILENCE_SECONDS: std::ops::Range<f64> = 8.0..30.0;
 
 /// What an episode is for.
 enum Kind {
-    /// It goes on until it was told.
+    /// It continues until it is notified.
     Lasting,
     /// A silence holds it back for a while.
     Silenced,
-    /// It is over before anybody need know.
+    /// It ends before a notification is due.
     Brief,
 }
 
@@ -60,7 +60,7 @@ impl AlertingClient {
             episode += 1;
             self.live_through(episode).await;
         }
-        // A brief one whose end arrived late may have been told.
+        // A brief one whose end arrived late may have been notified.
         for episode in self.number * EPISODES_MAX + 1..=episode {
             if self.sink.was_told(episode, true) {
                 self.wait_until(|client| client.sink.was_told(episode, false)).await;
@@ -94,7 +94,7 @@ impl AlertingClient {
         self.field.pause(pause).await;
     }
 
-    /// Waits for as long as the run goes on, and then for a last while.
+    /// Waits while the run continues, and then for a final period.
     async fn wait_until(&self, is_done: impl Fn(&AlertingClient) -> bool) {
         let mut left = LAST_WAIT;
         while !is_done(self) && !left.is_zero() {
@@ -131,8 +131,8 @@ impl AlertingClient {
         }
     }
 
-    /// Silences an episode for a while from now on. An attempt without an answer may count as well; its silence
-    /// ends before that of the next one.
+    /// Silences an episode for a while from now on. An attempt without a response may take effect too; its silence ends before that of the
+    /// next one.
     async fn silence(&mut self, episode: u64) -> bool {
         let length = Duration::from_secs_f64(self.dice.random_range(SILENCE_SECONDS));
         while !self.field.is_stopped() {

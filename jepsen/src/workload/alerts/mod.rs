@@ -1,7 +1,7 @@
-//! Alerts that should be told, and what was told of them (W6).
+//! The alerting workload (W6): alerts that should be notified, and the notifications received.
 //!
-//! `settings` gives the cluster its rules and the one receiver, which is the `sink`. `episodes` lets series
-//! go over their threshold, each for an episode of its own, and back once that was told.
+//! `settings` gives the cluster its rules and the one receiver, which is the `sink`. `episodes` lets series go over their threshold, each
+//! for an episode of its own, and back once that was notified.
 
 pub mod sink;
 mod settings;
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use super::field::Field;
 use sink::Sink;
 
-/// Starts the clients, which end when the field is stopped and everything that was told to fire is resolved.
+/// Starts the clients, which end when the field is stopped and every notified alert is resolved.
 pub fn start(field: &Arc<Field>, sink: &Arc<Sink>, seed: u64) -> Vec<JoinHandle<()>> {
     let settled = settings::settle(field.clone(), sink.url());
     let clients = (0..settings::CLIENTS).map(|number| {

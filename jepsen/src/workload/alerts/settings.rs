@@ -1,4 +1,4 @@
-//! The rules that watch the episodes, and who is told.
+//! The rules that watch the episodes, and their receiver.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use crate::wait;
 use crate::workload::field::Field;
 
 pub const METRIC: &str = "jepsen_alert";
-/// For how long an episode must last before it is told.
+/// For how long an episode must last before it fires.
 pub const FOR: Duration = Duration::from_secs(4);
-/// How often groups are told news.
+/// The `group_interval` of notifications.
 pub const GROUP_INTERVAL: Duration = Duration::from_secs(2);
 const RECEIVER: &str = "sink";
 
@@ -36,7 +36,7 @@ pub fn rule_of(client: u64) -> String {
     if client < OF_GROUPS { client.to_string() } else { "native".to_owned() }
 }
 
-/// Gives the cluster its settings. The answer turns true when it has them all.
+/// Gives the cluster its settings. The returned value becomes true when it has them all.
 pub fn settle(field: Arc<Field>, url: String) -> watch::Receiver<bool> {
     let (sender, receiver) = watch::channel(false);
     tokio::spawn(async move {
@@ -73,7 +73,7 @@ async fn post(target: &Client, path: &str, body: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One group for each episode, so that each is told on its own.
+/// One group for each episode, so that each is notified separately.
 fn configuration(url: &str) -> String {
     let webhook = json!({"url": url, "timeout": "2s"});
     let interval = format!("{}s", GROUP_INTERVAL.as_secs());

@@ -38,7 +38,7 @@ impl Sink {
         format!("http://{}/", self.address)
     }
 
-    /// Whether somebody was told that an episode has begun, or that it is over.
+    /// Whether a notification was received that an episode began, or that it ended.
     pub fn was_told(&self, episode: u64, is_firing: bool) -> bool {
         self.told.lock().unwrap_or_else(PoisonError::into_inner).contains(&(episode, is_firing))
     }
@@ -52,7 +52,7 @@ impl Drop for Sink {
 
 async fn serve(listener: TcpListener, field: Arc<Field>, told: Arc<Mutex<BTreeSet<(u64, bool)>>>) {
     loop {
-        // What a connection ended with before it was taken is its sender's matter.
+        // A connection that failed before it was accepted is the sender's problem.
         let Ok((stream, peer)) = listener.accept().await else { continue };
         let (field, told, node) = (field.clone(), told.clone(), node_at(peer.ip()));
         let service = service_fn(move |request| take(field.clone(), told.clone(), node, request));
@@ -75,7 +75,7 @@ async fn take(
     request: Request<Incoming>,
 ) -> Result<Response<Empty<Bytes>>, hyper::Error> {
     let key = request.headers().get("idempotency-key").and_then(|key| key.to_str().ok()).unwrap_or_default().to_owned();
-    // Half a request was not received.
+    // An incomplete request does not count as received.
     let body = request.into_body().collect().await?.to_bytes();
     let at_ns = field.now_ns();
     let message: Value = serde_json::from_slice(&body).unwrap_or_default();

@@ -13,7 +13,7 @@ impl Parser<'_> {
         let mut class = ClassUnicode::empty();
         let mut first = true;
         while first || self.peek() != Some(']') {
-            // A minus is a literal only at the start or end (and before another one at the end, as in Perl).
+            // A `]` directly after the opening bracket or `^` is a literal.
             first = false;
             if self.peek().is_none() {
                 return Err(refused("missing closing ]", &self.pattern[start..]));

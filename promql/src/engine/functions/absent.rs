@@ -6,7 +6,7 @@ use super::super::column::{ABSENT, Column};
 use crate::labels::{Labels, LabelsBuilder, METRIC_NAME};
 use crate::matcher::{MatchOp, Matcher};
 
-/// The labels that these matchers fix exactly: each name that appears in exactly one matcher, an equality.
+/// The labels that these matchers fix by equality. A later matcher for the same name removes the label.
 pub fn labels_of_matchers(matchers: &[Matcher]) -> Labels {
     let mut builder = LabelsBuilder::new();
     let mut seen = HashSet::new();
