@@ -7,7 +7,7 @@
 //! the result to `rules::step`, which returns the new state, the alerts to send and the samples to write. `manager` routes and groups the
 //! alerts and decides which receiver is notified when; `template` renders the messages.
 //!
-//! Modules stand from the bottom up; a module imports only modules listed above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod fields;
 mod zone;

@@ -123,7 +123,7 @@ impl EndlessTargets {
         EndlessTargets { series, random }
     }
 
-    /// The next scrape, in requests of so many samples at most.
+    /// The next scrape, in requests of at most `batch_samples` samples.
     pub fn scrape(&mut self, timestamp_ms: i64, batch_samples: usize) -> impl Iterator<Item = Body> {
         let random = &mut self.random;
         self.series.chunks_mut(batch_samples).map(move |members| scrapes_of(members, &[timestamp_ms], random))

@@ -46,7 +46,7 @@ pub struct Options {
     tern: PathBuf,
 }
 
-/// Runs it; answers the figures as text.
+/// Runs it; returns the figures as text.
 pub async fn run(options: &Options) -> anyhow::Result<String> {
     let answers = Arc::new(Answers::of(&load::texts(options.samples, TEXTS))?);
     let mut addresses = Vec::new();

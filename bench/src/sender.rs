@@ -26,7 +26,7 @@ pub struct Sent {
     pub samples: u64,
     pub elapsed: Duration,
     pub retries: u64,
-    /// Samples a second from when all series were known; not a number if nothing came after that.
+    /// Samples per second from when all series were known; not a number if nothing came after that.
     pub rate_when_known: f64,
     /// Times from request to acknowledgement, sorted.
     latencies: Vec<Duration>,

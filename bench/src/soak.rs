@@ -91,7 +91,7 @@ impl Progress {
     }
 }
 
-/// Runs it; answers the figures as text.
+/// Runs it; returns the figures as text.
 pub async fn run(options: &Options) -> anyhow::Result<String> {
     let mut running = Running::start(options.system, &options.tern).await?;
     let progress = Rc::new(Progress::default());

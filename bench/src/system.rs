@@ -109,7 +109,8 @@ impl Running {
         Ok(total)
     }
 
-    /// Kills all of Tern's processes at once and starts them again; answers how long it took until samples of this time were readable on every node.
+    /// Kills all of Tern's processes at once and starts them again; returns how long it took until samples of this time were readable on
+    /// every node.
     pub async fn restart(&mut self, newest_ms: i64) -> anyhow::Result<Duration> {
         let Servers::Tern(cluster) = &mut self.servers else { bail!("only Tern is restarted") };
         cluster.kill_all()?;

@@ -34,7 +34,7 @@ const RATIO_MAX: usize = 200;
 /// The ratio is not limited for bodies up to this decompressed size.
 const RATIO_FROM_BYTES: usize = 4 << 20;
 
-/// zstd frames that need a larger window than 8 MiB are refused, as RFC 8878 recommends.
+/// zstd frames that need a larger window than 8 MiB are rejected, as RFC 8878 recommends.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
 /// A snappy element of three bytes yields at most 64.

@@ -26,8 +26,8 @@ use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 /// From here on a number is milliseconds: as seconds it would lie past the year 5138.
 const MILLISECONDS_FROM: f64 = 1e11;
 
-/// Stages a whole body; elements that cannot be read are listed in `columns.refused`. Errs when the body is neither an array nor lines
-/// of objects, or has too many elements.
+/// Stages a whole body; elements that cannot be read are listed in `columns.refused`. Fails when the body is neither an array nor lines of
+/// objects, or has too many elements.
 pub fn decode(body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "JSON body", limit_bytes: u32::MAX as usize });

@@ -1,7 +1,7 @@
 //! A cursor over protobuf wire format that borrows everything and allocates nothing.
 //!
-//! It knows varints, tags, lengths and how to skip; messages are walked by hand where they are needed. All failures
-//! carry the byte offset in the whole body. Groups (wire types 3 and 4, long deprecated) are refused.
+//! It knows varints, tags, lengths and how to skip; messages are walked by hand where they are needed. All failures carry the byte offset
+//! in the whole body. Groups (wire types 3 and 4, long deprecated) are rejected.
 
 use crate::decode_error::DecodeError;
 

@@ -49,7 +49,7 @@ pub fn parse_native_time(text: &str, now_ms: i64) -> Option<i64> {
 /// A duration of the Prometheus API in milliseconds: float seconds or `1h30m`.
 pub fn parse_duration(text: &str) -> Option<i64> {
     match text.parse::<f64>() {
-        // The whole range of Go's int64 nanoseconds, as upstream.
+        // The whole range of Go's int64 nanoseconds, as in Prometheus.
         Ok(seconds) if (seconds * 1e9).abs() < i64::MAX as f64 => Some((seconds * 1000.0).round() as i64),
         Ok(_) => None,
         Err(_) => parse_duration_words(text),

@@ -217,7 +217,7 @@ pub enum Action {
         #[serde(flatten)]
         lifetime: Lifetime,
     },
-    /// A node's clock was behind meanwhile. With another node away there is no majority of right clocks, and the cluster errs on the side
+    /// A node's clock was behind meanwhile. With another node away there is no majority of right clocks, and the cluster fails on the side
     /// of keeping and accepting expired samples.
     ClockBehind,
     /// Samples `first..first + count` of all series of a client's stream.

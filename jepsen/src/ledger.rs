@@ -55,7 +55,7 @@ pub fn append(file: &Path, line: &Line) -> anyhow::Result<()> {
     opened.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("write {}", file.display()))
 }
 
-/// The commit that a tree stands at; `+` when files differ from it.
+/// The commit of a working tree; `+` when files differ from it.
 pub fn commit_of(tree: &Path) -> String {
     let git = |arguments: &[&str]| crate::shell::run("git", &[&["-C", tree.to_str().unwrap_or(".")], arguments].concat());
     let Ok(commit) = git(&["rev-parse", "--short=10", "HEAD"]) else { return "unknown".to_owned() };

@@ -76,7 +76,7 @@ struct RunArguments {
     /// How long faults of processes and disks last on average, in seconds; those of the network and of clocks last 10.
     #[arg(long, default_value_t = swarm::STROKE_SECONDS)]
     stroke_seconds: f64,
-    /// Samples a second that the writers aim at. Below 4000 the other workloads slow down too.
+    /// Samples per second that the writers aim at. Below 4000 the other workloads slow down too.
     #[arg(long, default_value_t = 8000.0)]
     rate: f64,
     #[arg(long, default_value_t = 6)]

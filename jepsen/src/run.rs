@@ -64,7 +64,7 @@ pub struct Plan {
     pub nemeses: Option<Vec<Kind>>,
     /// How long faults of processes and disks last on average.
     pub stroke_seconds: f64,
-    /// Samples a second that the writers aim at.
+    /// Samples per second that the writers aim at.
     pub rate: f64,
     /// Writers of streams.
     pub clients: u32,

@@ -1,6 +1,6 @@
 //! PromQL, compatible with Prometheus 3: lexer, parser, printer, engine.
 //!
-//! Modules stand from the bottom up; a module imports only modules listed above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod quote;
 pub mod number;

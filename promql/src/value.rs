@@ -20,7 +20,7 @@ pub enum Value {
     },
     /// One sample per series, all with the same timestamp, in the order that sorting functions gave them.
     Vector(Vec<Sample>),
-    /// Many samples a series; sorted by labels.
+    /// Many samples per series; sorted by labels.
     Matrix(Vec<Series>),
 }
 

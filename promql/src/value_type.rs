@@ -7,9 +7,9 @@ use std::fmt;
 pub enum ValueType {
     Scalar,
     String,
-    /// One sample a series: an instant vector.
+    /// One sample per series: an instant vector.
     Vector,
-    /// Many samples a series: a range vector.
+    /// Many samples per series: a range vector.
     Matrix,
 }
 

@@ -20,7 +20,7 @@ const SWITCHES: [(&str, Switch); 5] = [
     ("search-api", |features| &mut features.search),
 ];
 
-/// Features that Prometheus has made stable. They are always on, and naming them is no error.
+/// Features that Prometheus has made stable. They are always on, and naming them is not an error.
 const ALWAYS_ON: [&str; 2] = ["promql-duration-expr", "native-histograms"];
 
 impl Features {

@@ -3,7 +3,7 @@
 //! A request passes through: `transport::listener` → `other_systems` → `observe` (id, metrics, panics) → `gate` (`access`, `admission`) →
 //! one handler file → `ingest` or `query` → `transport::answer`. Handlers only convert requests and responses.
 //!
-//! Modules stand bottom-up: each imports only those above it (and [`App`]).
+//! Modules are listed bottom-up: each imports only those above it (and [`App`]).
 
 pub mod failure;
 pub mod transport;

@@ -75,7 +75,7 @@ impl Params {
         }
     }
 
-    /// The first value of a parameter; an empty value counts as absent, as upstream.
+    /// The first value of a parameter; an empty value counts as absent, as in Prometheus.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }

@@ -3,7 +3,7 @@
 //! A request passes through: [`writer`] (a slot, and a thread for parsing) → its decoder → [`router`] (shards and series ids) →
 //! [`shard_encoder`].
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod budget;
 pub mod text_import;

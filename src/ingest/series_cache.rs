@@ -194,7 +194,7 @@ impl Slot {
     }
 
     fn write(&self, key: ShortKey, location: SeriesLocation) {
-        // Never 0, because `SeriesId::MAX` is no id.
+        // Never 0, because `SeriesId::MAX` is not a valid id.
         let word = u64::from(key.low) << 48 | u64::from(location.shard & 0xffff) << 32 | u64::from(location.series.wrapping_add(1));
         self.location.store(word, Ordering::Relaxed);
         self.key.store(key.high ^ mix(word), Ordering::Relaxed);

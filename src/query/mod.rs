@@ -4,7 +4,7 @@
 //! each shard `local` or `remote` → storage. [`peer_service`] is the other end of `remote`, where [`evaluate`] runs parts of other nodes'
 //! queries.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod failure;
 mod inline_execution;

@@ -182,9 +182,9 @@ mod tests {
         assert_eq!(score("node", "node_cpu"), Some(1.0), "a beginning is as good as the whole");
         assert_eq!(score("cpun", "node_cpu"), None);
         assert_eq!(score("up", "u"), None);
-        // One run of three behind a gap of five of eight.
+        // One run of three after a gap of five of eight.
         assert!(near(score("cpu", "node_cpu"), (9.0 - 5.0 / 8.0) / 9.0 * 0.999));
-        // Runs of one and two, a gap between, one character behind.
+        // Runs of one and two, a gap between, one character after.
         assert!(near(score("nde", "node_"), (1.0 + 4.0 - 1.0 / 5.0 - 0.5 / 5.0) / 9.0 * 0.999));
         assert!(near(score("é", "xé"), (1.0 - 0.5) * 0.999), "characters, not bytes");
     }

@@ -47,7 +47,7 @@ impl ClientTls {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own(certificate, key)?))),
         };
-        // As in Go, every connection checks the certificate anew.
+        // As in Go, every connection checks the certificate again.
         config.resumption = Resumption::disabled();
         Ok(ClientTls { connector: Arc::new(config).into() })
     }

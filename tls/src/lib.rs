@@ -8,7 +8,7 @@
 //!
 //! This crate does no authorization, and knows neither HTTP nor gRPC.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 #![forbid(unsafe_code)]
 
 mod watched;

@@ -177,7 +177,7 @@ fn node(mut share: Share, depth: usize) -> Node {
 mod tests {
     use super::*;
 
-    /// Offers items of 10 bytes and answers how many were admitted.
+    /// Offers items of 10 bytes and returns how many were admitted.
     fn offer(room: &mut Room<u32>, ids: std::ops::Range<u32>, sender: impl Fn(u32) -> Sender) -> usize {
         ids.filter(|id| room.admit(*id, Claim::new(sender(*id), "a", 10, 0, 1000), 0).is_ok()).count()
     }

@@ -126,7 +126,7 @@ impl RoutingTree {
         found
     }
 
-    /// Depth first; the first child that matches ends the search unless it continues. Answers whether the node matches.
+    /// Depth first; the first child that matches ends the search unless it continues. Returns whether the node matches.
     fn descend(&self, index: usize, labels: &LabelSet, found: &mut Vec<usize>) -> bool {
         let node = &self.nodes[index];
         if !all_match(&node.matchers, labels) {

@@ -23,7 +23,7 @@ impl GroupState {
         GroupState { rules, ended_series, ..self }
     }
 
-    /// The state of one rule, to be replaced by what [`Rule::step`](super::Rule::step) answers.
+    /// The state of one rule, to be replaced by what [`Rule::step`](super::Rule::step) returns.
     pub fn take_rule(&mut self, index: usize) -> RuleState {
         self.rules.get_mut(index).map(std::mem::take).unwrap_or_default()
     }

@@ -18,7 +18,7 @@ impl From<TooLong> for Refusal {
     }
 }
 
-/// A value in JSON, at most so many bytes.
+/// A value in JSON, of at most `bytes_max` bytes.
 pub fn write(value: &Value, bytes_max: usize) -> Result<String, String> {
     let mut out = Bounded::new(bytes_max);
     match write_value(&mut out, value) {

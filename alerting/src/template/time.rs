@@ -235,7 +235,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// Reads one piece at the start of `text` and answers what follows it.
+    /// Reads one piece at the start of `text` and returns what follows it.
     fn read<'t>(&mut self, piece: Piece<'_>, text: &'t str) -> Option<&'t str> {
         match piece {
             Piece::Literal(literal) => text.strip_prefix(literal),

@@ -71,7 +71,7 @@ pub struct Command {
 pub struct Operand {
     pub place: Place,
     pub kind: OperandKind,
-    /// `.a.b` behind it.
+    /// The fields `.a.b` that follow it.
     pub fields: Vec<Arc<str>>,
 }
 

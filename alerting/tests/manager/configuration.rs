@@ -46,7 +46,7 @@ fn invalid_files_are_refused_in_the_words_of_alertmanager() {
     }
 }
 
-/// The fields that the parser of amtool 0.25 knows, all sections together. It refuses any other.
+/// The fields that the parser of amtool 0.25 knows, all sections together. It rejects any other.
 const KNOWN_TO_AMTOOL: &str = "
 active_time_intervals api_key api_key_file api_secret api_url api_url_file attributes auth_identity auth_password auth_password_file
 auth_secret auth_username authorization basic_auth bearer_token bearer_token_file bot_token callback_id channel chat_id class client

@@ -77,7 +77,7 @@ impl Run {
     }
 }
 
-/// Plays a scenario and answers what was received, and at how many moments something happened.
+/// Plays a scenario and returns what was received, and at how many moments something happened.
 fn play(scenario: &Scenario, fate: Fate) -> (Vec<Received>, usize) {
     let mut world = World::new(scenario.yaml["config"].as_str().unwrap());
     world.troubles.extend(scenario.troubles(START_MS));

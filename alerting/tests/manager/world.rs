@@ -56,7 +56,7 @@ impl World {
         (u128::from(self.silences) << 96).to_be_bytes()
     }
 
-    /// Changes something by the API and commits it. Answers status and body.
+    /// Changes something by the API and commits it. Returns status and body.
     pub fn call(&mut self, sender: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
         let (body, random) = (body.to_string(), self.random());
         let call = Write { method, path, content_type: Some("application/json"), body: body.as_bytes(), sender: Sender::client(sender) };

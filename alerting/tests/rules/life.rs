@@ -19,8 +19,7 @@ impl Course {
         Course { world: World::new(&format!("groups: [{{name: g, interval: 1m, {rules}}}]"), START_MS) }
     }
 
-    /// Sets the values of `probe` by its label `i` (`None` ends a series), and evaluates; then a minute
-    /// passes. Answers what was sent.
+    /// Sets the values of `probe` by its label `i` (`None` ends a series), and evaluates; then a minute passes. Returns what was sent.
     fn step(&mut self, values: &[(&str, Option<f64>)]) -> Vec<OutgoingAlert> {
         for (name, value) in values {
             self.world.write(&Labels::from_pairs([("__name__", "probe"), ("i", name)]), value.unwrap_or(STALE_MARKER));

@@ -9,7 +9,7 @@ use promql::value::{Sample, Value};
 
 use crate::world::groups;
 
-/// Evaluates a rule over so many series, and answers how many bytes it asked for.
+/// Evaluates a rule over so many series, and returns how many bytes it asked for.
 fn evaluate(rule: &str, state: RuleState, series: std::ops::Range<usize>, bytes_max: usize) -> (Step, usize) {
     let group = groups(&format!("groups: [{{name: g, rules: [{rule}]}}]")).remove(0);
     let sample =

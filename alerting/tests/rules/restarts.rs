@@ -25,7 +25,7 @@ fn turns() -> impl Strategy<Value = Vec<Turn>> {
     prop::collection::vec(turn.prop_map(|(holds, new_owner, again)| Turn { holds, new_owner, again }), 1..60)
 }
 
-/// Runs the course; answers what was sent and the last state.
+/// Runs the course; returns what was sent and the last state.
 fn run(turns: &[Turn], for_s: i64, keep_s: i64, disturbed: bool) -> (Vec<(i64, OutgoingAlert)>, GroupState) {
     let rules = format!(
         "groups: [{{name: g, interval: 30s, rules: [{{record: r, expr: probe > 0}}, {{alert: A, expr: r, for: {for_s}s, keep_firing_for: {keep_s}s}}]}}]"

@@ -35,7 +35,7 @@ impl Labels {
         }
     }
 
-    /// Writes a label and keeps it even if it is empty. Answers whether the name is new.
+    /// Writes a label and keeps it even if it is empty. Returns whether the name is new.
     pub fn put(&mut self, name: &str, value: impl Into<String>) -> bool {
         match self.place(name) {
             Ok(place) => self.0[place].1 = value.into(),

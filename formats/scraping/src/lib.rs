@@ -4,7 +4,7 @@
 //! Consul and others into target groups; [`scrape_target`] builds targets from them with the rules of [`relabel`], and decides what to
 //! write for each scrape response; [`exposition`] parses the response itself. [`alertmanagers`] finds the URLs to which alerts are sent.
 //!
-//! Modules stand from the bottom up; a module imports only modules listed above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod labels;
 pub mod duration;

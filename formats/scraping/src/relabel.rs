@@ -82,7 +82,7 @@ impl Default for RuleFields {
     }
 }
 
-/// Why a rule is refused.
+/// Why a rule is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleProblem {
     #[error("action {0} needs a target_label")]
@@ -174,7 +174,7 @@ impl Rule {
         &self.fields
     }
 
-    /// Rewrites the labels. Answers false if they are to be dropped.
+    /// Rewrites the labels. Returns false if they are to be dropped.
     fn apply(&self, labels: &mut Labels) -> Result<bool, LabelsTooLarge> {
         let RuleFields { target_label, action, .. } = &self.fields;
         let value = self.value(labels)?;

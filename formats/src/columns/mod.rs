@@ -258,7 +258,7 @@ impl SampleColumns {
         Ok(())
     }
 
-    /// Opens a series whose key is in the body. Samples pushed from now on belong to it. Errs when the request has too many.
+    /// Opens a series whose key is in the body. Samples pushed from now on belong to it. Fails when the request has too many.
     #[inline]
     pub fn begin_series(&mut self, form: KeyForm, key_start: usize, key_end: usize) -> Result<(), DecodeError> {
         debug_assert!(form != KeyForm::Pairs, "pairs live in the arena");

@@ -95,7 +95,7 @@ fn begins_description(text: &str) -> bool {
 }
 
 /// Stages some rows; `first_line` is the number of the first line. Rows and values that cannot be read are listed in `columns.refused`.
-/// Errs when the rows are too many or their labels too large.
+/// Fails when the rows are too many or their labels too large.
 pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let text = String::from_utf8_lossy(rows);
     let is_damaged = matches!(text, Cow::Owned(_));
@@ -143,7 +143,7 @@ impl Row<'_> {
         columns.refuse_malformed(samples, || format!("line {}: {reason}: {}", self.line, excerpt(self.text.trim_end().as_bytes())))
     }
 
-    /// Errs when a column is missing, or the time cannot be read.
+    /// Fails when a column is missing, or the time cannot be read.
     fn time_ms(&self, format: &RowFormat, now_ms: i64) -> Result<i64, String> {
         let mut timestamp_ms = now_ms;
         for (position, column) in &format.columns {

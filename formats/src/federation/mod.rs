@@ -3,7 +3,7 @@
 //! A request passes through: [`mod@format`] (what the scraper accepts) → the newest samples, sorted by name → each family written by
 //! [`text`] or [`protobuf`], with [`names`] escaping for scrapers that support only classic names.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod names;
 pub mod format;

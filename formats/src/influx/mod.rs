@@ -142,7 +142,7 @@ impl<'a> Staging<'a> {
         }
     }
 
-    /// Refuses points of the line that begins at `start`.
+    /// Rejects points of the line that begins at `start`.
     #[cold]
     fn refuse(&mut self, start: usize, samples: usize, problem: &Problem) {
         let cause = match problem {
@@ -462,7 +462,7 @@ mod tests {
 
     const NOW: i64 = 1_700_000_000_123;
 
-    /// What is staged, and then what is refused.
+    /// What is staged, and then what is rejected.
     fn outcome(body: &[u8], precision: &str, database: &str) -> (Vec<String>, Vec<(usize, String)>) {
         let mut columns = SampleColumns::new();
         let precision = Precision::parse(precision).unwrap();
@@ -470,7 +470,7 @@ mod tests {
         (staged_text(&columns, body), columns.refused.iter().map(|refused| (refused.samples, refused.reason.clone())).collect())
     }
 
-    /// Errs with the first reason for which a point is refused, without the quoted line.
+    /// Fails with the first reason for which a point is rejected, without the quoted line.
     fn staged_with(text: &str, precision: &str, database: &str) -> Result<Vec<String>, String> {
         let (staged, refused) = outcome(text.as_bytes(), precision, database);
         let Some((_, reason)) = refused.iter().find(|(samples, _)| *samples > 0) else { return Ok(staged) };

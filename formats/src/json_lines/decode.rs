@@ -20,7 +20,7 @@ use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, Labels};
 use crate::sample_text::{parse_histogram_text, parse_sample_text};
 
-/// Stages some lines; `first_line` is the number of the first one. Those that cannot be read are listed in `columns.refused`. Errs when
+/// Stages some lines; `first_line` is the number of the first one. Those that cannot be read are listed in `columns.refused`. Fails when
 /// there are too many lines.
 pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     for (position, line) in lines.split(|&byte| byte == b'\n').enumerate() {

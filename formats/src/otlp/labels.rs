@@ -34,7 +34,7 @@ const SHOWN_BYTES_MAX: usize = 80;
 /// Keys and texts, as they were sent.
 pub type Attributes<'a> = Vec<(&'a str, Cow<'a, str>)>;
 
-/// A label's name, shared by all series that have it, and its value; an empty value is no label.
+/// A label's name, shared by all series that have it, and its value; an empty value means that the label is absent.
 type Label<'a> = (Rc<str>, Cow<'a, str>);
 
 /// Labels of a series without its metric name. Names are unique.

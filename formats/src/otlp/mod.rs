@@ -8,7 +8,7 @@
 //! dropped and counted, the others are stored, and the response reports an OTLP partial success. Where Prometheus lets points overwrite
 //! each other, they are kept apart (`labels`, `collisions`) or the sender is warned (`replicas`).
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod settings;
 mod schema;

@@ -337,7 +337,7 @@ mod tests {
             (kept, "1st", "key_1st"),
             (kept, "_private", "key_private"),
             (kept, "__reserved__", "__reserved__"),
-            // One bad character alone becomes `key_`, which upstream accepts as well.
+            // One bad character alone becomes `key_`, which Prometheus accepts as well.
             (kept, "é", "key_"),
             (kept, "", "label name is empty"),
             (collapsed, "a..b__c", "a_b_c"),

@@ -13,7 +13,7 @@ const SCHEMA_MIN: i32 = -4;
 const SCHEMA_MAX: i32 = 8;
 /// Prometheus gives every translated histogram this width of the zero bucket.
 const ZERO_THRESHOLD: f64 = 1e-128;
-/// Up to so many empty buckets are cheaper than a new span.
+/// Up to this many empty buckets are cheaper than a new span.
 const GAP_MAX: i64 = 2;
 
 /// `is_delta` histograms are kept as gauges, so that no query treats them as counters.

@@ -170,7 +170,7 @@ impl<'c> SampleWriter<'c> {
         Ok(())
     }
 
-    /// Errs when labels of so many bytes are too much for one request.
+    /// Fails when labels of `bytes` bytes are too large for one request.
     pub fn check_spelled(&self, bytes: usize) -> Result<(), DecodeError> {
         let too_large = DecodeError::TooLarge { what: "the labels of the request, spelled out,", limit_bytes: self.arena_max };
         if bytes > self.arena_max { Err(too_large) } else { Ok(()) }

@@ -118,7 +118,7 @@ struct Translation<'t, 'a> {
     /// Between two samples of `target_info`.
     interval_ns: u64,
     info_samples: usize,
-    /// Points seen so far, refused ones too.
+    /// Points seen so far, rejected ones too.
     points: usize,
 }
 
@@ -171,7 +171,7 @@ impl<'a> Translation<'_, 'a> {
                 other => parts.skip(other)?,
             }
         }
-        // Without this a request whose points are all refused would count as partly stored, which exporters do not log.
+        // Without this a request whose points are all rejected would count as partly stored, which exporters do not log.
         if self.writer.columns.sample_count() == samples_before {
             return Ok(());
         }
@@ -205,7 +205,7 @@ impl<'a> Translation<'_, 'a> {
         Ok(())
     }
 
-    /// Refuses all points of the metrics under a field, or, with `inner`, of those under a field of the parts under it.
+    /// Rejects all points of the metrics under a field, or, with `inner`, of those under a field of the parts under it.
     fn refuse_parts(&mut self, mut whole: Cursor<'a>, field: u32, inner: u32, reason: &str) -> Result<(), DecodeError> {
         while !whole.is_empty() {
             let found = whole.tag()?;
@@ -261,7 +261,7 @@ impl<'a> Translation<'_, 'a> {
                     let point = data.message()?;
                     self.tolerate(1, metric.name, |this| this.point(point, &context))?;
                     self.points += 1;
-                    // Points that are refused or added take no room in the columns, but cost time.
+                    // Points that are rejected or added take no room in the columns, but cost time.
                     self.writer.check_spelled(self.labeller.spelled_bytes)?;
                     if self.points > SERIES_MAX {
                         return Err(DecodeError::TooManySeries(SERIES_MAX));

@@ -4,7 +4,7 @@
 //! cannot be sent before its size is known) or [`chunked_answer`] (frames of compressed chunks, sent as they are made). Chunks have the
 //! format of Prometheus' TSDB ([`crate::tsdb`]).
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod message;
 pub mod request;

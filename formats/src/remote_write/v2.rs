@@ -246,7 +246,7 @@ impl StagedMetadata {
     }
 }
 
-/// Every series of a metric brings the same metadata, which are staged once. Errs when many metrics reference one long string.
+/// Every series of a metric brings the same metadata, which are staged once. Fails when many metrics reference one long string.
 fn stage_metadata(body: &[u8], mut message: Cursor, staged: &mut StagedMetadata, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let pairs = columns.references.chunks(2);
     let named = pairs.filter(|pair| symbol(body, columns, pair[0]) == Some(METRIC_NAME.as_bytes())).map(|pair| pair[1]).next();

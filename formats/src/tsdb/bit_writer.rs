@@ -44,7 +44,7 @@ impl<'a> BitWriter<'a> {
         self.put_short(u64::from(bit), 1);
     }
 
-    /// Seven bits a byte, the lowest first, with the highest bit set in all bytes but the last.
+    /// Seven bits per byte, the lowest first, with the highest bit set in all bytes but the last.
     pub fn put_varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.put_short(value & 0x7f | 0x80, 8);

@@ -24,7 +24,7 @@ impl<'a> Cursor<'a> {
         Some(u64::from_be_bytes(*taken))
     }
 
-    /// Seven bits a byte, the lowest first, with the highest bit set in all bytes but the last.
+    /// Seven bits per byte, the lowest first, with the highest bit set in all bytes but the last.
     pub fn varint(&mut self) -> Option<u64> {
         let mut value = 0;
         for (position, &byte) in self.0.iter().enumerate().take(10) {

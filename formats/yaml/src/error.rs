@@ -26,7 +26,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// Why a text is refused. Prints `LINE:COLUMN: MESSAGE`.
+/// Why a text is rejected. Prints `LINE:COLUMN: MESSAGE`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{position}: {message}")]
 pub struct YamlError {

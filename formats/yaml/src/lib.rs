@@ -4,7 +4,7 @@
 //! strings until a number is requested, as in Go's YAML library (`regex: 1` is the string `1`). Duplicate keys, too deep nesting and
 //! aliases that would blow up the document are rejected.
 //!
-//! Modules stand from the bottom up; a module imports only modules listed above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 mod error;
 mod node;

@@ -25,7 +25,7 @@ const SLACK_NS: u64 = 3 * SECOND_NS;
 const FAILOVER_NS: u64 = 4 * SECOND_NS;
 /// The maximum delay until a new term is observed.
 const TERM_SEEN_NS: u64 = 2 * SECOND_NS;
-/// With wrong clocks two nodes differ by so much: each may be half a second off the time of the majority.
+/// With wrong clocks two nodes differ by up to this much: each may be half a second off the time of the majority.
 const CLOCKS_NS: u64 = SECOND_NS;
 /// Timestamps are whole milliseconds.
 const ROUNDING_NS: u64 = 2_000_000;

@@ -50,7 +50,7 @@ impl fmt::Display for Report {
 struct Answered {
     call: RegisterCall,
     outcome: Outcome,
-    /// What the answer named as the version.
+    /// The version in the response.
     version: Option<u64>,
 }
 
@@ -81,7 +81,7 @@ impl Model for Register {
 struct VersionedRegister;
 
 impl Model for VersionedRegister {
-    /// The value, and the highest version that an answer named.
+    /// The value, and the highest version that a response named.
     type State = (Option<u64>, u64);
     type Call = Answered;
 

@@ -26,7 +26,7 @@ struct Stream {
     attempted_ns: Vec<u64>,
     /// By number: when the first acknowledgement came.
     acknowledged_ns: Vec<u64>,
-    /// Each number that was attempted at all, refused ones too.
+    /// Each number that was attempted at all, rejected ones too.
     written: Vec<bool>,
     series: BTreeMap<u32, Vec<Element>>,
     lifetime: Option<Lifetime>,
@@ -211,7 +211,7 @@ fn check_count(operation: &Operation, streams: &Streams, report: &mut Report) {
     }
 }
 
-/// What is older than retention is refused.
+/// What is older than retention is rejected.
 fn check_refusal(operation: &Operation, streams: &Streams, report: &mut Report) {
     let Action::StreamWrite { outcome: Outcome::Ok, client, first, count } = &operation.action else { return };
     if streams.get(client).is_some_and(|stream| first + count <= stream.gone_below(operation.invoke_ns)) {

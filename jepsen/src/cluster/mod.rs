@@ -54,8 +54,8 @@ pub struct Ground {
     pub medium: Medium,
     /// Size of each node's disk, if it has one of its own.
     pub disk_bytes: u64,
-    /// Each node has a wall clock of its own (libfaketime), for [`Cluster::set_clock`]. Right clocks are so
-    /// many seconds ahead of the machine's; negative: behind.
+    /// Each node has a wall clock of its own (libfaketime), for [`Cluster::set_clock`]. Correct clocks are this many seconds ahead of the
+    /// machine's; negative: behind.
     pub clocks: Option<i64>,
 }
 
@@ -484,7 +484,7 @@ impl Cluster {
         log_lines_in(self.directory.path(), self.nodes.iter().map(|node| node.number), pattern)
     }
 
-    /// Lines of all logs that tell of a panic or a failed assertion. Empty after a healthy run.
+    /// Lines of all logs that report a panic or a failed assertion. Empty after a healthy run.
     pub fn panics(&self) -> anyhow::Result<Vec<String>> {
         panics_in(self.directory.path(), self.nodes.iter().map(|node| node.number))
     }

@@ -83,7 +83,7 @@ impl Probe {
         Probe { began, stop, good, shots, task }
     }
 
-    /// Waits until so many more writes were acknowledged.
+    /// Waits until `count` more writes were acknowledged.
     async fn wait_good(&self, count: u64) -> anyhow::Result<()> {
         let goal = self.good.load(Ordering::Relaxed) + count;
         wait::until("writes to be acknowledged", OUTAGE_LIMIT, || async {

@@ -16,7 +16,7 @@ use crate::wait;
 
 /// Longest wait for a restarted node. After that it catches up by itself, which the end of the run verifies.
 const READY_LIMIT: Duration = Duration::from_secs(20);
-/// Service managers kill what has not ended after so long.
+/// Service managers kill what has not ended after this time.
 const TERMINATE_LIMIT: Duration = Duration::from_secs(90);
 
 /// kill -9 of the node that leads most.

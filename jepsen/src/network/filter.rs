@@ -10,7 +10,7 @@ use crate::shell::{run, run_with_input};
 
 const TABLE: &str = "inet tern";
 
-/// Makes the table that the chains stand in.
+/// Makes the table that holds the chains.
 pub fn prepare(namespace: &str) -> anyhow::Result<()> {
     nft(namespace, &format!("add table {TABLE}\n"))
 }

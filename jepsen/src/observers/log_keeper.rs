@@ -51,7 +51,7 @@ impl LogKeeper {
         LogKeeper { task: tokio::spawn(read_on(world, kept.clone())), kept }
     }
 
-    /// Reads the whole logs of all nodes once more, and checks them. Answers what it found of the `named` entries, contradictions, and how
+    /// Reads the whole logs of all nodes once more, and checks them. Returns what it found of the `named` entries, contradictions, and how
     /// often an entry was found again.
     pub async fn finish(&mut self, nodes: &[(u64, Client)], named: &Named) -> (anyhow::Result<ReadBack>, Vec<String>, u64) {
         self.task.abort();

@@ -44,7 +44,7 @@ pub struct Receivers {
 }
 
 impl Receivers {
-    /// Starts both stores for a cluster that ingests `rate` samples a second.
+    /// Starts both stores for a cluster that ingests `rate` samples per second.
     pub async fn start(binaries: &Path, ip: Ipv4Addr, rate: f64) -> anyhow::Result<Receivers> {
         let directory = tempfile::Builder::new().prefix("tern-stores-").tempdir()?;
         let start = |store| Server::start(store, binaries, directory.path(), ip);

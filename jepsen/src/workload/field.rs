@@ -24,7 +24,7 @@ const START_BEFORE_NOW_MS: i64 = 24 * 3_600_000;
 /// In this time every load has written to all its shards, as long as there are no faults.
 const SETTLING: Duration = Duration::from_secs(4);
 
-/// Below this many samples a second, all workloads slow down in proportion.
+/// Below this many samples per second, all workloads slow down in proportion.
 const FULL_SPEED_RATE: f64 = 4000.0;
 /// Even then each client sends several requests during a fault.
 const SLOWDOWN_MAX: f64 = 10.0;
@@ -93,7 +93,7 @@ impl Field {
         Field::with_rate(targets, times, FULL_SPEED_RATE)
     }
 
-    /// For a run whose streams write `rate` samples a second.
+    /// For a run whose streams write `rate` samples per second.
     pub fn with_rate(targets: Vec<(u64, Client)>, times: Times, rate: f64) -> Arc<Field> {
         Arc::new(Field {
             targets: RwLock::new(targets),
@@ -186,7 +186,7 @@ impl Field {
         (self.acknowledged.load(Ordering::Relaxed), self.samples.load(Ordering::Relaxed))
     }
 
-    /// What an acknowledgement said about the logs. Answers the shards that it names.
+    /// What an acknowledgement said about the logs. Returns the shards that it names.
     pub fn name_entries(&self, answer: &Answer) -> Vec<u64> {
         let Some(header) = answer.header("x-tern-log") else { return Vec::new() };
         self.entries.lock().unwrap_or_else(PoisonError::into_inner).take(header)

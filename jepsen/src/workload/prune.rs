@@ -176,7 +176,7 @@ impl Pruner {
         let (start, end) = (second(first), second(first + count - 1));
         let parameters = [("match[]", selector.as_str()), ("start", &start), ("end", &end)];
         let outcome = outcome_of(&target.send_form("POST", "/api/v1/admin/tsdb/delete_series", &parameters).await);
-        // A refusal that is not about the cluster's state would hide that nothing is being tested.
+        // A rejection that is not about the cluster's state would hide that nothing is being tested.
         let outcome = if outcome == Outcome::Fail { Outcome::Info } else { outcome };
         self.field.record(FIRST_PROCESS + self.number, node, invoke_ns, Action::PruneDelete { outcome, first, count });
         outcome

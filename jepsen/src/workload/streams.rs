@@ -48,7 +48,7 @@ const LEFT_SECONDS: [i64; 4] = [90, 480, 1800, 3540];
 const AGED_SERIES: u32 = 3;
 /// Numbers per second there: a little slower than real time.
 const AGED_SPEED: f64 = 90.0;
-/// Of a hundred batches there: samples that are older than retention, which must be refused.
+/// Of a hundred batches there: samples that are older than retention, which must be rejected.
 const PERCENT_OVERDUE: u32 = 3;
 
 /// The load.
@@ -74,8 +74,8 @@ pub struct Stream {
 }
 
 impl Streams {
-    /// Starts `clients` writers and as many readers; all writers together aim at `rate` samples a second.
-    /// Where samples expire, there is one writer for each age, and the rate has an upper limit.
+    /// Starts `clients` writers and as many readers; all writers together aim at `rate` samples per second. Where samples expire, there is
+    /// one writer for each age, and the rate has an upper limit.
     pub fn start(field: &Arc<Field>, clients: u32, rate: f64, seed: u64) -> Arc<Streams> {
         let streams = Arc::new(Streams { field: field.clone(), all: Mutex::default(), tasks: Mutex::default() });
         let (clients, rate) = match field.retention_ms() {
@@ -217,7 +217,7 @@ impl Stream {
         self.lifetime.is_some_and(|lifetime| batch.first < lifetime.number_at(self.field.now_ns(), lifetime.retention_ms - 1000))
     }
 
-    /// Tries to write what must be refused.
+    /// Tries to write what must be rejected.
     async fn write_overdue(&self, chooser: &mut Chooser, dice: &mut StdRng) {
         let gone_below = self.lifetime.map_or(0, |lifetime| lifetime.gone_below(self.field.now_ns())).min(self.frontier());
         if gone_below <= NUMBERS_MAX {
@@ -228,8 +228,8 @@ impl Stream {
         self.try_write(node, &target, batch, dice.random_range(0..3)).await;
     }
 
-    /// Sends until it is acknowledged, as real senders do (each attempt is an operation of its own), or given
-    /// up. Answers the shards that took it.
+    /// Sends until it is acknowledged, as real senders do (each attempt is an operation of its own), or given up. Returns the shards that
+    /// took it.
     pub async fn write(&self, batch: Batch, chooser: &mut Chooser, dice: &mut StdRng) -> Vec<u64> {
         let mut copies = if dice.random_range(0..100) < PERCENT_AGAIN { 2 } else { 1 };
         let form = dice.random_range(0..3);

@@ -28,7 +28,7 @@ const SERIES: &str = "jepsen_scrapes";
 const INTERVAL_MS: i64 = 5000;
 /// Shorter than the interval, so that a node that is cut off from its targets knows it before the next scrape.
 const TIMEOUT_MS: i64 = 3000;
-/// One target in so many is broken now and then, for so long, and well again for as long.
+/// One target in `BROKEN_SHARE` alternates between broken and healthy, for `BROKEN_MS` each.
 const BROKEN_SHARE: u32 = 10;
 const BROKEN_MS: i64 = 20_000;
 
@@ -166,7 +166,7 @@ async fn read_from(client: &Client, name: &str, start_ms: i64) -> anyhow::Result
     by_target.collect()
 }
 
-/// Answers the requests of one connection.
+/// Returns the requests of one connection.
 async fn serve(mut stream: TcpStream, from: SocketAddr, requests: Requests) {
     let node = match from.ip() {
         IpAddr::V4(address) => u64::from(address.octets()[3]),

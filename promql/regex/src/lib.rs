@@ -20,7 +20,7 @@ use regex_syntax::hir::{Hir, Look};
 
 pub use search::SearchRegex;
 
-/// A pattern longer than this is refused.
+/// A pattern longer than this is rejected.
 pub const PATTERN_BYTES_MAX: usize = 256 << 10;
 
 /// The compiled automaton of one pattern may take this much memory.
@@ -38,7 +38,7 @@ pub struct AnchoredRegex {
     names: Arc<[(String, usize)]>,
 }
 
-/// Why a pattern was refused, with the message of Go's `regexp/syntax`.
+/// Why a pattern was rejected, with the message of Go's `regexp/syntax`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {0}")]
 pub struct RegexError(pub String);

@@ -154,7 +154,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Errs when a series could not have a copy of its largest histogram at every step. Functions and operators make such copies of a
+    /// Fails when a series could not have a copy of its largest histogram at every step. Functions and operators make such copies of a
     /// whole series before it is charged.
     pub fn check_histograms<'h>(&self, histograms: impl Iterator<Item = &'h Arc<FloatHistogram>>, steps: usize) -> Result<(), QueryError> {
         let largest = histograms.map(|histogram| histogram.size_in_samples()).max();

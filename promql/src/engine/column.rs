@@ -39,9 +39,9 @@ pub struct Column {
     pub labels: Labels,
     /// Whether the metric name is to be removed at the end of the query.
     pub drop_name: bool,
-    /// One entry a step, `ABSENT` where there is no float.
+    /// One entry per step, `ABSENT` where there is no float.
     pub floats: Vec<f64>,
-    /// One entry a step, or empty when the series has no histogram at all. A step has a float or a histogram, never both.
+    /// One entry per step, or empty when the series has no histogram at all. A step has a float or a histogram, never both.
     pub histograms: Vec<Option<Arc<FloatHistogram>>>,
 }
 

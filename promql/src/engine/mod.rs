@@ -1,7 +1,7 @@
 //! Evaluating queries.
 //!
 //! The path of one query: the parsed tree is compiled into a plan for this run (`plan`); the evaluator walks the plan and evaluates every
-//! vector expression series by series over all steps at once, each series a `Column` of one value a step. Selections and the functions
+//! vector expression series by series over all steps at once, each series a `Column` of one value per step. Selections and the functions
 //! directly over them are streamed: one series is read into a reused buffer, its values at all steps are calculated, and an aggregation
 //! around it consumes them before the next series is read. What needs all series in memory (binary operators, `topk`, `histogram_quantile`)
 //! collects columns first.

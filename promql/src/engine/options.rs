@@ -16,7 +16,7 @@ pub struct EngineOptions {
     pub memory_bytes_max: usize,
     /// How long a query may run.
     pub timeout: Duration,
-    /// The lookback delta: how long after its last sample a series still has a value.
+    /// The lookback delta: how long after its last sample per series still has a value.
     pub lookback_ms: i64,
     /// The default step of subqueries.
     pub subquery_step_ms: i64,

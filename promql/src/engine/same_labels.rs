@@ -6,7 +6,7 @@ use super::column::Column;
 use super::error::QueryError;
 use crate::labels::Labels;
 
-/// Joins series of the same labels into the first of them. Errs when two have a value at the same step.
+/// Joins series of the same labels into the first of them. Fails when two have a value at the same step.
 pub fn merge(columns: Vec<Column>) -> Result<Vec<Column>, QueryError> {
     let mut merged: Vec<Column> = Vec::with_capacity(columns.len());
     let mut positions: HashMap<Labels, usize> = HashMap::with_capacity(columns.len());
@@ -27,7 +27,7 @@ pub fn merge(columns: Vec<Column>) -> Result<Vec<Column>, QueryError> {
     Ok(merged)
 }
 
-/// Errs when two series have the same labels.
+/// Fails when two series have the same labels.
 pub fn forbid(columns: &[Column]) -> Result<(), QueryError> {
     let mut seen: HashMap<&Labels, ()> = HashMap::with_capacity(columns.len());
     if columns.iter().any(|column| seen.insert(&column.labels, ()).is_some()) {

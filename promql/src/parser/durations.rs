@@ -241,7 +241,7 @@ const fn calculates(op: BinaryOp) -> bool {
     matches!(op, BinaryOp::Add | BinaryOp::Sub | BinaryOp::Mul | BinaryOp::Div | BinaryOp::Mod | BinaryOp::Pow)
 }
 
-/// Refuses what Go's durations, 64-bit nanoseconds, cannot hold.
+/// Rejects what Go's durations, 64-bit nanoseconds, cannot hold.
 fn in_range(number: NumberLiteral, position: PositionRange) -> Parsed<NumberLiteral> {
     const SECONDS_MAX: f64 = 9_223_372_036.854_775;
     if number.value.abs() <= SECONDS_MAX {

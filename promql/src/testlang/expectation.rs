@@ -27,7 +27,7 @@ pub struct ExpectedSeries {
     /// The line of the script, counted from one.
     pub line: usize,
     pub labels: Labels,
-    /// One value a step; a single one for an instant.
+    /// One value per step; a single one for an instant.
     pub values: Vec<SequenceValue>,
 }
 

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! A command ends at an empty line. [`parse_script`] reads a whole script; queries in it are left as text, because some are expected to be
-//! refused. `script_runner` runs scripts.
+//! rejected. `script_runner` runs scripts.
 
 mod error;
 mod expectation;

@@ -26,7 +26,7 @@ proptest! {
         let together = range(&engine, &source, &query, times);
         let apart = step_by_step(&engine, &source, &query, times);
         // Where one fails the other does; but which of several errors is found first may differ. And series of a range function that lose
-        // the names that distinguished them are refused even if they never share a step.
+        // the names that distinguished them are rejected even if they never share a step.
         let refused = !delayed_name_removal && together.as_ref().is_err_and(|error| error.contains("same labelset"));
         if (together.is_ok() || apart.is_ok()) && !refused {
             prop_assert_eq!(together, apart, "{}", query);

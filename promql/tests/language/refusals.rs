@@ -11,7 +11,7 @@ fn assert_refused(options: ParserOptions, cases: &[(&str, &str)]) {
     }
 }
 
-/// With everything on, so that nothing is refused for a switch.
+/// With everything on, so that nothing is rejected for a switch.
 fn assert_never(cases: &[(&str, &str)]) {
     assert_refused(ParserOptions::experimental(), cases);
 }

@@ -1,6 +1,6 @@
 //! Reads of the native API: `/query/range` and `/query/instant`.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod labels;
 pub mod json;

@@ -48,7 +48,7 @@ async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus) ->
         view["diskFull"] = status.disk_full.into();
         view["damagedGroups"] = status.damaged_groups.clone().into();
         view["mismatches"] = status.mismatches.iter().map(|it| json!({"group": it.group, "description": it.description})).collect();
-        // What an older node does not tell is null.
+        // Fields that an older node does not report are null.
         view["diskFreeBytes"] = status.disk_free_bytes.into();
         view["diskBytes"] = status.disk_bytes.into();
         view["version"] = (!status.version.is_empty()).then_some(status.version).into();

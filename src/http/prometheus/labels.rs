@@ -32,7 +32,7 @@ pub async fn values(
     headers: HeaderMap,
     params: Params,
 ) -> Result<Response, Failure> {
-    // Refused when it is not UTF-8.
+    // Rejected when it is not UTF-8.
     let Path(name) = path.map_err(|rejection| Failure::bad_data(format!("invalid label name: {rejection}")))?;
     let name = unescape_name(&name).unwrap_or(name);
     if name.is_empty() {

@@ -1,6 +1,6 @@
 //! The Prometheus HTTP API, as Grafana and other clients use it.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod envelope;
 pub mod query_json;

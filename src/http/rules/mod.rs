@@ -2,7 +2,7 @@
 //!
 //! Every node returns the same response, because rules and their state are in the replicated store.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 mod shown;
 pub mod list;

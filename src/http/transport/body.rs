@@ -69,7 +69,7 @@ pub struct Received {
 }
 
 impl Received {
-    /// Errs when the body is larger than `bytes_max` or the client's share of the budget, or does not arrive within `timeout`.
+    /// Fails when the body is larger than `bytes_max` or the client's share of the budget, or does not arrive within `timeout`.
     pub async fn read(body: Body, bytes_max: usize, timeout: Duration, mut held: HeldBytes) -> Result<Received, BodyError> {
         let bytes = match body.is_end_stream() {
             true => Bytes::new(),

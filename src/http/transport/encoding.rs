@@ -18,7 +18,7 @@ const COMPRESS_FROM_BYTES: usize = 13 << 10;
 /// Responses up to this size are compressed inline, which is faster than switching to another thread.
 const COMPRESS_IN_PLACE_BYTES_MAX: usize = 64 << 10;
 
-/// A `Content-Encoding` of answers.
+/// A `Content-Encoding` of responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
     Identity,

@@ -1,6 +1,6 @@
 //! Connections, request bodies and responses, independent of the API.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod client;
 pub mod encoding;

@@ -1,6 +1,6 @@
 //! Write endpoints, one file per protocol.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 mod log_entries;
 pub mod origin;

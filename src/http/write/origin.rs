@@ -1,4 +1,4 @@
-//! Identifies the sender of each write request, and records requests that are refused before their samples reach the writer.
+//! Identifies the sender of each write request, and records requests that are rejected before their samples reach the writer.
 
 use std::sync::Arc;
 use std::time::Duration;

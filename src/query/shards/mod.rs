@@ -1,6 +1,6 @@
 //! The series of every shard: read here from a local replica, or streamed from a node that has one.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod convert;
 pub mod histograms;

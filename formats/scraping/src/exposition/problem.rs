@@ -108,7 +108,7 @@ fn quoted(bytes: &[u8]) -> String {
     if bytes.len() > QUOTED_BYTES { text + "…" } else { text }
 }
 
-/// Errs beyond [`ENTRY_BYTES_MAX`].
+/// Fails beyond [`ENTRY_BYTES_MAX`].
 pub(super) fn check_entry(bytes: &[u8]) -> Result<&[u8], Problem> {
     if bytes.len() > ENTRY_BYTES_MAX { Err(Problem::EntryTooLarge) } else { Ok(bytes) }
 }

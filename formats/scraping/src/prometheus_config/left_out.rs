@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use yaml::YamlError;
 
-/// Why a configuration, or a part of it, is refused.
+/// Why a configuration, or a part of it, is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     #[error("{}:{line}: {message}", file.display())]

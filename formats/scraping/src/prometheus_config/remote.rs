@@ -130,7 +130,7 @@ impl Check for QueueConfig {
     }
 }
 
-/// Refuses headers that the client sets.
+/// Rejects headers that the client sets.
 pub fn check_headers(headers: &BTreeMap<String, String>, fields: &Fields<'_>) -> Result<(), YamlError> {
     match headers.keys().find(|name| is_reserved_header(name)) {
         Some(name) if name.eq_ignore_ascii_case("authorization") => {

@@ -49,7 +49,7 @@ pub fn dropped_target(job_name: &str, discovered: &Labels) -> Value {
     json!({ "discoveredLabels": labels(discovered), "scrapePool": job_name })
 }
 
-/// The answer of `relabel_steps`: `{steps: [{rule, output, keep}]}`.
+/// The response of `relabel_steps`: `{steps: [{rule, output, keep}]}`.
 pub fn steps(rules: &[Rule], discovered: &Labels) -> Value {
     let step = |step: crate::relabel::Step<'_>| json!({ "rule": rule(step.rule), "output": labels(&step.output), "keep": step.keep });
     json!({ "steps": relabel_steps(rules, discovered).into_iter().map(step).collect::<Vec<_>>() })

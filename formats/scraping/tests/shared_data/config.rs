@@ -54,7 +54,7 @@ fn load(path: &Path) -> Result<Config, String> {
     Config::load(path, &KnownKinds).map_err(|error| error.to_string())
 }
 
-/// Files that must be refused, with the reason.
+/// Files that must be rejected, with the reason.
 fn invalid(folder: &Path) -> BTreeMap<String, String> {
     let rows = text(&folder.join("invalid.tsv"));
     rows.lines().skip(1).filter_map(|row| row.split_once('\t')).map(|(file, reason)| (file.to_owned(), reason.to_owned())).collect()

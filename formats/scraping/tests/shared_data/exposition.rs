@@ -102,7 +102,7 @@ fn small_texts_give_their_series() {
     all(cases("exposition/openmetrics.yaml"), |case| check(Format::OpenMetrics, case));
 }
 
-/// What Prometheus refuses and we read: only blanks, empty lines, comments and exemplars are wrong in them.
+/// What Prometheus rejects and we read: only blanks, empty lines, comments and exemplars are wrong in them.
 const HARMLESS: [&str; 30] = [
     "bad_blank_line",
     "bad_exemplar_timestamp_1",

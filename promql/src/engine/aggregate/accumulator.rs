@@ -17,7 +17,7 @@ use crate::sample::SampleValue;
 #[derive(Clone, Debug)]
 pub struct Accumulator {
     pub(super) floats: Floats,
-    /// One entry a step, or empty when there was no histogram.
+    /// One entry per step, or empty when there was no histogram.
     pub(super) histograms: Vec<Option<Box<HistogramTotal>>>,
     /// The approximate size of the largest total so far.
     histogram_bytes: usize,

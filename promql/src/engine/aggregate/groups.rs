@@ -66,7 +66,7 @@ impl Groups {
         Ok(())
     }
 
-    /// The aggregates. `parameter` has one value a step, or is empty.
+    /// The aggregates. `parameter` has one value per step, or is empty.
     pub fn finish(self, parameter: &[f64], ticker: &mut Ticker, notes: &mut Notes) -> Result<Vec<Column>, QueryError> {
         let mut columns = Vec::with_capacity(self.accumulators.len());
         for (labels, accumulator) in self.index.groups().iter().zip(self.accumulators) {

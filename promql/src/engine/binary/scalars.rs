@@ -6,7 +6,7 @@ use super::super::plan::{ScalarSide, VectorScalar};
 use super::element::{Operation, arithmetic};
 use crate::sample::SampleValue;
 
-/// Applies the operator to all values of a series. `scalars` has one value a step.
+/// Applies the operator to all values of a series. `scalars` has one value per step.
 pub fn apply(operation: &VectorScalar, column: &mut Column, scalars: &[f64], notes: &mut Notes) {
     if !column.has_histograms() && !operation.return_bool && apply_arithmetic(operation, column, scalars) {
         return;

@@ -1,8 +1,8 @@
 //! Evaluating a plan.
 //!
-//! Three ways to evaluate a node: `scalar` gives one number a step; `vector` gives all series; `fold` hands series to the
-//! caller one after the other and is what streams. `fold` keeps one state for each cursor of the source, so that cursors may
-//! be read by several threads and the outcome still depends on nothing but the data.
+//! Three ways to evaluate a node: `scalar` gives one number per step; `vector` gives all series; `fold` hands series to the caller one
+//! after the other and is what streams. `fold` keeps one state for each cursor of the source, so that cursors may be read by several
+//! threads and the outcome still depends on nothing but the data.
 
 mod sink;
 mod reading;

@@ -26,7 +26,7 @@ use crate::labels::{Labels, METRIC_NAME};
 use crate::matcher::Matcher;
 use crate::source::{SelectHints, SeriesBuffer};
 
-/// A counter is new when it had no sample for so long.
+/// A counter is new when it had no sample for this long.
 const ABSENT_MS: i64 = 60 * 60 * 1000;
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
 

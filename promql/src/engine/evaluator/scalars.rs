@@ -10,7 +10,7 @@ use super::Evaluator;
 use crate::function_signatures::Function;
 
 impl Evaluator<'_> {
-    /// The numbers, one a step.
+    /// The numbers, one per step.
     pub fn scalar(&self, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vec<f64>, QueryError> {
         match node {
             Node::Number(value) => Ok(vec![*value; grid.steps]),

@@ -10,7 +10,7 @@ use crate::histogram::FloatHistogram;
 pub enum Event {
     /// Any other value; NaN is like NaN.
     Change,
-    /// A counter that started anew. A change between floats and histograms is one too.
+    /// A counter that restarted. A change between floats and histograms is one too.
     Reset,
 }
 

@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         self.bytes.is_empty()
     }
 
-    /// Errs when something is left.
+    /// Fails when something is left.
     pub fn end(self) -> Result<(), Malformed> {
         if self.is_at_end() { Ok(()) } else { Err(Malformed("bytes after the end")) }
     }

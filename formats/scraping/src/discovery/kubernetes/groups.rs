@@ -43,7 +43,7 @@ pub fn kinds_needed(role: KubernetesRole, attach: &AttachMetadata) -> Vec<Kind> 
 }
 
 impl Cluster {
-    /// One group for each object of the role. Errs when they do not fit into `room`.
+    /// One group for each object of the role. Fails when they do not fit into `room`.
     pub fn groups(&self, role: KubernetesRole, attach: &AttachMetadata, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
         self.all(role.kind()).map(|object| room.admit(self.group(role, attach, object))).collect()
     }

@@ -18,7 +18,7 @@ pub fn is_elementwise(function: Function) -> bool {
         || matches!(function, Function::Clamp | Function::ClampMin | Function::ClampMax | Function::Round)
 }
 
-/// Applies a function to all values of a series. `scalars` are the other arguments, one value a step each.
+/// Applies a function to all values of a series. `scalars` are the other arguments, one value per step each.
 pub fn apply(function: Function, column: &mut Column, scalars: &[Vec<f64>]) {
     if let Some(math) = math(function) {
         return column.map_floats(math);
