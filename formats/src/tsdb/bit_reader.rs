@@ -35,7 +35,7 @@ impl<'a> BitReader<'a> {
         Some(self.held >> self.held_bits & ((1 << count) - 1))
     }
 
-    /// Counts ones up to and including the next zero, but at most `most` ones.
+    /// Consumes ones and the zero after them, or `most` ones, and returns their number.
     #[inline]
     pub fn take_ones(&mut self, most: u32) -> Option<u32> {
         let mut ones = 0;
