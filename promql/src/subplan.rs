@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use crate::parser::ParserOptions;
 
-/// Incremented whenever the numbering of nodes, the meaning of a field or the bytes of a response change. A part with another version is
-/// asked for raw series instead.
-pub const SUBPLAN_VERSION: u32 = 2;
+/// Raised whenever the numbering of nodes, the meaning of a field or the bytes of an answer change. A part that knows
+/// another version is asked for raw series instead.
+pub const SUBPLAN_VERSION: u32 = 1;
 
 /// The text that a query was parsed from, and how.
 #[derive(Clone, Debug)]

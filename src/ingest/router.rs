@@ -116,7 +116,8 @@ impl Routed {
             self.refusals.add(refused.cause, 0, refused.samples as u64, || refused.reason.clone());
         }
         if let count @ 1.. = self.columns.exemplars_refused {
-            let reason = || format!("{count} exemplars are left out: their labels are too long or invalid, or they are too many");
+            let reason =
+                || format!("{count} exemplars are left out: their labels are invalid or over 128 characters, or they are too many");
             self.refusals.add(RefusalCause::InvalidExemplar, 0, count as u64, reason);
         }
     }
@@ -142,10 +143,6 @@ impl Routed {
         let replica = |value: &str| if value.is_empty() { 0 } else { xxhash_rust::xxh3::xxh3_64(value.as_bytes()) as u32 | 1 };
         self.ha_replicas = self.columns.left_out_values(&self.body).map(replica).collect();
         self.ha_interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
-    }
-
-    pub fn has_ha_replicas(&self) -> bool {
-        self.ha_replicas.iter().any(|replica| *replica != 0)
     }
 
     #[inline]

@@ -43,8 +43,7 @@ const WAITING_FACTOR: usize = 14;
 /// Timeout for looking up series ids on another node. On timeout the series are sent with their labels.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-const HA_SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Memory that routing needs for each cache miss: indexes, keys, hashes.
+/// What routing takes for each series that the cache does not know: places, keys, hashes.
 const ROUTING_BYTES: usize = 64;
 
 /// If a request has more new series than this, their ids are left for the next request to look up on a blocking thread.
@@ -87,8 +86,6 @@ pub struct Writer {
     sent_metadata: SentMetadata,
     /// A per-process key, so that senders cannot construct collisions of the raw label hash.
     secret: u64,
-    /// The incarnations that the cached ids belong to.
-    incarnations: Mutex<Vec<u64>>,
     columns: Mutex<Vec<SampleColumns>>,
     budget: Arc<ByteBudget>,
     /// The write slots. A client's small and large requests queue separately.
@@ -122,7 +119,6 @@ impl Writer {
             parser_runtime,
             secret: rand::random(),
             refusals,
-            incarnations: Mutex::new(Vec::new()),
             columns: Mutex::new(Vec::new()),
             node,
             limits,
@@ -197,9 +193,6 @@ impl Writer {
     {
         let topology = self.topology()?;
         let (mut routed, foreign, _reservation) = self.parse_and_route(origins, body, claimed_bytes, topology, rules, parse).await?;
-        if routed.has_ha_replicas() {
-            self.wait_for_ha_support().await?;
-        }
         let silent = self.look_up_elsewhere(&mut routed, &foreign).await;
         if self.limits.has_selectors() && routed.cache_misses() > 0 {
             let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), topology.shards);
@@ -211,7 +204,8 @@ impl Writer {
         let batches = routed.encode(rules.conflicts, topology, |metadata| !self.sent_metadata.knows(metadata));
         self.metrics.ingest.route.observe_since(start);
         let report = self.commit(&routed, batches, rules, deadline).await;
-        if report.is_ok() {
+        if let Ok(report) = &report {
+            self.refusals.record_missing_exemplars(origins.all(), routed.columns().exemplars.len(), report.outcome.exemplars);
             self.sent_metadata.remember(&routed.columns().metadata);
             if routed.cache_misses() <= REMEMBERED_MAX {
                 routed.remember_new(&self.cache, |shard, hashes, ids| {
@@ -221,19 +215,6 @@ impl Writer {
         }
         self.keep(routed.into_columns());
         report
-    }
-
-    /// Waits until all nodes have reported the log format they support, moments after a cluster is founded. Until then an HA pair's samples
-    /// would be stored twice.
-    async fn wait_for_ha_support(&self) -> Result<(), WriteFailure> {
-        let mut meta = self.node.watch_meta();
-        let deadline = tokio::time::Instant::now() + HA_SUPPORT_TIMEOUT;
-        while !self.node.is_upgraded() {
-            if !matches!(tokio::time::timeout_at(deadline, meta.changed()).await, Ok(Ok(()))) {
-                return Err(WriteFailure::Unavailable("HA pairs are deduplicated once all nodes run this version; try again".to_owned()));
-            }
-        }
-        Ok(())
     }
 
     async fn parse_and_route<P>(
@@ -419,7 +400,7 @@ impl Writer {
                 last = Some(ShardEntry { shard, entry });
                 continue;
             }
-            // Ids that the shard does not know: it is not the incarnation they were learnt from.
+            // The shard does not know some of the cached ids: their series were removed.
             self.metrics.ingest.unknown_series_retries.add(1);
             self.cache.clear();
             let mut again = PartOutcome::default();
@@ -470,13 +451,6 @@ impl Writer {
         let map = self.node.shard_map();
         if map.shard_count() == 0 {
             return Err(WriteFailure::Unavailable("the cluster is still forming; try again".to_string()));
-        }
-        let incarnations = map.shards.iter().map(|route| route.incarnation);
-        let mut known = self.incarnations.lock();
-        if !known.iter().copied().eq(incarnations.clone()) {
-            self.cache.clear();
-            self.sent_metadata.forget();
-            *known = incarnations.collect();
         }
         Ok(Topology { hash_key: HashKey(self.node.meta().hash_key), shards: map.shard_count() })
     }

@@ -7,13 +7,13 @@
 
 use std::fmt::Write;
 
+use scraping::protobuf::{Cursor, FIXED64, LENGTH, tag};
 use storage::Exemplar;
 
 use crate::decode_error::DecodeError;
 use crate::otlp::fault::Fault;
 use crate::otlp::labels::attributes;
 use crate::otlp::points::milliseconds;
-use crate::protobuf::{Cursor, FIXED64, LENGTH, tag};
 
 /// OpenMetrics' limit on an exemplar's labels. Attributes are dropped rather than exceed it.
 const CHARACTERS_MAX: usize = 128;

@@ -1,12 +1,12 @@
 //! One metric of a request, with its points not yet decoded. Its message is described in [`crate::otlp::translate`].
 
+use scraping::protobuf::{Cursor, LENGTH, VARINT, tag};
 use storage::MetricType;
 
 use crate::decode_error::DecodeError;
 use crate::otlp::any_value::utf8;
 use crate::otlp::names::NameKind;
 use crate::otlp::points;
-use crate::protobuf::{Cursor, LENGTH, VARINT, tag};
 
 /// The field that holds the points, for every kind of data.
 pub const POINT: u32 = tag(1, LENGTH);

@@ -11,11 +11,11 @@
 //! Integer buckets are deltas: the first from zero, each other from the previous one. A histogram has float counts if its total count is a
 //! float.
 
+use scraping::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 use storage::Histogram;
 use storage::histogram::{BUCKETS_MAX, Counts, ResetHint, Span, absolute_counts};
 
 use crate::decode_error::DecodeError;
-use crate::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 
 /// No valid histogram is longer, with a span, a count and a bound for each bucket. One byte of a message can become 16 when it is read.
 const MESSAGE_BYTES_MAX: usize = 32 * BUCKETS_MAX;

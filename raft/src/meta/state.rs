@@ -79,12 +79,9 @@ impl MetaState {
         std::iter::once((META_GROUP, &self.meta)).chain(shards)
     }
 
-    /// What `node` must have open now: group → incarnation. It opens what is missing and closes and wipes the rest.
-    pub fn groups_of(&self, node: NodeId) -> BTreeMap<GroupId, u64> {
-        self.placements()
-            .filter(|(_, placement)| placement.holders().contains(&node))
-            .map(|(group, placement)| (group, placement.incarnation))
-            .collect()
+    /// The groups that `node` must have open now. It opens what is missing and closes and wipes the rest.
+    pub fn groups_of(&self, node: NodeId) -> BTreeSet<GroupId> {
+        self.placements().filter(|(_, placement)| placement.holders().contains(&node)).map(|(group, _)| group).collect()
     }
 
     /// Whether the node is a member of any shard, or about to be one.
@@ -100,8 +97,8 @@ impl MetaState {
         self.nodes_in(MemberState::Active)
     }
 
-    /// The newest command format that every living member reads.
-    pub fn format(&self) -> u32 {
+    /// The newest format version that all members read. Nothing newer may be proposed or sent: see [`storage::format_version`].
+    pub fn format_version(&self) -> u32 {
         let living = self.members.values().filter(|member| !member.is_removed());
         living.map(|member| member.format).min().unwrap_or(0)
     }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::RaftSnapshotBuilder;
 use prost::Message;
-use storage::{Frozen, SeededBug, Shard, SnapshotImport};
+use storage::{Frozen, Shard, SnapshotImport};
 
 use crate::convert;
 use crate::log::log_writer::LogWriter;
@@ -43,16 +43,16 @@ pub struct SnapshotData {
 /// The content itself.
 pub enum Image {
     /// The durable image of a local shard, read when it is sent.
-    LocalShard { shard: Arc<Shard>, incarnation: u64 },
+    LocalShard(Arc<Shard>),
     /// The meta group's state, encoded.
     Meta(Bytes),
     /// All frames arrived; finishing the import makes them the shard's content.
-    ReceivedShard { import: Box<SnapshotImport>, incarnation: u64 },
+    ReceivedShard(Box<SnapshotImport>),
 }
 
 /// What is sealed.
 pub enum Source {
-    Shard { shard: Arc<Shard>, frozen: Option<Frozen>, incarnation: u64 },
+    Shard { shard: Arc<Shard>, frozen: Option<Frozen> },
     Meta { image: Bytes },
 }
 
@@ -82,9 +82,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let source = self.source.take().ok_or_else(|| io::Error::other("the group is closed, or the seal was built before"))?;
         let image = match source {
-            Source::Shard { shard, frozen, incarnation } => {
+            Source::Shard { shard, frozen } => {
                 self.seal_shard(&shard, frozen).await?;
-                Image::LocalShard { shard, incarnation }
+                Image::LocalShard(shard)
             }
             Source::Meta { image } => {
                 self.enter(Stage::Mark);
@@ -110,15 +110,7 @@ impl SnapshotBuilder {
         };
         self.enter(Stage::Mark);
         self.marker.image = shard.stamp();
-        if SeededBug::PurgeBeforeMarker.is_on() {
-            let (writer, group, marker) = (self.writer.clone(), self.group, self.marker.clone());
-            runtime::spawn(async move {
-                tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-                let _ = write_marker(&writer, group, &marker).await;
-            });
-        } else {
-            write_marker(&self.writer, self.group, &self.marker).await?;
-        }
+        write_marker(&self.writer, self.group, &self.marker).await?;
         let (snapshot, marked) = (self.marker.meta.last_log_id, read_marker(&self.writer, self.group)?.meta.last_log_id);
         assert!(snapshot <= marked, "invariant: group {} has a snapshot up to {snapshot:?} and a marker at {marked:?}", self.group);
         if let Some(frozen) = frozen {
