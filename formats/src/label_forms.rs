@@ -5,7 +5,7 @@ pub use promql::labels::METRIC_NAME;
 use scraping::protobuf::{Cursor, LENGTH, Malformed, tag};
 use thiserror::Error;
 
-/// Bounds of one series' labels. Far above anything sane; they keep one series from filling a batch.
+/// Limits for the labels of one series. Far above normal use; they keep one series from filling a batch.
 pub const LABELS_MAX: usize = 256;
 pub const LABEL_NAME_BYTES_MAX: usize = 1 << 10;
 pub const LABEL_VALUE_BYTES_MAX: usize = 16 << 10;

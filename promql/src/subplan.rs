@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::parser::ParserOptions;
 
-/// Raised whenever the numbering of nodes, the meaning of a field or the bytes of an answer change. A part that knows
+/// Incremented whenever the numbering of nodes, the meaning of a field or the encoding of a response changes. A part that has
 /// another version is asked for raw series instead.
 pub const SUBPLAN_VERSION: u32 = 1;
 

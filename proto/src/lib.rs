@@ -1,4 +1,4 @@
-//! Tern's wire: the messages and services of `proto/*.proto`, generated; no logic.
+//! The code generated from the gRPC messages and services in `proto/*.proto`; no logic.
 //!
 //! Every `bytes` field is a [`bytes::Bytes`], so that a payload is neither copied nor parsed in transit.
 
@@ -14,7 +14,7 @@ pub mod query {
     tonic::include_proto!("tern.query.v1");
 }
 
-/// Alerts on their way to the node that runs the alert manager (`alerting.proto`).
+/// Sending alerts to the node that runs the alert manager (`alerting.proto`).
 #[allow(clippy::all, clippy::pedantic, missing_docs)]
 pub mod alerting {
     tonic::include_proto!("tern.alerting.v1");
@@ -26,7 +26,7 @@ pub mod scrape {
     tonic::include_proto!("tern.scrape.v1");
 }
 
-/// Samples that a node has refused (`ingest.proto`).
+/// Samples that a node has rejected (`ingest.proto`).
 #[allow(clippy::all, clippy::pedantic, missing_docs)]
 pub mod ingest {
     tonic::include_proto!("tern.ingest.v1");

@@ -43,7 +43,7 @@ const WAITING_FACTOR: usize = 14;
 /// Timeout for looking up series ids on another node. On timeout the series are sent with their labels.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What routing takes for each series that the cache does not know: places, keys, hashes.
+/// The memory that routing needs for each series that is not in the cache: indexes, keys, hashes.
 const ROUTING_BYTES: usize = 64;
 
 /// If a request has more new series than this, their ids are left for the next request to look up on a blocking thread.

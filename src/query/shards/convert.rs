@@ -79,7 +79,7 @@ fn disk_matcher(name: &str, op: MatchOp, value: &str) -> Result<SeriesMatcher, S
     SeriesMatcher::new(name, op, value).map_err(|error| SourceError::Failed(error.to_string()))
 }
 
-/// The question to a peer that holds the shard of `selection`.
+/// The request to a peer that holds the shard of `selection`.
 pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions: &[language::Matcher]) -> wire::EvaluateRequest {
     let parser = subplan.query.parser;
     let conditions = Vec::from_iter((!conditions.is_empty()).then(|| wire::MatcherSet { matchers: matchers_to_wire(conditions) }));
