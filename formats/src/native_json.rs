@@ -3,14 +3,14 @@
 //! ```json
 //! [{"name": "http_requests", "labels": {"service": "auth"}, "timestamp": 1700000000, "value": 17}]
 //! ```
-//! The body is an array of such elements, or one element a line (NDJSON). `timestamp`: Unix seconds, whole or with a
-//! fraction; milliseconds from 1e11 on; RFC 3339; absent or null = now. `value`: a number, or a text with a number, "NaN",
-//! "+Inf" or "-Inf". `labels` may be absent.
+//! The body is an array of such elements, or one element per line (NDJSON). `timestamp`: Unix seconds, whole or with a fraction;
+//! milliseconds from 1e11 on; RFC 3339; absent or null = now. `value`: a number, or a string with a number, "NaN", "+Inf" or "-Inf".
+//! `labels` may be absent.
 //!
-//! An element that cannot be read is refused alone, with its number, from 0, and the reason. A field
-//! that is not known is an error too: a misspelt `labels` must not silently merge series.
+//! An element that cannot be read is rejected individually, with its number, from 0, and the reason. A field that is not known is an error
+//! too: a misspelt `labels` must not silently merge series.
 //!
-//! Texts go straight from the JSON into the arena; nothing is allocated for an element.
+//! Strings go straight from the JSON into the arena; nothing is allocated per element.
 
 use std::fmt;
 
@@ -26,8 +26,8 @@ use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 /// From here on a number is milliseconds: as seconds it would lie past the year 5138.
 const MILLISECONDS_FROM: f64 = 1e11;
 
-/// Stages a whole body; elements that cannot be read are listed in `columns.refused`. Errs when the body is neither an array nor lines
-/// of objects, or has too many elements.
+/// Stages a whole body; elements that cannot be read are listed in `columns.refused`. Fails when the body is neither an array nor lines of
+/// objects, or has too many elements.
 pub fn decode(body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "JSON body", limit_bytes: u32::MAX as usize });
@@ -67,7 +67,7 @@ impl Elements<'_> {
         is_valid
     }
 
-    /// Stages what follows the opening bracket of an array, up to where it is no JSON any more.
+    /// Stages what follows the opening bracket of an array, up to the first JSON syntax error.
     fn one_by_one(&mut self, mut rest: &[u8]) -> Result<(), DecodeError> {
         let problem = loop {
             rest = rest.trim_ascii_start();

@@ -37,7 +37,7 @@ pub struct Line {
     pub acknowledged: u64,
     /// How often each fault took effect.
     pub nemeses: BTreeMap<String, u64>,
-    /// How much each check has looked at.
+    /// How much each check covered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checked: BTreeMap<String, u64>,
     pub verdict: Verdict,
@@ -55,7 +55,7 @@ pub fn append(file: &Path, line: &Line) -> anyhow::Result<()> {
     opened.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("write {}", file.display()))
 }
 
-/// The commit that a tree stands at; `+` when files differ from it.
+/// The commit of a working tree; `+` when files differ from it.
 pub fn commit_of(tree: &Path) -> String {
     let git = |arguments: &[&str]| crate::shell::run("git", &[&["-C", tree.to_str().unwrap_or(".")], arguments].concat());
     let Ok(commit) = git(&["rev-parse", "--short=10", "HEAD"]) else { return "unknown".to_owned() };

@@ -1,6 +1,6 @@
-//! Parts of Tern that are off unless asked for, by the names of Prometheus' `--enable-feature`.
+//! Optional features, named as in Prometheus' `--enable-feature`.
 
-/// What is switched on.
+/// The enabled features.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Features {
     pub experimental_functions: bool,
@@ -20,7 +20,7 @@ const SWITCHES: [(&str, Switch); 5] = [
     ("search-api", |features| &mut features.search),
 ];
 
-/// Features that Prometheus has made stable. They are always on, and naming them is no error.
+/// Features that Prometheus has made stable. They are always on, and naming them is not an error.
 const ALWAYS_ON: [&str; 2] = ["promql-duration-expr", "native-histograms"];
 
 impl Features {

@@ -11,7 +11,7 @@ pub struct Place {
     pub column: u32,
 }
 
-/// A template with the name of the text that it stands in.
+/// A template with the name of the text that contains it.
 #[derive(Debug)]
 pub struct Definition {
     pub file: Arc<str>,
@@ -71,7 +71,7 @@ pub struct Command {
 pub struct Operand {
     pub place: Place,
     pub kind: OperandKind,
-    /// `.a.b` behind it.
+    /// The fields `.a.b` that follow it.
     pub fields: Vec<Arc<str>>,
 }
 

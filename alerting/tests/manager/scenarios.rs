@@ -1,5 +1,5 @@
-//! The scenarios of `scenarios.yaml`: once as they are, once with a new leader after every step, and once for every
-//! moment with a leader that dies after it has sent and before it has heard the answer.
+//! The scenarios of `scenarios.yaml`: once as they are, once with a new leader after every step, and once for every moment with a leader
+//! that dies after it has sent and before the response arrives.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +77,7 @@ impl Run {
     }
 }
 
-/// Plays a scenario and answers what was received, and at how many moments something happened.
+/// Plays a scenario and returns what was received, and at how many moments something happened.
 fn play(scenario: &Scenario, fate: Fate) -> (Vec<Received>, usize) {
     let mut world = World::new(scenario.yaml["config"].as_str().unwrap());
     world.troubles.extend(scenario.troubles(START_MS));

@@ -1,7 +1,7 @@
 //! A cursor over protobuf wire format that borrows everything and allocates nothing.
 //!
-//! It knows varints, tags, lengths and how to skip; messages are walked by hand where they are needed. All failures
-//! carry the byte offset in the whole body. Groups (wire types 3 and 4, long deprecated) are refused.
+//! It knows varints, tags, lengths and how to skip; messages are walked by hand where they are needed. All failures carry the byte offset
+//! in the whole body. Groups (wire types 3 and 4, long deprecated) are rejected.
 
 /// Why a message cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub const FIXED64: u32 = 1;
 pub const LENGTH: u32 = 2;
 pub const FIXED32: u32 = 5;
 
-/// `field << 3 | wire type`, as one byte stands on the wire for fields below 16.
+/// `field << 3 | wire type`, which is one byte on the wire for fields below 16.
 pub const fn tag(field: u32, wire_type: u32) -> u32 {
     field << 3 | wire_type
 }
@@ -39,13 +39,13 @@ impl<'a> Cursor<'a> {
         self.at
     }
 
-    /// What is left, without moving.
+    /// The remaining bytes, without advancing.
     #[inline(always)]
     pub fn rest(&self) -> &'a [u8] {
         &self.body[self.at..]
     }
 
-    /// The next byte, without moving: the whole tag of a record whose field is below 16.
+    /// The next byte, without advancing: the whole tag of a record whose field is below 16.
     #[inline(always)]
     pub fn peek(&self) -> Option<u8> {
         self.body.get(self.at).copied()
@@ -110,7 +110,7 @@ impl<'a> Cursor<'a> {
         Ok(u64::from_le_bytes(*bytes))
     }
 
-    /// Length of the next length-delimited record, checked against what is left; the cursor stands at its content.
+    /// Length of the next length-delimited record, checked against what is left; the cursor is left at its content.
     #[inline(always)]
     pub fn length(&mut self) -> Result<usize, Malformed> {
         let start = self.at;

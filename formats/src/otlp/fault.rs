@@ -5,10 +5,10 @@ use scraping::protobuf::Malformed;
 use crate::columns::RefusalCause;
 use crate::decode_error::DecodeError;
 
-/// How far a fault reaches.
+/// The scope of an error.
 #[derive(Debug)]
 pub enum Fault {
-    /// The bytes are no OTLP: the whole request is refused.
+    /// The bytes are not valid OTLP: the whole request is rejected.
     Broken(DecodeError),
     /// This point, metric or resource cannot be stored; the others can.
     Refused(RefusalCause, String),

@@ -24,7 +24,7 @@ impl<'a> Cursor<'a> {
         Some(u64::from_be_bytes(*taken))
     }
 
-    /// Seven bits a byte, the lowest first, with the highest bit set in all bytes but the last.
+    /// Seven bits per byte, the lowest first, with the highest bit set in all bytes but the last.
     pub fn varint(&mut self) -> Option<u64> {
         let mut value = 0;
         for (position, &byte) in self.0.iter().enumerate().take(10) {
@@ -37,7 +37,7 @@ impl<'a> Cursor<'a> {
         None
     }
 
-    /// The same for signed numbers, small ones of either sign being short.
+    /// The same for signed numbers, zigzag-encoded.
     pub fn signed_varint(&mut self) -> Option<i64> {
         self.varint().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
     }

@@ -1,10 +1,10 @@
-//! Where something stands, and what is wrong with it.
+//! Positions and errors.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A place in a text; both counted from one. Zero in a tree that was made to be written.
+/// A position in a text; both counted from one. Zero in a tree that was built for writing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     pub line: usize,
@@ -26,7 +26,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// Why a text is refused. Prints `LINE:COLUMN: MESSAGE`.
+/// Why a text is rejected. Prints `LINE:COLUMN: MESSAGE`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{position}: {message}")]
 pub struct YamlError {

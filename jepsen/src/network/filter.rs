@@ -10,7 +10,7 @@ use crate::shell::{run, run_with_input};
 
 const TABLE: &str = "inet tern";
 
-/// Makes the table that the chains stand in.
+/// Makes the table that holds the chains.
 pub fn prepare(namespace: &str) -> anyhow::Result<()> {
     nft(namespace, &format!("add table {TABLE}\n"))
 }
@@ -27,7 +27,7 @@ pub fn drop_from(namespace: &str, fault: &str, senders: &[Ipv4Addr], percent: u3
     nft(namespace, &script)
 }
 
-/// Packets that a fault was concerned with.
+/// The packets that a fault matched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Toll {
     pub arrived: u64,
@@ -41,7 +41,7 @@ impl std::ops::AddAssign for Toll {
     }
 }
 
-/// What a fault has met and dropped so far.
+/// What a fault has matched and dropped so far.
 pub fn toll(namespace: &str, fault: &str) -> anyhow::Result<Toll> {
     let listing = run("ip", &["netns", "exec", namespace, "nft", "list", "chain", "inet", "tern", fault])?;
     counted(&listing).with_context(|| format!("counters of {fault}: {listing}"))

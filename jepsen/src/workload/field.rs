@@ -1,4 +1,4 @@
-//! What the loads of a run share: the nodes to ask, the clock of the record, and the record.
+//! The state that the workloads of a run share: the nodes, the history and its clock.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -14,17 +14,17 @@ use crate::client::{Answer, Client};
 use crate::history::{Action, Lifetime, Operation, Outcome};
 use crate::wait;
 
-/// How long a client turns away from a node that failed it, as a load balancer does.
+/// How long a client avoids a node that failed it, as a load balancer does.
 const SHUNNED_FOR: Duration = Duration::from_secs(3);
 
 /// Where the timestamps of loads begin, before now: so far back that no jump of a clock by hours puts them
 /// into the future.
 const START_BEFORE_NOW_MS: i64 = 24 * 3_600_000;
 
-/// In this time every load has written to all its shards, as long as nobody hurts the cluster.
+/// In this time every load has written to all its shards, as long as there are no faults.
 const SETTLING: Duration = Duration::from_secs(4);
 
-/// Below this many samples a second, all workloads slow down in proportion.
+/// Below this many samples per second, all workloads slow down in proportion.
 const FULL_SPEED_RATE: f64 = 4000.0;
 /// Even then each client sends several requests during a fault.
 const SLOWDOWN_MAX: f64 = 10.0;
@@ -56,7 +56,7 @@ pub struct Field {
     busy: Mutex<BTreeSet<u64>>,
 }
 
-/// Entries of the Raft logs that acknowledgements named, and answers that contradict each other.
+/// Entries of the Raft logs that acknowledgements named, and responses that contradict each other.
 #[derive(Clone, Debug, Default)]
 pub struct NamedEntries {
     pub terms: Named,
@@ -64,7 +64,7 @@ pub struct NamedEntries {
 }
 
 impl NamedEntries {
-    /// Takes the header `X-Tern-Log` of an answer: `SHARD/TERM/INDEX …`. Answers the shards.
+    /// Records the header `X-Tern-Log` of a response (`SHARD/TERM/INDEX …`), and returns the shards.
     fn take(&mut self, header: &str) -> Vec<u64> {
         let mut shards = Vec::new();
         for entry in header.split_ascii_whitespace() {
@@ -93,7 +93,7 @@ impl Field {
         Field::with_rate(targets, times, FULL_SPEED_RATE)
     }
 
-    /// For a run whose streams write `rate` samples a second.
+    /// For a run whose streams write `rate` samples per second.
     pub fn with_rate(targets: Vec<(u64, Client)>, times: Times, rate: f64) -> Arc<Field> {
         Arc::new(Field {
             targets: RwLock::new(targets),
@@ -139,8 +139,7 @@ impl Field {
         self.wall_ms + (at_ns / 1_000_000) as i64
     }
 
-    /// What the machine's clock says now, as the cluster's would. [`Field::wall_ms`] does not follow it when it is
-    /// set right.
+    /// What the machine's clock says now, as the cluster's would. [`Field::wall_ms`] does not follow it when it is corrected.
     pub fn clock_ms(&self) -> i64 {
         machine_ms() + self.times.ahead_ms
     }
@@ -187,7 +186,7 @@ impl Field {
         (self.acknowledged.load(Ordering::Relaxed), self.samples.load(Ordering::Relaxed))
     }
 
-    /// What an acknowledgement said about the logs. Answers the shards that it names.
+    /// What an acknowledgement said about the logs. Returns the shards that it names.
     pub fn name_entries(&self, answer: &Answer) -> Vec<u64> {
         let Some(header) = answer.header("x-tern-log") else { return Vec::new() };
         self.entries.lock().unwrap_or_else(PoisonError::into_inner).take(header)
@@ -198,7 +197,7 @@ impl Field {
         self.busy.lock().unwrap_or_else(PoisonError::into_inner).extend(shards);
     }
 
-    /// Whoever looks for an idle shard lets the others find theirs first.
+    /// Waits, so that the other workloads find their shards before an idle one is chosen.
     pub async fn let_others_settle(&self) {
         self.pause(SETTLING).await;
     }
@@ -248,7 +247,7 @@ impl Field {
         }
     }
 
-    /// Repeats what may fail while a run is being healed: final reads.
+    /// Retries something that may fail while the cluster recovers, such as the final reads.
     pub async fn insist<T, F, R>(&self, what: &str, limit: Duration, attempt: F) -> anyhow::Result<T>
     where
         F: Fn() -> R,

@@ -1,7 +1,7 @@
-//! Tells what this node cannot use of its files: Prometheus' configuration, rule files, the alert manager's configuration.
+//! Reports errors in this node's files: the Prometheus configuration, rule files and the Alertmanager configuration.
 //!
-//! A node starts in spite of them, for the cluster may have a good configuration. So they must be seen: in this node's
-//! `/api/v1/notifications`, and through the meta group's store in `/api/v1/status/cluster` and `tern admin status` of every node.
+//! A node starts despite such errors, because the cluster may have a valid configuration. They are shown in this node's
+//! `/api/v1/notifications` and, through the meta group's store, in `/api/v1/status/cluster` and `tern admin status` on every node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use raft::MetaState;
 use crate::coordination::store;
 use crate::http::App;
 
-/// Followed by a node's id. The value is a JSON list of texts; without problems there is no key.
+/// Key prefix, followed by a node id. The value is a JSON list of strings; a node without errors has no key.
 const PREFIX: &str = "tern/file-problems/";
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// The log has all of them, in full.
 const PROBLEMS_MAX: usize = 20;
 const PROBLEM_BYTES_MAX: usize = 1000;
 
-/// Keeps notifications and store up to date, until it is dropped.
+/// Keeps the notifications and the store up to date until the future is dropped.
 pub async fn tell_file_problems(app: Arc<App>) {
     let mut told: Vec<String> = Vec::new();
     loop {
@@ -33,7 +33,7 @@ pub async fn tell_file_problems(app: Arc<App>) {
     }
 }
 
-/// What a node has told last.
+/// The errors that a node reported last.
 pub fn of_node(meta: &MetaState, node: u64) -> Vec<String> {
     store::json(&meta.kv, &format!("{PREFIX}{node}")).unwrap_or_default()
 }

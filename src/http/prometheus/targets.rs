@@ -1,6 +1,6 @@
-//! What is scraped, in the whole cluster: `/api/v1/targets` and its kin, as Prometheus' own pages ask for them.
+//! The scrape targets of the whole cluster: `/api/v1/targets` and related endpoints, in Prometheus' format.
 //!
-//! Every node knows all targets; how they fare is asked of the nodes that scrape them.
+//! Every node knows all targets. Their health is fetched from the nodes that scrape them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ use crate::http::prometheus::envelope::{self, Remarks, small};
 use crate::query::patterns::PatternBudget;
 use crate::scrape::{ClusterHealth, Pool, TargetHealth};
 
-/// Values of one target, roughly.
+/// Estimated number of JSON values per target.
 const TARGET_VALUES: usize = 40;
 
 /// `GET /api/v1/targets`: any `state=` is allowed, an unknown one shows nothing.

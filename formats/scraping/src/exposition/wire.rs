@@ -38,7 +38,7 @@ impl<'a> Cursor<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// A message, a text or packed numbers; empty for another type.
+    /// A message, a string or packed numbers; empty for another type.
     pub fn bytes(self) -> &'a [u8] {
         if let Field::Bytes(bytes) = self { bytes } else { &[] }
     }

@@ -43,7 +43,7 @@ pub fn kinds_needed(role: KubernetesRole, attach: &AttachMetadata) -> Vec<Kind> 
 }
 
 impl Cluster {
-    /// One group for each object of the role. Errs when they do not fit into `room`.
+    /// One group for each object of the role. Fails when they do not fit into `room`.
     pub fn groups(&self, role: KubernetesRole, attach: &AttachMetadata, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
         self.all(role.kind()).map(|object| room.admit(self.group(role, attach, object))).collect()
     }
@@ -87,7 +87,7 @@ impl Cluster {
         group
     }
 
-    /// A pod whose node is unknown was left out by a selector for nodes.
+    /// A pod whose node is unknown was filtered out by a node selector.
     fn attach_node(&self, pod: &Value, group: &mut TargetGroup) {
         let name = text(pod, "/spec/nodeName");
         match self.get(Kind::Node, &name) {

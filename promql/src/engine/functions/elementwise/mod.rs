@@ -18,7 +18,7 @@ pub fn is_elementwise(function: Function) -> bool {
         || matches!(function, Function::Clamp | Function::ClampMin | Function::ClampMax | Function::Round)
 }
 
-/// Applies a function to all values of a series. `scalars` are the other arguments, one value a step each.
+/// Applies a function to all values of a series. `scalars` are the other arguments, one value per step each.
 pub fn apply(function: Function, column: &mut Column, scalars: &[Vec<f64>]) {
     if let Some(math) = math(function) {
         return column.map_floats(math);
@@ -65,7 +65,7 @@ fn round(value: f64, to_nearest: f64) -> f64 {
     (value * inverse + 0.5).floor() / inverse
 }
 
-/// Nothing when the bounds are the wrong way round.
+/// Absent if `max` is less than `min`.
 fn clamp(value: f64, min: f64, max: f64) -> f64 {
     if max < min { ABSENT } else { max_of(min, min_of(max, value)) }
 }
