@@ -29,6 +29,12 @@ const COMPILED_BYTES_MAX: usize = 10 << 20;
 /// A search with one pattern may take this much memory. See [`search_bytes`].
 const SEARCH_BYTES_MAX: usize = 64 << 20;
 
+/// The states of the lazy DFA that a search builds, and that its pattern keeps, may take this much memory, and so much more for each
+/// byte of the pattern. The library's default of 2 MiB would let a request of 1 500 short patterns take gigabytes.
+const DFA_BYTES: usize = 64 << 10;
+const DFA_BYTES_PER_PATTERN_BYTE: usize = 64;
+const DFA_BYTES_MAX: usize = 2 << 20;
+
 /// A regular expression that matches a whole value or nothing; the dot matches newlines too, as in Prometheus 3.
 #[derive(Clone)]
 pub struct AnchoredRegex {
@@ -56,7 +62,7 @@ impl AnchoredRegex {
     fn with_captures(pattern: &str, captures: WhichCaptures) -> Result<Self, RegexError> {
         let parsed = syntax::parse(pattern)?;
         let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
-        Ok(Self { pattern: pattern.to_owned(), compiled: compile(&anchored, captures)?, names: parsed.names.into() })
+        Ok(Self { pattern: pattern.to_owned(), compiled: compile(&anchored, captures, pattern.len())?, names: parsed.names.into() })
     }
 
     /// The expression as a tree, without the anchors around it: the index looks for literals in it.
@@ -103,8 +109,9 @@ impl RegexError {
     }
 }
 
-fn compile(tree: &Hir, captures: WhichCaptures) -> Result<meta::Regex, RegexError> {
-    let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX)).which_captures(captures);
+fn compile(tree: &Hir, captures: WhichCaptures, pattern_bytes: usize) -> Result<meta::Regex, RegexError> {
+    let dfa_bytes = (DFA_BYTES + DFA_BYTES_PER_PATTERN_BYTE * pattern_bytes).min(DFA_BYTES_MAX);
+    let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX)).hybrid_cache_capacity(dfa_bytes).which_captures(captures);
     let compiled = meta::Builder::new().configure(limits).build_from_hir(tree).ok();
     compiled.filter(|compiled| search_bytes(compiled) <= SEARCH_BYTES_MAX).ok_or_else(RegexError::too_large)
 }
@@ -217,6 +224,17 @@ mod tests {
         assert!(AnchoredRegex::new(r"(\pL{1000}|\pN{1000}){1}").is_err());
         assert!(AnchoredRegex::new(&"a".repeat(PATTERN_BYTES_MAX + 1)).is_err());
         assert!(AnchoredRegex::new(&vec!["service-name"; 10_000].join("|")).is_ok());
+    }
+
+    #[test]
+    fn a_short_pattern_keeps_a_small_cache() {
+        let regex = AnchoredRegex::for_matching(".*[0-7].{20}[g-z]").unwrap();
+        let mut cache = regex.compiled.create_cache();
+        for number in 1..300u128 {
+            let value = format!("{:040x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
+            assert!(regex.compiled.search_half_with(&mut cache, &regex_automata::Input::new(&value)).is_none());
+            assert!(cache.memory_usage() < 256 << 10, "{} bytes", cache.memory_usage());
+        }
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub struct SearchRegex {
 impl SearchRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
         let parsed = syntax::parse_plain(pattern)?;
-        Ok(Self { compiled: compile(&parsed.hir, WhichCaptures::All)?, names: parsed.names.into() })
+        Ok(Self { compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?, names: parsed.names.into() })
     }
 
     /// Whether a part of `text` matches.
