@@ -42,7 +42,7 @@ impl ExemplarRing {
         if let Some(newest) = places.back().map(|place| &self.entries[(place - self.first) as usize].1) {
             let is_newer = order(newest, exemplar).is_lt();
             if !is_newer {
-                let is_known = places.iter().any(|place| is_same(&self.entries[(place - self.first) as usize].1, exemplar));
+                let is_known = places.binary_search_by(|place| order(&self.entries[(place - self.first) as usize].1, exemplar)).is_ok();
                 return if is_known { ExemplarFate::Duplicate } else { ExemplarFate::OutOfOrder };
             }
         }
@@ -126,10 +126,6 @@ impl ExemplarRing {
 fn order(left: &Exemplar, right: &Exemplar) -> std::cmp::Ordering {
     let times = left.timestamp_ms.cmp(&right.timestamp_ms);
     times.then_with(|| left.value.total_cmp(&right.value)).then_with(|| left.labels.cmp(&right.labels))
-}
-
-fn is_same(left: &Exemplar, right: &Exemplar) -> bool {
-    order(left, right).is_eq()
 }
 
 #[cfg(test)]

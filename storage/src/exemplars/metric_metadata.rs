@@ -14,11 +14,14 @@ use crate::exemplar::Metadata;
 const ENTRIES_MAX: usize = 8;
 /// Metrics of one shard.
 const METRICS_MAX: usize = 100_000;
+/// Texts of all entries of one shard. Every metadata request copies them.
+const BYTES_MAX: usize = 32 << 20;
 
 /// Metadata entries by metric name.
 #[derive(Debug, Default)]
 pub(crate) struct MetricMetadata {
     metrics: BTreeMap<String, Vec<Metadata>>,
+    bytes: usize,
 }
 
 impl MetricMetadata {
@@ -27,13 +30,19 @@ impl MetricMetadata {
         if !self.metrics.contains_key(&metadata.metric) && self.metrics.len() >= METRICS_MAX {
             return false;
         }
+        let is_known = self.metrics.get(&metadata.metric).is_some_and(|entries| entries.contains(metadata));
+        if !is_known && self.bytes + text_bytes(metadata) > BYTES_MAX {
+            return false;
+        }
         let entries = self.metrics.entry(metadata.metric.clone()).or_default();
         if entries.first() == Some(metadata) {
             return false;
         }
+        self.bytes -= entries.iter().map(text_bytes).sum::<usize>();
         entries.retain(|entry| entry != metadata);
         entries.insert(0, metadata.clone());
         entries.truncate(ENTRIES_MAX);
+        self.bytes += entries.iter().map(text_bytes).sum::<usize>();
         true
     }
 
@@ -64,12 +73,26 @@ impl MetricMetadata {
     }
 }
 
+fn text_bytes(metadata: &Metadata) -> usize {
+    metadata.metric.len() + metadata.help.len() + metadata.unit.len()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn entry(metric: &str, help: impl std::fmt::Display) -> Metadata {
         Metadata { metric: metric.into(), help: help.to_string(), ..Metadata::default() }
+    }
+
+    #[test]
+    fn long_texts_are_bounded_in_bytes_also_after_a_restart() {
+        let (mut metadata, help) = (MetricMetadata::default(), "x".repeat(4000));
+        let kept = (0..10_000).filter(|number| metadata.push(&entry(&format!("m{}", number / 2), format!("{number}{help}")))).count();
+        assert!((8000..8400).contains(&kept), "{kept}");
+        let mut bytes = Vec::new();
+        metadata.encode(&mut bytes);
+        assert!(MetricMetadata::decode(&mut Cursor::new(&bytes, "test")).unwrap().entries(None) == metadata.entries(None));
     }
 
     #[test]
