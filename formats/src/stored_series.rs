@@ -1,10 +1,13 @@
 //! A series as it is stored: what remote read, federation and exports write out.
 
 use promql::labels::Labels;
+use storage::Histogram;
 use storage::histogram::chunk::Sample;
 
 /// The approximate memory of a native histogram.
-const HISTOGRAM_BYTES: usize = 512;
+pub fn histogram_bytes(histogram: &Histogram) -> usize {
+    256 + 8 * (histogram.bucket_count() + histogram.custom_values.len() + histogram.positive_spans.len() + histogram.negative_spans.len())
+}
 
 /// A series with all its samples in a range. Timestamps are strictly increasing in each list, and none is in both.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +32,7 @@ pub struct HasHistograms {
 impl StoredSeries {
     /// The approximate memory of the samples.
     pub fn bytes(&self) -> usize {
-        self.timestamps.len() * 16 + self.histograms.len() * HISTOGRAM_BYTES
+        self.timestamps.len() * 16 + self.histograms.iter().map(|(_, histogram)| histogram_bytes(histogram)).sum::<usize>()
     }
 
     pub fn is_empty(&self) -> bool {

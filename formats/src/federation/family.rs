@@ -8,7 +8,7 @@ use promql::sample::is_stale;
 use storage::Histogram;
 use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint};
 
-use crate::stored_series::StoredSeries;
+use crate::stored_series::{StoredSeries, histogram_bytes};
 
 /// The label that a scraper would otherwise fill with this node's own address.
 const INSTANCE: &str = "instance";
@@ -80,6 +80,15 @@ impl Newest {
         let mut parts: Vec<Newest> = buckets.collect();
         parts.extend([part("_bucket", Some(f64::INFINITY), count), part("_count", None, count), part("_sum", None, histogram.sum)]);
         parts
+    }
+
+    /// Its approximate memory. The texts of labels are shared with the index.
+    pub fn bytes(&self) -> usize {
+        let value = match &self.value {
+            NewestValue::Float(_) => 0,
+            NewestValue::Histogram(histogram) => histogram_bytes(histogram),
+        };
+        size_of::<Newest>() + size_of_val(&self.labels[..]) + self.name.len() + value
     }
 
     pub fn kind(&self) -> Kind {

@@ -1,5 +1,7 @@
 //! Families as length-prefixed `io.prometheus.client.MetricFamily` messages. The only format that carries native histograms.
 
+use std::io::{self, Write};
+
 use scraping::exposition::Escaping;
 use storage::histogram::{Counts, Span};
 use storage::{Histogram, varint};
@@ -19,18 +21,30 @@ fn type_number(kind: Kind) -> u64 {
     }
 }
 
-/// Appends the samples of one family:
+/// Writes the samples of one family:
 /// `MetricFamily { string name = 1; MetricType type = 3; repeated Metric metric = 4; }`
-pub fn put_family(out: &mut Vec<u8>, samples: &[Newest], escaping: Escaping) {
-    let Some(first) = samples.first() else { return };
-    let mut family = Vec::new();
-    put_bytes(&mut family, 1, escaped(&first.name, escaping).as_bytes());
-    put_unsigned(&mut family, 3, type_number(first.kind()));
+///
+/// The length comes first and a family can be huge, so each sample is encoded twice instead of all being held.
+pub fn write_family(out: &mut impl Write, samples: &[Newest], escaping: Escaping) -> io::Result<()> {
+    let Some(first) = samples.first() else { return Ok(()) };
+    let (mut head, mut piece) = (Vec::new(), Vec::new());
+    put_bytes(&mut head, 1, escaped(&first.name, escaping).as_bytes());
+    put_unsigned(&mut head, 3, type_number(first.kind()));
+    let encode = |piece: &mut Vec<u8>, sample| {
+        piece.clear();
+        put_message(piece, 4, |out| put_metric(out, sample, escaping));
+        piece.len()
+    };
+    let length = head.len() + samples.iter().map(|sample| encode(&mut piece, sample)).sum::<usize>();
+    piece.clear();
+    varint::put(&mut piece, length as u64);
+    piece.extend_from_slice(&head);
+    out.write_all(&piece)?;
     for sample in samples {
-        put_message(&mut family, 4, |out| put_metric(out, sample, escaping));
+        encode(&mut piece, sample);
+        out.write_all(&piece)?;
     }
-    varint::put(out, family.len() as u64);
-    out.extend_from_slice(&family);
+    Ok(())
 }
 
 /// `Metric { repeated LabelPair label = 1; Untyped untyped = 5; int64 timestamp_ms = 6; Histogram histogram = 7; }`
@@ -96,7 +110,7 @@ mod tests {
     fn a_family_is_the_bytes_of_its_message() {
         let sample = Newest { name: "up".into(), labels: vec![Label::new("a", "b")], timestamp_ms: 300, value: NewestValue::Float(1.0) };
         let mut out = Vec::new();
-        put_family(&mut out, &[sample], Escaping::Underscores);
+        write_family(&mut out, &[sample], Escaping::Underscores).expect("memory");
         let mut expected = vec![30, 0x0a, 2, b'u', b'p', 0x18, 3, 0x22, 22, 0x0a, 6, 0x0a, 1, b'a', 0x12, 1, b'b', 0x2a, 9, 0x09];
         expected.extend(1.0f64.to_le_bytes());
         expected.extend([0x30, 0xac, 0x02]);
@@ -106,7 +120,8 @@ mod tests {
     fn family_of(histogram: Histogram) -> Vec<u8> {
         let value = NewestValue::Histogram(Box::new(histogram));
         let mut out = Vec::new();
-        put_family(&mut out, &[Newest { name: "h".into(), labels: vec![], timestamp_ms: 0, value }], Escaping::Underscores);
+        write_family(&mut out, &[Newest { name: "h".into(), labels: vec![], timestamp_ms: 0, value }], Escaping::Underscores)
+            .expect("memory");
         out
     }
 

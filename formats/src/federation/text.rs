@@ -1,5 +1,7 @@
 //! Families as text: Prometheus' format 0.0.4, and OpenMetrics, which differs in type names, number format and the `# EOF` line.
 
+use std::io::{self, Write};
+
 use scraping::exposition::Escaping;
 use scraping::labels::is_legacy_metric_name;
 
@@ -14,18 +16,21 @@ pub enum TextFormat {
     OpenMetrics,
 }
 
-/// Appends the samples of one family. The text formats cannot express native histograms, so their families are omitted.
-pub fn put_family(out: &mut Vec<u8>, samples: &[Newest], format: TextFormat, escaping: Escaping) {
-    let Some(first) = samples.first().filter(|first| first.kind() == Kind::Float) else { return };
+/// Writes the samples of one family, one at a time. The text formats cannot express native histograms, so their families are omitted.
+pub fn write_family(out: &mut impl Write, samples: &[Newest], format: TextFormat, escaping: Escaping) -> io::Result<()> {
+    let Some(first) = samples.first().filter(|first| first.kind() == Kind::Float) else { return Ok(()) };
     let name = escaped(&first.name, escaping);
-    out.extend_from_slice(b"# TYPE ");
-    put_name(out, &name);
-    out.extend_from_slice(if format == TextFormat::Prometheus { b" untyped\n" } else { b" unknown\n" });
+    let mut lines = b"# TYPE ".to_vec();
+    put_name(&mut lines, &name);
+    lines.extend_from_slice(if format == TextFormat::Prometheus { b" untyped\n" } else { b" unknown\n" });
     for sample in samples {
         if let NewestValue::Float(value) = sample.value {
-            put_sample(out, &name, sample, value, format, escaping);
+            put_sample(&mut lines, &name, sample, value, format, escaping);
         }
+        out.write_all(&lines)?;
+        lines.clear();
     }
+    Ok(())
 }
 
 /// Appends the trailer after the last family.
@@ -116,7 +121,7 @@ mod tests {
 
     fn page(samples: &[Newest], format: TextFormat, escaping: Escaping) -> String {
         let mut out = Vec::new();
-        put_family(&mut out, samples, format, escaping);
+        write_family(&mut out, samples, format, escaping).expect("memory");
         put_end(&mut out, format);
         String::from_utf8(out).expect("UTF-8")
     }

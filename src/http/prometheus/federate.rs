@@ -1,6 +1,6 @@
 //! `GET /federate`: the newest sample of each selected series, for another Prometheus to scrape.
 
-use std::io::Write;
+use std::io::{BufWriter, IntoInnerError, Write};
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -34,51 +34,59 @@ pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     let content_type = HeaderValue::from_str(&format.content_type());
     let content_type = content_type.map_err(|error| PlainFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let series = app.queries.whole_series(consistency, read.admitted).await?;
-    let settings = app.bulk_read_settings();
+    let (settings, bytes_max) = (app.bulk_read_settings(), app.settings.query.memory_bytes);
     let now_ms = clock::now_ms();
     // A sample exactly as old as the lookback delta is excluded.
     let start_ms = now_ms - app.settings.query.lookback.as_millis() as i64 + 1;
     let mut head = [(header::CONTENT_TYPE, content_type)].into_response();
     answer::add_warnings(&mut head, &series.warnings);
     let written = answer::respond(read.delivery, head, move |out| {
-        let mut samples = newest(series.select(&selectors, start_ms, now_ms)?, &settings)?;
+        let mut samples = newest(series.select(&selectors, start_ms, now_ms)?, &settings, bytes_max)?;
         sort_by_family(&mut samples);
         write(out, &samples, format)
     });
     Ok(written.await?)
 }
 
-fn newest(mut selected: SeriesStream, settings: &BulkReadSettings) -> Result<Vec<Newest>, QueryFailure> {
-    let mut samples = Vec::new();
+/// Families are sorted by name, so all samples are held until the last one is read: at most `bytes_max` of them.
+fn newest(mut selected: SeriesStream, settings: &BulkReadSettings, bytes_max: usize) -> Result<Vec<Newest>, QueryFailure> {
+    let (mut samples, mut bytes) = (Vec::new(), 0);
     while let Some(series) = selected.next()? {
-        samples.append(&mut Newest::of(&series, &settings.external_labels));
+        let mut of_series = Newest::of(&series, &settings.external_labels);
+        bytes += of_series.iter().map(Newest::bytes).sum::<usize>();
+        samples.append(&mut of_series);
         if samples.len() > settings.federate_series_max {
             let most = settings.federate_series_max;
             return Err(QueryFailure::Execution(format!("more than {most} series (bulk_read.federate_series_max); select fewer")));
+        }
+        if bytes > bytes_max {
+            return Err(QueryFailure::Execution(format!(
+                "the samples take more than {bytes_max} bytes (query.memory_bytes); select fewer"
+            )));
         }
     }
     Ok(samples)
 }
 
 fn write(out: &mut AnswerWriter, samples: &[Newest], format: Format) -> Result<(), QueryFailure> {
-    let mut buffer = Vec::new();
     let as_text = match format.page {
         Page::Text => Some(TextFormat::Prometheus),
         Page::OpenMetrics(_) => Some(TextFormat::OpenMetrics),
         Page::Protobuf => None,
     };
+    let mut out = BufWriter::new(out);
     for family in families(samples) {
         match as_text {
-            Some(text_format) => text::put_family(&mut buffer, family, text_format, format.escaping),
-            None => protobuf::put_family(&mut buffer, family, format.escaping),
+            Some(text_format) => text::write_family(&mut out, family, text_format, format.escaping)?,
+            None => protobuf::write_family(&mut out, family, format.escaping)?,
         }
-        out.write_all(&buffer)?;
-        buffer.clear();
     }
+    let mut end = Vec::new();
     if let Some(text_format) = as_text {
-        text::put_end(&mut buffer, text_format);
+        text::put_end(&mut end, text_format);
     }
-    Ok(out.write_all(&buffer)?)
+    // `flush` would also flush the compressor.
+    Ok(out.into_inner().map_err(IntoInnerError::into_error)?.write_all(&end)?)
 }
 
 #[cfg(test)]
@@ -105,7 +113,7 @@ mod tests {
         let samples: Vec<Newest> = values.iter().map(sample).collect();
         for format in [TextFormat::Prometheus, TextFormat::OpenMetrics] {
             let mut page = Vec::new();
-            text::put_family(&mut page, &samples, format, Escaping::AllowUtf8);
+            text::write_family(&mut page, &samples, format, Escaping::AllowUtf8).expect("memory");
             text::put_end(&mut page, format);
             let mut columns = SampleColumns::new();
             let format = if format == TextFormat::Prometheus { Format::Text } else { Format::OpenMetrics };
@@ -114,5 +122,30 @@ mod tests {
             assert_eq!(bits(&columns.values), bits(&values));
             assert!(columns.timestamps.iter().all(|&timestamp| timestamp == 1_700_000_000_123));
         }
+    }
+
+    /// Remembers the length of the longest write.
+    struct Longest(usize);
+
+    impl Write for Longest {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0 = self.0.max(bytes.len());
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    /// The series of one histogram with thousands of bounds share their labels in memory, but not in the response.
+    #[test]
+    fn a_family_is_not_held_in_one_buffer() {
+        let labels = vec![Label::new("long", "x".repeat(1000))];
+        let family = vec![Newest { name: "h_bucket".into(), labels, timestamp_ms: 0, value: NewestValue::Float(1.0) }; 100];
+        let mut longest = Longest(0);
+        text::write_family(&mut longest, &family, TextFormat::Prometheus, Escaping::AllowUtf8).expect("no errors");
+        protobuf::write_family(&mut longest, &family, Escaping::AllowUtf8).expect("no errors");
+        assert!((1000..1100).contains(&longest.0), "{}", longest.0);
     }
 }
