@@ -20,12 +20,14 @@ const UNMEASURED: usize = 3;
 /// The size charged for a pattern that fails to compile.
 const REFUSED_BYTES: usize = BYTES_MAX / 8;
 const PATTERNS_MAX: usize = 4096;
-/// Limit on the tokens of one query.
+/// Of one text, and of all texts of one request.
 const TOKENS_MAX: usize = 64 << 10;
+const REQUEST_TOKENS_MAX: usize = 512 << 10;
 
 /// The total memory of one request's patterns.
 #[derive(Default)]
 pub struct PatternBudget {
+    tokens: usize,
     seen: usize,
     bytes: usize,
     /// Bytes of each pattern that was measured.
@@ -55,10 +57,15 @@ impl PatternBudget {
         let mut lexer = Lexer::new(text, Language::Expression);
         let mut open: Vec<Bracket> = Vec::new();
         let (mut follows_operator, mut follows_label_replace) = (false, false);
-        let mut tokens = 0;
+        let tokens_before = self.tokens;
         while let Ok(token) = lexer.next_token() {
-            tokens += 1;
-            if tokens > TOKENS_MAX {
+            self.tokens += 1;
+            if self.tokens > REQUEST_TOKENS_MAX {
+                return Err(QueryFailure::BadQuery(format!(
+                    "more than {REQUEST_TOKENS_MAX} tokens in all expressions; send fewer at a time"
+                )));
+            }
+            if self.tokens - tokens_before > TOKENS_MAX {
                 return Err(QueryFailure::BadQuery(format!("more than {TOKENS_MAX} tokens; name many values in one regular expression")));
             }
             let in_pattern = open.last().is_some_and(Bracket::is_at_pattern);
@@ -141,6 +148,8 @@ mod tests {
         let mut budget = PatternBudget::default();
         let taken = (0..1100).map(|_| budget.take(r#"{a=~".{1000}"}"#)).take_while(Result::is_ok).count();
         assert!((3..100).contains(&taken), "{taken}");
+        let (mut budget, long) = (PatternBudget::default(), format!("{{{}}}", r#"a="","#.repeat(10_000)));
+        assert_eq!((0..20).take_while(|_| budget.take(&long).is_ok()).count(), 13, "their tokens too");
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub fn decode(body: &[u8]) -> Result<ReadRequest, RequestError> {
             field if field == tag(2, VARINT) => accepted.push(request.varint()?),
             field if field == tag(2, LENGTH) => {
                 let mut packed = request.message()?;
-                while !packed.is_empty() {
+                while !packed.is_empty() && accepted.len() <= QUERIES_MAX {
                     accepted.push(packed.varint()?);
                 }
             }
