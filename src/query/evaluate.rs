@@ -24,6 +24,7 @@ pub struct ShardSource {
     pub oldest_ms: i64,
     /// Enforced matchers, added to every selector of the query.
     pub conditions: Vec<Matcher>,
+    pub deadline: Instant,
     pub metrics: Arc<SelfMetrics>,
 }
 
@@ -35,7 +36,7 @@ impl Source for ShardSource {
         }
         let (replica, metrics) = (Arc::clone(&self.replica), Arc::clone(&self.metrics));
         let matchers = matchers_to_disk(request.matchers.iter().chain(&self.conditions))?;
-        let cursor = LocalCursor::open(replica, &matchers, start_ms, request.end_ms, &request.hints, metrics)?;
+        let cursor = LocalCursor::open(replica, &matchers, (start_ms, request.end_ms), &request.hints, self.deadline, metrics)?;
         Ok(vec![Box::new(cursor)])
     }
 }
@@ -45,10 +46,10 @@ pub fn send_evaluated(
     engine: &Engine,
     source: &ShardSource,
     subplan: &Subplan,
-    (deadline, cancel): (Instant, Arc<AtomicBool>),
+    cancel: Arc<AtomicBool>,
     sender: &mpsc::Sender<Result<wire::EvaluateFrame, Status>>,
 ) -> Result<(), Status> {
-    let limits = QueryOptions { cancel: Some(cancel), deadline: Some(deadline), ..QueryOptions::default() };
+    let limits = QueryOptions { cancel: Some(cancel), deadline: Some(source.deadline), ..QueryOptions::default() };
     let send = |frame: Vec<u8>| {
         let frame = wire::EvaluateFrame { frame: frame.into() };
         sender.blocking_send(Ok(frame)).map_err(|_| QueryError::Source(SourceError::Canceled("the client has gone".to_string())))

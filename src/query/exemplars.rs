@@ -15,6 +15,7 @@ use crate::query::failure::QueryFailure;
 use crate::query::label_queries::Found;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::{labels_from_canonical, labels_from_disk, matchers_to_disk, matchers_to_wire};
+use crate::query::shards::local::select_any_until;
 use crate::query::shards::remote::source_error;
 use crate::query::shards::source::ClusterSource;
 use crate::system::blocking::spawn_blocking;
@@ -92,8 +93,8 @@ impl Runner {
 fn exemplars_of_shard(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
     if let Some(replica) = source.replicas.local(shard) {
         let selectors = scope.selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>()?;
-        let found = replica.exemplars(&selectors, scope.start_ms, scope.end_ms).into_iter();
-        return Ok(found.map(|(labels, exemplars)| (labels_from_disk(labels), exemplars)).collect());
+        let found = select_any_until(&selectors, source.deadline, |selectors| replica.exemplars(selectors, scope.start_ms, scope.end_ms))?;
+        return Ok(found.into_iter().map(|(labels, exemplars)| (labels_from_disk(labels), exemplars)).collect());
     }
     source.runtime.block_on(remote_exemplars(source, scope, shard))
 }

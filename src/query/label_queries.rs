@@ -10,7 +10,7 @@ use std::time::Instant;
 use promql::matcher::{MatchOp, Matcher};
 use promql::source::SourceError;
 use proto::query as wire;
-use storage::Shard;
+use storage::{SeriesMatcher, Shard};
 use tonic::Status;
 
 use crate::config::Consistency;
@@ -19,6 +19,7 @@ use crate::query::admission::{Admitted, Cancel};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire};
+use crate::query::shards::local::select_until;
 use crate::query::shards::remote::source_error;
 use crate::query::shards::source::ClusterSource;
 
@@ -157,6 +158,11 @@ impl Inquiry<'_> {
         Ok(())
     }
 
+    /// Reads the index of a local replica within the deadline.
+    fn select<R>(&self, selector: &[Matcher], select: impl FnOnce(&[SeriesMatcher]) -> R) -> Result<R, SourceError> {
+        select_until(&matchers_to_disk(selector)?, self.deadline, select)
+    }
+
     fn check(&self) -> Result<(), SourceError> {
         if self.is_canceled.load(Ordering::Relaxed) {
             return Err(SourceError::Canceled("query was canceled while collecting labels".to_string()));
@@ -193,8 +199,9 @@ impl Inquiry<'_> {
         limit: usize,
     ) -> Result<Vec<Arc<str>>, SourceError> {
         if let Some(replica) = self.source.replicas.local(shard) {
-            let matchers = matchers_to_disk(selector)?;
-            return Ok(labels_of_replica(replica, &matchers, self.scope.start_ms, self.scope.end_ms, question, limit));
+            return self.select(selector, |matchers| {
+                labels_of_replica(replica, matchers, self.scope.start_ms, self.scope.end_ms, question, limit)
+            });
         }
         let name = match question {
             LabelQuestion::Names => String::new(),
@@ -208,8 +215,7 @@ impl Inquiry<'_> {
 
     fn value_counts_of_shard(&self, selector: &[Matcher], shard: u32, name: &str) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
         if let Some(replica) = self.source.replicas.local(shard) {
-            let matchers = matchers_to_disk(selector)?;
-            return Ok(replica.label_value_counts(name, &matchers, self.scope.start_ms, self.scope.end_ms));
+            return self.select(selector, |matchers| replica.label_value_counts(name, matchers, self.scope.start_ms, self.scope.end_ms));
         }
         let selection = Some(self.selection(selector, shard));
         let request = wire::LabelsRequest { selection, name: name.to_string(), limit: 0, with_counts: true };
@@ -219,7 +225,7 @@ impl Inquiry<'_> {
 
     fn series_count_of_shard(&self, selector: &[Matcher], shard: u32) -> Result<u64, SourceError> {
         if let Some(replica) = self.source.replicas.local(shard) {
-            return Ok(replica.count(&matchers_to_disk(selector)?, self.scope.start_ms, self.scope.end_ms));
+            return self.select(selector, |matchers| replica.count(matchers, self.scope.start_ms, self.scope.end_ms));
         }
         let request = wire::CountRequest { selection: Some(self.selection(selector, shard)) };
         let answer = self.ask_peers(shard, |mut client| {
@@ -277,7 +283,7 @@ fn sum_by_text(mut counts: Vec<(Arc<str>, u64)>) -> Vec<(Arc<str>, u64)> {
 /// The first `limit` names or values of one replica, sorted. Also serves peers.
 pub fn labels_of_replica(
     replica: &Shard,
-    matchers: &[storage::SeriesMatcher],
+    matchers: &[SeriesMatcher],
     start_ms: i64,
     end_ms: i64,
     question: &LabelQuestion,

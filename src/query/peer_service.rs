@@ -32,7 +32,7 @@ use crate::query::shards::convert::{
     canonical_from_disk, canonical_from_language, conditions_from_wire, matchers_from_wire, subplan_from_wire,
 };
 use crate::query::shards::histograms;
-use crate::query::shards::local::LocalCursor;
+use crate::query::shards::local::{LocalCursor, select_any_until, select_until};
 use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
@@ -149,14 +149,14 @@ impl Query for PeerService {
         let place = tokio::time::timeout_at(deadline.into(), self.places.acquire(client)).await;
         let place = place.map_err(|_| Status::deadline_exceeded("query timed out in query queue"))?;
         let place = place.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
-        let source = ShardSource { replica, oldest_ms: start_ms, conditions, metrics: Arc::clone(&self.metrics) };
+        let source = ShardSource { replica, oldest_ms: start_ms, conditions, deadline, metrics: Arc::clone(&self.metrics) };
         let engine = Arc::clone(&self.engine);
         // Lives as long as the stream: until the client disconnects or has read everything.
         let cancel = Cancel::new();
         let flag = cancel.flag();
         let frames = stream_blocking(move |sender| {
             let _place = place;
-            send_evaluated(&engine, &source, &subplan, (deadline, flag), sender)
+            send_evaluated(&engine, &source, &subplan, flag, sender)
         });
         Ok(frames.map(|frames| {
             Box::pin(frames.inspect(move |_| {
@@ -177,35 +177,37 @@ impl Query for PeerService {
         let selected = self.open(request.selection).await?;
         let limit = limit_of(request.limit);
         let job = spawn_blocking(move || {
-            let Selected { replica, matchers, start_ms, end_ms, .. } = selected;
-            if request.with_counts {
-                let (texts, counts) = replica.label_value_counts(&request.name, &matchers, start_ms, end_ms).into_iter().unzip();
-                return (texts, counts);
-            }
-            let question = if request.name.is_empty() { LabelQuestion::Names } else { LabelQuestion::Values(request.name) };
-            (labels_of_replica(&replica, &matchers, start_ms, end_ms, &question, limit), Vec::new())
+            let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
+            select_until(&matchers, deadline, |matchers| {
+                if request.with_counts {
+                    return replica.label_value_counts(&request.name, matchers, start_ms, end_ms).into_iter().unzip();
+                }
+                let question = if request.name.is_empty() { LabelQuestion::Names } else { LabelQuestion::Values(request.name) };
+                (labels_of_replica(&replica, matchers, start_ms, end_ms, &question, limit), Vec::new())
+            })
         });
-        let (texts, counts): (Vec<Arc<str>>, Vec<u64>) = job.await.map_err(|error| Status::internal(error.to_string()))?;
+        let (texts, counts): (Vec<Arc<str>>, Vec<u64>) = job.await.map_err(|error| Status::internal(error.to_string()))?.map_err(status)?;
         Ok(Response::new(wire::LabelsAnswer { texts: texts.iter().map(|text| text.to_string()).collect(), counts }))
     }
 
     async fn count(&self, request: Request<wire::CountRequest>) -> Result<Response<wire::CountAnswer>, Status> {
         let selected = self.open(request.into_inner().selection).await?;
         let job = spawn_blocking(move || {
-            let Selected { replica, matchers, start_ms, end_ms, .. } = selected;
-            replica.count(&matchers, start_ms, end_ms)
+            let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
+            select_until(&matchers, deadline, |matchers| replica.count(matchers, start_ms, end_ms))
         });
-        let series = job.await.map_err(|error| Status::internal(error.to_string()))?;
+        let series = job.await.map_err(|error| Status::internal(error.to_string()))?.map_err(status)?;
         Ok(Response::new(wire::CountAnswer { series }))
     }
 
     async fn exemplars(&self, request: Request<wire::ExemplarsRequest>) -> Result<Response<wire::ExemplarsAnswer>, Status> {
         let request = request.into_inner();
-        let Selected { replica, start_ms, end_ms, .. } = self.open(request.selection).await?;
+        let Selected { replica, start_ms, end_ms, deadline, .. } = self.open(request.selection).await?;
         let selectors = request.selectors;
         let job = spawn_blocking(move || {
             let selectors = selectors.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<Vec<_>, _>>();
-            let found = replica.exemplars(&selectors.map_err(status)?, start_ms, end_ms).into_iter();
+            let found = select_any_until(&selectors.map_err(status)?, deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
+            let found = found.map_err(status)?.into_iter();
             Ok::<_, Status>(found.map(|(labels, exemplars)| series_to_wire(canonical_from_disk(&labels), exemplars)).collect())
         });
         let series = job.await.map_err(|error| Status::internal(error.to_string()))??;
@@ -261,7 +263,8 @@ fn send_samples(
     sender: &mpsc::Sender<Result<wire::SamplesFrame, Status>>,
 ) -> Result<(), Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let mut cursor = LocalCursor::open(replica, &matchers, start_ms, end_ms, &SelectHints::default(), metrics).map_err(status)?;
+    let mut cursor =
+        LocalCursor::open(replica, &matchers, (start_ms, end_ms), &SelectHints::default(), deadline, metrics).map_err(status)?;
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     let mut encoder = Encoder::new();
     let mut frame = wire::SamplesFrame::default();
@@ -302,7 +305,7 @@ fn send_by_labels(
     sender: &mpsc::Sender<Result<wire::SamplesFrame, Status>>,
 ) -> Result<(), Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let mut cursor = OrderedCursor::open(&replica, &[matchers], start_ms, end_ms, metrics).map_err(status)?;
+    let mut cursor = OrderedCursor::open(&replica, &[matchers], (start_ms, end_ms), deadline, metrics).map_err(status)?;
     let mut encoder = Encoder::new();
     let mut frame = wire::SamplesFrame::default();
     let mut frame_bytes = 0;
@@ -357,8 +360,10 @@ fn encode_chunks(encoder: &mut Encoder, base_ms: i64, timestamps: &[i64], values
 }
 
 fn send_series(selected: &Selected, limit: usize, sender: &mpsc::Sender<Result<wire::SeriesFrame, Status>>) -> Result<(), Status> {
-    let selection = selected.replica.select(&selected.matchers, selected.start_ms, selected.end_ms);
-    let ids = selection.map_err(|error| Status::internal(error.to_string()))?;
+    let select = |matchers: &[SeriesMatcher]| selected.replica.select(matchers, selected.start_ms, selected.end_ms);
+    let ids = select_until(&selected.matchers, selected.deadline, select)
+        .map_err(status)?
+        .map_err(|error| Status::internal(error.to_string()))?;
     let mut frame = wire::SeriesFrame::default();
     let mut frame_bytes = 0;
     for id in ids.into_iter().take(limit) {

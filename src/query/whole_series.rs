@@ -4,7 +4,7 @@
 //! and happen on the thread that writes the response ([`WholeSeries::select`]).
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use formats::stored_series::StoredSeries;
 use promql::matcher::Matcher;
@@ -22,6 +22,8 @@ use crate::query::shards::source::ClusterSource;
 
 /// Limit on selectors for a remote shard: each buffers about a megabyte of samples.
 const REMOTE_SELECTORS_MAX: usize = 100;
+/// A bulk read may take an hour, but not for selecting: until it writes, nothing notices that its client has disconnected.
+const SELECT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A read of whole series, with the replicas that it reads.
 pub struct WholeSeries {
@@ -50,11 +52,18 @@ impl WholeSeries {
             let matchers = selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>();
             // PromQL accepts patterns that storage rejects, such as very long ones.
             let matchers = matchers.map_err(|error| QueryFailure::BadQuery(error.to_string()))?;
+            let deadline = source.deadline.min(Instant::now() + SELECT_TIMEOUT);
             for shard in 0..source.replicas.shards() {
                 match source.replicas.local(shard) {
                     Some(replica) => {
                         let metrics = Arc::clone(&source.metrics);
-                        cursors.push(Cursor::Local(Box::new(OrderedCursor::open(replica, &matchers, start_ms, end_ms, metrics)?)));
+                        cursors.push(Cursor::Local(Box::new(OrderedCursor::open(
+                            replica,
+                            &matchers,
+                            (start_ms, end_ms),
+                            deadline,
+                            metrics,
+                        )?)));
                     }
                     None => cursors.extend(self.remote(shard, selectors, start_ms, end_ms)?),
                 }

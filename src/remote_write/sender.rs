@@ -204,7 +204,9 @@ impl Sender {
             let (replica, metrics, relabeling) = (Arc::clone(replica), Arc::clone(&self.metrics), self.relabeling.clone());
             let ((sender, mut requests), samples_max) = (tokio::sync::mpsc::channel(1), self.endpoint.request_samples());
             let reading = spawn_blocking(move || -> anyhow::Result<()> {
-                let (mut cursor, mut samples) = (OrderedCursor::open(&replica, &[Vec::new()], start_ms, i64::MAX, metrics)?, Vec::new());
+                // Without matchers the deadline has no effect.
+                let mut cursor = OrderedCursor::open(&replica, &[Vec::new()], (start_ms, i64::MAX), std::time::Instant::now(), metrics)?;
+                let mut samples = Vec::new();
                 while let Some(series) = cursor.next()? {
                     for sample in relabeling.samples_of(series) {
                         samples.push(sample);

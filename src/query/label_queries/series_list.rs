@@ -15,7 +15,6 @@ use storage::{LabelTable, Shard};
 use tonic::Status;
 
 use super::{Inquiry, wire_limit};
-use crate::query::shards::convert::matchers_to_disk;
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::cut_short;
 
@@ -158,7 +157,8 @@ impl Inquiry<'_> {
         let mut united = Vec::new();
         for selector in &self.scope.selectors {
             self.check()?;
-            let mut ids = replica.select(&matchers_to_disk(selector)?, self.scope.start_ms, self.scope.end_ms).map_err(read_failed)?;
+            let mut ids =
+                self.select(selector, |matchers| replica.select(matchers, self.scope.start_ms, self.scope.end_ms))?.map_err(read_failed)?;
             ids.truncate(limit);
             unite_sorted(&mut united, ids);
         }

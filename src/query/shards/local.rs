@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 use promql::labels::{Label, Labels};
 use promql::source::{SampleBucket, SelectHints, SeriesBuffer, SeriesCursor, SourceError, Thinned};
@@ -42,13 +43,13 @@ impl LocalCursor {
     pub fn open(
         shard: Arc<Shard>,
         matchers: &[SeriesMatcher],
-        start_ms: i64,
-        end_ms: i64,
+        (start_ms, end_ms): (i64, i64),
         hints: &SelectHints,
+        deadline: Instant,
         metrics: Arc<SelfMetrics>,
     ) -> Result<LocalCursor, SourceError> {
         let resolution = resolution_for(hints);
-        let series = shard.select(matchers, start_ms, end_ms).map_err(read_failed)?;
+        let series = select_until(matchers, deadline, |matchers| shard.select(matchers, start_ms, end_ms))?.map_err(read_failed)?;
         let reader = shard.reader().with_rollups(resolution);
         Ok(LocalCursor {
             shard,
@@ -190,6 +191,31 @@ pub fn bucket_to_engine(bucket: &RollupBucket) -> SampleBucket {
     let RollupBucket { first_ms, last_ms, aggregates } = *bucket;
     let Aggregates { count, sum, min, max, first, last, increase, resets } = aggregates;
     SampleBucket { first_ms, last_ms, count, sum, min, max, first, last, increase, resets }
+}
+
+/// Calls `select`, which reads the index of a local replica, with matchers that stop at the deadline: a regular expression can take
+/// minutes over the values of a label.
+///
+/// Errors: `Timeout` when the deadline was missed.
+pub fn select_until<R>(
+    matchers: &[SeriesMatcher],
+    deadline: Instant,
+    select: impl FnOnce(&[SeriesMatcher]) -> R,
+) -> Result<R, SourceError> {
+    SeriesMatcher::until(&[matchers], deadline, |selectors| select(&selectors[0])).ok_or_else(selection_timed_out)
+}
+
+/// [`select_until`] for several selectors.
+pub fn select_any_until<R>(
+    selectors: &[Vec<SeriesMatcher>],
+    deadline: Instant,
+    select: impl FnOnce(&[Vec<SeriesMatcher>]) -> R,
+) -> Result<R, SourceError> {
+    SeriesMatcher::until(&selectors.iter().map(Vec::as_slice).collect::<Vec<_>>(), deadline, select).ok_or_else(selection_timed_out)
+}
+
+fn selection_timed_out() -> SourceError {
+    SourceError::Timeout("query timed out while matching label values; use fewer or simpler regular expressions".to_string())
 }
 
 pub fn read_failed(error: StorageError) -> SourceError {

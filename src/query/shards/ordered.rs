@@ -7,6 +7,7 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
+use std::time::Instant;
 
 use formats::stored_series::StoredSeries;
 use promql::labels::Labels;
@@ -17,11 +18,13 @@ use storage::{Reader, SeriesMatcher, Shard};
 
 use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
-use crate::query::shards::local::read_failed;
+use crate::query::shards::local::{read_failed, select_any_until};
 use crate::self_metrics::SelfMetrics;
 
 /// The approximate size of the read-ahead.
 const AHEAD_BYTES: usize = 4 << 20;
+/// A batch that grows beyond this is dropped and read again in smaller ones.
+const AHEAD_BYTES_MAX: usize = 4 * AHEAD_BYTES;
 /// Series per batch: initially, while their size is unknown, and at most.
 const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
@@ -42,7 +45,7 @@ pub struct OrderedCursor {
     start_ms: i64,
     end_ms: i64,
     /// Sorted by labels.
-    waiting: std::vec::IntoIter<Waiting>,
+    waiting: VecDeque<Waiting>,
     ready: VecDeque<StoredSeries>,
     /// The size of the next batch.
     take: usize,
@@ -55,11 +58,11 @@ impl OrderedCursor {
     pub fn open(
         shard: &Shard,
         selectors: &[Vec<SeriesMatcher>],
-        start_ms: i64,
-        end_ms: i64,
+        (start_ms, end_ms): (i64, i64),
+        select_deadline: Instant,
         metrics: Arc<SelfMetrics>,
     ) -> Result<OrderedCursor, SourceError> {
-        let selected = union(shard, selectors, start_ms, end_ms)?;
+        let selected = select_any_until(selectors, select_deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
         let mut waiting = Vec::with_capacity(selected.len());
         for ids in selected.chunks(LABELS_AT_ONCE) {
             for (id, labels) in shard.labels_of(ids) {
@@ -71,7 +74,7 @@ impl OrderedCursor {
             reader: shard.reader().with_rollups(Resolution::FiveMinutes),
             start_ms,
             end_ms,
-            waiting: waiting.into_iter(),
+            waiting: waiting.into(),
             ready: VecDeque::new(),
             take: AHEAD_SERIES_FIRST,
             samples_read: 0,
@@ -81,38 +84,48 @@ impl OrderedCursor {
 
     /// The next series that has samples in the range.
     pub fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
-        while self.ready.is_empty() && self.waiting.len() > 0 {
+        while self.ready.is_empty() && !self.waiting.is_empty() {
             self.read_ahead()?;
         }
         Ok(self.ready.pop_front())
     }
 
     fn read_ahead(&mut self) -> Result<(), SourceError> {
-        let mut batch: Vec<(Waiting, StoredSeries)> =
-            self.waiting.by_ref().take(self.take).map(|waiting| (waiting, StoredSeries::default())).collect();
-        batch.sort_unstable_by_key(|(waiting, _)| waiting.rank);
-        for (waiting, series) in &mut batch {
-            let StoredSeries { timestamps, values, .. } = series;
-            self.reader.read(waiting.id, self.start_ms, self.end_ms, timestamps, values).map_err(read_failed)?;
-            series.histograms = histograms::take_out(self.reader.histograms(), timestamps, values);
-            if !self.reader.thinned().is_empty() {
-                series.histograms.retain(|(time_ms, _)| (self.start_ms..=self.end_ms).contains(time_ms));
+        let count = self.take.min(self.waiting.len());
+        let mut disk_order: Vec<usize> = (0..count).collect();
+        disk_order.sort_unstable_by_key(|at| self.waiting[*at].rank);
+        let (mut batch, mut bytes) = (vec![StoredSeries::default(); count], 0);
+        for (done, at) in disk_order.into_iter().enumerate() {
+            if bytes > AHEAD_BYTES_MAX {
+                self.take = next_take(done, bytes);
+                return Ok(());
             }
-            put_last_samples_before(self.reader.buckets(), timestamps, values);
-            series.labels = waiting.labels.clone();
+            batch[at] = self.read(self.waiting[at].id)?;
+            bytes += batch[at].bytes();
         }
-        let bytes: usize = batch.iter().map(|(_, series)| series.bytes()).sum();
-        self.samples_read += batch.iter().map(|(_, series)| (series.timestamps.len() + series.histograms.len()) as u64).sum::<u64>();
-        self.take = next_take(batch.len(), bytes);
-        let mut filled: Vec<StoredSeries> = batch.into_iter().map(|(_, series)| series).filter(|series| !series.is_empty()).collect();
-        filled.sort_unstable_by(|left, right| left.labels.cmp(&right.labels));
-        self.ready.extend(filled);
+        self.samples_read += batch.iter().map(|series| (series.timestamps.len() + series.histograms.len()) as u64).sum::<u64>();
+        self.take = next_take(count, bytes);
+        let labeled = self.waiting.drain(..count).zip(batch).map(|(waiting, series)| StoredSeries { labels: waiting.labels, ..series });
+        self.ready.extend(labeled.filter(|series| !series.is_empty()));
         Ok(())
+    }
+
+    /// The samples of a series, without its labels.
+    fn read(&mut self, id: SeriesId) -> Result<StoredSeries, SourceError> {
+        let mut series = StoredSeries::default();
+        let StoredSeries { timestamps, values, .. } = &mut series;
+        self.reader.read(id, self.start_ms, self.end_ms, timestamps, values).map_err(read_failed)?;
+        series.histograms = histograms::take_out(self.reader.histograms(), timestamps, values);
+        if !self.reader.thinned().is_empty() {
+            series.histograms.retain(|(time_ms, _)| (self.start_ms..=self.end_ms).contains(time_ms));
+        }
+        put_last_samples_before(self.reader.buckets(), timestamps, values);
+        Ok(series)
     }
 }
 
 impl Drop for OrderedCursor {
-    /// Updates the metric once, to avoid contention on the counter.
+    /// Counts once, so that cores do not contend for the counter.
     fn drop(&mut self) {
         self.metrics.query.samples_read.add(self.samples_read);
     }

@@ -71,7 +71,8 @@ impl ClusterSource {
             .map(|shard| {
                 let Some(replica) = self.replicas.local(shard) else { return Ok(remote(shard, start_ms)) };
                 let metrics = Arc::clone(&self.metrics);
-                let cursor = LocalCursor::open(Arc::clone(replica), &matchers, start_ms, request.end_ms, &request.hints, metrics)?;
+                let cursor =
+                    LocalCursor::open(Arc::clone(replica), &matchers, (start_ms, request.end_ms), &request.hints, self.deadline, metrics)?;
                 Ok(local(Box::new(Counted::new(cursor, Arc::clone(&self.progress)))))
             })
             .collect();

@@ -19,6 +19,9 @@ use crate::fault::{Result, StorageError};
 
 /// Literal values that one pattern may stand for before it is matched by automaton.
 const LITERALS_MAX: usize = 4096;
+/// The memory of these literals: this much, and so much more for each byte of the pattern.
+const LITERAL_BYTES: usize = 8 << 10;
+const LITERAL_BYTES_PER_PATTERN_BYTE: usize = 32;
 
 /// How a label's value is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -150,6 +153,15 @@ impl SeriesMatcher {
         self.pattern.as_ref().is_some_and(|pattern| matches!(pattern.shape, Shape::Prefixes(_) | Shape::Opaque))
     }
 
+    /// Calls `select` with matchers whose regular expressions stop running at `deadline`. `None` if one has stopped: what was selected is
+    /// then incomplete.
+    pub fn until<R>(selectors: &[&[Self]], deadline: Instant, select: impl FnOnce(&[Vec<Self>]) -> R) -> Option<R> {
+        let deadline = Deadline::new(deadline);
+        let limited = |matchers: &&[Self]| matchers.iter().map(|matcher| matcher.with_deadline(&deadline)).collect();
+        let selected = select(&selectors.iter().map(limited).collect::<Vec<_>>());
+        (!deadline.is_missed()).then_some(selected)
+    }
+
     pub(crate) fn with_deadline(&self, deadline: &Arc<Deadline>) -> Self {
         Self { deadline: self.runs_pattern().then(|| Arc::clone(deadline)), ..self.clone() }
     }
@@ -173,13 +185,14 @@ impl SeriesMatcher {
         }
         for (name, group) in by_name {
             let values = values_of(name);
-            let passing = values.iter().map(|value| &**value).chain([""]).filter(|value| group.iter().all(|it| it.matches(value)));
+            let tried = values.iter().map(|value| &**value).chain([""]).take_while(|_| !group[0].has_missed_deadline());
+            let passing = tried.filter(|value| group.iter().all(|it| it.matches(value)));
             let mut literals: Vec<String> = passing.map(str::to_owned).collect();
             literals.sort_unstable();
             // Only the shape is looked at, never the regular expression.
             let pattern =
                 group[0].pattern.as_ref().map(|it| Arc::new(Pattern { regex: it.regex.clone(), shape: Shape::Literals(literals) }));
-            plain.push(Self { op: MatchOp::Re, pattern, ..group[0].clone() });
+            plain.push(Self { op: MatchOp::Re, pattern, deadline: None, ..group[0].clone() });
         }
         plain
     }
@@ -221,11 +234,19 @@ impl From<AnchoredRegex> for Pattern {
             ".+" => Shape::NonEmpty,
             _ => regex.tree().map_or(Shape::Opaque, |tree| Shape::of(&tree)),
         };
-        Self { regex, shape }
+        let fits = shape.bytes() <= LITERAL_BYTES + LITERAL_BYTES_PER_PATTERN_BYTE * regex.pattern().len();
+        Self { regex, shape: if fits { shape } else { Shape::Opaque } }
     }
 }
 
 impl Shape {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Literals(texts) | Self::Prefixes(texts) => texts.iter().map(|text| size_of::<String>() + text.len()).sum(),
+            Self::Everything | Self::NonEmpty | Self::Opaque => 0,
+        }
+    }
+
     fn of(tree: &Hir) -> Self {
         if !tree.properties().look_set().is_empty() {
             // Assertions are invisible to the extraction of literals below.
@@ -287,6 +308,21 @@ mod tests {
         assert_eq!(shape(".*x"), Shape::Opaque);
         assert_eq!(shape(r"a\b"), Shape::Opaque);
         assert_eq!(shape(".*"), Shape::Everything);
+    }
+
+    #[test]
+    fn the_literals_of_a_pattern_weigh_about_as_much_as_its_text() {
+        assert_eq!(shape(&format!("[a-p]{{3}}{}", "x".repeat(400))), Shape::Opaque);
+        let pods: Vec<String> = (0..1400).map(|number| format!("web-{:x}", number * 7919)).collect();
+        assert!(matches!(shape(&format!("({}):9100", pods.join("|"))), Shape::Literals(literals) if literals.len() == 1400));
+    }
+
+    #[test]
+    fn a_selection_that_misses_its_deadline_is_discarded() {
+        let matchers = [SeriesMatcher::new("l", MatchOp::Re, ".*x").unwrap()];
+        let select = |selectors: &[Vec<SeriesMatcher>]| SeriesMatcher::without_patterns(&selectors[0], |_| vec!["x".into()]).len();
+        assert_eq!(SeriesMatcher::until(&[&matchers], Instant::now() + std::time::Duration::from_secs(3600), select), Some(1));
+        assert_eq!(SeriesMatcher::until(&[&matchers], Instant::now(), select), None);
     }
 
     #[test]
