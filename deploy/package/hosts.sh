@@ -248,6 +248,7 @@ operator tern admin --cluster tern-cluster replace 3 4 >/dev/null
 until_well
 step "a dead node is replaced"
 
+# There is no earlier release yet, so the same package is installed again: this tries the package's scripts and the rolling restart.
 for host in 1 2 4; do
   on "$host" apt-get install -y --reinstall "./$(basename "$package")" >"$lab/apt$host" 2>&1 || fail "host $host: $(tail -n 5 "$lab/apt$host")"
   until_well
