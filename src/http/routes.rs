@@ -10,7 +10,7 @@ use axum::routing::{MethodRouter, delete, get, post, put};
 use super::admin::{cluster, health, kv, refused_samples, self_metrics, tsdb};
 use super::alertmanager::{api_v2, configuration, history};
 use super::native::query as native_query;
-use super::page::{account, changes, cluster_nodes, files as page, saved};
+use super::page::{account, changes, cluster_nodes, files as page, moved, saved};
 use super::prometheus::{
     exemplars, features, federate, labels, notifications, openapi, query, remote_read, search, status as node_status, status_tsdb, targets,
 };
@@ -127,6 +127,7 @@ fn queries() -> Routes {
         .route("/api/v1/label/{name}/{*rest}", get(labels::values_of_name_with_slash))
         .route("/api/v1/series", get(labels::series).post(labels::series))
         .route("/api/v1/series/count", get(labels::series_count))
+        .route("/api/v1/series/moved", get(moved::moved))
 }
 
 fn metadata() -> Routes {

@@ -23,5 +23,6 @@ pub mod label_queries;
 pub mod exemplars;
 pub mod whole_series;
 pub mod top_series;
+pub mod movement;
 pub mod evaluate;
 pub mod peer_service;

@@ -11,4 +11,5 @@ mod enforced_labels;
 mod promtool;
 mod grafana;
 mod by_selector;
+mod moved;
 mod as_prometheus;

@@ -131,6 +131,8 @@ const OWN_CALLS: &[Call] = &[
     get("/series/count", "", 200),
     get("/series/count", "match[]=up", 200),
     get("/series/count", "match[]={", 400),
+    get("/series/moved", "start=1&time=2&end=3", 200),
+    get("/series/moved", "start=AGO&time=NOW&end=NOW", 400),
     get("/status/buildinfo", "", 200),
     get("/alerts/history", "filter=alertname=Down&limit=5", 200),
     get("/alerts/history", "filter=down", 400),

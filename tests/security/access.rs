@@ -40,6 +40,7 @@ const PATHS: &[(&str, &str, Need)] = &[
     ("GET", "/api/v1/label/job/values", READ),
     ("GET", "/api/v1/series?match[]=x", READ),
     ("GET", "/api/v1/series/count", READ),
+    ("GET", "/api/v1/series/moved?start=1&time=2&end=3", READ),
     ("GET", "/api/v1/search/metric_names", READ),
     ("GET", "/api/v1/search/label_names", READ),
     ("GET", "/api/v1/search/label_values?label=x", READ),

@@ -5,5 +5,6 @@
 pub mod account;
 pub mod cluster_nodes;
 pub mod saved;
+pub mod moved;
 pub mod changes;
 pub mod files;

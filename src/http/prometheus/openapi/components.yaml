@@ -309,6 +309,46 @@ components:
               data: {type: array, minItems: 1, maxItems: 1, items: {type: integer}}
               warnings: {$ref: '#/components/schemas/Texts'}
               infos: {$ref: '#/components/schemas/Texts'}
+    Moved:
+      description: A group for each metric and direction, the highest score first.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [status, data]
+            additionalProperties: false
+            properties:
+              status: {$ref: '#/components/schemas/Success'}
+              data:
+                type: object
+                required: [compared, moved, groups]
+                additionalProperties: false
+                properties:
+                  compared: {type: integer, description: Series.}
+                  moved: {type: integer, description: Series.}
+                  groups:
+                    type: array
+                    items:
+                      type: object
+                      required: [metric, direction, score, series, shared, strongest]
+                      additionalProperties: false
+                      properties:
+                        metric: {type: string}
+                        direction: {type: string, enum: [rose, fell, began, ended, restarted]}
+                        score: {type: number, description: 'From 0 to 1: the relative change of the strongest series, lessened by its noise.'}
+                        series: {type: integer}
+                        shared: {$ref: '#/components/schemas/Labels'}
+                        strongest:
+                          type: object
+                          required: [labels, isRate]
+                          additionalProperties: false
+                          properties:
+                            labels: {$ref: '#/components/schemas/Labels'}
+                            isRate: {type: boolean, description: Whether the means are per second.}
+                            before: {type: number, description: The mean; absent without samples.}
+                            after: {type: number, description: The mean; absent without samples.}
+              warnings: {$ref: '#/components/schemas/Texts'}
+              infos: {$ref: '#/components/schemas/Texts'}
     Metadata:
       description: Entries by metric.
       content:

@@ -227,6 +227,23 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Count'}
         default: {$ref: '#/components/responses/Error'}
+  /series/moved:
+    get:
+      tags: [labels]
+      operationId: series-moved
+      summary: Which series moved most around a time
+      description: Compares raw samples from start to time with those from time to end, at most 48 hours in all. Counters are compared by rate.
+      parameters:
+        - {name: start, in: query, required: true, description: Where the earlier range begins., schema: {$ref: '#/components/schemas/Time'}}
+        - {name: time, in: query, required: true, description: Where the later range begins., schema: {$ref: '#/components/schemas/Time'}}
+        - {name: end, in: query, required: true, description: Where the later range ends., schema: {$ref: '#/components/schemas/Time'}}
+        - {name: limit, in: query, description: 'Groups; 100, and at most 500.', schema: {type: integer, minimum: 0}}
+        - {$ref: '#/components/parameters/consistency'}
+        - {$ref: '#/components/parameters/extraLabel'}
+        - {$ref: '#/components/parameters/extraFilters'}
+      responses:
+        '200': {$ref: '#/components/responses/Moved'}
+        default: {$ref: '#/components/responses/Error'}
   /search/metric_names:
     get:
       tags: [search]
