@@ -28,6 +28,9 @@ export interface NodeView {
   ready?: boolean
   diskFull?: boolean
   damagedGroups?: number[]
+  mismatches?: {group: number}[]
+  /** Parts of its configuration files that are not in force. */
+  fileProblems?: string[]
   /** Older nodes do not tell the next four. */
   diskFreeBytes?: number | null
   diskBytes?: number | null

@@ -22,7 +22,7 @@ beforeAll(async () => {
   cluster = await Cluster.start(1, ['--auth-file', join(folder, 'accounts.yaml'), '--web-route-prefix', '/tern'])
   const authorization = `Basic ${btoa('writer:secret')}`
   const written = await fetch(`http://${cluster.balancer}/tern/ingest/metrics`, {
-    method: 'POST', headers: {authorization, 'content-type': 'application/json'}, body: '[{"name": "up", "value": 1}]',
+    method: 'POST', headers: {authorization, 'content-type': 'application/json'}, body: '[{"name": "up", "value": 1}, {"name": "queue_length", "value": 3}]',
   })
   expect(written.status).toBe(204)
   browser = await launch()
@@ -36,6 +36,7 @@ afterAll(async () => {
 /** Buttons that only another role may press, by the address where they are. */
 const REFUSED: Record<string, [RegExp, string]> = {
   'ui/dashboards': [/^Import/, 'needs the role write'],
+  'ui/dashboards?job=': [/^Keep/, 'needs the role write'],
   'ui/alerts?tab=rules': [/^New rule/, 'needs the role admin'],
   'ui/alerts?tab=silences': [/^New silence/, 'needs the role write'],
 }
@@ -45,6 +46,9 @@ test('18 and 19: a reader sees every page, and what changes something says what 
   const {page, isClean} = await open(browser, root, {httpCredentials: {username: 'reader', password: 'secret'}}, [/401/])
   const refused: string[] = []
   page.on('response', response => { if (response.status() === 403) refused.push(response.url()) })
+  await page.getByRole('region', {name: 'Queue length'}).locator('.uplot').waitFor()
+  await page.getByRole('button', {name: 'What changed?'}).click()
+  await page.getByText(/series moved/).waitFor()
   for (const [path, heading] of [...EVERY_PAGE, ['ui/explore?q=up', /^Explore$/]] as const) {
     await page.goto(`${root}${path}`)
     await page.getByRole('heading', {name: heading, level: 1}).waitFor({state: 'attached'})

@@ -12,7 +12,8 @@ const AXE = createRequire(import.meta.url).resolve('axe-core/axe.min.js')
 /** Addresses below the server's root as they may be opened directly, and the heading that shows that the page is there. */
 export const EVERY_PAGE: [string, RegExp][] = [
   ['', /answers?\./], ['ui', /answers?\./], ['ui/', /answers?\./], ['ui/explore', /^Explore$/], ['ui/alerts', /^Alerts$/], ['ui/alerts?tab=rules', /^Alerts$/],
-  ['ui/alerts?tab=silences', /^Alerts$/], ['ui/alerts?tab=routes', /^Alerts$/], ['ui/alerts/17', /not known/], ['ui/dashboards', /^Dashboards$/], ['ui/targets', /targets/], ['ui/cluster', /^Cluster$/],
+  ['ui/alerts?tab=silences', /^Alerts$/], ['ui/alerts?tab=routes', /^Alerts$/], ['ui/alerts/17', /not known/], ['ui/dashboards', /^Dashboards$/],
+  ['ui/dashboards?job=', /^Without a job$/], ['ui/targets', /targets/], ['ui/cluster', /^Cluster$/],
 ]
 
 export async function launch(): Promise<Browser> {

@@ -6,9 +6,11 @@ import type {Labels} from '../parts/labels.ts'
 import {type Range, durationMs, grid as gridOf} from '../parts/time.ts'
 import {type Variable, filled, intervals} from './fill.ts'
 import type {Panel} from './model.ts'
+import {SERIES_MAX, askRange} from './ranges.ts'
 
 const SCRAPE_INTERVAL_DEFAULT = 15
-const SERIES_MAX = 1000
+/** In a shorter range, the newest step is a visible part of the graph. */
+const ALIGNED_MS_MIN = 15 * 60e3
 /** The selector before `[$__interval]` or `[$__rate_interval]`. */
 const SELECTOR = /((?:[a-zA-Z_:][\w:]*\s*)?\{(?:[^}"]|"(?:[^"\\]|\\.)*")*\}|[a-zA-Z_:][\w:]*)\s*\[\s*\$\{?__(?:rate_)?interval\b/
 
@@ -40,25 +42,25 @@ function scrapeInterval(expr: string, range: Range): Promise<number | null> {
   })
 }
 
-/** `width` is the panel's, in pixels. */
-export async function answers(panel: Panel, variables: Variable[], range: Range, width: number, signal: AbortSignal): Promise<Answers> {
+/** `width` is the panel's, in pixels. `spacing` is the seconds between two samples, if the caller knows them. */
+export async function answers(panel: Panel, variables: Variable[], range: Range, {width, spacing}: {width: number, spacing?: number}, signal: AbortSignal): Promise<Answers> {
   const spacings = await Promise.all(panel.queries.map(async ({expr, interval}) => {
     const least = (durationMs(filled(interval, variables).replace(/^>/, '')) ?? 0) / 1000
-    return Math.ceil(Math.max(least, await scrapeInterval(filled(expr, variables), range) ?? 0))
+    return Math.ceil(Math.max(least, spacing ?? await scrapeInterval(filled(expr, variables), range) ?? 0))
   }))
   const step = Math.max(gridOf(range, width).step, ...spacings)
   // A line stands on multiples of the step, so that it does not tremble. A number must know the newest sample.
-  const end = panel.kind === 'graph' ? Math.floor(range.endMs / 1000 / step) * step : range.endMs / 1000
+  const end = panel.kind === 'graph' && range.endMs - range.startMs >= ALIGNED_MS_MIN ? Math.floor(range.endMs / 1000 / step) * step : range.endMs / 1000
   const grid = {start: end - Math.ceil(Math.max(0, end - range.startMs / 1000) / step) * step, end, step}
-  const queries = panel.queries.map(({expr}, at) => filled(expr, variables, intervals(range, step, Math.max(spacings[at], SCRAPE_INTERVAL_DEFAULT))))
+  const queries = panel.queries.map(({expr}, at) => filled(expr, variables, intervals(range, step, Math.max(spacings[at], spacing ? 1 : SCRAPE_INTERVAL_DEFAULT))))
   const all = await Promise.all(queries.map(async (query, at) => {
-    const fields = {query, limit: SERIES_MAX, ...extraFilters.peek()}
     if (panel.kind === 'graph' || !panel.queries[at].isInstant) {
-      const {data, freshness} = await read<{result: RawSeries[]}>('api/v1/query_range', {...fields, ...grid, columns: 'true'}, {signal})
+      const {data, freshness} = await askRange(query, {...grid, columns: 'true', ...extraFilters.peek()}, signal)
       // Fractions of seconds make the number of steps a matter of rounding.
       return {freshness, series: data.result.map(raw => onGrid(raw, {...grid, end: end + step / 2}))}
     }
-    const {data: {result}, freshness} = await read<{result: {metric: Labels, value?: [number, string]}[] | [number, string]}>('api/v1/query', {...fields, time: end}, {signal})
+    const fields = {query, limit: SERIES_MAX, time: end, ...extraFilters.peek()}
+    const {data: {result}, freshness} = await read<{result: {metric: Labels, value?: [number, string]}[] | [number, string]}>('api/v1/query', fields, {signal})
     // A scalar is a time and a number.
     const samples = typeof result[0] === 'number' ? [{metric: {}, value: result as [number, string]}] : result as {metric: Labels, value?: [number, string]}[]
     return {freshness, series: samples.map(({metric, value}) => ({metric, values: value ? [toNumber(value[1])] : []}))}

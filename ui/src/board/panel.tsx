@@ -1,14 +1,18 @@
 // One panel of a dashboard.
+import type {RefObject} from 'preact'
 import {useEffect, useMemo, useRef, useState} from 'preact/hooks'
 
-import {to} from '../address.ts'
+import {change, to} from '../address.ts'
+import {Refusal} from '../ask.ts'
+import type {Mark} from '../graph/chart.ts'
 import {colours} from '../graph/colours.ts'
 import {Graph} from '../graph/graph.tsx'
-import {Notice} from '../parts/pieces.tsx'
+import type {Series} from '../graph/matrix.ts'
+import {Notice, Status} from '../parts/pieces.tsx'
 import {extraFilters} from '../parts/filters.ts'
-import {seriesName} from '../parts/labels.ts'
-import {isDark} from '../parts/settings.ts'
-import type {Range} from '../parts/time.ts'
+import {identity, seriesName} from '../parts/labels.ts'
+import {isDark, now, range as chosenRange} from '../parts/settings.ts'
+import {type Range, fixedRange} from '../parts/time.ts'
 import {PLAIN, valueText} from '../parts/unit.ts'
 import {measureOf} from '../query/measure.ts'
 import {type Answers, answers} from './answers.ts'
@@ -17,40 +21,114 @@ import {type Variable, filled, intervals, named} from './fill.ts'
 import {type Panel, legendOf, measureIn} from './model.ts'
 import {isKnownReducer, reduce} from './reduce.ts'
 import {TABLE_TRANSFORMATIONS, tableOf} from './table.ts'
+import './board.css'
 
 /** A row of the grid, and what a panel needs beside its drawing: title, padding, legend. */
 const ROW_PX = 38
 const AROUND_PX = 140
 const VALUES_MAX = 50
 
+/** The graph of a tile, and the room of its legend. */
+const TILE = {width: 330, height: 120, legend: 44}
+
 type Zoom = (startMs: number, endMs: number) => void
 interface Drawn {panel: Panel, variables: Variable[], answered: Answers}
 
-export function PanelView({panel, variables, range, onZoom}: {panel: Panel, variables: Variable[], range: Range, onZoom: Zoom}) {
-  const box = useRef<HTMLElement>(null)
+interface PanelProps {
+  panel: Panel
+  variables: Variable[]
+  range: Range
+  onZoom: Zoom
+  /** The seconds between two samples, if they are known. */
+  spacing?: number
+  marks?: Mark[]
+  /** Small, with the newest value beside the title, and placed by its parent. */
+  isTile?: boolean
+  /** Of a tile: it is shown only while its value is beyond a threshold. */
+  isReserve?: boolean
+}
+
+export const zoom: Zoom = (startMs, endMs) => change({t: fixedRange(startMs, Math.max(endMs, startMs + 1000))})
+
+/** Moves a range that ends now, while the page is visible. */
+export function useRefresh(everyMs: number): void {
+  useEffect(() => {
+    const refresh = () => { if (!document.hidden && chosenRange.peek().isLive) now.value = Date.now() }
+    const catchUp = () => { if (Date.now() - now.peek() > 1000) refresh() }
+    catchUp()
+    const timer = setInterval(refresh, everyMs)
+    document.addEventListener('visibilitychange', catchUp)
+    return () => { clearInterval(timer); document.removeEventListener('visibilitychange', catchUp) }
+  }, [everyMs])
+}
+
+/** Whether an element is on the screen, or nearly. */
+export function useSeen(box: RefObject<HTMLElement | null>): boolean {
   const [isSeen, setSeen] = useState(false)
   useEffect(() => {
-    const observer = new IntersectionObserver(entries => { if (entries.some(entry => entry.isIntersecting)) setSeen(true) }, {rootMargin: '200px'})
+    const observer = new IntersectionObserver(entries => setSeen(entries.at(-1)!.isIntersecting), {rootMargin: '200px'})
     observer.observe(box.current!)
     return () => observer.disconnect()
   }, [])
+  return isSeen
+}
+
+export function PanelView(props: PanelProps) {
+  const {panel, variables, range, isTile} = props
+  const box = useRef<HTMLElement>(null)
+  const isSeen = useSeen(box)
   const obstacle = obstacleOf(panel)
-  const state = useAnswers(panel, variables, range, isSeen && panel.kind !== 'text' && !obstacle && panel.queries.length > 0)
-  const place = {gridColumn: `${panel.x + 1} / span ${panel.width}`, gridRow: `${panel.y + 1} / span ${panel.height}`}
-  const queries = typeof state === 'object' && state ? state.queries : panel.queries.map(({expr}) => filled(expr, variables, intervals(range, 60)))
+  const {answered, fault} = useAnswers(props, isSeen && panel.kind !== 'text' && !obstacle && panel.queries.length > 0)
+  const place = isTile ? undefined : {gridColumn: `${panel.x + 1} / span ${panel.width}`, gridRow: `${panel.y + 1} / span ${panel.height}`}
+  const queries = answered?.queries ?? panel.queries.map(({expr}) => filled(expr, variables, intervals(range, 60)))
   const title = named(panel.title, variables)
   const ignored = panel.transformations.map(({id}) => id).filter(id => panel.kind !== 'table' || !TABLE_TRANSFORMATIONS.includes(id))
-  return <section class="panel board-panel" ref={box} style={place} aria-label={title || panel.type} data-kind={panel.kind ?? 'none'}>
-    {title && <h3 title={panel.description || undefined}>{queries.length ? <a href={to('explore', {q: queries})}>{title}</a> : title}</h3>}
+  const newest = isTile && answered && !fault ? newestOf(panel, answered) : null
+  const doubt = answered && (fault ? `Not up to date: ${fault}` : answered.freshness?.consistency === 'eventual' && 'No majority: the newest samples may be missing.')
+  if (props.isReserve && !newest?.tone) return <section class="reserve" ref={box} />
+  return <section class={`panel board-panel${isTile ? ' tile' : ''}`} ref={box} style={place} aria-label={title || panel.type} data-kind={panel.kind ?? 'none'} data-tone={newest?.tone}
+    data-unnamed={isTile && answered && isUnnamed(panel, answered) || undefined}>
+    {title && <h3 title={panel.description || undefined}>
+      {queries.length ? <a href={to('explore', {q: queries, ...range.startMs !== chosenRange.value.startMs && {t: rangeFieldOf(range)}})}>{title}</a> : title}
+      {doubt && <span class="doubt" title={doubt}><Status state="warning">{fault ? 'old' : 'incomplete'}</Status></span>}
+      {newest && <strong>{newest.tone ? <Status state={newest.tone}>{newest.text}<span class="hidden">, {newest.tone}</span></Status> : newest.text}</strong>}
+    </h3>}
     {!obstacle && ignored.length > 0 && <p class="warning">Shown without its transformation “{ignored.join('”, “')}”.</p>}
     {panel.kind === 'text' ? <p class="prose">{named(panel.text, variables)}</p>
       : obstacle ? <p class="faint">{obstacle}{queries.length > 0 && ' Its title leads to its queries.'}</p>
-        : typeof state === 'string' ? <Notice state="critical">{state}</Notice>
-          : !state ? isSeen && <p class="faint">{queries.length ? '…' : 'It has no query in PromQL.'}</p>
-            : !state.series.flat().length ? <p class="faint">{panel.kind !== 'graph' && shown(panel.field, null, PLAIN).text || 'No data'}</p>
-              : panel.kind === 'graph' ? <Lines panel={panel} variables={variables} answered={state} onZoom={onZoom} />
-                : panel.kind === 'table' ? <Rows panel={panel} variables={variables} answered={state} /> : <Values panel={panel} variables={variables} answered={state} />}
+        : answered ? <Drawing {...props} answered={answered} />
+          : fault ? <Notice state="critical">{fault}</Notice> : isSeen && <p class="faint">{queries.length ? '…' : 'It has no query in PromQL.'}</p>}
   </section>
+}
+
+function Drawing(props: Drawn & PanelProps) {
+  const {panel, answered, isTile, spacing} = props
+  const all = answered.series.flat()
+  if (!all.length) {
+    const isEarly = isTile && !spacing && answered.queries[0].includes('rate(')
+    return <p class="faint">{isEarly ? 'A rate needs two samples.' : panel.kind !== 'graph' && shown(panel.field, null, PLAIN).text || 'No data'}</p>
+  }
+  if (panel.kind === 'graph') return all.every(isUndefined) ? <p class="faint">Nothing happened in this range.</p> : <Lines {...props} />
+  return panel.kind === 'table' ? <Rows {...props} /> : <Values {...props} />
+}
+
+/** One line that is named like its panel needs no legend. */
+const isUnnamed = ({queries, title}: Panel, {series}: Answers) => queries.every(({legend}) => legend === title) && series.flat().length === 1
+
+/** Shares and means of no requests are 0 / 0. */
+const isUndefined = ({values, histograms}: Series) => !histograms && values.every(value => value === null || Number.isNaN(value))
+
+const rangeFieldOf = ({startMs, endMs, isLive}: Range) => isLive ? `${Math.floor(startMs / 1000)}..now` : fixedRange(startMs, endMs)
+
+/** The highest line at the last step, or the sum of stacked ones. Only a value beyond a threshold has a tone. */
+function newestOf(panel: Panel, {series, queries}: Answers): {text: string, tone?: 'warning' | 'critical'} | null {
+  const values = series.flat().map(({values}) => values.at(-1) ?? NaN).filter(value => Number.isFinite(value))
+  if (!values.length) return null
+  const value = panel.isStacked ? values.reduce((sum, value) => sum + value) : Math.max(...values)
+  const {measure, factor} = measureIn(panel.field.unit ?? '') ?? {measure: measureOf(queries[0]), factor: 1}
+  const {tone} = shown(panel.field, value, measure)
+  const rounded = measure.unit === '%' ? Math.round(value * factor * 1e4) / 1e4 : value * factor
+  return {text: valueText(rounded, measure, 3), tone: tone === 'ok' ? undefined : tone}
 }
 
 /** Why a panel cannot be drawn. */
@@ -59,16 +137,21 @@ function obstacleOf({kind, type, reducer}: Panel): string | null {
   return ['number', 'bar', 'pie'].includes(kind) && !isKnownReducer(reducer) ? `The calculation “${reducer}” is not known here.` : null
 }
 
-function useAnswers(panel: Panel, variables: Variable[], range: Range, isWanted: boolean): Answers | string | null {
-  const [state, setState] = useState<Answers | string | null>(null)
-  const asked = JSON.stringify([panel.queries.map(({expr, interval}) => filled(`${expr} ${interval}`, variables)), range.startMs, range.endMs, extraFilters.value])
+/** Asks while the panel is wanted. When the server cannot answer a refresh, the last answer stays. */
+function useAnswers({panel, variables, range, spacing, isTile}: PanelProps, isWanted: boolean): {answered: Answers | null, fault: string} {
+  const [state, setState] = useState({answered: null as Answers | null, fault: '', what: '', when: ''})
+  const what = JSON.stringify([panel.queries.map(({expr, interval}) => filled(`${expr} ${interval}`, variables)), extraFilters.value])
+  const when = `${range.startMs} ${range.endMs} ${spacing}`
   useEffect(() => {
-    if (!isWanted) return
+    if (!isWanted || !state.fault && state.what === what && state.when === when) return
     const control = new AbortController()
-    const hear = (next: Answers | string) => { if (!control.signal.aborted) setState(next) }
-    answers(panel, variables, range, innerWidth * panel.width / 24, control.signal).then(hear, error => hear(String(error.message)))
+    const hear = (next: (old: typeof state) => Pick<typeof state, 'answered' | 'fault'>) => { if (!control.signal.aborted) setState(old => ({...next(old), what, when})) }
+    const isPassing = (error: unknown) => error instanceof Refusal && (error.status === 0 || error.status > 500)
+    answers(panel, variables, range, {width: isTile ? TILE.width : innerWidth * panel.width / 24, spacing}, control.signal).then(
+      answered => hear(() => ({answered, fault: ''})),
+      error => hear(old => ({answered: isPassing(error) && old.what === what ? old.answered : null, fault: String(error.message)})))
     return () => control.abort()
-  }, [asked, isWanted])
+  }, [what, when, isWanted])
   return state
 }
 
@@ -83,16 +166,23 @@ function described({panel, variables, answered}: Drawn) {
   }))
 }
 
-function Lines({onZoom, ...drawn}: Drawn & {onZoom: Zoom}) {
+function Lines({onZoom, marks, isTile, ...drawn}: Drawn & PanelProps) {
   const {panel, answered: {queries, grid, freshness}} = drawn
-  const [kept] = useState(() => new Map<string, number>())
+  // As in Grafana, the first line has the first colour.
+  const [kept] = useState(() => new Map(drawn.answered.series.flatMap((all, query) => all.map(({metric}) => identity(metric, query))).map((id, at) => [id, at])))
   const {measure, factor} = measureIn(panel.field.unit ?? '') ?? {measure: measureOf(queries[0]), factor: 1}
   const data = useMemo(() => {
     const scaled = (values: (number | null)[]) => factor === 1 ? values : values.map(value => value === null ? null : value * factor)
-    return {answers: described(drawn).map(all => all.map(series => ({...series, values: scaled(series.values)}))), grid, freshness, atMs: Date.now()}
+    // In a stack, a line of zeros would cover the one below it.
+    const isNeeded = ({values}: Series) => values.some(value => value)
+    const leavesOut = isTile && panel.isStacked && drawn.answered.series.flat().some(isNeeded)
+    return {answers: described(drawn).map(all => all.filter(series => !leavesOut || isNeeded(series)).map(series => ({...series, values: scaled(series.values)}))), grid, freshness, atMs: Date.now()}
   }, [drawn.answered])
-  return <Graph data={data} measure={measure} kept={kept} queries={queries} isStacked={panel.isStacked} onZoom={onZoom}
-    height={Math.max(100, panel.height * ROW_PX - AROUND_PX)} />
+  const {min, custom, thresholds} = panel.field
+  const limit = thresholds?.mode !== 'percentage' && /line|dashed/.test(custom?.thresholdsStyle?.mode ?? '') ? thresholds?.steps?.[1]?.value : null
+  return <Graph data={data} measure={measure} kept={kept} queries={queries} isStacked={panel.isStacked} onZoom={onZoom} marks={marks} isTile={isTile}
+    fromZero={(min ?? custom?.axisSoftMin) === 0 || null} threshold={typeof limit === 'number' ? limit * factor : null}
+    height={isTile ? TILE.height + (isUnnamed(panel, drawn.answered) ? TILE.legend : 0) : Math.max(100, panel.height * ROW_PX - AROUND_PX)} />
 }
 
 function reduced(drawn: Drawn, reducer: string) {

@@ -23,7 +23,7 @@ export interface RawField {
   mappings?: RawMapping[]
   color?: {mode?: string}
   thresholds?: {mode?: string, steps?: {color: string, value?: number | null}[]}
-  custom?: {stacking?: {mode?: string}}
+  custom?: {stacking?: {mode?: string}, axisSoftMin?: number, thresholdsStyle?: {mode?: string}}
   'custom.hidden'?: boolean
 }
 

@@ -34,6 +34,8 @@ export interface Picture {
   threshold?: number | null
   colours: Colours
   height: number
+  /** Small and one of many: no date where the time tells it, and a grey threshold. */
+  isTile?: boolean
 }
 
 /** What stands beneath the pointer. */
@@ -116,6 +118,11 @@ export class Chart {
     return this.plot.bbox.left / devicePixelRatio
   }
 
+  private get hasDates(): boolean {
+    const {isTile, grid} = this.picture
+    return !isTile || grid.end - grid.start > 86400
+  }
+
   destroy(): void {
     this.plot.destroy()
   }
@@ -142,7 +149,7 @@ export class Chart {
         y: {range: vertical, distr: isLogarithmic ? 3 : 1},
       },
       axes: [
-        {...axis, size: TIMES_PX, space: 76, lineGap: 1.3, values: (_, splits, __, ___, step) => this.timeTexts(splits, step)},
+        {...axis, size: this.hasDates ? TIMES_PX : 24, space: 76, lineGap: 1.3, values: (_, splits, __, ___, step) => this.timeTexts(splits, step)},
         {
           ...axis, size: (_, texts) => Math.max(AXIS_PX, 12 + DIGIT_PX * Math.max(0, ...(texts ?? []).map(text => text?.length ?? 0))), gap: 4, space: 32,
           incrs: picture.measure.unit === 'B' ? binarySteps() : undefined,
@@ -193,7 +200,7 @@ export class Chart {
       const [date, clock] = dateTimeText(time * 1000, this.picture.isUtc).split(' ')
       const text = step < 60 ? clock : clock.slice(0, 5)
       const isNewDay = at === 0 || clock === '00:00:00' || step >= 86400
-      return isNewDay ? `${text}\n${date.slice(5)}` : text
+      return isNewDay && this.hasDates ? `${text}\n${date.slice(5)}` : text
     })
   }
 
@@ -316,7 +323,7 @@ export class Chart {
     ctx.clip()
     if (incompleteFrom !== null) hatch(ctx, Math.max(bbox.left, plot.valToPos(incompleteFrom, 'x', true)), bbox, colours.warning, ratio)
     if (threshold != null) {
-      ctx.strokeStyle = colours.critical
+      ctx.strokeStyle = this.picture.isTile ? colours.context : colours.critical
       ctx.lineWidth = 1.5 * ratio
       ctx.setLineDash([6 * ratio, 4 * ratio])
       const y = plot.valToPos(threshold, 'y', true)

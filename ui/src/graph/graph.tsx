@@ -45,6 +45,7 @@ export interface GraphProps {
   /** As text, for lines that no label tells apart. */
   queries: string[]
   isOld?: boolean
+  isTile?: boolean
 }
 
 export function Graph(props: GraphProps) {
@@ -81,7 +82,7 @@ export function Graph(props: GraphProps) {
     chart.current = new Chart(host.current, {
       grid: data.grid, lines: shown, looks: chosen, heat, marks: props.marks ?? [], measure: props.measure,
       isStacked: !!props.isStacked, isLogarithmic: !!props.isLogarithmic, fromZero: props.fromZero ?? null, isUtc: isUtc.value,
-      incompleteFrom, threshold: props.threshold, colours: colours(isDark.value), height: props.height ?? 320,
+      incompleteFrom, threshold: props.threshold, colours: colours(isDark.value), height: props.height ?? 320, isTile: props.isTile,
     }, {
       zoomed: (start, end) => props.onZoom?.(start * 1000, end * 1000),
       pointed: next => { if (!isHeld) setPoint(next) },

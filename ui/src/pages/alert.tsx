@@ -68,6 +68,7 @@ function Head({alert, labels, sinceMs, endMs, onFault}: {alert: Alert | null, la
         <time title={dateTimeText(sinceMs, isUtc.value)}>{timeText(sinceMs, isUtc.value)}</time>, {agoText(sinceMs)}{alert.value !== null && <>. Now {valueText(alert.value, measureOf(alert.rule?.query ?? ''))}</>}</>
       : <><Status state="ok">{name}</Status> is over{endMs && `, since ${timeText(endMs, isUtc.value)}`}</>}</h1>
     <span class="space" />
+    <a href={to('', {changed: String(Math.floor(sinceMs / 1000))})}>What changed then?</a>
     {alert && <Acts alert={alert} onSilence={() => setSilencing(true)} onFault={onFault} />}
     {isSilencing && <SilenceForm labels={labels} onClose={() => setSilencing(false)} />}
   </>

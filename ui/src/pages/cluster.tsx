@@ -3,11 +3,12 @@ import {useEffect, useState} from 'preact/hooks'
 
 import {to} from '../address.ts'
 import {type Answer, ask} from '../ask.ts'
-import {type Cluster as State, type NodeView, cluster, heardAt, nodesAnswering} from '../live.ts'
-import {Notice, Status} from '../parts/pieces.tsx'
+import {type Cluster as State, type NodeView, cluster, heardAt} from '../live.ts'
+import {Status} from '../parts/pieces.tsx'
 import {isUtc} from '../parts/settings.ts'
 import {agoText, dateTimeText} from '../parts/time.ts'
 import {valueText} from '../parts/unit.ts'
+import {Problems} from './problems.tsx'
 
 export function Cluster() {
   const state = cluster.value
@@ -15,24 +16,13 @@ export function Cluster() {
   const nodes = state.nodes ?? [{id: state.nodeId, http: '', grpc: '', state: '', answers: true, groups: state.groups}]
   return <>
     <h1>Cluster</h1>
-    <Health />
+    <Problems />
     <Nodes nodes={nodes} />
     <Shards state={state} nodes={nodes} />
     <Queries />
     <Cardinality />
     <Settings />
   </>
-}
-
-function Health() {
-  const counted = nodesAnswering.value
-  if (!counted || counted.up === counted.all) return null
-  const silent = cluster.value?.nodes?.filter(node => !node.answers) ?? []
-  const names = silent.map(node => `node ${node.id} (${node.http})`).join(', ')
-  return counted.up * 2 > counted.all
-    ? <Notice state="warning">{names} does not answer. Nothing is lost and everything works. If it does not return, start a new node and say
-      <code> tern admin replace {silent[0]?.id} NEW</code>.</Notice>
-    : <Notice state="critical">{names} do not answer. Without a majority nothing can be written, and the newest samples may be missing. Start them again.</Notice>
 }
 
 /** Entries that a majority has and this replica has not applied. */

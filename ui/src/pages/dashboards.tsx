@@ -1,18 +1,21 @@
-// Dashboards: Grafana's JSON, pasted here, kept by the cluster as it is, and drawn.
-import {useEffect, useState} from 'preact/hooks'
+// Dashboards: Grafana's JSON, imported or made for a job, kept by the cluster as it is, and drawn.
+import {useEffect, useMemo, useState} from 'preact/hooks'
 
 import {change, go, params, path, to} from '../address.ts'
-import {ask} from '../ask.ts'
+import {Refusal, ask} from '../ask.ts'
 import {ALL, type Variable} from '../board/fill.ts'
 import {type Board, readBoard} from '../board/model.ts'
-import {PanelView} from '../board/panel.tsx'
+import {PanelView, useRefresh, zoom} from '../board/panel.tsx'
 import {repeated} from '../board/repeats.ts'
 import {resolve} from '../board/variables.ts'
 import {save} from '../graph/export.ts'
 import {whyNoWrite} from '../live.ts'
+import {jobTitle, useJob, useLoaded} from '../overview/job.ts'
+import {jobNames} from '../overview/jobs.ts'
 import {Button, Dialog, Notice} from '../parts/pieces.tsx'
-import {now, range} from '../parts/settings.ts'
-import {fixedRange} from '../parts/time.ts'
+import {range} from '../parts/settings.ts'
+import type {Range} from '../parts/time.ts'
+import {dashboardOf} from '../programs/boards.ts'
 
 interface Saved {key: string, version: number, value: string}
 
@@ -22,7 +25,15 @@ const NAME_BYTES_MAX = 100
 
 export function Dashboards() {
   const name = decodeURIComponent(path.value.split('/')[1] ?? '')
-  return name ? <Shown key={name} name={name} /> : <List />
+  const job = params.value.get('job')
+  return name ? <Shown key={name} name={name} /> : job !== null ? <OfJob key={job} name={job} /> : <List />
+}
+
+/** A title as a name that the server takes. */
+function nameOf(title: string, suffix = ''): string {
+  const letters = [...title.trim() || 'Dashboard']
+  while (new TextEncoder().encode(letters.join('') + suffix).length > NAME_BYTES_MAX) letters.pop()
+  return letters.join('') + suffix
 }
 
 function List() {
@@ -31,6 +42,7 @@ function List() {
   const [fault, setFault] = useState('')
   const load = () => ask<Saved[]>('api/v1/saved/dashboard').then(answer => setAll(answer.data), error => setFault(String(error.message)))
   useEffect(() => { load() }, [])
+  const {loaded: jobs} = useLoaded(signal => jobNames(range.peek(), signal), true, () => false)
   const remove = ({key, version}: Saved) => {
     if (!confirm(`Delete the dashboard “${key}”?`)) return
     ask(`api/v1/saved/dashboard/${encodeURIComponent(key)}`, {}, {method: 'DELETE', headers: {'if-match': `"${version}"`}}).then(load, error => setFault(String(error.message)))
@@ -38,10 +50,12 @@ function List() {
   return <>
     <div class="row"><h1>Dashboards</h1><span class="space" /><Button class="main" off={whyNoWrite.value} onClick={() => setImporting(true)}>Import</Button></div>
     {fault && <Notice state="critical">{fault}</Notice>}
-    {all?.length === 0 && <Notice>There are no dashboards yet. Import one: any dashboard of Grafana for Prometheus, as JSON.</Notice>}
+    {all?.length === 0 && <Notice>No dashboard is saved yet. Keep the board of a job, or import the JSON of any Grafana dashboard for Prometheus.</Notice>}
     {all && all.length > 0 && <section class="panel"><ul class="choices">{all.map(saved => <li key={saved.key}>
       <a href={to(`dashboards/${encodeURIComponent(saved.key)}`)}>{saved.key}</a>
       <Button class="plain" off={whyNoWrite.value} aria-label={`Delete ${saved.key}`} onClick={() => remove(saved)}>✕</Button></li>)}</ul></section>}
+    {jobs && jobs.length > 0 && <section class="panel"><h2>Made for each job</h2><ul class="choices">{jobs.map(job =>
+      <li key={job}><a href={to('dashboards', {job})}>{jobTitle(job)}</a></li>)}</ul></section>}
     {isImporting && <Import onClose={() => setImporting(false)} />}
   </>
 }
@@ -50,9 +64,7 @@ function Import({onClose}: {onClose: () => void}) {
   const [text, setText] = useState('')
   const [fault, setFault] = useState('')
   const submit = async () => {
-    const {title} = readBoard(text)
-    let name = title.trim() || 'Dashboard'
-    while (new TextEncoder().encode(name).length > NAME_BYTES_MAX) name = name.slice(0, -1)
+    const name = nameOf(readBoard(text).title)
     await ask(`api/v1/saved/dashboard/${encodeURIComponent(name)}`, {}, {method: 'PUT', body: text})
     onClose()
     go(to(`dashboards/${encodeURIComponent(name)}`))
@@ -85,20 +97,54 @@ function Shown({name}: {name: string}) {
     if (board) resolve(board.variables, variable => params.peek().getAll(`v.${variable}`), range.peek()).then(found => { if (!isGone) setVariables(found) }, error => setFault(String(error.message)))
     return () => { isGone = true }
   }, [board, wanted])
-  useEffect(() => {
-    const timer = setInterval(() => { if (!document.hidden && range.peek().isLive) now.value = Date.now() }, REFRESH_MS)
-    return () => clearInterval(timer)
-  }, [])
-  const zoom = (startMs: number, endMs: number) => change({t: fixedRange(startMs, Math.max(endMs, startMs + 1000))})
+  useRefresh(REFRESH_MS)
   return <>
     <div class="row"><h1>{board?.title ?? name}</h1>
       {variables?.filter(variable => variable.isShown).map(variable => <Chooser key={variable.name} variable={variable} />)}
       <span class="space" /><Button off={text === null ? 'there is nothing yet' : null} onClick={() => save(`${name}.json`, new Blob([text!], {type: 'application/json'}))}>Export</Button></div>
     {fault && <Notice state="critical">{fault} <a href={to('dashboards')}>All dashboards</a></Notice>}
-    {board && variables && repeated(board.sections, variables).map((section, at) => <details key={`${at} ${section.title}`} class="section" open={section.isOpen}>
-      <summary class={section.title ? '' : 'hidden'}>{section.title || 'Panels'}</summary>
-      <div class="board">{section.panels.map((shown, at) => <PanelView key={`${at} ${shown.panel.type} ${shown.panel.title}`} {...shown} range={range.value} onZoom={zoom} />)}</div>
-    </details>)}
+    {board && variables && <Sections board={board} variables={variables} range={range.value} />}
+  </>
+}
+
+function Sections({board, variables, range, spacing}: {board: Board, variables: Variable[], range: Range, spacing?: number}) {
+  return <>{repeated(board.sections, variables).map((section, at) => <details key={`${at} ${section.title}`} class="section" open={section.isOpen}>
+    <summary class={section.title ? '' : 'hidden'}>{section.title || 'Panels'}</summary>
+    <div class="board">{section.panels.map((shown, at) =>
+      <PanelView key={`${at} ${shown.panel.type} ${shown.panel.title}`} {...shown} range={range} spacing={spacing} onZoom={zoom} />)}</div>
+  </details>)}</>
+}
+
+/** Saves under a name that is still free, and returns it. */
+async function keep(title: string, text: string): Promise<string> {
+  for (let copy = 1; ; copy++) {
+    const name = nameOf(title, copy > 1 ? ` (${copy})` : '')
+    try {
+      await ask(`api/v1/saved/dashboard/${encodeURIComponent(name)}`, {}, {method: 'PUT', body: text, headers: {'if-none-match': '*'}})
+      return name
+    } catch (error) {
+      if (!(error instanceof Refusal) || error.status !== 412) throw error
+    }
+  }
+}
+
+/** The board that the page makes for a job from its metrics. */
+function OfJob({name}: {name: string}) {
+  const {job, fault, shown} = useJob(name, 'all', true)
+  const [refusal, setRefusal] = useState('')
+  useRefresh(REFRESH_MS)
+  const title = jobTitle(name)
+  const text = useMemo(() => job?.parts.length ? dashboardOf(title, job.parts) : null, [job])
+  const board = useMemo(() => text && readBoard(text), [text])
+  const whyNone = text ? null : 'there is nothing yet'
+  const onKeep = () => keep(title, text!).then(kept => go(to(`dashboards/${encodeURIComponent(kept)}`)), error => setRefusal(String(error.message)))
+  return <>
+    <div class="row"><h1>{title}</h1><span class="faint">{job?.programs.join(', ')}</span><span class="space" />
+      <Button off={whyNone} onClick={() => save(`${title}.json`, new Blob([text!], {type: 'application/json'}))}>Export</Button>
+      <Button off={whyNoWrite.value ?? whyNone} onClick={onKeep}>Keep as dashboard</Button></div>
+    {(refusal || fault) && <Notice state="critical">{refusal || fault}</Notice>}
+    {job && !text && <Notice>This job has no metrics to draw in this range. <a href={to('dashboards')}>All dashboards</a></Notice>}
+    {board && <Sections board={board} variables={[]} range={shown} spacing={job!.spacing} />}
   </>
 }
 

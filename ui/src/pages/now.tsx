@@ -1,4 +1,4 @@
-// Now: one sentence on the whole, then what needs somebody.
+// Now: one sentence on the whole, then what needs somebody, then the graphs of each job.
 import {useEffect, useState} from 'preact/hooks'
 
 import {change, go, to} from '../address.ts'
@@ -8,15 +8,17 @@ import {AlertRows} from '../alert/rows.tsx'
 import {type Target, answering, reason, useTargets} from '../alert/targets.ts'
 import {type Episode, history, undelivered} from '../alert/history.ts'
 import {ask} from '../ask.ts'
-import {changes, cluster, nodesAnswering} from '../live.ts'
+import {changes, nodesAnswering} from '../live.ts'
+import {Overview} from '../overview/overview.tsx'
 import {LabelList, Notice, Status} from '../parts/pieces.tsx'
 import {passes} from '../parts/filters.ts'
 import {isUtc} from '../parts/settings.ts'
-import {agoText, timeText} from '../parts/time.ts'
+import {timeText} from '../parts/time.ts'
 import {valueText} from '../parts/unit.ts'
 import {Browser} from '../query/browser.tsx'
 import {recent} from '../query/saved.ts'
 import {FirstSamples} from './first-samples.tsx'
+import {Problems} from './problems.tsx'
 import {Refused, useRefusals} from './refused.tsx'
 
 const HOUR_MS = 3600e3
@@ -25,15 +27,15 @@ interface Notification {text: string, date: string, active: boolean}
 
 export function Now() {
   const [series, setSeries] = useState<number | null>(null)
-  const [told, setTold] = useState<Notification[]>([])
+  const [notified, setNotified] = useState<Notification[]>([])
   const [episodes, setEpisodes] = useState<Episode[]>([])
   const [wasEmpty, setWasEmpty] = useState(false)
   useAlerting()
   const refusals = useRefusals()
-  const targets = useTargets(30_000)?.filter(target => passes(target.labels)) ?? null
+  const targets = useTargets(60_000)?.filter(target => passes(target.labels)) ?? null
   const look = () => {
     ask<{headStats: {numSeries: number}}>('api/v1/status/tsdb', {limit: 1}).then(answer => setSeries(answer.data.headStats.numSeries), () => {})
-    ask<Notification[]>('api/v1/notifications').then(answer => setTold(answer.data), () => {})
+    ask<Notification[]>('api/v1/notifications').then(answer => setNotified(answer.data), () => {})
   }
   useEffect(look, [])
   useEffect(() => {
@@ -44,7 +46,9 @@ export function Now() {
   }, [])
   useEffect(() => { history([], Date.now() - HOUR_MS).then(setEpisodes, () => {}) }, [changes.value])
   // A cluster may be only the alert manager of other servers.
-  if (series === 0 && !alerting.value?.alerts.length) return <><Refused refusals={refusals} /><FirstSamples onSamples={() => { setWasEmpty(true); look() }} /></>
+  if (series === 0 && !alerting.value?.alerts.length) return <><Problems /><Refused refusals={refusals} /><FirstSamples onSamples={() => { setWasEmpty(true); look() }} /></>
+  // Problems names those of the configuration, with the cure.
+  const told = notified.filter(({text}) => !text.startsWith('Configuration is not in force'))
   const firing = alerting.value?.alerts.filter(alert => alert.state === 'firing' && passes(alert.labels)) ?? null
   const taken = alerting.value?.alerts.filter(alert => alert.state === 'acknowledged' && passes(alert.labels)) ?? []
   const failing = alerting.value?.groups.flatMap(group => group.rules).filter(rule => rule.health === 'err') ?? []
@@ -56,7 +60,7 @@ export function Now() {
       nodesAnswering.value ? nodesAnswering.value.all === 1 ? 'The one node answers.' : `${nodesAnswering.value.up} of ${nodesAnswering.value.all} nodes answer.` : 'Asking the cluster…',
       series !== null && `${valueText(series)} series.`,
     ].filter(part => part).join(' ')}</h1>
-    <Nodes />
+    <Problems />
     <Untold episodes={episodes} />
     {firing && firing.length > 0 && <Firing alerts={firing} sent={alerting.value!.sent} />}
     {taken.length > 0 && <section class="panel"><h2>Taken care of</h2><AlertRows alerts={taken} /></section>}
@@ -64,11 +68,12 @@ export function Now() {
       <li key={rule.name + rule.query}><Status state="critical">{rule.name}</Status> <span class="faint">{rule.lastError}</span></li>)}</ul></section>}
     {targets && <Failing targets={targets.filter(target => target.health === 'down')} />}
     <Refused refusals={refusals} />
-    <LastHour episodes={episodes} />
     {told.length > 0 && <section class="panel"><h2>The node says</h2><ul>{told.map(one => <li key={one.text}>{one.text} <span class="faint">{timeText(Date.parse(one.date), isUtc.value)}</span></li>)}</ul></section>}
+    {series !== 0 && <Overview targets={targets} />}
+    <LastHour episodes={episodes} />
     {recent.value.length > 0 && !wasEmpty && <section class="panel"><h2>Asked here before</h2><ul class="choices">{recent.value.slice(0, 8).map(queries =>
       <li key={queries.join()}><a class="mono" href={to('explore', {q: queries})}>{queries.join('   ')}</a></li>)}</ul></section>}
-    {series !== null && <Browser onChoose={queries => go(to('explore', {q: queries}))} onEmpty={() => change({}, 'replace')} />}
+    {!!series && <Browser onChoose={queries => go(to('explore', {q: queries}))} onEmpty={() => change({}, 'replace')} />}
   </>
 }
 
@@ -93,18 +98,6 @@ function Firing({alerts, sent}: {alerts: Alert[], sent: SentGroup[]}) {
   </section>
 }
 
-function Nodes() {
-  const counted = nodesAnswering.value
-  const silent = cluster.value?.nodes?.filter(node => !node.answers) ?? []
-  if (!counted) return null
-  const isMajority = counted.up * 2 > counted.all
-  return <>
-    {!isMajority && <Notice state="critical">Most nodes do not answer. Until they do, nothing can be written, no rule is evaluated, and nobody is told of alerts.</Notice>}
-    {silent.map(node => <Notice key={node.id} state={isMajority ? 'warning' : 'critical'}>Node {node.id} at {node.http} is
-      silent{node.lastHeardMs ? `, heard ${agoText(node.lastHeardMs)}` : ''}. <a href={to('cluster')}>What to do</a></Notice>)}
-  </>
-}
-
 /** An alert that reached nobody is the first thing to know. */
 function Untold({episodes}: {episodes: Episode[]}) {
   const faults = undelivered(episodes.filter(episode => passes(episode.labels)))
@@ -120,7 +113,7 @@ function LastHour({episodes}: {episodes: Episode[]}) {
   if (!events.length) return null
   return <section class="panel"><h2>In the last hour</h2><ul class="alerts">{events.slice(0, 12).map(({atMs, text, episode}) => <li key={`${episode.fingerprint}${atMs}${text}`}>
     <time>{timeText(atMs, isUtc.value)}</time><span class="what"><a href={to(`alerts/${episode.fingerprint}`)}>{episode.labels.alertname}</a> {text}{' '}
-      <LabelList labels={episode.labels} without={{alertname: '', severity: ''}} /></span></li>)}</ul></section>
+      <LabelList labels={episode.labels} without={{alertname: '', severity: ''}} /></span><a href={to('', {changed: String(Math.floor(atMs / 1000))})}>What changed?</a></li>)}</ul></section>
 }
 
 function Failing({targets}: {targets: Target[]}) {

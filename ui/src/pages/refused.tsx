@@ -6,7 +6,7 @@ import {Status} from '../parts/pieces.tsx'
 import {agoText} from '../parts/time.ts'
 import {valueText} from '../parts/unit.ts'
 
-const POLL_MS = 30_000
+const POLL_MS = 60_000
 const SHOWN_MAX = 10
 
 export interface Refusal {

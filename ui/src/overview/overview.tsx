@@ -1,0 +1,87 @@
+// The graphs of the first page: for each job the few that matter.
+import type {ComponentChildren} from 'preact'
+import {useEffect, useMemo, useRef, useState} from 'preact/hooks'
+
+import {change, params, to} from '../address.ts'
+import type {Target} from '../alert/targets.ts'
+import {readBoard} from '../board/model.ts'
+import {PanelView, useRefresh, useSeen, zoom} from '../board/panel.tsx'
+import {later} from '../parts/later.tsx'
+import {Button, Notice, Status} from '../parts/pieces.tsx'
+import {isUtc, range, rangeField} from '../parts/settings.ts'
+import {timeText} from '../parts/time.ts'
+import {dashboardOf} from '../programs/boards.ts'
+import {isYoung, jobTitle, useJob, useLoaded} from './job.ts'
+import {jobNames} from './jobs.ts'
+
+const Moved = later(() => import('./moved.tsx').then(({Moved}) => Moved))
+
+const REFRESH_MS = 30_000
+/** While a job has its first samples. */
+const REFRESH_YOUNG_MS = 5_000
+const JOBS_SHOWN = 20
+
+export function Overview({targets}: {targets: Target[] | null}) {
+  const [young, setYoung] = useState<string[]>([])
+  const [shown, setShown] = useState(JOBS_SHOWN)
+  // First, because it moves the range to now.
+  useRefresh(young.length ? REFRESH_YOUNG_MS : REFRESH_MS)
+  const scraped = useMemo(() => byJob(targets ?? []), [targets])
+  const lacksJob = (names: string[]) => range.peek().isLive && (!names.length || [...scraped.keys()].some(job => !names.includes(job)))
+  const {loaded: names, fault} = useLoaded(signal => jobNames(range.peek(), signal), true, names => young.length > 0 || lacksJob(names))
+  const onAge = (name: string, isYoung: boolean) => setYoung(young => young.includes(name) === isYoung ? young : isYoung ? [...young, name] : young.filter(other => other !== name))
+  // A range that ends in the past was zoomed into: the question is what changed at its start.
+  const compare = <Button title="Which of all series moved? Drag over a graph first to choose the time."
+    onClick={() => change({changed: range.value.isLive ? '-5m' : rangeField.value})}>What changed?</Button>
+  const changed = params.value.get('changed')
+  return <>
+    {changed && <Moved field={changed} />}
+    {fault && !names && <Notice state="warning">The graphs cannot be shown yet: {fault}</Notice>}
+    {names?.length === 0 && <Notice>No series has samples in this range.</Notice>}
+    {names?.slice(0, shown).map((name, at) => <JobCharts key={name} name={name} targets={scraped.get(name) ?? []} onAge={onAge}>{at === 0 && !changed && compare}</JobCharts>)}
+    {names && names.length > shown && <p><Button onClick={() => setShown(shown + JOBS_SHOWN)}>Show more of the {names.length} jobs</Button></p>}
+  </>
+}
+
+function byJob(targets: Target[]): Map<string, Target[]> {
+  const jobs = new Map(targets.map((target): [string, Target[]] => [target.labels.job ?? '', []]))
+  for (const target of targets) jobs.get(target.labels.job ?? '')!.push(target)
+  return jobs
+}
+
+interface JobProps {
+  name: string
+  targets: Target[]
+  onAge: (name: string, isYoung: boolean) => void
+  children: ComponentChildren
+}
+
+function JobCharts({name, targets, onAge, children}: JobProps) {
+  const box = useRef<HTMLElement>(null)
+  const isSeen = useSeen(box)
+  const [wasSeen, setWasSeen] = useState(false)
+  useEffect(() => { if (isSeen) setWasSeen(true) }, [isSeen])
+  const down = targets.filter(target => target.health === 'down').length
+  // A target that comes up may bring the job's first metrics.
+  const isDead = down > 0 && down === targets.length
+  const {job, fault, shown} = useJob(name, 'first', wasSeen, String(isDead))
+  const isNew = isSeen && isYoung(job)
+  useEffect(() => { onAge(name, isNew); return () => onAge(name, false) }, [isNew])
+  const panels = useMemo(() => job ? readBoard(dashboardOf(name, job.parts)).sections.flatMap(section => section.panels) : [], [job])
+  const facts = job && [
+    job.programs.join(', '), job.instances > 1 && `${job.instances} instances`, panels.length > 0 && shown.startMs > range.value.startMs && `since ${timeText(job.beginMs!, isUtc.value)}`,
+  ].filter(fact => fact).join(' · ')
+  return <section class={job || fault ? 'job' : 'job waiting'} ref={box} aria-label={`Job ${jobTitle(name)}`}>
+    <header class="row">
+      <h2>{jobTitle(name)}</h2><span class="faint">{facts}</span>
+      {down > 0 && <a href={to('targets')}><Status state="critical">{down} of {targets.length} targets down</Status></a>}
+      {panels.length > 0 && <a href={to('dashboards', {job: name})}>All graphs<span class="hidden"> of {jobTitle(name)}</span></a>}
+      <span class="space" />{children}
+    </header>
+    {fault && !job && <Notice state="warning">{fault}</Notice>}
+    {job && !panels.length && <p class="faint">It has no metrics to draw in this range.</p>}
+    <div class="tiles">{panels.map((panel, at) =>
+      <PanelView key={`${panel.title} ${panel.description} ${panel.queries[0].expr}`} panel={panel} variables={[]} range={shown} spacing={job!.spacing} onZoom={zoom}
+        isTile isReserve={at >= job!.parts[0].first} />)}</div>
+  </section>
+}
