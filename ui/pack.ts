@@ -7,7 +7,7 @@ import {crc32, gzipSync} from 'node:zlib'
 /** What the built page depends on, relative to ui/. */
 const ROOTS = ['index.html', 'pack.ts', 'package-lock.json', 'package.json', 'src', 'tsconfig.json', 'vite.config.ts']
 
-/** Packed: what every visitor waits for, and the whole page. */
+/** Limits in gzipped bytes: up to the first graph, and the whole page. */
 const FIRST_BYTES_MAX = 60_000
 const ALL_BYTES_MAX = 400_000
 
@@ -19,7 +19,7 @@ function packed(ui: string, name: string, isRunAtOnce: boolean): Buffer {
   return gzipSync(isRunAtOnce && name.endsWith('.js') ? COMPILED_AT_ONCE + text : text, {level: 9})
 }
 
-/** With what they import at once. */
+/** The named files and all that they import statically. */
 function needed(ui: string, names: string[]): Set<string> {
   const all = new Set(names)
   for (const name of all) {
@@ -49,7 +49,7 @@ export function pack(ui: string): void {
   if (all > ALL_BYTES_MAX || firstBytes > FIRST_BYTES_MAX) throw new Error(`The page is too large: at most ${ALL_BYTES_MAX} bytes in all, ${FIRST_BYTES_MAX} up to the first graph`)
   const html = readFileSync(join(ui, '.out/index.html'), 'utf8')
   writeFileSync(join(dist, 'index.html'), html)
-  // Explore needs most of the code. Named in its page, it travels while the frame's own code does: what is needed first comes first.
+  // Explore needs most of the code. Preloading it lets it download alongside the frame's code, in the order in which it is needed.
   const more = [...first, ...named(/^editor-\w+\.js$/)].filter((name, at, list) => name.endsWith('.js') && !html.includes(name) && list.indexOf(name) === at)
   const links = more.map(name => `  <link rel="modulepreload" crossorigin href="./assets/${name}">\n`).join('')
   writeFileSync(join(dist, 'explore.html'), html.replace('</head>', `${links}</head>`))

@@ -30,7 +30,7 @@ export default defineConfig({
     rolldownOptions: {output: {hashCharacters: 'base36'}},
   },
   plugins: [{
-    // The bar stands in the page itself, so that it is seen, and its links work, before any code has come. The frame takes it over.
+    // The bar is in the HTML, so that it is visible and its links work before any code has loaded. The frame replaces it.
     name: 'bar',
     transformIndexHtml: html => {
       const links = pages.map(({path, name}) => `<a href="${path || './'}">${name}</a>`).join('')

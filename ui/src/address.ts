@@ -2,7 +2,7 @@
 // writes it, so that Back undoes and a copied address shows the same.
 import {computed, signal} from '@preact/signals'
 
-/** The folder of the page, `…/ui/`. The server says how deep the address stands (`<base>`), so any proxy's path works. */
+/** The folder of the page, `…/ui/`. The server sets `<base>` from the depth of the path, so it works behind any proxy. */
 export const home = new URL('./', document.baseURI)
 /** Where the API's paths begin. */
 export const server = new URL('../', home)
@@ -19,7 +19,7 @@ export const params = computed(() => new URLSearchParams(parameters.value))
 
 export type Changes = Record<string, string | string[] | null>
 
-/** These travel from page to page. */
+/** Parameters that are kept when going to another page. */
 const KEPT = ['t', 'f', 'utc']
 
 /** The address of a page, with the range and the filters of this one. */

@@ -1,4 +1,4 @@
-// The one door to the API. It repeats what a dying node has swallowed, falls back to an eventual read when no majority
+// All API calls go through here. It retries requests that a failing node lost, falls back to an eventual read when no majority
 // answers, and knows whether the server can be reached at all.
 import {signal} from '@preact/signals'
 
@@ -6,7 +6,7 @@ import {server} from './address.ts'
 
 export type Fields = Record<string, string | number | string[] | undefined>
 
-/** What an answer is worth: up to when it holds every acknowledged sample, and which shards may lack some. */
+/** How complete an answer is: up to when it holds every acknowledged sample, and which shards may lack some. */
 export interface Freshness {
   consistency: 'strong' | 'eventual'
   newestMs: number | null
@@ -30,13 +30,13 @@ export class Refusal extends Error {
 /** Null while the server answers, else since when it does not. */
 export const silentSince = signal<number | null>(null)
 
-/** Waits before a request is sent again that met a dying node or its load balancer. */
+/** Pauses before the retries of a request that a failing node or its load balancer lost. */
 const PAUSES_MS = [50, 250, 1000]
 
 export interface Progress {series: number, seriesAll: number}
 
 interface Options {
-  /** Hears how far a query is when it takes longer. */
+  /** Called with the progress of a slow query. */
   progress?: (progress: Progress) => void
   method?: 'GET' | 'POST' | 'PUT' | 'DELETE'
   signal?: AbortSignal
@@ -60,7 +60,7 @@ async function send(path: string, fields: Fields, options: Options): Promise<Res
   for (let attempt = 0; ; attempt++) {
     try {
       const response = await fetch(target, init)
-      // Without JSON it is the load balancer that speaks.
+      // An error that is not JSON comes from the load balancer.
       const isLost = [502, 503, 504].includes(response.status) && !isJson(response)
       if (!isLost || method !== 'GET' || attempt === PAUSES_MS.length) {
         if (!isLost) silentSince.value = null
@@ -133,7 +133,7 @@ export async function ask<T>(path: string, fields: Fields = {}, options: Options
       return await answered<T>(path, fields, options)
     } catch (error) {
       if (error instanceof Refusal || options.signal?.aborted) throw error
-      // The node died in the middle of its answer. What changes something is not repeated unasked.
+      // The node died in the middle of its answer. Only GET requests are retried.
       if ((options.method ?? 'GET') !== 'GET' || attempt === PAUSES_MS.length) throw new Refusal(0, 'silent', 'The answer broke off.')
       await pause(PAUSES_MS[attempt], options.signal)
     }

@@ -1,4 +1,4 @@
-// What every page wants to know: the state of the cluster, what the server can do, what this account may do. Asked for
+// State that all pages share: the state of the cluster, what the server can do, what this account may do. Asked for
 // every few seconds while the page is seen.
 import {computed, signal} from '@preact/signals'
 
@@ -90,7 +90,7 @@ export const isMajorityThere = computed(() => {
   return !counted || counted.up * 2 > counted.all
 })
 
-/** The server tells when a node comes or goes. It cannot while no majority answers, and a page that it does not tell looks by itself. */
+/** The server announces when a node comes or goes. Without a majority or without the stream of changes, the page polls more often. */
 const POLL_MS = 10_000
 const POLL_UNTOLD_MS = 5_000
 const POLL_TROUBLED_MS = 2_500
@@ -119,7 +119,7 @@ async function poll(): Promise<void> {
 
 const LISTEN_AGAIN_MS = 15_000
 
-/** The server's word that something has changed, on one connection that is open while the page is seen. */
+/** The stream on which the server announces changes; open while the page is visible. */
 let stream: EventSource | null = null
 let again = 0
 function listen(): void {
@@ -129,7 +129,7 @@ function listen(): void {
   stream.onmessage = () => { changes.value++; poll() }
   stream.onerror = () => {
     poll()
-    // Of itself the browser tries again only when the connection broke.
+    // The browser reconnects by itself only after a broken connection.
     if (stream?.readyState !== EventSource.CLOSED) return
     silence()
     again = window.setTimeout(listen, LISTEN_AGAIN_MS)

@@ -70,9 +70,9 @@ function ClusterState() {
   return <a class="state" href={to('cluster')}><Status state={state}>{counted.all === 1 ? '1 node' : `${counted.up} of ${counted.all} nodes`}</Status></a>
 }
 
-/** What is typed after the search's key and before the search is there; `null`: nobody waits for it. */
+/** What is typed between the search's shortcut and the arrival of its code; `null` at other times. */
 let typed: {text: string, since: number} | null = null
-/** If its code has not come after so long, keys mean again what they say. */
+/** If the search has not loaded after this time, keys are shortcuts again. */
 const TYPED_MS = 5000
 
 function takeTyped(): string {
@@ -81,7 +81,7 @@ function takeTyped(): string {
   return text
 }
 
-/** Keys work where nobody types. */
+/** Handles keyboard shortcuts outside of input fields. */
 function listen(open: (dialog: 'search' | 'keys' | null) => void): () => void {
   let afterG = false
   const search = () => {
@@ -122,7 +122,7 @@ function listen(open: (dialog: 'search' | 'keys' | null) => void): () => void {
   return () => removeEventListener('keydown', press)
 }
 
-// The graph's code and the editor's are most of the page: they and the answer travel while the rest is drawn.
+// The graph's code and the editor's are most of the page: they and the answer are fetched while the rest is drawn.
 if (path.value.startsWith('explore')) {
   if (!params.value.has('show')) begin(params.value.getAll('q').filter(query => query.trim()))
   import('./pages/explore.tsx')

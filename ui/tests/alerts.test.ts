@@ -54,7 +54,7 @@ afterAll(async () => {
 })
 
 const ui = (path: string) => `http://${cluster.balancer}/ui/${path}`
-const row = (page: Page, instance: string) => page.locator('.alerts li', {hasText: `instance="${instance}"`}).first()
+const row = (page: Page, instance: string) => page.locator('.alerts li[data-row]', {hasText: `instance="${instance}"`}).first()
 
 /** Of the page about the alert of instance a. */
 async function notifications(address: string): Promise<string[]> {
@@ -175,7 +175,7 @@ test('23: two keys acknowledge an alert on a small screen, others see it at once
   const start = Date.now()
   await other.page.getByText('somebody has it').waitFor()
   console.log(`seen by others after ${Date.now() - start} ms`)
-  await one.page.getByText('Somebody takes care of 1 alert').waitFor()
+  await one.page.getByText('1 alert is acknowledged').waitFor()
   await shot(one.page, 'acknowledged')
   load.b = 1
   await until('the acknowledgement has ended', 90, async () => {

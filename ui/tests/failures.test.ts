@@ -124,6 +124,22 @@ test('14 and 15: the bar tells of a lost node, and an answer without a majority 
   await page.context().close()
 })
 
+test('the first page names lost nodes with the cure, and keeps its graphs without a majority', async () => {
+  const {page} = await open(browser, `http://${cluster.balancer}/ui/?f=job%3D%22api%22`)
+  await page.locator('.tile .uplot').first().waitFor()
+  await cluster.kill(3)
+  await page.getByText('tern admin replace 3 NEW').waitFor()
+  await cluster.kill(2)
+  await page.getByText('Most nodes do not answer').waitFor()
+  await page.keyboard.press('r')
+  await page.locator('.tile', {hasText: 'incomplete'}).locator('.uplot').first().waitFor()
+  await shot(page, 'overview-no-majority')
+  await page.context().close()
+  cluster.run(2)
+  cluster.run(3)
+  await Promise.all([1, 2, 3].map(id => cluster.ready(id)))
+})
+
 test('13: a long query tells its progress, and Esc ends it on all nodes', async () => {
   const {start, end} = times()
   const {page} = await open(browser, `http://${cluster.balancer}/ui/explore?t=${start}..${end}`)

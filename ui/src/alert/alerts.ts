@@ -50,14 +50,14 @@ interface SentAlert {
   status: {state: 'active' | 'suppressed' | 'unprocessed', silencedBy: string[], inhibitedBy: string[], mutedBy?: string[]}
 }
 
-/** Alerts that are told together. */
+/** Alerts that are sent in one notification. */
 export interface SentGroup {
   labels: Labels
   receiver: {name: string}
   alerts: SentAlert[]
 }
 
-/** One alert, from whichever side knows of it. */
+/** One alert, merged from the rules and the alert manager. */
 export interface Alert {
   id: string
   labels: Labels
@@ -67,7 +67,7 @@ export interface Alert {
   value: number | null
   receivers: string[]
   silencedBy: string[]
-  /** Who takes care of it. */
+  /** Who acknowledged it. */
   owner: string | null
   rule: Rule | null
 }
@@ -77,14 +77,14 @@ export interface Alerting {
   groups: RuleGroup[]
   silences: Silence[]
   sent: SentGroup[]
-  /** When they were asked for. */
+  /** When they were fetched. */
   atMs: number
   /** The alert manager's part is missing. */
   fault: string | null
 }
 
 export const alerting = signal<Alerting | null>(null)
-/** Why there is nothing new. */
+/** Why the last fetch failed. */
 export const alertingFault = signal('')
 
 export function join(groups: RuleGroup[], sent: SentAlert[], silences: Silence[]): Alert[] {
@@ -132,7 +132,7 @@ export async function refresh(): Promise<void> {
   alerting.value = {atMs: Date.now(), groups, silences, sent, fault, alerts: join(groups, [...once.values()], silences)}
 }
 
-/** The server tells of changes; this is for what it does not tell of, such as a rule's error. */
+/** The server announces most changes; polling finds the rest, such as a rule's error. */
 const POLL_MS = 60_000
 
 /** Keeps the alerts fresh while a page shows them. */

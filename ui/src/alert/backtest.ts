@@ -55,7 +55,7 @@ const SERIES_MAX = 100
 export async function backtest(condition: Condition, startMs: number, endMs: number, fields: Record<string, string>, signal: AbortSignal): Promise<Backtest> {
   const step = Math.max(STEP_LEAST_S, Math.ceil((endMs - startMs) / 1000 / POINTS_MAX / STEP_LEAST_S) * STEP_LEAST_S)
   const [start, end] = [startMs, endMs].map(ms => Math.floor(ms / 1000 / step) * step)
-  // What an alert measures does not matter here, and zeros are shorter.
+  // Only the presence of a value matters here, and zeros make the answer smaller.
   const query = `(${condition.query}\n) * 0`
   const answer = await read<{result: {metric: Labels, values?: [number, string][]}[]}>('api/v1/query_range',
     {query, start, end, step, limit: SERIES_MAX, ...fields}, {signal})

@@ -38,7 +38,7 @@ export async function historyOf(fingerprint: string, labels: Labels | null, sinc
   return (await history(known, sinceMs, signal)).filter(episode => episode.fingerprint === fingerprint)
 }
 
-/** `{}/{team="db"}:{alertname="Full"}` without what says nothing. Values may hold any character. */
+/** `{}/{team="db"}:{alertname="Full"}` without its empty parts. Values may hold any character. */
 export function routeText(route: string): string {
   const matchers = /(?<=^|\/)\{(?:"(?:\\.|[^"\\])*"|[^"}])*\}/g
   const way = (route.match(matchers) ?? []).filter(part => part !== '{}')
@@ -46,7 +46,7 @@ export function routeText(route: string): string {
   return way.length ? way.join(' → ') : 'the first route'
 }
 
-/** Alerts that began within a range and are about something that `series` are about as well: a label other than the name has the same value. */
+/** Alerts that began within a range and share a label value, other than the name, with one of `series`. */
 export function about(series: Labels[], episodes: Episode[], startMs: number, endMs: number): Episode[] {
   const known = new Set(series.flatMap(labels => Object.entries(labels).filter(([name]) => name !== '__name__').map(pair => pair.join('\0'))))
   const isAbout = ({labels}: Episode) => Object.entries(labels).some(([name, value]) => name !== 'severity' && known.has(`${name}\0${value}`))
@@ -68,7 +68,7 @@ export function undelivered(episodes: Episode[]): {receiver: string, error: stri
   return [...faults.values()]
 }
 
-/** When anybody is told next, and who. */
+/** The time and the receiver of the next notification. */
 export function next(episodes: Episode[], nowMs = Date.now()): {atMs: number, receiver: string} | null {
   const [newest] = episodes
   if (!newest || newest.endsAt) return null
@@ -78,7 +78,7 @@ export function next(episodes: Episode[], nowMs = Date.now()): {atMs: number, re
   return times.filter(time => time.atMs > nowMs - 60e3).sort((one, other) => one.atMs - other.atMs)[0] ?? null
 }
 
-/** Notifications that a silence would have kept from people: of alerts that fired, for their ends are told only to who knew of them. */
+/** The notifications that a silence would have muted. Only those of firing alerts count: a resolved one is sent only after a firing one. */
 export function mutedBy(episodes: Episode[], sinceMs: number): number {
   const keys = episodes.flatMap(episode => episode.notifications)
     .filter(told => told.status === 'firing' && told.result === 'delivered' && Date.parse(told.at) >= sinceMs)

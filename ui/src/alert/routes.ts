@@ -23,7 +23,7 @@ export interface Route {
   /** Its place in the tree: `0.2.1`. */
   id: string
   matchers: Matcher[]
-  /** What is not written is that of the route above. */
+  /** Settings that a route lacks are inherited from its parent. */
   receiver: string
   groupBy: string[]
   wait: string

@@ -1,4 +1,4 @@
-// A rule of one's own: what is measured, from when on it is wrong, who is told.
+// The form for a rule: its query, its threshold and its receiver.
 import {useEffect, useState} from 'preact/hooks'
 
 import {ask} from '../ask.ts'

@@ -4,7 +4,7 @@ import type {Labels} from '../parts/labels.ts'
 import {refresh} from './alerts.ts'
 
 export interface NativeRule {
-  /** The server's. */
+  /** Assigned by the server. */
   ruleId?: string
   name: string
   expr: string

@@ -1,4 +1,4 @@
-// A silence is made in one look: what it mutes now, and what it would have muted, is shown before it exists.
+// The form for a silence, with a preview of what it mutes now and what it would have muted.
 import {useEffect, useState} from 'preact/hooks'
 
 import {account, whyNoWrite} from '../live.ts'
@@ -11,7 +11,7 @@ import {type Silence, exactly, matches, matchersText, putSilence, readMatchers} 
 const HOURS: [string, string][] = [['1', '1 h'], ['4', '4 h'], ['12', '12 h'], ['24', '1 day'], ['168', '1 week']]
 const WEEK_MS = 7 * 86400e3
 
-/** The account's, else what was typed here last. */
+/** The account's name, else the name that was last typed here. */
 export function author(): string {
   return account.value?.name?.replace(/^(user|token) /, '') ?? localStorage.getItem('tern.name') ?? ''
 }

@@ -32,7 +32,7 @@ export function useTargets(pollMs = 15_000): Target[] | null {
   return targets
 }
 
-/** `5 of 7 targets answer.` Those that were not asked yet are no bad news. */
+/** `5 of 7 targets answer.` Targets that were not scraped yet are counted apart. */
 export function answering(targets: Target[]): string {
   const [up, waiting] = (['up', 'unknown'] as const).map(health => targets.filter(target => target.health === health).length)
   return `${up} of ${targets.length} targets answer${waiting ? `, ${waiting} were not asked yet` : ''}.`
@@ -55,7 +55,7 @@ export async function relabelSteps(scrapePool: string, labels: Labels): Promise<
   return (await ask<{steps: Step[]}>('api/v1/targets/relabel_steps', {scrapePool, labels: JSON.stringify(labels)})).data.steps
 }
 
-/** What people say to a scrape's errors. */
+/** A scrape's error in plain words. */
 export function reason(error: string): string {
   if (/connection refused/i.test(error)) return 'nothing listens at this address'
   if (/deadline exceeded|timed? ?out/i.test(error)) return 'no answer in time'

@@ -49,7 +49,7 @@ export async function answers(panel: Panel, variables: Variable[], range: Range,
     return Math.ceil(Math.max(least, spacing ?? await scrapeInterval(filled(expr, variables), range) ?? 0))
   }))
   const step = Math.max(gridOf(range, width).step, ...spacings)
-  // A line stands on multiples of the step, so that it does not tremble. A number must know the newest sample.
+  // Graphs are aligned to multiples of the step, so that they do not shift at a refresh. A single number must include the newest sample.
   const end = panel.kind === 'graph' && range.endMs - range.startMs >= ALIGNED_MS_MIN ? Math.floor(range.endMs / 1000 / step) * step : range.endMs / 1000
   const grid = {start: end - Math.ceil(Math.max(0, end - range.startMs / 1000) / step) * step, end, step}
   const queries = panel.queries.map(({expr}, at) => filled(expr, variables, intervals(range, step, Math.max(spacings[at], spacing ? 1 : SCRAPE_INTERVAL_DEFAULT))))

@@ -12,7 +12,7 @@ export interface Variable {
   isShown: boolean
   /** Its values were written by people, not found in labels. */
   isLiteral?: boolean
-  /** What stands for all options; empty: the options themselves. */
+  /** The value of the option "all"; empty: the options themselves. */
   all: string
 }
 
@@ -60,7 +60,7 @@ export function filled(text: string, variables: Variable[], fixed: Intervals = {
     const values = valuesOf(variable)
     if (Object.hasOwn(FORMATS, format)) return FORMATS[format](values)
     if (variable.isMulti || variable.options.includes(ALL)) return FORMATS.regex(values)
-    // What people type or list may be a part of a query, with quotes of its own.
+    // A typed or listed value may be a part of a query, so its quotes are not escaped.
     return variable.isLiteral ? values[0] ?? '' : inQuotes(values[0] ?? '')
   })
 }

@@ -36,7 +36,7 @@ export interface Panel {
   text: string
 }
 
-/** What stands below one title, and can be folded. */
+/** A row of the dashboard: panels under one title, which can be folded. */
 export interface Section {title: string, isOpen: boolean, repeat: string | null, panels: Panel[]}
 
 export interface Board {title: string, sections: Section[], variables: RawVariable[]}

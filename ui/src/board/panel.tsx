@@ -11,7 +11,7 @@ import type {Series} from '../graph/matrix.ts'
 import {Notice, Status} from '../parts/pieces.tsx'
 import {extraFilters} from '../parts/filters.ts'
 import {identity, seriesName} from '../parts/labels.ts'
-import {isDark, now, range as chosenRange} from '../parts/settings.ts'
+import {isDark, now, range as chosenRange, rangeField} from '../parts/settings.ts'
 import {type Range, fixedRange} from '../parts/time.ts'
 import {PLAIN, valueText} from '../parts/unit.ts'
 import {measureOf} from '../query/measure.ts'
@@ -89,7 +89,7 @@ export function PanelView(props: PanelProps) {
   return <section class={`panel board-panel${isTile ? ' tile' : ''}`} ref={box} style={place} aria-label={title || panel.type} data-kind={panel.kind ?? 'none'} data-tone={newest?.tone}
     data-unnamed={isTile && answered && isUnnamed(panel, answered) || undefined}>
     {title && <h3 title={panel.description || undefined}>
-      {queries.length ? <a href={to('explore', {q: queries, ...range.startMs !== chosenRange.value.startMs && {t: rangeFieldOf(range)}})}>{title}</a> : title}
+      {queries.length ? <a href={to('explore', {q: queries, ...range.startMs !== chosenRange.value.startMs && {t: fieldOfRange(range)}})}>{title}</a> : title}
       {doubt && <span class="doubt" title={doubt}><Status state="warning">{fault ? 'old' : 'incomplete'}</Status></span>}
       {newest && <strong>{newest.tone ? <Status state={newest.tone}>{newest.text}<span class="hidden">, {newest.tone}</span></Status> : newest.text}</strong>}
     </h3>}
@@ -118,7 +118,7 @@ const isUnnamed = ({queries, title}: Panel, {series}: Answers) => queries.every(
 /** Shares and means of no requests are 0 / 0. */
 const isUndefined = ({values, histograms}: Series) => !histograms && values.every(value => value === null || Number.isNaN(value))
 
-const rangeFieldOf = ({startMs, endMs, isLive}: Range) => isLive ? `${Math.floor(startMs / 1000)}..now` : fixedRange(startMs, endMs)
+const fieldOfRange = ({startMs, endMs, isLive}: Range) => isLive ? `${Math.floor(startMs / 1000)}..now` : fixedRange(startMs, endMs)
 
 /** The highest line at the last step, or the sum of stacked ones. Only a value beyond a threshold has a tone. */
 function newestOf(panel: Panel, {series, queries}: Answers): {text: string, tone?: 'warning' | 'critical'} | null {
@@ -142,15 +142,25 @@ function useAnswers({panel, variables, range, spacing, isTile}: PanelProps, isWa
   const [state, setState] = useState({answered: null as Answers | null, fault: '', what: '', when: ''})
   const what = JSON.stringify([panel.queries.map(({expr, interval}) => filled(`${expr} ${interval}`, variables)), extraFilters.value])
   const when = `${range.startMs} ${range.endMs} ${spacing}`
+  const running = useRef<{control: AbortController, purpose: string} | null>(null)
+  useEffect(() => () => running.current?.control.abort(), [])
   useEffect(() => {
+    // A refresh waits for the running request: a query that takes longer than the refresh would otherwise never be drawn.
+    const purpose = `${what} ${range.isLive ? rangeField.peek() : when}`
+    if (running.current?.purpose === purpose) return
+    running.current?.control.abort()
+    running.current = null
     if (!isWanted || !state.fault && state.what === what && state.when === when) return
-    const control = new AbortController()
-    const hear = (next: (old: typeof state) => Pick<typeof state, 'answered' | 'fault'>) => { if (!control.signal.aborted) setState(old => ({...next(old), what, when})) }
+    const {control: {signal}} = running.current = {control: new AbortController(), purpose}
+    const hear = (next: (old: typeof state) => Pick<typeof state, 'answered' | 'fault'>) => {
+      if (signal.aborted) return
+      running.current = null
+      setState(old => ({...next(old), what, when}))
+    }
     const isPassing = (error: unknown) => error instanceof Refusal && (error.status === 0 || error.status > 500)
-    answers(panel, variables, range, {width: isTile ? TILE.width : innerWidth * panel.width / 24, spacing}, control.signal).then(
+    answers(panel, variables, range, {width: isTile ? TILE.width : innerWidth * panel.width / 24, spacing}, signal).then(
       answered => hear(() => ({answered, fault: ''})),
       error => hear(old => ({answered: isPassing(error) && old.what === what ? old.answered : null, fault: String(error.message)})))
-    return () => control.abort()
   }, [what, when, isWanted])
   return state
 }

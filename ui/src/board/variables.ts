@@ -40,7 +40,7 @@ export async function resolve(all: RawVariable[], wanted: (name: string) => stri
     const query = typeof raw.query === 'string' ? raw.query : raw.query?.query ?? ''
     const listed = () => query.split(/(?<!\\),/).map(option => option.replaceAll('\\,', ',').trim().split(' : ').pop()!).filter(option => option)
     const saved = [raw.current?.value ?? []].flat()
-    // What cannot be asked keeps the values of the file: the rest of the dashboard is of use without it.
+    // If its query fails, a variable keeps the values of the file, so that the rest of the dashboard still works.
     const values = raw.type === 'query' ? await asked(filled(query, found, intervals(range, 15)), range).then(values => picked(values, filled(raw.regex ?? '', found).replaceAll('\\\\', '\\'))).catch(() => saved)
       : ['custom', 'interval'].includes(raw.type) ? [...raw.type === 'interval' && raw.auto ? [automatic(raw, range)] : [], ...listed()] : [query]
     const options = [...raw.includeAll ? [ALL] : [], ...values.filter(value => value !== ALL)]

@@ -38,7 +38,7 @@ export interface Picture {
   isTile?: boolean
 }
 
-/** What stands beneath the pointer. */
+/** What is under the pointer. */
 export interface Point {
   /** Of a line; null in a heatmap. */
   line: Line | null
@@ -53,12 +53,12 @@ export interface Point {
 export interface Listeners {
   zoomed(start: number, end: number): void
   pointed(point: Point | null): void
-  /** Somebody has pulled a threshold from the axis. */
+  /** Called when a threshold was dragged from the axis. */
   pulled?(threshold: number): void
 }
 
 const REACH_PX = 24
-/** More only when its numbers need it. */
+/** The least width of the value axis. */
 const AXIS_PX = 56
 const DIGIT_PX = 7
 const TIMES_PX = 40
@@ -215,7 +215,7 @@ export class Chart {
   private point(plot: uPlot): void {
     const {left = -1, top = -1} = plot.cursor
     if (left < 0) return this.listeners.pointed(null)
-    // The other graphs' crosshair moves this one too; only the one beneath the pointer says something.
+    // The other graphs' crosshair moves this one too; only the one under the pointer shows a tip.
     if (!plot.over.matches(':hover')) return
     this.listeners.pointed(this.markAt(left, top) ?? this.lineAt(left, top) ?? this.cellAt(left, top))
   }
@@ -369,7 +369,7 @@ function drawMark(ctx: CanvasRenderingContext2D, kind: Mark['kind'], x: number, 
   ctx.stroke()
 }
 
-/** A line over the canvas, for steps of equal length. uPlot's own way asks both axes for each point's place, which is most of the drawing of many lines. */
+/** A line over the canvas, for steps of equal length. uPlot's own path builder asks both scales for each point, which dominates the time for many lines. */
 function wayOf(plot: uPlot, column: (number | null)[]): Path2D {
   const {x, y} = plot.scales
   const [left, right] = [x.min!, x.max!].map(time => plot.valToPos(time, 'x', true))

@@ -1,4 +1,4 @@
-// What is seen, to be taken along: the API's numbers as CSV, the graph as a picture.
+// Exports: the API's numbers as CSV, the graph as PNG.
 import {type Labels, seriesName} from '../parts/labels.ts'
 import type {GraphData} from './graph.tsx'
 import {timesOf} from './matrix.ts'

@@ -1,4 +1,4 @@
-// One graph as people see it: a line on what it shows, the chart, what the pointer touches, and the legend.
+// One graph: the summary line, the chart, the tooltip and the legend.
 import {useLayoutEffect, useMemo, useRef, useState} from 'preact/hooks'
 
 import type {Freshness} from '../ask.ts'
@@ -12,7 +12,7 @@ import {LOOKS_MAX, type Look, colourOf, colours, isDashed, looks} from './colour
 import {isHeat, toHeat} from './heat.ts'
 import {type Grid, type Line, type Series, bySize, toLine} from './matrix.ts'
 
-/** More would take longer to draw than anybody waits. */
+/** More lines would take over three seconds to draw. */
 export const LINES_MAX = 1000
 const ROWS_MAX = 100
 
@@ -54,7 +54,7 @@ export function Graph(props: GraphProps) {
   const chart = useRef<Chart | null>(null)
   const [point, setPoint] = useState<Point | null>(null)
   const [isHeld, setHeld] = useState(false)
-  /** Another one than the chart was drawn for. */
+  /** Set when the width differs from the one that the chart was drawn for. */
   const [width, setWidth] = useState(0)
   const drawnWidth = useRef(0)
   const latest = useRef(props)
@@ -95,7 +95,7 @@ export function Graph(props: GraphProps) {
   useLayoutEffect(() => { chart.current?.lift(point?.line?.id ?? null) }, [point])
 
   const names = useMemo(() => lines.some(line => line.title) ? {} : shared(lines.map(line => line.labels)), [lines])
-  // A hundred rows: they must not be looked through again whenever the pointer moves.
+  // Memoised, so that a hundred rows are not rendered again at each pointer move.
   const legend = useMemo(() => lines.length > 0 && <Legend lines={lines} queries={props.queries} looks={chosen} hidden={hidden} names={names} measure={measure}
     onHide={ids => latest.current.onHide?.(ids)} onPoint={id => chart.current?.lift(id)} />, [lines, hidden.join(), props.queries.join('\0'), measure])
   const move = (event: KeyboardEvent) => {
@@ -234,7 +234,7 @@ function Legend({lines, queries, looks, hidden, names, measure, onHide, onPoint}
   </div>
 }
 
-/** What the answer is worth, in one line above the graph. */
+/** The size and freshness of the answer, in one line above the graph. */
 export function Worth({data, took, isLive}: {data: GraphData, took?: number, isLive: boolean}) {
   const count = data.answers.reduce((sum, answer) => sum + answer.length, 0)
   const {freshness, grid} = data

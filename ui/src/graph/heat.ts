@@ -75,7 +75,7 @@ export function toHeat(all: Series[], grid: Grid): Heat | null {
   }
 }
 
-/** Buckets that hold less than this part of the fullest one look alike, else the full ones would. */
+/** Buckets below this share of the fullest one get the same colour, which leaves the other colours to the fuller ones. */
 const SHADED_PART = 1 / 64
 
 /** 0-6: which of the seven colours. */

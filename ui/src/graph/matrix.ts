@@ -47,7 +47,7 @@ export function onGrid({metric, values, start, column, histograms}: RawSeries, g
   if (!column && !values) return {metric, values: [], histograms}
   const at = (time: number) => Math.round((time - grid.start) / grid.step)
   const first = at(start ?? grid.start)
-  // A whole column stays as it was read: nothing is copied, and nothing takes less memory.
+  // A complete column is used as it was parsed, without a copy.
   const isWhole = column?.length === stepsOf(grid) && first === 0 && !column.some(value => typeof value === 'string')
   if (isWhole) return {metric, values: column as (number | null)[], histograms}
   const all = new Array<number | null>(stepsOf(grid)).fill(null)

@@ -1,4 +1,4 @@
-// The way of an alert: what it measures against its threshold, since when, who was told with what result and when next, what began with it.
+// One alert: its value against its threshold, since when it fires, its notifications, and the alerts that began with it.
 import {useEffect, useState} from 'preact/hooks'
 
 import {to} from '../address.ts'

@@ -1,4 +1,4 @@
-// What Explore shows on top of itself: saved queries, and sharing.
+// The dialogs of Explore: saved queries, and sharing.
 import {useEffect, useState} from 'preact/hooks'
 
 import {withParams} from '../address.ts'
@@ -28,7 +28,7 @@ export function SavedDialog({queries, onChoose, onClose}: {queries: string[], on
     {team?.length === 0 && <p class="faint">Nobody has saved one yet.</p>}
     <ul class="choices">{team?.map(saved => <li key={saved.name}>{entry(saved.queries, saved.name)}
       <Button class="plain" off={whyNoWrite.value} aria-label={`Delete ${saved.name}`} onClick={() => act(unshare(saved))}>✕</Button></li>)}</ul>
-    <h3>Asked here before</h3>
+    <h3>Recent queries</h3>
     {recent.value.length === 0 && <p class="faint">None yet.</p>}
     <ul class="choices">{recent.value.map(list => <li key={list.join('\0')}>{entry(list)}</li>)}</ul>
   </Dialog>

@@ -89,7 +89,7 @@ function Panel({queries, drafts, setDrafts, run, dialog, setDialog}: PanelProps)
   const [found, began] = [useMarks(queries, state, params.value.has('ex')), useAlerts(state)]
   const marks = useMemo(() => [...found, ...began], [found, began])
 
-  // The graph goes on by itself while it is seen.
+  // The graph refreshes while the page is visible.
   useEffect(() => {
     if (!range.value.isLive || view !== 'graph' || !queries.length) return
     const timer = setTimeout(() => {
@@ -198,7 +198,7 @@ async function format(drafts: string[]): Promise<string[]> {
   return Promise.all(drafts.map(async query => query.trim() ? (await ask<string>('api/v1/format_query', {query})).data : query))
 }
 
-/** Always the same, so that nothing is drawn again. */
+/** One shared value, so that its identity does not cause a redraw. */
 const NONE: Mark[] = []
 
 function useMarks(queries: string[], run: Run, isWanted: boolean) {
@@ -216,7 +216,7 @@ function useMarks(queries: string[], run: Run, isWanted: boolean) {
 
 const EVENTS_MAX = 30
 
-/** Alerts that began while what is drawn happened. */
+/** Alerts that began within the drawn range. */
 function useAlerts(run: Run) {
   const [marks, setMarks] = useState<Mark[]>(NONE)
   const grid = run.data?.grid

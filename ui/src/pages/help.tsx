@@ -1,4 +1,4 @@
-// The list of keys, and what one person prefers.
+// The dialogs for keyboard shortcuts and preferences.
 import {Choice, Dialog} from '../parts/pieces.tsx'
 import {density, theme, traceAddress} from '../parts/settings.ts'
 import {pages} from './list.ts'

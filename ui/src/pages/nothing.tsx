@@ -6,7 +6,7 @@ import {filters} from '../parts/filters.ts'
 import type {Range} from '../parts/time.ts'
 import {type Hint, whyNothing} from '../query/nothing.ts'
 
-/** `onGo` hears when the newest sample was. */
+/** `onGo` is called with the time of the newest sample. */
 export function Nothing({query, range, onGo}: {query: string, range: Range, onGo: (toMs: number) => void}) {
   const [hint, setHint] = useState<Hint | null>(null)
   useEffect(() => {

@@ -1,4 +1,4 @@
-// Now: one sentence on the whole, then what needs somebody, then the graphs of each job.
+// Now: a summary in one sentence, then what needs attention, then the graphs of each job.
 import {useEffect, useState} from 'preact/hooks'
 
 import {change, go, to} from '../address.ts'
@@ -47,7 +47,7 @@ export function Now() {
   useEffect(() => { history([], Date.now() - HOUR_MS).then(setEpisodes, () => {}) }, [changes.value])
   // A cluster may be only the alert manager of other servers.
   if (series === 0 && !alerting.value?.alerts.length) return <><Problems /><Refused refusals={refusals} /><FirstSamples onSamples={() => { setWasEmpty(true); look() }} /></>
-  // Problems names those of the configuration, with the cure.
+  // `Problems` already shows those about the configuration.
   const told = notified.filter(({text}) => !text.startsWith('Configuration is not in force'))
   const firing = alerting.value?.alerts.filter(alert => alert.state === 'firing' && passes(alert.labels)) ?? null
   const taken = alerting.value?.alerts.filter(alert => alert.state === 'acknowledged' && passes(alert.labels)) ?? []
@@ -55,7 +55,7 @@ export function Now() {
   return <>
     <h1 class="sentence">{[
       firing && (firing.length ? `${firing.length} alert${firing.length > 1 ? 's fire' : ' fires'}.` : taken.length ? '' : 'No alerts fire.'),
-      taken.length > 0 && `Somebody takes care of ${taken.length} alert${taken.length > 1 ? 's' : ''}.`,
+      taken.length > 0 && `${taken.length} alert${taken.length > 1 ? 's are' : ' is'} acknowledged.`,
       targets && targets.length > 0 && answering(targets),
       nodesAnswering.value ? nodesAnswering.value.all === 1 ? 'The one node answers.' : `${nodesAnswering.value.up} of ${nodesAnswering.value.all} nodes answer.` : 'Asking the cluster…',
       series !== null && `${valueText(series)} series.`,
@@ -63,15 +63,15 @@ export function Now() {
     <Problems />
     <Untold episodes={episodes} />
     {firing && firing.length > 0 && <Firing alerts={firing} sent={alerting.value!.sent} />}
-    {taken.length > 0 && <section class="panel"><h2>Taken care of</h2><AlertRows alerts={taken} /></section>}
+    {taken.length > 0 && <section class="panel"><h2>Acknowledged</h2><AlertRows alerts={taken} /></section>}
     {failing.length > 0 && <section class="panel"><h2><a href={to('alerts', {tab: 'rules'})}>Rules with errors</a></h2><ul>{failing.slice(0, 10).map(rule =>
       <li key={rule.name + rule.query}><Status state="critical">{rule.name}</Status> <span class="faint">{rule.lastError}</span></li>)}</ul></section>}
     {targets && <Failing targets={targets.filter(target => target.health === 'down')} />}
     <Refused refusals={refusals} />
-    {told.length > 0 && <section class="panel"><h2>The node says</h2><ul>{told.map(one => <li key={one.text}>{one.text} <span class="faint">{timeText(Date.parse(one.date), isUtc.value)}</span></li>)}</ul></section>}
+    {told.length > 0 && <section class="panel"><h2>Notices</h2><ul>{told.map(one => <li key={one.text}>{one.text} <span class="faint">{timeText(Date.parse(one.date), isUtc.value)}</span></li>)}</ul></section>}
     {series !== 0 && <Overview targets={targets} />}
     <LastHour episodes={episodes} />
-    {recent.value.length > 0 && !wasEmpty && <section class="panel"><h2>Asked here before</h2><ul class="choices">{recent.value.slice(0, 8).map(queries =>
+    {recent.value.length > 0 && !wasEmpty && <section class="panel"><h2>Recent queries</h2><ul class="choices">{recent.value.slice(0, 8).map(queries =>
       <li key={queries.join()}><a class="mono" href={to('explore', {q: queries})}>{queries.join('   ')}</a></li>)}</ul></section>}
     {!!series && <Browser onChoose={queries => go(to('explore', {q: queries}))} onEmpty={() => change({}, 'replace')} />}
   </>

@@ -22,7 +22,7 @@ export interface Refusal {
   advice: string
 }
 
-/** Those of the last five minutes; who has lost most comes first. */
+/** Refusals of the last five minutes, the sender with the most lost samples first. */
 export function useRefusals(): Refusal[] {
   const [refusals, setRefusals] = useState<Refusal[]>([])
   useEffect(() => {

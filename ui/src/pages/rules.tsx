@@ -1,4 +1,4 @@
-// Rules: those with errors first, and those of one's own can be changed here.
+// Rules, those with errors first. Rules made through the API can be edited here.
 import {useEffect, useState} from 'preact/hooks'
 
 import {to} from '../address.ts'

@@ -15,7 +15,7 @@ const NAMED_ELSEWHERE = {alertname: '', severity: ''}
 
 interface Hit {kind: string, name: string, address: string}
 
-/** `begun` gives what was typed before this was there. */
+/** `begun` returns what was typed before the dialog had loaded. */
 export function Search({begun, onClose}: {begun: () => string, onClose: () => void}) {
   const [text, setText] = useState(begun)
   const [metrics, setMetrics] = useState<Hit[]>([])
@@ -30,7 +30,7 @@ export function Search({begun, onClose}: {begun: () => string, onClose: () => vo
       const metadata = new Map(await Promise.all(names.map(async name => [name, await describe(name)] as const)))
       return families(names, metadata).map((family): Hit => ({kind: 'metric', name: family.name, address: to('explore', {q: queriesFor(family)})}))
     }
-    // Whoever types on has no use for it; pages, nodes and alerts are found without the server.
+    // Further typing makes the answer useless; pages, nodes and alerts are found without the server.
     const show = (found: Hit[]) => { if (!control.signal.aborted) setMetrics(found) }
     const timer = setTimeout(() => search().then(show, () => show([])), 80)
     return () => { clearTimeout(timer); control.abort() }

@@ -15,7 +15,7 @@ type Sample = {metric: Labels, value?: [number, string], histogram?: [number, {c
 type Vector = {resultType: string, result: Sample[] | [number, string]}
 
 const ROWS_MAX = 1000
-/** So long an older sample counts. */
+/** How far back a sample is looked for. */
 const LOOKBACK_MS = 300e3
 
 export function Table({query, timeMs}: {query: string, timeMs: number}) {

@@ -1,4 +1,4 @@
-// Labels: names for people, selectors for the server, identities for colours.
+// Labels as display names, as selectors, and as identities for colours.
 
 export type Labels = Record<string, string>
 
@@ -40,7 +40,7 @@ export function shared(all: Labels[]): Labels {
   return Object.fromEntries(Object.entries(all[0]).filter(([name, value]) => all.every(labels => labels[name] === value)))
 }
 
-/** The same for the same labels, in every browser. */
+/** A hash of the labels that is the same in every browser. */
 export function identity(labels: Labels, query = 0): string {
   let hash = 0x811c9dc5
   const text = [String(query), ...Object.keys(labels).sort().flatMap(name => [name, labels[name]])].join('\0')

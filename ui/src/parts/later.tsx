@@ -1,17 +1,17 @@
-// Components whose code comes when they are first shown.
+// Components whose code is loaded when they are first shown.
 import type {ComponentType} from 'preact'
 import {useLayoutEffect, useState} from 'preact/hooks'
 
 import {Notice} from './pieces.tsx'
 
-/** Waits before code is asked for again that a dying node has not sent. */
+/** Pauses before retrying code that a failing node did not send. */
 const PAUSES_MS = [100, 500, 2000]
 
 export function later<Props extends object>(load: () => Promise<ComponentType<Props>>): ComponentType<Props> {
   let loaded: ComponentType<Props> | null = null
   return (props: Props) => {
     const [state, show] = useState<'loading' | 'loaded' | 'failed'>('loading')
-    // At once, not after the next frame, as everything that what is seen first waits for.
+    // A layout effect, so that loading does not wait for the next frame.
     useLayoutEffect(() => {
       let timer = 0
       const attempt = (count: number) => load().then(component => { loaded = component; show('loaded') }, () => {

@@ -22,7 +22,7 @@ export function Notice({state = 'unknown', children}: {state?: State, children: 
 }
 
 interface ButtonProps extends Omit<ButtonHTMLAttributes<HTMLButtonElement>, 'title' | 'type'> {
-  /** Why it is off. */
+  /** Why it is disabled. */
   off?: string | null
   title?: string
   pressed?: boolean

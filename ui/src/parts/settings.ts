@@ -1,4 +1,4 @@
-// What one person prefers; kept in this browser. The zone and the range are in the address, because they change what is shown.
+// Preferences, kept in this browser. The zone and the range are in the address, because they change what is shown.
 import {computed, effect, signal} from '@preact/signals'
 
 import {params} from '../address.ts'
@@ -32,7 +32,7 @@ export const isUtc = computed(() => params.value.has('utc'))
 
 /** As it stands in the address. */
 export const rangeField = computed(() => params.value.get('t') ?? RANGE_DEFAULT)
-/** Moves every time something is asked anew. */
+/** The end of live ranges; moves with every refresh. */
 export const now = signal(Date.now())
 export const range = computed(() => parseRange(rangeField.value, now.value, isUtc.value)
   ?? parseRange(RANGE_DEFAULT, now.value, isUtc.value)!)

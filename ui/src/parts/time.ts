@@ -3,7 +3,7 @@
 export interface Range {
   startMs: number
   endMs: number
-  /** Goes on with the clock. */
+  /** Whether it ends now, and moves with the clock. */
   isLive: boolean
 }
 
@@ -19,7 +19,7 @@ export function durationMs(text: string): number | null {
 
 /** `5400000` as `1h30m`. */
 export function durationText(ms: number): string {
-  // Nobody counts the milliseconds of a minute.
+  // From ten seconds on, milliseconds are rounded away.
   let rest = ms < 10_000 ? Math.round(ms) : Math.round(ms / 1000) * 1000
   const parts = []
   for (const unit of ['d', 'h', 'm', 's', 'ms']) {

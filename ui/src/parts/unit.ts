@@ -4,7 +4,7 @@ export type Unit = '' | 's' | 'B' | '%' | 'time'
 
 export interface Measure {
   unit: Unit
-  /** A second. */
+  /** Whether it is per second. */
   isRate: boolean
 }
 
@@ -24,7 +24,7 @@ export function unitOfMetric(name: string, metadataUnit = ''): Unit {
   return BY_SUFFIX.find(([pattern]) => pattern.test(name))?.[1] ?? ''
 }
 
-/** As many digits as are asked for at most, without zeros that say nothing. */
+/** At most `most` significant digits, without trailing zeros. */
 function digits(value: number, most: number): string {
   const size = Math.abs(value)
   if (size === 0) return '0'

@@ -1,4 +1,4 @@
-// Names for somebody who types. Everything is asked by prefix and bounded, so that 150 000 metrics cost what 100 do.
+// Names for completion. Everything is asked by prefix and bounded, so that 150 000 metrics cost what 100 do.
 import type {PrometheusClient} from '@prometheus-io/codemirror-promql'
 
 import {ask, read} from '../ask.ts'
@@ -40,7 +40,7 @@ async function describeOne(metric: string): Promise<Metadata | null> {
   return null
 }
 
-/** What a new cluster learns must not be hidden by what was known before. */
+/** Drops the cached metadata, so that new metrics are described. */
 export function forget(): void {
   first = null
 }

@@ -1,4 +1,4 @@
-// A query as text at once, and as an editor when that has come.
+// A query as a plain text field first, and as the editor once that has loaded.
 import {useEffect, useLayoutEffect, useRef, useState} from 'preact/hooks'
 
 import {Refusal, ask} from '../ask.ts'
@@ -40,7 +40,7 @@ export function EditorField({value, onChange, onRun, fault, autoFocus}: Props) {
     import('./editor.ts').then(({Editor}) => {
       if (isGone || !host.current) return
       const plain = host.current.querySelector('textarea')
-      // Somebody may have gone elsewhere meanwhile.
+      // The user may have left meanwhile.
       const isIdle = !document.activeElement || !/^(INPUT|TEXTAREA|SELECT)$/.test(document.activeElement.tagName)
       const hadFocus = plain === document.activeElement || autoFocus && isIdle
       const text = plain?.value ?? value
@@ -60,7 +60,7 @@ export function EditorField({value, onChange, onRun, fault, autoFocus}: Props) {
   }, [value, isReady])
   useEffect(() => { editor.current?.show(typed ?? fault) }, [typed, fault, isReady])
 
-  // While somebody types, the server reads along.
+  // The server checks the query while it is typed.
   useEffect(() => {
     if (!isReady || !value.trim()) return setTyped(null)
     const control = new AbortController()

@@ -49,7 +49,7 @@ export class Editor {
 
   constructor(host: HTMLElement, text: string, handlers: Handlers) {
     const promql = new PromQLExtension().activateLinter(false).setComplete({remote: client, maxMetricsMetadata: 1000})
-    // The descriptions travel while somebody reads.
+    // Fetches the metadata before it is needed.
     describe('').catch(() => {})
     const nonce = document.querySelector<HTMLMetaElement>('meta[property=csp-nonce]')?.nonce ?? ''
     this.view = new EditorView({

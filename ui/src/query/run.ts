@@ -29,7 +29,7 @@ type Matrix = {resultType: string, result: RawSeries[]}
 /** While a shard has no majority the mark must go by itself soon after it is back. */
 const AGAIN_MS = 5000
 
-/** A query that was asked before anybody could draw its answer. */
+/** A query that was sent before the graph's code had loaded. */
 interface Begun {
   answer: Promise<Answer<Matrix>>
   control: AbortController
@@ -42,7 +42,7 @@ const fieldsOf = (query: string, grid: Grid) => ({query, ...grid, limit: 1000, k
 
 export const gridShown = (): Grid => gridOf(range.value, innerWidth - 120)
 
-/** Asks while the graph's code is still travelling; the first run of the same queries takes the answers. */
+/** Sends the queries while the graph's code is still loading; the first run of the same queries takes the answers. */
 export function begin(queries: string[]): void {
   for (const query of queries) {
     const fields = fieldsOf(query, gridShown())
@@ -65,7 +65,7 @@ function answerTo(query: string, grid: Grid, signal: AbortSignal, hear: (progres
   return one.answer
 }
 
-/** With another `askedMs` the same is asked once more. */
+/** A new `askedMs` runs the same queries again. */
 export function useRun(queries: string[], grid: Grid | null, askedMs: number, again: () => void): Run {
   const [state, setState] = useState<Omit<Run, 'stop'>>({data: null, warnings: [], infos: [], refusal: null, running: null, tookMs: null})
   const control = useRef<AbortController | null>(null)

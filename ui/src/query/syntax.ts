@@ -37,7 +37,7 @@ class Query {
   part(node: SyntaxNode): Part {
     const inner = expressions(node)
     if (node.name === 'ParenExpr' && inner.length === 1) return this.part(inner[0])
-    // What a selector is made of says nothing that the selector does not say.
+    // The parts of a selector are not listed.
     const leaves = ['VectorSelector', 'MatrixSelector', 'NumberDurationLiteral', 'StringLiteral']
     return {text: this.slice(node), kind: node.name, children: leaves.includes(node.name) ? [] : inner.map(one => this.part(one))}
   }
@@ -93,7 +93,7 @@ class Query {
 
   private regrouped(node: SyntaxNode, labels: string[]): string {
     const modifier = node.getChild('AggregateModifier')
-    // Without its bounds a classic histogram says nothing.
+    // A classic histogram needs its label `le`.
     const isHistogram = modifier?.getChild('By') && /\ble\b/.test(this.slice(modifier))
     const names = [...(isHistogram ? ['le'] : []), ...labels].filter(name => name)
     return `${this.operator(node)} by (${names.join(', ')}) ${this.slice(node.getChild('FunctionCallBody')!)}`
