@@ -1,7 +1,8 @@
 //! Compares one series before and after a time: whether it moved, and how much.
 //!
 //! Gauges are compared by their values, counters by their rates. A series has moved when the two means differ by a tenth, by more than its
-//! variation before, and by more than chance would give among very many series (Welch's t).
+//! variation before, and by more than chance would give among very many series (Welch's t). If the means do not, the longest run of
+//! samples far outside the earlier range is compared in the same way, so that a short outage is found too.
 
 use promql::sample::is_stale;
 
@@ -11,6 +12,11 @@ const RELATIVE_MIN: f64 = 0.1;
 const DEVIATIONS_MIN: f64 = 2.0;
 /// Standard errors of the difference.
 const T_MIN: f64 = 4.0;
+/// A run has at least so many samples, after at least so many usual ones.
+const RUN_SAMPLES_MIN: i64 = 3;
+const USUAL_SAMPLES_MIN: i64 = 8;
+/// A change that passed counts less than one that lasts.
+const RUN_WEIGHT: f64 = 0.6;
 /// A series has begun or ended when so many of its samples are missing at an edge of the range.
 const MISSING_SAMPLES_MIN: i64 = 4;
 /// What begins or ends is listed below a value that clearly doubles or more, and above smaller changes.
@@ -42,7 +48,7 @@ pub struct Movement {
     pub score: f64,
     /// Whether `before` and `after` are rates per second.
     pub is_rate: bool,
-    /// Means; `None` without samples.
+    /// Means, `after` perhaps of a run only; `None` without samples.
     pub before: Option<f64>,
     pub after: Option<f64>,
 }
@@ -59,18 +65,17 @@ pub fn compare(metric: &str, timestamps: &[i64], values: &[f64], window: Window)
         return None;
     }
     let is_rate = is_counter(metric, samples().map(|(_, value)| value));
-    let (mut before, mut after) = (Moments::default(), Moments::default());
+    let mut sides = Sides::default();
     let mut previous: Option<(i64, f64)> = None;
     for (time_ms, value) in samples() {
-        let side = if time_ms < window.time_ms { &mut before } else { &mut after };
-        match previous.replace((time_ms, value)) {
-            _ if !is_rate => side.add(value),
-            Some((earlier_ms, earlier)) => {
-                side.add(if value < earlier { value } else { value - earlier } * 1000.0 / (time_ms - earlier_ms) as f64);
-            }
-            None => {}
-        }
+        let point = match previous.replace((time_ms, value)) {
+            _ if !is_rate => value,
+            Some((earlier_ms, earlier)) => (if value < earlier { value } else { value - earlier }) * 1000.0 / (time_ms - earlier_ms) as f64,
+            None => continue,
+        };
+        if time_ms < window.time_ms { sides.before.add(point) } else { sides.add_after(point) }
     }
+    let Sides { before, after, longest_run, .. } = sides;
     let movement = |direction, score| Some(Movement { direction, score, is_rate, before: before.mean(), after: after.mean() });
     let gaps = before.count + after.count - i64::from(!is_rate);
     // Fewer samples do not tell how often the series has one.
@@ -81,8 +86,11 @@ pub fn compare(metric: &str, timestamps: &[i64], values: &[f64], window: Window)
     if has_ended && last_ms >= near_ms {
         return movement(Direction::Ended, BEGAN_OR_ENDED_SCORE);
     }
-    if let Some(score) = score(&before, &after) {
-        return movement(if after.mean() > before.mean() { Direction::Rose } else { Direction::Fell }, score);
+    let has_run = longest_run.count >= RUN_SAMPLES_MIN && before.count >= USUAL_SAMPLES_MIN;
+    let of_run = || Some((longest_run, RUN_WEIGHT * score(&before, &longest_run).filter(|_| has_run)?));
+    if let Some((later, score)) = score(&before, &after).map(|score| (after, score)).or_else(of_run) {
+        let direction = if later.mean() > before.mean() { Direction::Rose } else { Direction::Fell };
+        return Some(Movement { direction, score, is_rate, before: before.mean(), after: later.mean() });
     }
     if first_ms >= near_ms && first_ms - window.start_ms > missing_ms {
         return movement(Direction::Began, BEGAN_OR_ENDED_SCORE);
@@ -103,7 +111,8 @@ fn is_counter(metric: &str, mut values: impl Iterator<Item = f64>) -> bool {
         resets += u32::from(value < earlier);
         earlier = value;
     }
-    rises >= 3 * (resets + 1) || (resets == 0 && metric.ends_with("_total"))
+    rises >= 3 * (resets + 1)
+        || (resets == 0 && ["_total", "_sum", "_seconds_count", "_bytes_count"].iter().any(|suffix| metric.ends_with(suffix)))
 }
 
 fn score(before: &Moments, after: &Moments) -> Option<f64> {
@@ -120,11 +129,37 @@ fn score(before: &Moments, after: &Moments) -> Option<f64> {
     (has_moved && score.is_finite()).then_some(score)
 }
 
-/// Sums of the distances from the first value, which keeps the variance of large values exact.
 #[derive(Default)]
+struct Sides {
+    before: Moments,
+    after: Moments,
+    /// Consecutive values after the time that are further from the earlier range than that range is wide.
+    run: Moments,
+    longest_run: Moments,
+}
+
+impl Sides {
+    fn add_after(&mut self, value: f64) {
+        self.after.add(value);
+        let Moments { least, most, .. } = self.before;
+        if (least - value).max(value - most) <= most - least {
+            self.run = Moments::default();
+            return;
+        }
+        self.run.add(value);
+        if self.run.count > self.longest_run.count {
+            self.longest_run = self.run;
+        }
+    }
+}
+
+/// Sums of the distances from the first value, which keeps the variance of large values exact.
+#[derive(Clone, Copy, Default)]
 struct Moments {
     count: i64,
     first: f64,
+    least: f64,
+    most: f64,
     sum: f64,
     squares: f64,
 }
@@ -132,8 +167,9 @@ struct Moments {
 impl Moments {
     fn add(&mut self, value: f64) {
         if self.count == 0 {
-            self.first = value;
+            (self.first, self.least, self.most) = (value, value, value);
         }
+        (self.least, self.most) = (self.least.min(value), self.most.max(value));
         self.count += 1;
         self.sum += value - self.first;
         self.squares += (value - self.first) * (value - self.first);
@@ -182,6 +218,15 @@ mod tests {
         assert_eq!(direction("requests_total", |at| Some(if at < 25 { 1000 + at * 10 } else { (at - 24) * 10 } as f64)), None);
         let gauge = moved("connections_count", |at| Some(if at < 20 { 5.0 } else { 50.0 })).expect("a movement");
         assert_eq!((gauge.is_rate, gauge.after), (false, Some(50.0)));
+    }
+
+    #[test]
+    fn a_short_outage_is_a_movement_and_rare_events_are_not() {
+        let outage = moved("up", |at| Some(if (22..25).contains(&at) { 0.0 } else { 1.0 })).expect("a movement");
+        assert_eq!((outage.direction, outage.after), (Direction::Fell, Some(0.0)));
+        assert_eq!(direction("errors_total", |at| Some((at.clamp(21, 25) * 100) as f64)), Some(Direction::Rose));
+        assert_eq!(direction("errors_total", |at| Some(((at - 15).max(0) / 7) as f64)), None);
+        assert_eq!(direction("duration_seconds_sum", |at| Some(if at < 20 { 0.001 } else { 0.03 })), None);
     }
 
     #[test]
