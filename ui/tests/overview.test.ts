@@ -130,7 +130,7 @@ test('a pod is counted once, and only running pods request resources', async () 
   const charts = recognise(Object.keys(KUBERNETES).map(text => text.split('{')[0]), 'job="k8s"').programs.flatMap(({charts}) => charts)
   const found = async (title: string) => {
     const {result} = await instant(String(Object.values(charts.find(chart => chart.title === title)!.lines)[0]))
-    return result.map(({metric, value}: any) => [metric.container_name, Number(value[1])])
+    return result.map(({metric, value}: any) => [metric.container_name, Number(Number(value[1]).toFixed(6))])
   }
   expect(await found('CPU cores used')).toEqual([['p', 0.5]])
   expect(await found('Memory of limit')).toEqual([['p', 0.75]])

@@ -17,18 +17,20 @@ export interface Movements {compared: number, moved: number, groups: Group[]}
 export interface Cluster {labels: Labels, groups: Group[]}
 
 /**
- * A group belongs with the labels that it shares with many other groups: the target's, not `mode` or `device`. The order of the groups is kept,
- * and the cluster of the first group comes first.
+ * A group of one instance belongs to that instance. Any other belongs with its job and the labels that it shares with many other metrics, such as
+ * `version` or `zone` rather than `mode`. The order of the groups is kept, and the cluster of the first group comes first.
  */
 export function clustered(groups: Group[]): Cluster[] {
-  const counts = new Map<string, number>()
-  const pairsOf = (group: Group) => Object.entries(group.shared)
-  for (const pair of groups.flatMap(pairsOf)) counts.set(matcher(...pair), (counts.get(matcher(...pair)) ?? 0) + 1)
+  const metrics = new Map<string, Set<string>>()
+  for (const {metric, shared} of groups) {
+    for (const pair of Object.entries(shared).map(pair => matcher(...pair))) metrics.set(pair, (metrics.get(pair) ?? new Set()).add(metric))
+  }
+  const countOf = (pair: [string, string]) => metrics.get(matcher(...pair))!.size
   const clusters = new Map<string, Cluster>()
   for (const group of groups) {
-    const countOf = (pair: [string, string]) => counts.get(matcher(...pair))!
-    const most = Math.max(...pairsOf(group).map(countOf))
-    const common = pairsOf(group).filter(pair => ['job', 'instance'].includes(pair[0]) || countOf(pair) * 2 > most).sort()
+    const pairs = Object.entries(group.shared)
+    const most = Math.max(...pairs.map(countOf))
+    const common = pairs.filter(pair => ['job', 'instance'].includes(pair[0]) || !group.shared.instance && countOf(pair) * 2 > most).sort()
     const key = JSON.stringify(common)
     if (!clusters.has(key)) clusters.set(key, {labels: Object.fromEntries(common), groups: []})
     clusters.get(key)!.groups.push(group)
