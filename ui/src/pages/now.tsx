@@ -46,7 +46,9 @@ export function Now() {
   }, [])
   useEffect(() => { history([], Date.now() - HOUR_MS).then(setEpisodes, () => {}) }, [changes.value])
   // A cluster may be only the alert manager of other servers.
-  if (series === 0 && !alerting.value?.alerts.length) return <><Problems /><Refused refusals={refusals} /><FirstSamples onSamples={() => { setWasEmpty(true); look() }} /></>
+  if (series === 0 && !alerting.value?.alerts.length && !episodes.length) {
+    return <><Problems /><Refused refusals={refusals} /><FirstSamples onSamples={() => { setWasEmpty(true); look() }} /></>
+  }
   // `Problems` already shows those about the configuration.
   const told = notified.filter(({text}) => !text.startsWith('Configuration is not in force'))
   const firing = alerting.value?.alerts.filter(alert => alert.state === 'firing' && passes(alert.labels)) ?? null
