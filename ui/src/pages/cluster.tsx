@@ -4,11 +4,11 @@ import {useEffect, useState} from 'preact/hooks'
 import {to} from '../address.ts'
 import {type Answer, ask} from '../ask.ts'
 import {type Cluster as State, type NodeView, cluster, heardAt} from '../live.ts'
+import {Problems} from '../overview/problems.tsx'
 import {Status} from '../parts/pieces.tsx'
 import {isUtc} from '../parts/settings.ts'
 import {agoText, dateTimeText} from '../parts/time.ts'
 import {valueText} from '../parts/unit.ts'
-import {Problems} from './problems.tsx'
 
 export function Cluster() {
   const state = cluster.value
