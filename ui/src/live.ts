@@ -91,7 +91,7 @@ export const isMajorityThere = computed(() => {
 })
 
 /** The server announces when a node comes or goes. Without a majority or without the stream of changes, the page polls more often. */
-const POLL_MS = 10_000
+const POLL_MS = 15_000
 const POLL_UNTOLD_MS = 5_000
 const POLL_TROUBLED_MS = 2_500
 
