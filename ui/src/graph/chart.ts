@@ -34,9 +34,11 @@ export interface Picture {
   threshold?: number | null
   colours: Colours
   height: number
+  /** Small and one of many: no date where the time tells it, and a grey threshold. */
+  isTile?: boolean
 }
 
-/** What stands beneath the pointer. */
+/** What is under the pointer. */
 export interface Point {
   /** Of a line; null in a heatmap. */
   line: Line | null
@@ -51,12 +53,12 @@ export interface Point {
 export interface Listeners {
   zoomed(start: number, end: number): void
   pointed(point: Point | null): void
-  /** Somebody has pulled a threshold from the axis. */
+  /** Called when a threshold was dragged from the axis. */
   pulled?(threshold: number): void
 }
 
 const REACH_PX = 24
-/** More only when its numbers need it. */
+/** The least width of the value axis. */
 const AXIS_PX = 56
 const DIGIT_PX = 7
 const TIMES_PX = 40
@@ -116,6 +118,11 @@ export class Chart {
     return this.plot.bbox.left / devicePixelRatio
   }
 
+  private get hasDates(): boolean {
+    const {isTile, grid} = this.picture
+    return !isTile || grid.end - grid.start > 86400
+  }
+
   destroy(): void {
     this.plot.destroy()
   }
@@ -142,7 +149,7 @@ export class Chart {
         y: {range: vertical, distr: isLogarithmic ? 3 : 1},
       },
       axes: [
-        {...axis, size: TIMES_PX, space: 76, lineGap: 1.3, values: (_, splits, __, ___, step) => this.timeTexts(splits, step)},
+        {...axis, size: this.hasDates ? TIMES_PX : 24, space: 76, lineGap: 1.3, values: (_, splits, __, ___, step) => this.timeTexts(splits, step)},
         {
           ...axis, size: (_, texts) => Math.max(AXIS_PX, 12 + DIGIT_PX * Math.max(0, ...(texts ?? []).map(text => text?.length ?? 0))), gap: 4, space: 32,
           incrs: picture.measure.unit === 'B' ? binarySteps() : undefined,
@@ -193,7 +200,7 @@ export class Chart {
       const [date, clock] = dateTimeText(time * 1000, this.picture.isUtc).split(' ')
       const text = step < 60 ? clock : clock.slice(0, 5)
       const isNewDay = at === 0 || clock === '00:00:00' || step >= 86400
-      return isNewDay ? `${text}\n${date.slice(5)}` : text
+      return isNewDay && this.hasDates ? `${text}\n${date.slice(5)}` : text
     })
   }
 
@@ -208,7 +215,7 @@ export class Chart {
   private point(plot: uPlot): void {
     const {left = -1, top = -1} = plot.cursor
     if (left < 0) return this.listeners.pointed(null)
-    // The other graphs' crosshair moves this one too; only the one beneath the pointer says something.
+    // The other graphs' crosshair moves this one too; only the one under the pointer shows a tip.
     if (!plot.over.matches(':hover')) return
     this.listeners.pointed(this.markAt(left, top) ?? this.lineAt(left, top) ?? this.cellAt(left, top))
   }
@@ -316,7 +323,7 @@ export class Chart {
     ctx.clip()
     if (incompleteFrom !== null) hatch(ctx, Math.max(bbox.left, plot.valToPos(incompleteFrom, 'x', true)), bbox, colours.warning, ratio)
     if (threshold != null) {
-      ctx.strokeStyle = colours.critical
+      ctx.strokeStyle = this.picture.isTile ? colours.context : colours.critical
       ctx.lineWidth = 1.5 * ratio
       ctx.setLineDash([6 * ratio, 4 * ratio])
       const y = plot.valToPos(threshold, 'y', true)
@@ -362,7 +369,7 @@ function drawMark(ctx: CanvasRenderingContext2D, kind: Mark['kind'], x: number, 
   ctx.stroke()
 }
 
-/** A line over the canvas, for steps of equal length. uPlot's own way asks both axes for each point's place, which is most of the drawing of many lines. */
+/** A line over the canvas, for steps of equal length. uPlot's own path builder asks both scales for each point, which dominates the time for many lines. */
 function wayOf(plot: uPlot, column: (number | null)[]): Path2D {
   const {x, y} = plot.scales
   const [left, right] = [x.min!, x.max!].map(time => plot.valToPos(time, 'x', true))

@@ -6,7 +6,7 @@ import {Status} from '../parts/pieces.tsx'
 import {agoText} from '../parts/time.ts'
 import {valueText} from '../parts/unit.ts'
 
-const POLL_MS = 30_000
+const POLL_MS = 60_000
 const SHOWN_MAX = 10
 
 export interface Refusal {
@@ -22,7 +22,7 @@ export interface Refusal {
   advice: string
 }
 
-/** Those of the last five minutes; who has lost most comes first. */
+/** Refusals of the last five minutes, the sender with the most lost samples first. */
 export function useRefusals(): Refusal[] {
   const [refusals, setRefusals] = useState<Refusal[]>([])
   useEffect(() => {
