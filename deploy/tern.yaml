@@ -109,6 +109,7 @@ raft:
   # smaller side of a partition. At least twice election_timeout_max.
   quorum_wait: 1800ms
   # Sealed log kept, a shard, so that a node that was away catches up from the log instead of copying the whole shard.
+  # A shard with one replica keeps it for 15 seconds after a seal.
   log_retain_bytes: 128MiB
   # Leadership is spread evenly over the nodes after the cluster was calm for this long. 0s: never.
   balance_after: 10s
@@ -135,7 +136,7 @@ storage:
   # Memory for RocksDB's blocks and indexes, shared by all shards.
   block_cache: 256MiB
   # Samples waiting in memory, one shard: from this size (with millions of series, up to four times as much), or this age, they are sealed to disk and
-  # the log is purged.
+  # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end.
   head_bytes: 256MiB
   head_age: 15m
   # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays.

@@ -52,6 +52,9 @@ pub struct Settings {
     pub seal_check_interval: Duration,
     /// Sealed log kept for followers that lag: as long as they find their place in it they need no snapshot.
     pub log_retain_bytes: u64,
+    /// A backfill is sealed when it has paused for this long. A group with one replica keeps sealed log for this long: time for remote write
+    /// to say how far it has come.
+    pub quiet_time: Duration,
     /// The meta group writes its image after this many entries, once they weigh half as much as its store.
     pub meta_seal_entries: u64,
 
@@ -111,6 +114,7 @@ impl Default for Settings {
             seal_replayed_entries: 10_000,
             seal_check_interval: Duration::from_secs(1),
             log_retain_bytes: 128 << 20,
+            quiet_time: Duration::from_secs(15),
             meta_seal_entries: 1_000,
             incoming_connections_max: 1024,
             connect_timeout: Duration::from_millis(500),

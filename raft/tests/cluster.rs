@@ -56,6 +56,20 @@ fn what_took_long_to_replay_is_sealed_soon_after() {
 }
 
 #[test]
+fn one_node_alone_seals_a_backfill_and_purges_its_log() {
+    support::run(async {
+        let settings = Settings { quiet_time: Duration::from_millis(100), log_retain_bytes: 1 << 30, ..settings() };
+        let mut cluster = Cluster::found(21_018, 1, settings).await;
+        cluster.backfill(1).await;
+        let is_purged = |cluster: &Cluster| cluster.status(1).groups.iter().all(|group| group.group == 0 || group.purged_index > 0);
+        cluster.wait("the log is purged", Duration::from_secs(30), is_purged).await;
+        cluster.restart(1).await;
+        cluster.assert_everywhere(1).await;
+        cluster.stop().await;
+    });
+}
+
+#[test]
 fn the_cluster_survives_the_loss_of_each_node() {
     support::run(async {
         let mut cluster = Cluster::found(21_020, 3, settings()).await;

@@ -241,6 +241,11 @@ impl Group {
         self.raft.metrics().borrow_watched().membership_config.voter_ids().collect()
     }
 
+    /// Whether the group has no other member, not even a learner.
+    pub fn has_one_replica(&self) -> bool {
+        self.raft.metrics().borrow_watched().membership_config.nodes().count() == 1
+    }
+
     pub fn leads(&self) -> bool {
         let view = self.view();
         view.role == ServerState::Leader && view.leader == Some(self.node)

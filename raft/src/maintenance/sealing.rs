@@ -2,7 +2,7 @@
 //!
 //! One task of the node looks at all groups now and then and seals them one after the other, so that one node never
 //! writes two images at once. The log is purged behind an image, but not right behind it: a follower that was away for a
-//! while should find its place in the log and not need a snapshot.
+//! while should find its place in the log and not need a snapshot. A group with one replica has no follower, so its log goes soon after a seal.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -25,6 +25,11 @@ const SEAL_PATIENCE: Duration = Duration::from_secs(300);
 /// So much log is kept for those who read it to hand it on.
 const READERS_BYTES_MAX: u64 = 2 << 30;
 const SEAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Writes have paused while the log that is not sealed grows by less than one part in so many.
+const QUIET_SHARE: u64 = 256;
+/// It was a backfill if it left so much log, and so many samples a series that a seal writes chunks of a good length.
+const BACKFILL_LOG_BYTES: u64 = 1 << 20;
+const BACKFILL_SERIES_SAMPLES: u64 = 120;
 /// How often somebody looks whether purged entries take much of the disk.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -37,6 +42,8 @@ struct History {
     sealed_bytes: u64,
     /// Images made, oldest first, whose log is still there: their last entry, and bytes the log had taken in by then.
     images: VecDeque<(u64, u64)>,
+    /// When the log last grew by more than a trickle, and the bytes it had taken in by then.
+    grown: (Instant, u64),
 }
 
 /// Seals every group now and purges its log as a seal in due time would.
@@ -63,13 +70,14 @@ pub async fn run(context: Arc<NodeContext>) {
                 // A group that was opened anew counts its bytes from nothing.
                 *history = History::begin(&group);
             }
+            history.watch(group.log.appended_bytes());
             if is_due(&context, &group, history)
                 && let Err(error) = seal(&context, &group, history).await
             {
                 tracing::warn!(%error, "seal");
             }
-            if context.common.space.get() != Space::Ample {
-                // Nobody may wait for log now.
+            // With little room nobody may wait for log.
+            if context.common.space.get() != Space::Ample || !history.images.is_empty() && needs_no_log(&context, &group, history) {
                 purge(&context, &group, history).await;
             }
         }
@@ -89,8 +97,21 @@ impl History {
             replayed: behind_image(group, group.log.last_index()),
             sealed_bytes: group.log.appended_bytes(),
             images: VecDeque::new(),
+            grown: (Instant::now(), group.log.appended_bytes()),
         }
     }
+
+    /// Notes how many bytes the log has taken in by now.
+    fn watch(&mut self, appended: u64) {
+        if appended.saturating_sub(self.grown.1) * QUIET_SHARE > appended.saturating_sub(self.sealed_bytes) {
+            self.grown = (Instant::now(), appended);
+        }
+    }
+}
+
+/// Whether no replica can ask for sealed log.
+fn needs_no_log(context: &NodeContext, group: &Group, history: &History) -> bool {
+    history.sealed_at.elapsed() >= context.common.settings.quiet_time && group.has_one_replica()
 }
 
 /// Entries up to an index that are not in the image.
@@ -114,7 +135,9 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
         Some(shard) => {
             // With millions of series the first samples alone take more than `seal_bytes`. A seal for each scrape would be most of all work.
             let bytes = (shard.head_bytes_min() / 4 * 5).clamp(settings.seal_bytes, 4 * settings.seal_bytes);
-            shard.head_samples() >= settings.seal_samples || shard.head_bytes() >= bytes
+            let has_paused = history.grown.0.elapsed() >= settings.quiet_time;
+            let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;
+            shard.head_samples() >= settings.seal_samples || shard.head_bytes() >= bytes || is_backfill && has_paused
         }
         // The image is the whole store. Small writes must not write a large one again and again.
         None => {
@@ -143,7 +166,7 @@ async fn seal(context: &NodeContext, group: &Group, history: &mut History) -> Re
     let durable = group.durable.index();
     assert!(Some(upto) <= durable, "invariant: group {} has a snapshot up to {upto} and is durable up to {durable:?}", group.id);
     tracing::info!(node = context.local(), group = group.id, upto, took_ms = begun.elapsed().as_millis() as u64, "sealed");
-    *history = History { sealed_at: Instant::now(), replayed: 0, sealed_bytes: appended, images: std::mem::take(&mut history.images) };
+    (history.sealed_at, history.replayed, history.sealed_bytes) = (Instant::now(), 0, appended);
     history.images.push_back((upto, appended));
     purge(context, group, history).await;
     Ok(())
@@ -163,7 +186,7 @@ async fn purge(context: &NodeContext, group: &Group, history: &mut History) {
         return;
     }
     let appended = group.log.appended_bytes();
-    let retain = context.common.settings.log_retain_bytes;
+    let retain = if needs_no_log(context, group, history) { 0 } else { context.common.settings.log_retain_bytes };
     let snapshots = group.snapshots.purge_limit();
     let limit = snapshots.into_iter().chain(group.log_readers.purge_limit()).min();
     let purgeable = take_purgeable(&mut history.images, appended, retain, limit);
@@ -196,6 +219,21 @@ async fn reclaim(context: Arc<NodeContext>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn scrapes_are_never_quiet_but_the_time_after_a_backfill_is() {
+        for (backfill_bytes, is_quiet) in [(0, false), (50 << 20, true)] {
+            let now = Instant::now();
+            let mut history = History { sealed_at: now, replayed: 0, sealed_bytes: 0, images: VecDeque::new(), grown: (now, 0) };
+            let mut was_quiet = false;
+            for second in 1..=900 {
+                tokio::time::advance(Duration::from_secs(1)).await;
+                history.watch(backfill_bytes + second * 5_000);
+                was_quiet |= history.grown.0.elapsed() >= Settings::default().quiet_time;
+            }
+            assert_eq!(was_quiet, is_quiet, "after {backfill_bytes} bytes");
+        }
+    }
 
     #[test]
     fn the_log_behind_a_snapshot_under_way_is_kept() {

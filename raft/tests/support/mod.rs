@@ -196,6 +196,20 @@ impl Cluster {
         futures::future::try_join_all(writes).await.unwrap();
     }
 
+    /// Writes one series with more than a MiB of samples to every shard.
+    pub async fn backfill(&self, id: NodeId) {
+        let mut canonical = Vec::new();
+        labels::canonicalize(&mut vec![("__name__", "m")], &mut canonical).unwrap();
+        let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
+        let series = builder.define(&canonical);
+        (0..150_000).for_each(|at| builder.push_defined(series, 1_700_000_000_000 + at, (at as f64).sin()));
+        let payload = Bytes::from(builder.encode());
+        assert!(payload.len() > 1 << 20, "{} bytes", payload.len());
+        for shard in self.shards() {
+            self.nodes[&id].node.write(shard, payload.clone(), Instant::now() + PATIENCE).await.unwrap();
+        }
+    }
+
     async fn try_write_many(
         &self,
         id: NodeId,

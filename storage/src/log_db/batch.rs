@@ -10,6 +10,7 @@ pub struct LogBatch {
     pub(super) inner: Batch,
     scratch: Vec<u8>,
     pub(super) marks: Vec<(u64, MarkChange)>,
+    pub(super) purges: bool,
 }
 
 /// What a batch does to the mark of one group.
@@ -54,6 +55,7 @@ impl LogBatch {
     pub fn purge_entries(&mut self, group: u64, upto: u64) {
         self.inner.delete_range_default(&entry_key(group, 0), &entry_key(group, upto + 1));
         self.inner.put_default(&group_key(KIND_PURGED, group), &upto.to_be_bytes());
+        self.purges = true;
     }
 
     /// Sets a small fact of a group (vote, committed, applied marker, …).

@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -51,7 +52,7 @@ pub struct LogOptions {
     pub memtable_bytes: usize,
     /// How often at most a sync also rewrites the high-water mark. Default 250 ms.
     pub high_water_interval: Duration,
-    /// Bytes of purged entries on disk from which on `reclaim` rewrites files to free their space. Default 256 MiB.
+    /// Bytes of purged entries on disk from which on `reclaim` rewrites files to free their space. Default 8 MiB.
     pub reclaim_bytes_min: u64,
     /// Files of the database kept open. Default 512.
     pub open_files_max: i32,
@@ -63,7 +64,7 @@ impl Default for LogOptions {
             wal_bytes_max: 512 << 20,
             memtable_bytes: 128 << 20,
             high_water_interval: Duration::from_millis(250),
-            reclaim_bytes_min: 256 << 20,
+            reclaim_bytes_min: 8 << 20,
             open_files_max: 512,
         }
     }
@@ -98,6 +99,9 @@ pub struct LogDb {
     options: LogOptions,
     poison: OnceLock<String>,
     water: Mutex<Water>,
+    /// Bytes written since `reclaim` last flushed, and how many these were at the last purge.
+    unflushed_bytes: AtomicU64,
+    purgeable_bytes: AtomicU64,
     /// None in memory.
     directory: Option<PathBuf>,
 }
@@ -140,7 +144,8 @@ impl LogDb {
         }
         let written = file.durable().marks.clone();
         let water = Mutex::new(Water { file, written, shortenings: 0, saved_at: Instant::now() });
-        Ok(Self { rocks, options, poison: OnceLock::new(), water, directory: None })
+        let (unflushed_bytes, purgeable_bytes) = Default::default();
+        Ok(Self { rocks, options, poison: OnceLock::new(), water, unflushed_bytes, purgeable_bytes, directory: None })
     }
 
     /// Applies a batch: readable when it returns, durable after the next `sync`.
@@ -148,7 +153,12 @@ impl LogDb {
         self.check_poison()?;
         let marks = self.poisoning(self.resolve_marks(&batch.marks))?;
         self.poisoning(self.lower_marks(&batch.marks))?;
+        let bytes = batch.bytes() as u64;
         self.poisoning(self.rocks.write(batch.inner, Durability::Logged))?;
+        let unflushed = self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if batch.purges {
+            self.purgeable_bytes.store(unflushed, Ordering::Relaxed);
+        }
         let mut water = self.water.lock();
         for (group, mark) in marks {
             match mark {
@@ -302,6 +312,14 @@ impl LogDb {
     /// the log's writer.
     pub fn reclaim(&self, free_bytes: u64, is_scarce: bool) -> Result<()> {
         self.check_poison()?;
+        // Purged entries stay in the memtable and in the write-ahead log until a flush, which writes only those that are left.
+        // A long log is not flushed for that: what it purges is in SST files, and more small files would be merged more often.
+        let in_memory = |bytes: &AtomicU64| bytes.load(Ordering::Relaxed).min(self.options.memtable_bytes as u64);
+        let is_worth_it = in_memory(&self.purgeable_bytes) >= self.options.reclaim_bytes_min.max(self.table_bytes()?);
+        if is_worth_it && free_bytes / 2 >= in_memory(&self.unflushed_bytes) {
+            [&self.unflushed_bytes, &self.purgeable_bytes].iter().for_each(|bytes| bytes.store(0, Ordering::Relaxed));
+            self.rocks.flush(FAMILY_DEFAULT)?;
+        }
         let all = self.table_bytes()?;
         if all < self.options.reclaim_bytes_min {
             return Ok(());

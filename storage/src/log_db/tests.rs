@@ -215,6 +215,26 @@ fn purged_space_comes_back() {
 }
 
 #[test]
+fn purged_entries_leave_the_write_ahead_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = LogDb::open(directory.path(), LogOptions::default()).unwrap();
+    let mut batch = LogBatch::new();
+    (1..=200).for_each(|index| batch.put_entry(1, index, 1, &[&[index as u8; 50_000]]));
+    log.write(batch).unwrap();
+    let mut batch = LogBatch::new();
+    batch.purge_entries(1, 199);
+    log.write(batch).unwrap();
+    log.sync().unwrap();
+    log.reclaim(u64::MAX, false).unwrap();
+    // Closing waits until RocksDB has removed its old files.
+    drop(log);
+    let bytes: u64 = std::fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum();
+    assert!(bytes < 1 << 20, "{bytes} bytes left");
+    let log = LogDb::open(directory.path(), LogOptions::default()).unwrap();
+    assert_eq!(log.first_entry(1).unwrap().map(|entry| entry.index), Some(200));
+}
+
+#[test]
 fn the_loss_of_any_synced_write_is_noticed() {
     let directory = tempfile::tempdir().unwrap();
     // The slots that are synced lag far behind.
