@@ -1,6 +1,7 @@
-//! Housekeeping that the clock starts: merging the small pieces of past hours into long ones, and reading everything for its checksums.
+//! Housekeeping that the clock starts: merging the small pieces of past hours and days into long ones, and reading everything for its checksums.
 //! Merging takes one thread, so that it never takes more than one core from writes and queries.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,25 +12,45 @@ use tokio_util::sync::CancellationToken;
 use crate::clock;
 use crate::config::ScrubSettings;
 use crate::system::blocking::spawn_blocking;
+use crate::system::disk_space;
 
 /// Pieces of a past hour appear when a head is sealed, that is every few minutes.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
+/// The copy of a day may take one part in so many of the free space.
+const FREE_SHARE_OF_A_DAY: u64 = 4;
 
-/// Works until `stop` is cancelled; answers when it has stopped.
-pub async fn run(node: Arc<Node>, engine: Arc<Engine>, stop: CancellationToken) {
+/// Works until `stop` is cancelled; answers when it has stopped. `folder` is the data directory.
+pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(COMPACTION_INTERVAL)).await.is_some() {
         let job = {
-            let (engine, stop) = (Arc::clone(&engine), stop.clone());
+            let (engine, folder, stop) = (Arc::clone(&engine), folder.clone(), stop.clone());
             // Compaction needs room before it gives some back.
             let has_room = node.space() == Space::Ample;
             spawn_blocking(move || {
                 if has_room {
+                    compact_days(&engine, disk_space::room(&folder).map_or(0, |room| room.free), &stop);
                     compact(&engine, &stop);
                 }
             })
         };
         if let Err(error) = job.await {
             tracing::error!(%error, "maintenance");
+        }
+    }
+}
+
+/// Before the buckets, which a day's merge would write once more.
+fn compact_days(engine: &Engine, free_bytes: u64, stop: &CancellationToken) {
+    for shard in engine.shards() {
+        for day in shard.compactable_days(clock::now_ms(), free_bytes / FREE_SHARE_OF_A_DAY) {
+            if stop.is_cancelled() {
+                return;
+            }
+            let start = Instant::now();
+            match shard.compact_day(day, &|| !stop.is_cancelled()) {
+                Ok(samples) => tracing::debug!(shard = shard.id(), day, samples, took = ?start.elapsed(), "compacted"),
+                Err(error) => tracing::error!(shard = shard.id(), day, %error, "compact"),
+            }
         }
     }
 }

@@ -115,9 +115,9 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
         () = signals.wait() => return Ok(()),
     };
     router.store(Arc::new(http::below(&app.settings.web.route_prefix, http::router(Arc::clone(&app)))));
-    let watching = tokio::spawn(disk_space::watch(Arc::clone(&app.node), folder, space, stop.clone()));
+    let watching = tokio::spawn(disk_space::watch(Arc::clone(&app.node), folder.clone(), space, stop.clone()));
     let (node, writer, engine) = (Arc::clone(&app.node), Arc::clone(&app.writer), Arc::clone(&app.engine));
-    let maintenance = maintenance::run(Arc::clone(&node), Arc::clone(&engine), stop.clone());
+    let maintenance = maintenance::run(Arc::clone(&node), Arc::clone(&engine), folder, stop.clone());
     let shortening = short_retention::run(node, writer, engine, app.settings.storage.retention_by_selector.clone(), stop.clone());
     let repeating = push::run(Arc::clone(&app.pushes), stop.clone());
     let housekeeping = tokio::spawn(async { tokio::join!(maintenance, shortening, repeating) });

@@ -174,7 +174,7 @@ impl Engine {
         install().inspect_err(|error| self.db.damages.report_database(error))
     }
 
-    /// Drops what is older than its retention, as seen from `now_ms`: buckets of raw samples by their last millisecond, and rollups by
+    /// Drops what is older than its retention, as seen from `now_ms`: tables of raw samples by their last millisecond, and rollups by
     /// their day. With rollups, raw samples stay until [`Self::roll_up`] has made some of them. Answers the tables dropped.
     ///
     /// This cannot be taken back, so `now_ms` must be a time that the cluster agrees on, never one node's clock. An earlier time than
@@ -246,6 +246,9 @@ impl Engine {
             shard.state().forget_digest_view();
             if shard.stats().tombstones > 0 {
                 shard.freeze().map_or(Ok(()), Frozen::seal)?;
+            }
+            for day in shard.state().unclean_days() {
+                samples += shard.compact_day(day, goes_on)?;
             }
             for bucket in shard.state().unclean() {
                 if !goes_on() {

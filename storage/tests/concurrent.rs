@@ -64,6 +64,9 @@ fn seal(shard: &Shard, is_done: &AtomicBool) {
         for bucket in shard.compactable(i64::MAX) {
             shard.compact(bucket).unwrap();
         }
+        if let Some(table) = shard.tables().last().filter(|table| table.seal % 4 == 0) {
+            shard.compact_day(table.start_ms.div_euclid(24 * 3_600_000), &|| true).unwrap();
+        }
         std::thread::yield_now();
     }
 }

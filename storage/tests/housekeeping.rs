@@ -10,6 +10,8 @@ use tern_storage::{Engine, EngineOptions, HashKey, MemoryDisk, Shard, SnapshotIm
 const BASE_MS: i64 = 1_767_308_400_000;
 const HOUR_MS: i64 = 3_600_000;
 const SERIES: u32 = 20;
+const DAY_MS: i64 = 24 * HOUR_MS;
+const DAY: i64 = BASE_MS / DAY_MS;
 const BUCKET: i64 = BASE_MS / BUCKET_MS;
 
 fn options() -> EngineOptions {
@@ -68,6 +70,85 @@ fn a_bucket_is_merged_when_enough_of_it_is_new() {
         seal(&shard);
     }
     assert_eq!(shard.compactable(later).len(), 1, "many tables");
+}
+
+/// The times of the first series in a range.
+fn times_in(shard: &Shard, start_ms: i64, end_ms: i64) -> Vec<i64> {
+    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+    shard.reader().read(0, start_ms, end_ms, &mut timestamps, &mut values).unwrap();
+    timestamps
+}
+
+/// A sample every ten minutes of [`DAY`], sealed.
+fn write_day(shard: &Shard) -> Vec<i64> {
+    let times: Vec<i64> = (0..144).map(|at| DAY * DAY_MS + at * 600_000).collect();
+    write(shard, times.iter().copied());
+    seal(shard);
+    times
+}
+
+#[test]
+fn a_past_day_becomes_one_table() {
+    let (_engine, shard) = open(&MemoryDisk::new(), EngineOptions::default());
+    let (times, end_ms) = (write_day(&shard), (DAY + 1) * DAY_MS);
+    let later = end_ms + 7 * HOUR_MS;
+    assert!(shard.compactable_days(end_ms + 5 * HOUR_MS, u64::MAX).is_empty(), "dashboards of the last hours still read it");
+    assert!(shard.compactable_days(end_ms + 14 * DAY_MS + HOUR_MS, u64::MAX).is_empty(), "it expires soon");
+    assert!(shard.compactable_days(later, 100).is_empty(), "there is no room for a copy");
+    assert_eq!(shard.compactable_days(later, u64::MAX), [DAY]);
+    assert_eq!((shard.compact_day(DAY, &|| false).unwrap(), shard.tables().len()), (0, 12), "stopped");
+    assert_eq!(shard.compact_day(DAY, &|| true).unwrap(), 144 * u64::from(SERIES));
+    assert_eq!(shard.tables().iter().map(|table| (table.start_ms, table.end_ms)).collect::<Vec<_>>(), [(DAY * DAY_MS, end_ms)]);
+    assert_eq!(times_in(&shard, times[100], times[103]), times[100..=103]);
+    assert_eq!(write(&shard, [times[100], times[100] + 1].into_iter()), (u64::from(SERIES), u64::from(SERIES)));
+    seal(&shard);
+    assert_eq!(times_in(&shard, times[100], times[101]), [times[100], times[100] + 1, times[101]]);
+    write(&shard, times.iter().map(|time| time + 2));
+    seal(&shard);
+    assert_eq!(shard.compactable_days(later, u64::MAX), [DAY], "half of it is new");
+}
+
+#[test]
+fn a_few_late_samples_do_not_rewrite_a_day() {
+    let (_engine, shard) = open(&MemoryDisk::new(), options());
+    write(&shard, (0..2000).map(|at| DAY * DAY_MS + at * 40_000 + at * at % 977));
+    seal(&shard);
+    shard.compact_day(DAY, &|| true).unwrap();
+    write(&shard, std::iter::once(DAY * DAY_MS + 1));
+    seal(&shard);
+    let later = (DAY + 2) * DAY_MS;
+    assert!(shard.compactable_days(later, u64::MAX).is_empty() && shard.compactable(later).is_empty());
+}
+
+#[test]
+fn tables_that_a_day_table_replaces_are_removed_after_a_crash() {
+    let disk = MemoryDisk::new();
+    let (_engine, shard) = open(&disk, options());
+    let mut times = write_day(&shard);
+    // Readers keep the files of the twelve buckets, and of the first day table.
+    let mut readers = Vec::new();
+    for late in [1, 2] {
+        readers.push(shard.reader());
+        shard.compact_day(DAY, &|| true).unwrap();
+        times.extend([times[0] + late, times[100] + late]);
+        write(&shard, times[times.len() - 2..].iter().copied());
+        seal(&shard);
+    }
+    let (_engine, reopened) = open(&disk, options());
+    assert_eq!(reopened.tables().len(), 3, "the second day table and two buckets with late samples");
+    times.sort_unstable();
+    assert_eq!(times_in(&reopened, i64::MIN, i64::MAX), times);
+}
+
+#[test]
+fn a_day_table_expires_with_its_last_bucket() {
+    let (engine, shard) = open(&MemoryDisk::new(), EngineOptions::default());
+    let times = write_day(&shard);
+    shard.compact_day(DAY, &|| true).unwrap();
+    let expiry_ms = (DAY + 1) * DAY_MS + EngineOptions::default().retention_ms;
+    assert_eq!(engine.expire(expiry_ms - 1).unwrap(), 0);
+    assert_eq!(times_in(&shard, times[143], i64::MAX), [times[143]]);
+    assert_eq!(engine.expire(expiry_ms).unwrap(), 1);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Compaction: the tables that several seals left in one past bucket become one table of long chunks.
+//! Compaction: the tables that several seals left in one past bucket become one table of long chunks, and later those of a whole day.
 //!
 //! Longer chunks take fewer bytes a sample, and a reader has one table to visit instead of many. The new
 //! table is taken in first and the old ones are removed after it, once no reader holds them; between the
@@ -6,6 +6,10 @@
 //!
 //! Late samples make new tables in past buckets again and again. A bucket is written anew only when enough of it is new, or when it has come to
 //! many tables: else a trickle of late samples would have everything written after each seal.
+//!
+//! A query over weeks pays for each table (a file, an iterator) and each chunk (a checksum, a header) more than for the samples of two hours. So
+//! a past day becomes one *day table*. Late samples stand beside it in tables of their buckets, until they are enough to write the day anew.
+//! The price: each sample is written once more, a short range of a past day reads chunks of the whole day, and a day expires as a whole.
 //!
 //! What deletions hide is left out, from each table by its own seal, because the new table stands under the
 //! newest one's. So a bucket of one table is written anew as well when its tombstones are to go.
@@ -15,21 +19,27 @@ use std::sync::Arc;
 use crate::chunk::{Encoder, Hint};
 use crate::fault::{Result, StorageError};
 use crate::histogram::{self, chunk::Sample};
-use crate::index::MetricId;
+use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks, Scan};
 use crate::shard::reader::merge;
 use crate::shard::state::{ShardState, bucket_last};
-use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry, TableKey, TimeBucket};
-use crate::state_db::sorted_table::SortedTable;
+use crate::state_db::keys::{ChunkKind, ChunkPlace, LEVEL_DAY, TableEntry, TableKey, TimeBucket, buckets_of_day, day_of_bucket};
+use crate::state_db::sorted_table::{SortedTable, TableList};
 use crate::state_db::table_writer::TableWriter;
 use crate::tombstones::Tombstones;
 
 /// A bucket is compacted when its last millisecond is this long past, so that late samples have come.
 const SETTLED_MS: i64 = 15 * 60 * 1000;
-/// Tables of a bucket are merged when all but the largest are together at least this part of it,
+/// A day is merged when it is this long past, so that dashboards of the last hours never read chunks of a whole day.
+const DAY_SETTLED_MS: i64 = 6 * 3_600_000;
+/// A day that is kept for less than this from now on is not worth merging.
+const DAY_LIFE_MS_MIN: i64 = DAY_MS;
+/// A day is not merged if one series has more samples and histogram buckets in it: they are held in memory, 16 bytes a sample.
+const DAY_SERIES_VALUES_MAX: usize = 4 << 20;
+/// Tables are merged when all but the largest are together at least this part of it,
 const NEW_SHARE_MIN: u64 = 4;
-/// or when there are more than this: a reader visits each of them.
+/// or when a bucket has more than this: a reader visits each of them.
 const TABLES_MAX: usize = 12;
 /// Past this many tombstones, tables are written anew to get rid of them: every reader asks them all.
 const TOMBSTONES_MAX: usize = 64;
@@ -37,18 +47,41 @@ const TOMBSTONES_MAX: usize = 64;
 impl ShardState {
     /// Past buckets that are worth merging, oldest first; with many tombstones, those that hold hidden samples too.
     pub fn compactable(&self, now_ms: i64) -> Vec<TimeBucket> {
-        let tables = self.tables.list();
+        let list = self.tables.list();
         let past = |bucket: TimeBucket| bucket_last(bucket).saturating_add(SETTLED_MS) < now_ms;
-        let clean = tables.tombstones.len() > TOMBSTONES_MAX;
-        let wanted =
-            |bucket: &TimeBucket| past(*bucket) && (is_worth_merging(tables.in_bucket(*bucket)) || clean && tables.is_unclean(*bucket));
-        tables.buckets().map(|(bucket, _)| bucket).filter(wanted).collect()
+        let clean = list.tombstones.len() > TOMBSTONES_MAX;
+        let wanted = |bucket: &TimeBucket| {
+            let tables = list.in_bucket(*bucket);
+            past(*bucket) && (tables.len() > TABLES_MAX || is_much_new(tables) || clean && list.is_unclean(tables))
+        };
+        list.buckets().map(|(bucket, _)| bucket).filter(wanted).collect()
+    }
+
+    /// Past days that are worth merging, newest first; with many tombstones, those whose day table holds hidden samples too.
+    pub fn compactable_days(&self, now_ms: i64, bytes_max: u64) -> Vec<i64> {
+        let list = self.tables.list();
+        let clean = list.tombstones.len() > TOMBSTONES_MAX;
+        let wanted = |day: &i64| {
+            let tables: Vec<_> = list.in_day(*day).cloned().collect();
+            let age_ms = now_ms.saturating_sub(bucket_last(*buckets_of_day(*day).end()));
+            let is_due = age_ms > DAY_SETTLED_MS && age_ms < self.db.options.retention_ms.saturating_sub(DAY_LIFE_MS_MIN);
+            let is_worth_it = if list.day_table(*day).is_some() { is_much_new(&tables) } else { tables.len() > 1 };
+            let has_room = tables.iter().map(|table| table.bytes).sum::<u64>() <= bytes_max;
+            has_room && (is_due && is_worth_it || clean && list.is_unclean(list.day_table(*day)))
+        };
+        list.days().into_iter().rev().filter(wanted).collect()
     }
 
     /// Buckets with hidden samples in files, oldest first.
     pub fn unclean(&self) -> Vec<TimeBucket> {
-        let tables = self.tables.list();
-        tables.buckets().map(|(bucket, _)| bucket).filter(|bucket| tables.is_unclean(*bucket)).collect()
+        let list = self.tables.list();
+        list.buckets().map(|(bucket, _)| bucket).filter(|bucket| list.is_unclean(list.in_bucket(*bucket))).collect()
+    }
+
+    /// Days whose day table holds hidden samples, oldest first.
+    pub fn unclean_days(&self) -> Vec<i64> {
+        let list = self.tables.list();
+        list.days().into_iter().filter(|day| list.is_unclean(list.day_table(*day))).collect()
     }
 
     /// Merges all tables of a bucket into one, without what is hidden. Answers the samples written; 0 when there was nothing to do.
@@ -56,58 +89,133 @@ impl ShardState {
         let _one_at_a_time = self.tables.compacting();
         let list = self.tables.list();
         let tables = list.in_bucket(bucket);
-        let Some(newest) = tables.last().filter(|_| tables.len() > 1 || list.is_unclean(bucket)) else {
+        let Some(newest) = tables.last().filter(|_| tables.len() > 1 || list.is_unclean(tables)) else {
             return Ok(0);
         };
-        // A table must never take the name of one that it replaces: after 255 times the bucket stays as it is.
-        let Some(level) = tables.iter().map(|table| table.key.level).max().unwrap_or(0).checked_add(1) else {
+        // A table must never take the name of one that it replaces: at the highest level the bucket stays as it is.
+        let level = tables.iter().map(|table| table.key.level).max().unwrap_or(0) + 1;
+        if level >= LEVEL_DAY {
             return Ok(0);
-        };
-        let key = TableKey { level, ..newest.key };
-        let mut encoder = Encoder::new();
-        let tombstones = list.durable_tombstones();
-        let writer = self.merge_tables(tables, &tombstones, key, &mut encoder)?;
-        let samples = writer.samples();
-        let merged = match samples {
-            0 => None,
-            _ => Some(writer.finish(&self.db.rocks, &mut encoder, &self.db.files, &self.db.table_memory)?.without_hidden(tombstones.last)),
-        };
-        let replaced: Vec<TableKey> = tables.iter().map(|table| table.key).collect();
-        self.tables.replace(bucket, &replaced, merged);
-        self.limit_table_memory();
+        }
+        let samples = self.merge_tables(&list, tables, TableKey { level, ..newest.key }, usize::MAX, &|| true)?;
         drop(list);
-        self.remove_retired()?;
-        self.forget_tombstones();
-        Ok(samples)
+        self.remove_replaced()?;
+        Ok(samples.unwrap_or(0))
     }
 
+    /// Merges all tables of a day into a day table, without what is hidden. Answers the samples written; 0 when there was nothing to do, or
+    /// when `goes_on` answered false.
+    pub fn compact_day(&self, day: i64, goes_on: &dyn Fn() -> bool) -> Result<u64> {
+        let mut dense_days = self.tables.compacting();
+        let mut samples = None;
+        if !dense_days.contains(&day) {
+            let list = self.tables.list();
+            samples = self.merge_day(&list, &list.in_day(day).cloned().collect::<Vec<_>>(), DAY_SERIES_VALUES_MAX, goes_on)?;
+        }
+        if samples.is_none() && goes_on() {
+            dense_days.insert(day);
+            // Its day table, if it has one, must still get rid of what is deleted.
+            let list = self.tables.list();
+            samples = self.merge_day(&list, list.day_table(day).cloned().as_slice(), usize::MAX, goes_on)?;
+        }
+        self.remove_replaced()?;
+        Ok(samples.unwrap_or(0))
+    }
+
+    /// `tables` are all of a day up to some seal, in the order of the list.
+    fn merge_day(
+        &self,
+        list: &TableList,
+        tables: &[Arc<SortedTable>],
+        values_max: usize,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<Option<u64>> {
+        let Some(newest) = tables.iter().map(|table| table.key).max_by_key(|key| key.seal) else { return Ok(Some(0)) };
+        let level = match newest.is_day() {
+            // Nothing is newer than the day table. It is written again under the next level, as long as there is one.
+            true => newest.level.checked_add(1).filter(|_| list.is_unclean(tables)),
+            false => Some(LEVEL_DAY),
+        };
+        let Some(level) = level else { return Ok(Some(0)) };
+        let bucket = *buckets_of_day(day_of_bucket(newest.bucket)).start();
+        self.merge_tables(list, tables, TableKey { bucket, level, ..newest }, values_max, goes_on)
+    }
+
+    /// Puts one table in the place of `tables` and answers its samples. `None`, and nothing has changed, when a series has more than
+    /// `values_max` values or `goes_on` answers false.
     fn merge_tables(
         &self,
+        list: &TableList,
         tables: &[Arc<SortedTable>],
-        tombstones: &Tombstones,
         key: TableKey,
-        encoder: &mut Encoder,
-    ) -> Result<TableWriter> {
+        values_max: usize,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<Option<u64>> {
+        let (db, tombstones) = (&self.db, list.durable_tombstones());
         let mut hints = self.sealing.lock().hints.clone();
-        let mut writer = TableWriter::new(key);
-        self.each_series(tables, tombstones, |(metric, series), timestamps, values, histograms| {
+        let (mut writer, mut encoder) = (TableWriter::new(key), Encoder::new());
+        let mut merged = MergedTables::open(self, tables, &tombstones, values_max)?;
+        loop {
+            let (metric, series) = match merged.read_next()? {
+                Next::Series(series) if goes_on() => series,
+                Next::Series(_) | Next::TooLarge => return Ok(None),
+                Next::End => break,
+            };
             let mut fresh = Hint::default();
             let hint = hints.get_mut(series as usize).unwrap_or(&mut fresh);
-            writer.push(encoder, metric, series, timestamps, values, hint);
-            writer.push_histograms(encoder, metric, series, histograms);
-            writer.spill_if_large(&self.db.rocks, &self.db.files, self.db.options.spill_bytes)
-        })?;
-        Ok(writer)
+            writer.push(&mut encoder, metric, series, &merged.samples.timestamps, &merged.samples.values, hint);
+            writer.push_histograms(&mut encoder, metric, series, &merged.samples.histograms);
+            writer.spill_if_large(&db.rocks, &db.files, db.options.spill_bytes)?;
+        }
+        // Open scans would keep the old files on disk.
+        drop(merged);
+        let samples = writer.samples();
+        let table = match samples {
+            0 => None,
+            _ => Some(writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory)?.without_hidden(tombstones.last)),
+        };
+        self.tables.replace(&tables.iter().map(|table| table.key).collect::<Vec<_>>(), table);
+        Ok(Some(samples))
     }
 
-    /// Calls `each` with (metric, series), times, values and histograms of all series in these tables, without what is hidden.
-    pub(super) fn each_series(
-        &self,
-        tables: &[Arc<SortedTable>],
-        tombstones: &Tombstones,
-        mut each: impl FnMut((MetricId, SeriesId), &[i64], &[f64], &[Sample]) -> Result<()>,
-    ) -> Result<()> {
-        let rocks = &self.db.rocks;
+    /// Frees the files, memory and tombstones that only replaced tables needed. The caller holds no list of tables.
+    fn remove_replaced(&self) -> Result<()> {
+        self.remove_retired()?;
+        self.limit_table_memory();
+        self.forget_tombstones();
+        Ok(())
+    }
+}
+
+fn is_much_new(tables: &[Arc<SortedTable>]) -> bool {
+    let total: u64 = tables.iter().map(|table| table.bytes).sum();
+    let largest = tables.iter().map(|table| table.bytes).max().unwrap_or(0);
+    tables.len() > 1 && (total - largest) * NEW_SHARE_MIN >= total
+}
+
+/// The series of several tables in the order of the disk, without what is hidden. At equal times the later table wins.
+pub(super) struct MergedTables<'a> {
+    state: &'a ShardState,
+    cursors: Vec<TableCursor<'a>>,
+    tombstones: &'a Tombstones,
+    values_max: usize,
+    /// Of the series that was read last.
+    pub samples: SeriesSamples,
+}
+
+/// What [`MergedTables::read_next`] has found.
+pub(super) enum Next {
+    /// A series that has samples.
+    Series((MetricId, SeriesId)),
+    /// A series with more values than may be held. Nothing more can be read.
+    TooLarge,
+    End,
+}
+
+impl<'a> MergedTables<'a> {
+    /// A sample counts as one of `values_max`, and so does each bucket of a histogram.
+    pub fn open(state: &'a ShardState, tables: &'a [Arc<SortedTable>], tombstones: &'a Tombstones, values_max: usize) -> Result<Self> {
+        let rocks = &state.db.rocks;
         let mut cursors = Vec::new();
         for table in tables {
             cursors.push(TableCursor::open(rocks, table, ChunkKind::Floats)?);
@@ -115,42 +223,49 @@ impl ShardState {
                 cursors.push(TableCursor::open(rocks, table, ChunkKind::Histograms)?);
             }
         }
-        let mut samples = SeriesSamples::default();
+        Ok(Self { state, cursors, tombstones, values_max, samples: SeriesSamples::default() })
+    }
+
+    /// Replaces `samples` by those of the next series.
+    pub fn read_next(&mut self) -> Result<Next> {
+        let samples = &mut self.samples;
+        samples.timestamps.clear();
+        samples.values.clear();
         loop {
-            let places = cursors.iter().filter_map(|cursor| cursor.place).map(|place| (place.metric, place.series));
-            let Some((metric, series)) = places.min() else { return Ok(()) };
-            let veil = tombstones.of_series(series);
-            for cursor in &mut cursors {
-                let from = samples.timestamps.len();
-                cursor.take_series(rocks, metric, series, &mut samples)?;
-                let here = from..samples.timestamps.len();
-                veil.cut(u64::from(cursor.table.key.seal), here, &mut samples.timestamps, &mut samples.values);
+            samples.histograms.clear();
+            let places = self.cursors.iter().filter_map(|cursor| cursor.place).map(|place| (place.metric, place.series));
+            let Some((metric, series)) = places.min() else { return Ok(Next::End) };
+            let veil = self.tombstones.of_series(series);
+            let mut buckets = 0;
+            for cursor in &mut self.cursors {
+                let (from, histograms_from) = (samples.timestamps.len(), samples.histograms.len());
+                cursor.take_series(&self.state.db.rocks, metric, series, samples)?;
+                buckets += samples.histograms[histograms_from..].iter().map(|(_, histogram)| histogram.bucket_count()).sum::<usize>();
+                if samples.timestamps.len() + buckets > self.values_max {
+                    return Ok(Next::TooLarge);
+                }
+                if !veil.is_empty() {
+                    let here = from..samples.timestamps.len();
+                    veil.cut(u64::from(cursor.table.key.seal), here, &mut samples.timestamps, &mut samples.values);
+                }
             }
-            if samples.timestamps.is_empty() {
-                samples.histograms.clear();
-                continue;
+            // Decoded timestamps of a whole day can be more than tables may hold.
+            self.state.limit_table_memory();
+            if !samples.timestamps.is_empty() {
+                samples.histograms = samples.take_histograms();
+                return Ok(Next::Series((metric, series)));
             }
-            let histograms = samples.take_histograms();
-            each((metric, series), &samples.timestamps, &samples.values, &histograms)?;
-            samples.timestamps.clear();
-            samples.values.clear();
         }
     }
 }
 
-fn is_worth_merging(tables: &[Arc<SortedTable>]) -> bool {
-    let total: u64 = tables.iter().map(|table| table.bytes).sum();
-    let largest = tables.iter().map(|table| table.bytes).max().unwrap_or(0);
-    tables.len() > TABLES_MAX || tables.len() > 1 && (total - largest) * NEW_SHARE_MIN >= total
-}
-
 /// All samples of one series.
 #[derive(Default)]
-struct SeriesSamples {
-    timestamps: Vec<i64>,
-    /// That of a histogram is the mark of its place in `histograms`.
-    values: Vec<f64>,
-    histograms: Vec<Sample>,
+pub(super) struct SeriesSamples {
+    pub timestamps: Vec<i64>,
+    /// Until they are merged, that of a histogram is the mark of its place in `histograms`.
+    pub values: Vec<f64>,
+    pub histograms: Vec<Sample>,
 }
 
 impl SeriesSamples {

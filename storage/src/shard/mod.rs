@@ -45,7 +45,7 @@ use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotReader;
 use crate::shard::state::ShardState;
 use crate::state_db::StateDb;
-use crate::state_db::keys::{Owner, TimeBucket, day_of_bucket};
+use crate::state_db::keys::{Owner, TimeBucket};
 use crate::state_db::sorted_table::TableInfo;
 
 /// See the module's story. Shared by all threads; `apply` and `freeze` take turns.
@@ -360,15 +360,25 @@ impl Shard {
         state.noting(state.compact(bucket))
     }
 
+    /// Past days (since 1970) that `compact_day` would improve and whose tables have `bytes_max` at most, newest first.
+    pub fn compactable_days(&self, now_ms: i64, bytes_max: u64) -> Vec<i64> {
+        self.state().compactable_days(now_ms, bytes_max)
+    }
+
+    /// Merges the tables of one day into one. Any thread; answers the samples written. Once `goes_on` answers false it changes nothing
+    /// and answers 0.
+    pub fn compact_day(&self, day: i64, goes_on: &dyn Fn() -> bool) -> Result<u64> {
+        let state = self.state();
+        state.noting(state.compact_day(day, goes_on))
+    }
+
     /// Days before this one (since 1970) that have raw samples on disk and are not pending: what
     /// [`Command::RollUp`](crate::batch::Command) should name next.
     pub fn raw_days_before(&self, day: i64) -> Vec<i64> {
         let state = self.state();
         let pending = state.series.applied().pending_days.clone();
-        let mut days: Vec<i64> =
-            state.tables.list().buckets().map(|(bucket, _)| day_of_bucket(bucket)).take_while(|it| *it < day).collect();
-        days.dedup();
-        days.retain(|day| !pending.contains_key(day));
+        let mut days = state.tables.list().days();
+        days.retain(|it| *it < day && !pending.contains_key(it));
         days
     }
 

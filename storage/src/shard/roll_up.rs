@@ -22,6 +22,7 @@ use crate::rocks::Caching;
 use crate::rollup::{self, Resolution};
 use crate::seeded_bug::SeededBug;
 use crate::shard::applied::RollUpOrder;
+use crate::shard::compact::{MergedTables, Next};
 use crate::shard::filters::HA_REACH_MS;
 use crate::shard::state::ShardState;
 use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
@@ -98,14 +99,13 @@ impl ShardState {
                 rollups::remove_day(&self.db.rocks, self.owner, day)?;
             }
             let mut writer = RollupWriter::new(&self.db.rocks, self.owner, day, kept, before.is_some());
-            self.each_series(&tables, tombstones, |series, times, values, histograms| {
+            let mut merged = MergedTables::open(self, &tables, tombstones, usize::MAX)?;
+            while let Next::Series(series) = merged.read_next()? {
                 if !goes_on() {
                     return Err(closing());
                 }
-                // Decoded timestamps of a whole day can be more than tables may hold.
-                self.limit_table_memory();
-                writer.push(series, times, values, histograms)
-            })?;
+                writer.push(series, &merged.samples.timestamps, &merged.samples.values, &merged.samples.histograms)?;
+            }
             writer.finish()?;
             let sealed = tables.iter().map(|table| table.key.seal).max().unwrap_or(0);
             let sealed = before.map_or(sealed, |before| before.sealed.max(sealed));

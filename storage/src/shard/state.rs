@@ -130,7 +130,7 @@ impl ShardState {
         tables.sealed = u64::from(seals.given());
         let uncommitted: Vec<TableKey> =
             tables.all().map(|table| table.key).filter(|key| key.seal > seals.durable() && key.level == 0).collect();
-        uncommitted.iter().for_each(|key| drop(tables.remove(key.bucket, &[*key])));
+        tables.remove(&uncommitted);
         Ok(Self {
             db,
             owner,
@@ -190,7 +190,7 @@ impl ShardState {
         }
     }
 
-    /// Takes the tables of all buckets before this one away; answers how many.
+    /// Removes the tables that end before this bucket; answers how many.
     pub fn remove_before(&self, bucket: TimeBucket) -> usize {
         let removed = self.tables.remove_before(bucket);
         if removed > 0 {
@@ -290,22 +290,25 @@ pub(crate) fn tables_on_disk(rocks: &Rocks) -> Result<BTreeMap<TableKey, u64>> {
 
 /// Finds the tables of an owner. Tables that a compaction or a rollup has replaced, but that a crash left, are removed.
 fn load_tables(db: &StateDb, owner: Owner, rolled: RolledDays) -> Result<TableList> {
-    let mut list = TableList::default();
-    for (table, bytes) in tables_on_disk(&db.rocks)?.into_iter().filter(|(table, _)| table.owner == owner) {
-        if rolled.0.get(&day_of_bucket(table.bucket)).is_some_and(|day| table.seal <= day.sealed) {
-            db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
-            continue;
-        }
-        list.add(Arc::new(SortedTable::on_disk(table, bytes, Arc::clone(&db.table_memory))));
+    let mut tables = tables_on_disk(&db.rocks)?;
+    tables.retain(|table, _| table.owner == owner);
+    // Keys rise with (seal, level) within a bucket, so the newest compaction stays in each map.
+    let (mut of_day, mut of_bucket) = (BTreeMap::new(), BTreeMap::new());
+    for table in tables.keys().filter(|table| table.level > 0) {
+        match table.is_day() {
+            true => of_day.insert(day_of_bucket(table.bucket), (table.seal, table.level)),
+            false => of_bucket.insert(table.bucket, (table.seal, table.level)),
+        };
     }
-    let buckets: Vec<_> = list.buckets().map(|(bucket, _)| bucket).collect();
-    for bucket in buckets {
-        let tables = list.in_bucket(bucket);
-        let compacted = tables.iter().rposition(|table| table.key.level > 0).unwrap_or(0);
-        let replaced: Vec<TableKey> = tables[..compacted].iter().map(|table| table.key).collect();
-        list.remove(bucket, &replaced);
-        for table in replaced {
+    let mut list = TableList::default();
+    for (table, bytes) in tables {
+        let day = day_of_bucket(table.bucket);
+        let merged = of_day.get(&day).max(of_bucket.get(&table.bucket).filter(|_| !table.is_day()));
+        let is_merged = merged.is_some_and(|merged| (table.seal, table.level) < *merged);
+        if is_merged || rolled.0.get(&day).is_some_and(|day| table.seal <= day.sealed) {
             db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
+        } else {
+            list.add(Arc::new(SortedTable::on_disk(table, bytes, Arc::clone(&db.table_memory))));
         }
     }
     list.rolled = Arc::new(rolled);

@@ -3,6 +3,7 @@
 //! Readers take the list as of one moment and keep it; every change puts a new list in its place. Files of tables that were replaced go when no
 //! reader holds them any more.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -20,7 +21,8 @@ use crate::tombstones::Tombstone;
 /// The tables of one shard.
 pub(super) struct ShardTables {
     list: Ranked<RwLock<Arc<TableList>>>,
-    compacting: Ranked<Mutex<()>>,
+    /// Guards the days that turned out too dense to be merged.
+    compacting: Ranked<Mutex<BTreeSet<i64>>>,
     retired: Ranked<Mutex<Vec<Arc<SortedTable>>>>,
     /// The number of the last tombstone; readers compare it with their list's.
     deletions: AtomicU64,
@@ -32,7 +34,7 @@ impl ShardTables {
         let deletions = AtomicU64::new(list.tombstones.last);
         Self {
             list: Ranked::rw_lock(Rank::Tables, Arc::new(list)),
-            compacting: Ranked::mutex(Rank::Compacting, ()),
+            compacting: Ranked::mutex(Rank::Compacting, BTreeSet::new()),
             retired: Ranked::mutex(Rank::Retired, Vec::new()),
             deletions,
         }
@@ -43,13 +45,13 @@ impl ShardTables {
         self.list.read().clone()
     }
 
-    /// Held while a bucket is compacted.
-    pub fn compacting(&self) -> Held<MutexGuard<'_, ()>> {
+    /// Held while tables are merged or rolled up.
+    pub fn compacting(&self) -> Held<MutexGuard<'_, BTreeSet<i64>>> {
         self.compacting.lock()
     }
 
     /// The same, unless one is compacted now.
-    pub fn try_compacting(&self) -> Option<Held<MutexGuard<'_, ()>>> {
+    pub fn try_compacting(&self) -> Option<Held<MutexGuard<'_, BTreeSet<i64>>>> {
         self.compacting.try_lock()
     }
 
@@ -70,15 +72,15 @@ impl ShardTables {
     }
 
     /// Puts the table into which others were merged in their place; none, when nothing was left of them.
-    pub fn replace(&self, bucket: TimeBucket, replaced: &[TableKey], merged: Option<SortedTable>) {
+    pub fn replace(&self, replaced: &[TableKey], merged: Option<SortedTable>) {
         self.change(|list| {
-            let mut gone = list.remove(bucket, replaced);
+            let mut gone = list.remove(replaced);
             merged.into_iter().for_each(|table| list.add(Arc::new(table)));
             self.retired.lock().append(&mut gone);
         });
     }
 
-    /// Takes the tables of all buckets before this one away; answers how many.
+    /// Removes the tables that end before this bucket; answers how many.
     pub fn remove_before(&self, bucket: TimeBucket) -> usize {
         self.change(|list| {
             let mut gone = list.remove_before(bucket);
@@ -91,10 +93,7 @@ impl ShardTables {
     /// Says which days are rolled up, and takes away the tables that went into them.
     pub fn set_rolled(&self, rolled: RolledDays, replaced: &[TableKey]) {
         self.change(|list| {
-            let mut buckets: Vec<TimeBucket> = replaced.iter().map(|table| table.bucket).collect();
-            buckets.dedup();
-            let gone = buckets.into_iter().flat_map(|bucket| list.remove(bucket, replaced));
-            self.retired.lock().extend(gone);
+            self.retired.lock().extend(list.remove(replaced));
             list.rolled = Arc::new(rolled);
         });
     }

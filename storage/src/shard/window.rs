@@ -3,8 +3,10 @@
 use crate::fault::Result;
 use crate::rocks::{Caching, Rocks};
 
-/// The first stretch that is fetched; each further one is twice as large.
-const WINDOW_BYTES_MIN: usize = 8 << 10;
+/// Entries that the first stretch has behind those asked for. Most queries want few series, and each entry costs a step of RocksDB's iterator.
+const AHEAD_MIN: usize = 4;
+/// Each further stretch has so many times as many.
+const AHEAD_GROWTH: usize = 4;
 /// The largest stretch, in bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
 
@@ -29,12 +31,13 @@ pub(super) struct Window<P> {
     from: Option<P>,
     /// Whether it reaches the last entry.
     is_last: bool,
-    limit: usize,
+    /// How many entries the last fetch was to read behind those asked for.
+    ahead: usize,
 }
 
 impl<P> Default for Window<P> {
     fn default() -> Self {
-        Self { bytes: Vec::new(), entries: Vec::new(), from: None, is_last: false, limit: 0 }
+        Self { bytes: Vec::new(), entries: Vec::new(), from: None, is_last: false, ahead: 0 }
     }
 }
 
@@ -75,7 +78,8 @@ impl<P: Copy + Ord> Window<P> {
     }
 
     fn fetch(&mut self, rocks: &Rocks, entries: &impl Entries<Place = P>, first: P, last: P) -> Result<()> {
-        self.limit = (self.limit * 2).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+        self.ahead = self.ahead.saturating_mul(AHEAD_GROWTH).max(AHEAD_MIN);
+        let mut ahead = 0;
         self.bytes.clear();
         self.entries.clear();
         self.from = Some(first);
@@ -89,7 +93,8 @@ impl<P: Copy + Ord> Window<P> {
             if let Some(place) = entries.place(key)? {
                 self.bytes.extend_from_slice(value);
                 self.entries.push((place, self.bytes.len()));
-                if place > last && self.bytes.len() >= self.limit {
+                ahead += usize::from(place > last);
+                if place > last && (ahead >= self.ahead || self.bytes.len() >= WINDOW_BYTES_MAX) {
                     self.is_last = false;
                     break;
                 }

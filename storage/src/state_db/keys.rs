@@ -3,7 +3,8 @@
 //! All numbers are big-endian, so that RocksDB's byte order is their order.
 //!
 //! - family `raw_<day>`: `shard generation bucket seal level` is one *table*, the chunks that one seal (or
-//!   one compaction) left in one bucket of two hours, in one file. Within a table come the shared blocks of
+//!   one compaction) left in one bucket of two hours, in one file. A *day table* has the chunks of a whole day; it is filed
+//!   under the day's first bucket, with a level from 128 on. Within a table come the shared blocks of
 //!   timestamps (`0 id`), then the chunks (`1 metric series part`), so that a scan over a metric is contiguous, then the
 //!   chunks of native histograms (`2 metric series part`).
 //! - family `series`: `shard generation 9 series` → the definitions of up to 4096 series from this one on; `2 block` → newest times of 4096
@@ -15,6 +16,8 @@
 //!
 //! The *generation* is replaced when a shard's content is replaced as a whole (a snapshot is installed, or
 //! the shard is created anew); what lies under another generation is garbage.
+
+use std::ops::RangeInclusive;
 
 use crate::fault::{Result, StorageError};
 use crate::index::{DAY_MS, MetricId};
@@ -35,6 +38,8 @@ pub(crate) const FAMILY_META: &str = "meta";
 const BUCKET_BIAS: i64 = 1 << 31;
 /// Bytes of a table's prefix.
 pub(crate) const TABLE_PREFIX_BYTES: usize = 17;
+/// The lowest level of a day table.
+pub(crate) const LEVEL_DAY: u8 = 128;
 const KIND_TIMES: u8 = 0;
 const KIND_CHUNK: u8 = 1;
 const KIND_HISTOGRAMS: u8 = 2;
@@ -55,6 +60,12 @@ pub(crate) fn bucket_start(bucket: TimeBucket) -> i64 {
 /// The UTC day a bucket lies in.
 pub(crate) fn day_of_bucket(bucket: TimeBucket) -> i64 {
     bucket.div_euclid(DAY_MS / BUCKET_MS)
+}
+
+/// The buckets of a UTC day.
+pub(crate) fn buckets_of_day(day: i64) -> RangeInclusive<TimeBucket> {
+    let first = day.saturating_mul(DAY_MS / BUCKET_MS);
+    first..=first.saturating_add(DAY_MS / BUCKET_MS - 1)
 }
 
 /// The family that holds a day's raw chunks.
@@ -105,11 +116,21 @@ pub(crate) struct TableKey {
     /// Number of the seal, or of the last seal a compaction took in.
     pub seal: u32,
     /// 0 for a seal; one more than the highest level taken in for a compaction, which replaces all tables
-    /// of the bucket up to this one.
+    /// of the bucket up to this one. From [`LEVEL_DAY`] on it replaces all tables of the day up to this one.
     pub level: u8,
 }
 
 impl TableKey {
+    /// Whether the table has the samples of a whole day.
+    pub fn is_day(&self) -> bool {
+        self.level >= LEVEL_DAY
+    }
+
+    /// The last bucket that the table may have samples of.
+    pub fn last_bucket(&self) -> TimeBucket {
+        if self.is_day() { *buckets_of_day(day_of_bucket(self.bucket)).end() } else { self.bucket }
+    }
+
     /// What all keys of the table begin with.
     pub fn prefix(&self) -> [u8; TABLE_PREFIX_BYTES] {
         let bucket = (self.bucket + BUCKET_BIAS).clamp(0, i64::from(u32::MAX)) as u32;

@@ -29,7 +29,7 @@ const FACT_GENERATION: &[u8] = b"generation";
 /// Sizes and times of the engine.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
-    /// How long raw samples are kept, in milliseconds. Buckets of two hours are dropped when their last
+    /// How long raw samples are kept, in milliseconds. Tables, of two hours or a day, are dropped when their last
     /// millisecond is older; with rollups, whole days once they are rolled up. Default 15 days.
     pub retention_ms: i64,
     /// How long rollups are kept, in milliseconds. Default nothing: then old samples are dropped without a trace.

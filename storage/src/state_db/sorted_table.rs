@@ -1,4 +1,4 @@
-//! A table: the chunks of one seal (or compaction) in one bucket of one shard.
+//! A table: the chunks of one seal (or compaction) in one bucket, or one whole day, of one shard.
 //!
 //! A table is one file in RocksDB, written once and removed as a whole. The chunks of recent tables also stay
 //! in memory, encoded as they are on disk, so that dashboards over the last hours never touch RocksDB.
@@ -16,7 +16,9 @@ use crate::fault::{Result, StorageError};
 use crate::histogram::{self, chunk::Sample};
 use crate::labels::{SeriesId, ShardId};
 use crate::rocks::{Caching, Rocks};
-use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, day_of_bucket};
+use crate::state_db::keys::{
+    ChunkKind, ChunkPlace, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
+};
 use crate::state_db::rollups::RolledDays;
 use crate::tombstones::{Tombstone, Tombstones};
 
@@ -64,9 +66,9 @@ impl SortedTable {
             shard: owner.shard,
             generation: owner.generation,
             seal,
-            level,
+            level: if self.key.is_day() { level - LEVEL_DAY + 2 } else { level },
             start_ms: bucket_start(bucket),
-            end_ms: bucket_start(bucket.saturating_add(1)),
+            end_ms: bucket_start(self.key.last_bucket().saturating_add(1)),
             content: self.chunks().map(|chunks| chunks.count()),
         }
     }
@@ -95,8 +97,8 @@ impl SortedTable {
 
     /// Whether it may hold samples that a tombstone hides.
     pub fn may_hide(&self, tombstone: &Tombstone) -> bool {
-        let buckets = bucket_of(tombstone.start_ms)..=bucket_of(tombstone.end_ms);
-        u64::from(self.key.seal) <= tombstone.bound && self.cleaned < tombstone.number && buckets.contains(&self.key.bucket)
+        let overlaps = bucket_of(tombstone.start_ms) <= self.key.last_bucket() && self.key.bucket <= bucket_of(tombstone.end_ms);
+        u64::from(self.key.seal) <= tombstone.bound && self.cleaned < tombstone.number && overlaps
     }
 
     /// Whether there are histograms in it. Most tables have none; the disk is asked once.
@@ -372,6 +374,8 @@ impl ChunkTable {
 }
 
 /// The tables of a shard as of one moment. Never changed: a new list replaces it.
+///
+/// A day table is older than all other tables of its day, so it stands first in the day's first bucket.
 #[derive(Clone, Default)]
 pub(crate) struct TableList {
     buckets: BTreeMap<TimeBucket, Vec<Arc<SortedTable>>>,
@@ -394,8 +398,9 @@ impl TableList {
 
     /// Tables that may hold samples of the range, oldest bucket first, within a bucket the oldest table first.
     pub fn between(&self, start_ms: i64, end_ms: i64) -> impl Iterator<Item = &Arc<SortedTable>> {
-        let buckets = crate::state_db::keys::bucket_of(start_ms)..=crate::state_db::keys::bucket_of(end_ms.max(start_ms));
-        self.buckets.range(buckets).flat_map(|(_, tables)| tables)
+        let first = bucket_of(start_ms);
+        let earlier = self.day_table(day_of_bucket(first)).filter(|table| table.key.bucket < first);
+        earlier.into_iter().chain(self.buckets.range(first..=bucket_of(end_ms.max(start_ms))).flat_map(|(_, tables)| tables))
     }
 
     /// All tables, oldest first.
@@ -403,14 +408,27 @@ impl TableList {
         self.buckets.values().flatten()
     }
 
-    /// Tables of one bucket, oldest first.
+    /// Tables of one bucket, oldest first, without the day table.
     pub fn in_bucket(&self, bucket: TimeBucket) -> &[Arc<SortedTable>] {
-        self.buckets.get(&bucket).map_or(&[], Vec::as_slice)
+        let tables = self.buckets.get(&bucket).map_or(&[][..], Vec::as_slice);
+        &tables[tables.iter().take_while(|table| table.key.is_day()).count()..]
+    }
+
+    /// The table into which a day was merged.
+    pub fn day_table(&self, day: i64) -> Option<&Arc<SortedTable>> {
+        self.buckets.get(buckets_of_day(day).start())?.first().filter(|table| table.key.is_day())
     }
 
     /// Tables of one day, oldest first.
     pub fn in_day(&self, day: i64) -> impl Iterator<Item = &Arc<SortedTable>> {
-        self.all().filter(move |table| day_of_bucket(table.key.bucket) == day)
+        self.buckets.range(buckets_of_day(day)).flat_map(|(_, tables)| tables)
+    }
+
+    /// Days that have tables, oldest first.
+    pub fn days(&self) -> Vec<i64> {
+        let mut days: Vec<i64> = self.buckets.keys().map(|bucket| day_of_bucket(*bucket)).collect();
+        days.dedup();
+        days
     }
 
     /// Buckets with their number of tables.
@@ -423,27 +441,28 @@ impl TableList {
         self.tombstones.before(self.sealed)
     }
 
-    /// Whether a table of the bucket may hold samples that a durable tombstone hides.
-    pub fn is_unclean(&self, bucket: TimeBucket) -> bool {
-        self.in_bucket(bucket).iter().any(|table| self.tombstones.iter().any(|it| it.bound < self.sealed && table.may_hide(it)))
+    /// Whether one of these tables may hold samples that a durable tombstone hides.
+    pub fn is_unclean<'t>(&self, tables: impl IntoIterator<Item = &'t Arc<SortedTable>>) -> bool {
+        tables.into_iter().any(|table| self.tombstones.iter().any(|it| it.bound < self.sealed && table.may_hide(it)))
     }
 
-    /// Removes the tables of one bucket that `replaced` names.
-    pub fn remove(&mut self, bucket: TimeBucket, replaced: &[TableKey]) -> Vec<Arc<SortedTable>> {
-        let Some(tables) = self.buckets.get_mut(&bucket) else {
-            return Vec::new();
-        };
-        let (gone, kept) = tables.drain(..).partition(|table| replaced.contains(&table.key));
-        *tables = kept;
-        if tables.is_empty() {
-            self.buckets.remove(&bucket);
+    /// Removes the tables that `replaced` names, and answers them.
+    pub fn remove(&mut self, replaced: &[TableKey]) -> Vec<Arc<SortedTable>> {
+        let mut gone = Vec::new();
+        for key in replaced {
+            let Some(tables) = self.buckets.get_mut(&key.bucket) else { continue };
+            gone.extend(tables.extract_if(.., |table| table.key == *key));
+            if tables.is_empty() {
+                self.buckets.remove(&key.bucket);
+            }
         }
         gone
     }
 
-    /// Removes the buckets before this one.
+    /// Removes the tables that end before this bucket, and answers them.
     pub fn remove_before(&mut self, bucket: TimeBucket) -> Vec<Arc<SortedTable>> {
-        let kept = self.buckets.split_off(&bucket);
-        std::mem::replace(&mut self.buckets, kept).into_values().flatten().collect()
+        let keys = self.buckets.range(..bucket).flat_map(|(_, tables)| tables).map(|table| table.key);
+        let ended: Vec<TableKey> = keys.filter(|key| key.last_bucket() < bucket).collect();
+        self.remove(&ended)
     }
 }

@@ -19,11 +19,13 @@ use crate::histogram::{self, chunk::Sample};
 use crate::index::MetricId;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
-use crate::state_db::keys::{ChunkKind, ChunkPlace, TableKey, bucket_start};
+use crate::state_db::keys::{ChunkKind, ChunkPlace, TableKey, bucket_of, bucket_start};
 use crate::state_db::sorted_table::{ChunkTable, RecentChunks, SortedTable, TableMemory};
 
 /// Sharing is given up for a table when this many blocks of timestamps are used less than twice on average.
 const TIMES_TRIED: usize = 256;
+/// Timestamps in the shared blocks of a table, which are in memory while it is written: 128 MiB.
+const SHARED_TIMES_MAX: usize = 16 << 20;
 
 /// A table being collected.
 pub(crate) struct TableWriter {
@@ -36,6 +38,8 @@ pub(crate) struct TableWriter {
     /// By hash: position in `blocks`.
     times: HashMap<u64, u32>,
     blocks: Vec<Vec<i64>>,
+    /// Timestamps in `blocks`.
+    shared_times: usize,
     shared_uses: usize,
     samples: u64,
     /// Files with the chunks that were spilled, and their bytes.
@@ -47,7 +51,7 @@ impl TableWriter {
     /// An empty table.
     pub fn new(key: TableKey) -> Self {
         let (bytes, chunks, histograms, times, blocks, spilled) = Default::default();
-        Self { key, bytes, chunks, histograms, times, blocks, shared_uses: 0, samples: 0, spilled, spilled_bytes: 0 }
+        Self { key, bytes, chunks, histograms, times, blocks, shared_times: 0, shared_uses: 0, samples: 0, spilled, spilled_bytes: 0 }
     }
 
     /// Adds all samples that a series has in this table.
@@ -66,7 +70,10 @@ impl TableWriter {
     pub fn push_histograms(&mut self, encoder: &mut Encoder, metric: MetricId, series: SeriesId, samples: &[Sample]) {
         self.samples += samples.len() as u64;
         let start = self.bytes.len();
-        histogram::chunk::encode(encoder, bucket_start(self.key.bucket), samples, &mut self.bytes);
+        // A chunk of histograms is decoded as a whole, so none is longer than a bucket.
+        for samples in samples.chunk_by(|left, right| bucket_of(left.0) == bucket_of(right.0)) {
+            histogram::chunk::encode(encoder, bucket_start(self.key.bucket), samples, &mut self.bytes);
+        }
         if start < self.bytes.len() {
             self.histograms.push((ChunkPlace { metric, series, part: 0 }, start..self.bytes.len()));
         }
@@ -90,9 +97,10 @@ impl TableWriter {
             self.shared_uses += 1;
             return (self.blocks[id as usize] == timestamps).then_some(id);
         }
-        if self.blocks.len() >= TIMES_TRIED && self.shared_uses < self.blocks.len() {
+        if self.blocks.len() >= TIMES_TRIED && self.shared_uses < self.blocks.len() || self.shared_times >= SHARED_TIMES_MAX {
             return None;
         }
+        self.shared_times += timestamps.len();
         self.times.insert(hash, next);
         self.blocks.push(timestamps.to_vec());
         Some(next)

@@ -225,6 +225,9 @@ impl History {
             self.trace.push("compact".into());
             for table in shard.tables() {
                 shard.compact(table.start_ms.div_euclid(tern_storage::keys::BUCKET_MS)).unwrap();
+                if table.seal % 2 == 0 {
+                    shard.compact_day(table.start_ms.div_euclid(DAY_MS), &|| true).unwrap();
+                }
             }
         } else if let Some((frozen, marker)) = self.frozen.take() {
             self.trace.push("the seal ends, and the log is purged".into());

@@ -43,6 +43,7 @@ pub enum Step {
     /// A seal is given up before it is marked.
     GiveUp,
     Compact,
+    CompactDays,
     Crash,
     Restart,
     Snapshot,
@@ -87,6 +88,7 @@ pub fn step() -> impl Strategy<Value = Step> {
         3 => Just(Step::Release),
         1 => Just(Step::GiveUp),
         1 => Just(Step::Compact),
+        3 => Just(Step::CompactDays),
         1 => Just(Step::Crash),
         1 => Just(Step::Restart),
         1 => Just(Step::Snapshot),
