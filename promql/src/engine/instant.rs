@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::column::Column;
 use super::functions::downsampled::holding;
-use super::functions::window::{Bounds, SplitSeries, Subject};
+use super::functions::window::{Bounds, SplitSeries, Subject, first_after};
 use super::functions::{Monotonicity, interpolate, interpolate_histograms, monotonicity_of};
 use super::grid::Grid;
 use super::notes::Notes;
@@ -27,9 +27,7 @@ pub fn for_each_holding(
     let mut histograms = buffer.histograms.iter().peekable();
     for step in 0..grid.steps {
         let reference_ms = selector.reference_ms(grid.time_ms(step));
-        while after < times.len() && times[after] <= reference_ms {
-            after += 1;
-        }
+        after = first_after(times, after, reference_ms);
         let Some(position) = after.checked_sub(1) else { continue };
         while histograms.next_if(|(at, _)| (*at as usize) < position).is_some() {}
         let histogram = histograms.peek().filter(|(at, _)| *at as usize == position);

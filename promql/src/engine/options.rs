@@ -28,7 +28,7 @@ pub struct EngineOptions {
     pub start_timestamps: bool,
     /// How many threads may read the parts of one selection.
     pub threads_max: usize,
-    /// How many values (series times steps, and some for each series) are worth a thread.
+    /// How many values (series times steps, and some for each series and each hour of its range) are worth a thread.
     pub thread_values: usize,
     /// How many series of a part a thread takes at a time, at most. For each such slice the source begins to read anew.
     pub slice_series: usize,

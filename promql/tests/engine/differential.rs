@@ -38,7 +38,7 @@ proptest! {
         data in data(),
         function in prop::sample::select(vec!["rate", "increase", "delta", "max_over_time", "min_over_time", "count_over_time", "last_over_time", "first_over_time", "sum_over_time", "avg_over_time", "changes", "resets", "quantile_over_time"]),
         range_ms in prop::sample::select(vec![10_000i64, 60_000, 200_000, 1_000_000]),
-        step_ms in prop::sample::select(vec![5_000i64, 60_000]),
+        step_ms in prop::sample::select(vec![5_000i64, 60_000, 540_000]),
     ) {
         let (labels, samples) = &data[0];
         let source = source(&data[..1], 1);

@@ -19,8 +19,6 @@ use crate::source::{Part, SeriesCursor};
 const HELD_BYTES_MAX: usize = 4 << 20;
 /// With so many slices all threads end at about the same time.
 const SLICES_A_THREAD: usize = 4;
-/// Series of a slice, if there are as many.
-pub(super) const SLICE_SERIES_MIN: usize = 32;
 /// Who waits for its turn looks so often whether the query goes on at all.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -85,6 +83,7 @@ pub(super) fn read<S: Send>(
     evaluator: &Evaluator,
     parts: Vec<Part>,
     threads: usize,
+    slice_series_min: usize,
     how: &Reading<S>,
 ) -> Result<Vec<(S, Notes)>, QueryError> {
     let new = |_: &Part| {
@@ -94,7 +93,7 @@ pub(super) fn read<S: Send>(
     let places: Vec<Place<S>> = parts.iter().map(new).collect();
     let (slices, rest, workers) = (Vec::new(), VecDeque::new(), vec![0; places.len()]);
     let series: usize = parts.iter().filter_map(Part::series_left).sum();
-    let slice_series = series.div_ceil(threads * SLICES_A_THREAD).max(SLICE_SERIES_MIN).min(evaluator.options.slice_series).max(1);
+    let slice_series = series.div_ceil(threads * SLICES_A_THREAD).max(slice_series_min).min(evaluator.options.slice_series).max(1);
     let mut tasks = Tasks { slices, parts: rest, slice_series, workers };
     for (number, part) in parts.into_iter().enumerate() {
         match (part, how.each) {

@@ -7,7 +7,6 @@ use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::notes::Notes;
 use super::super::plan::{HistogramDetail, Selector};
-use super::parallel::SLICE_SERIES_MIN;
 use super::reading::{Each, Reading};
 use super::sink::PartOptions;
 use super::{Evaluator, parallel};
@@ -15,6 +14,13 @@ use crate::source::{Part, SelectHints, SelectRequest};
 
 /// Reading a series takes about as long as so many values, also for a single step.
 const SERIES_VALUES: usize = 16;
+/// Reading so much of a series' time takes about as long as one value, at a sample every 15 to 60 seconds.
+const VALUE_MS: u64 = 5 * 60 * 1000;
+/// Series of a slice at least, if there are as many: fewer when each takes long to read.
+const SLICE_SERIES_MIN: usize = 32;
+const LONG_SLICE_SERIES_MIN: usize = 4;
+/// A range from which on a series takes long to read.
+const LONG_MS: u64 = 7 * 86_400_000;
 
 impl Evaluator<'_> {
     /// Reads the series of a selector that may have samples from `start_ms` to `end_ms` (both inclusive). Each part of the
@@ -40,12 +46,15 @@ impl Evaluator<'_> {
         };
         let mut selected: Vec<Part> = select()?;
         let reading = || Reading { grid, parts, each, without_buckets, failure: OnceLock::new(), largest: AtomicUsize::new(0) };
-        let threads = self.threads_for(&selected, grid, each);
+        let span_ms = end_ms.abs_diff(start_ms);
+        let slice_series_min = if span_ms >= LONG_MS { LONG_SLICE_SERIES_MIN } else { SLICE_SERIES_MIN };
+        let series_values = (grid.steps + SERIES_VALUES).saturating_add((span_ms / VALUE_MS) as usize);
+        let threads = self.threads_for(&selected, series_values, slice_series_min, each);
         if threads > 1
             && let Ok(_held) = self.budget.hold_steps(grid.steps, threads - 1)
         {
             let how = reading();
-            let read = parallel::read(self, selected, threads, &how);
+            let read = parallel::read(self, selected, threads, slice_series_min, &how);
             // A single thread reads the largest series while it holds others. Several may have held less.
             let read = read.and_then(|states| self.budget.check_room(how.largest.into_inner()).map(|()| states));
             match read {
@@ -66,9 +75,9 @@ impl Evaluator<'_> {
         selected.into_iter().map(|part| self.read(part, &how, (parts.new)(), notes)).collect()
     }
 
-    fn threads_for<S>(&self, parts: &[Part], grid: &Grid, each: &Each<'_, S>) -> usize {
-        let worth = |series: usize| series.saturating_mul(grid.steps + SERIES_VALUES) / self.options.thread_values.max(1);
-        let slice = self.options.slice_series.clamp(1, SLICE_SERIES_MIN);
+    fn threads_for<S>(&self, parts: &[Part], series_values: usize, slice_series_min: usize, each: &Each<'_, S>) -> usize {
+        let worth = |series: usize| series.saturating_mul(series_values) / self.options.thread_values.max(1);
+        let slice = self.options.slice_series.clamp(1, slice_series_min);
         // None for an empty part, one for a small one.
         let threads = |part: &Part| match (part.series_left(), each) {
             (Some(series), Each::Column { .. }) => (series / slice).min(worth(series)).max(series.min(1)),

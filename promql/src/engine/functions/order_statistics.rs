@@ -17,6 +17,18 @@ pub fn quantile_of(q: f64, values: &mut [f64]) -> f64 {
     lower_value * (1.0 - weight) + upper_value * weight
 }
 
+/// As [`quantile_of`], but leaves `values` as they are; `keys` is room to work in.
+pub fn select_quantile(q: f64, values: &[f64], keys: &mut Vec<i64>) -> f64 {
+    without_values(q, values.len()).unwrap_or_else(|| {
+        let Rank { lower, upper, weight } = Rank::of(q, values.len());
+        keys.clear();
+        keys.extend(values.iter().map(|value| key(*value)));
+        let (_, &mut lower_key, above) = keys.select_nth_unstable(lower);
+        let upper_key = if upper == lower { lower_key } else { above.iter().copied().min().unwrap_or(lower_key) };
+        value_of(lower_key) * (1.0 - weight) + value_of(upper_key) * weight
+    })
+}
+
 /// The quantile where it does not depend on values.
 fn without_values(q: f64, count: usize) -> Option<f64> {
     if count == 0 || q.is_nan() {

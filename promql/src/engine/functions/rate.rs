@@ -96,13 +96,14 @@ fn add_lost_in_resets(values: &[f64], windows: &[Bounds], increases: &mut [f64])
 /// The positions of the samples that are lower than the one before. Most blocks of samples have none, which is found without
 /// a branch a sample.
 fn resets_of(values: &[f64]) -> Vec<usize> {
-    const BLOCK: usize = 16;
+    const BLOCK: usize = 64;
     let mut resets = Vec::new();
     for from in (1..values.len()).step_by(BLOCK) {
         let to = (from + BLOCK).min(values.len());
         let (before, after) = (&values[from - 1..to - 1], &values[from..to]);
-        let count: u32 = before.iter().zip(after).map(|(before, after)| u32::from(after < before)).sum();
-        if count > 0 {
+        // As wide as a float, so that the comparisons' masks need no packing.
+        let found = before.iter().zip(after).fold(0, |found, (before, after)| found | if after < before { u64::MAX } else { 0 });
+        if found != 0 {
             resets.extend((from..to).filter(|position| values[*position] < values[*position - 1]));
         }
     }

@@ -9,7 +9,7 @@ use super::super::budget::Ticker;
 use super::super::column::Column;
 use super::super::error::QueryError;
 use super::changes::Event;
-use super::order_statistics::SortedWindow;
+use super::order_statistics::{SortedWindow, select_quantile};
 use super::over_time::{self, Extreme};
 use super::window::Bounds;
 
@@ -174,11 +174,16 @@ pub fn quantiles(
     column: &mut Column,
     ticker: &mut Ticker,
 ) -> Result<(), QueryError> {
-    let mut sorted = SortedWindow::default();
+    let (mut sorted, mut keys) = (SortedWindow::default(), Vec::new());
+    let is_each_alone = overlap_little(windows, values.len());
     for (step, window) in windows.iter().enumerate().filter(|(_, window)| window.len() > 0) {
         ticker.tick(window.len())?;
-        sorted.advance(values, *window);
-        column.floats[step] = sorted.quantile(quantiles[step]);
+        column.floats[step] = if is_each_alone {
+            select_quantile(quantiles[step], &values[window.from..window.to], &mut keys)
+        } else {
+            sorted.advance(values, *window);
+            sorted.quantile(quantiles[step])
+        };
     }
     Ok(())
 }
@@ -204,11 +209,27 @@ fn first_extremes(
     better: impl Fn(f64, f64) -> f64,
 ) {
     let is_plain = values.iter().fold(true, |plain, value| plain & !value.is_nan() & (value.to_bits() != (-0.0_f64).to_bits()));
-    if is_plain {
+    if is_plain && overlap_little(windows, values.len()) {
+        for (window, value) in windows.iter().zip(&mut column.floats).filter(|(window, _)| window.len() > 0) {
+            *value = best_of(&values[window.from..window.to], &better);
+        }
+    } else if is_plain {
         extremes_by_doubling(values, windows, room, column, better);
     } else {
         extremes_by_queue(values, windows, extreme, Ties::First, |step, position| column.floats[step] = values[position]);
     }
+}
+
+/// Whether the windows hold each sample twice at most, on average. Then there is little that one window could take over from another.
+fn overlap_little(windows: &[Bounds], samples: usize) -> bool {
+    windows.iter().map(Bounds::len).sum::<usize>() <= 2 * samples
+}
+
+/// The best of at least one value, in several lanes side by side.
+fn best_of(values: &[f64], better: impl Fn(f64, f64) -> f64) -> f64 {
+    let (blocks, rest) = values.as_chunks::<LANES>();
+    let lanes = blocks.iter().fold([values[0]; LANES], |best, block| std::array::from_fn(|lane| better(best[lane], block[lane])));
+    lanes.iter().chain(rest).fold(values[0], |best, value| better(best, *value))
 }
 
 /// The time of the last of the greatest or least values in each window.

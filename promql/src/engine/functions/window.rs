@@ -164,18 +164,36 @@ impl Bounds {
     #[inline]
     pub fn advance(&mut self, times: &[i64], after_ms: i64, until_ms: i64) -> Bounds {
         let known = self.to;
-        while self.to < times.len() && times[self.to] <= until_ms {
-            self.to += 1;
-        }
-        while self.from < self.to && times[self.from] <= after_ms {
-            self.from += 1;
-        }
+        self.to = first_after(times, self.to, until_ms);
+        self.from = first_after(&times[..self.to], self.from, after_ms);
         Bounds { from: known.max(self.from), to: self.to }
     }
 
     pub fn len(&self) -> usize {
         self.to - self.from
     }
+}
+
+/// The first position from `from` on whose time is later than `time_ms`, or the length. `times` rise. Long ways are searched in strides that
+/// double, so that a step of an hour does not look at each of its samples.
+#[inline]
+pub fn first_after(times: &[i64], mut from: usize, time_ms: i64) -> usize {
+    const STRIDE_MIN: usize = 8;
+    let mut stride = STRIDE_MIN;
+    while times.get(from + stride - 1).is_some_and(|time| *time <= time_ms) {
+        from += stride;
+        stride *= 2;
+    }
+    while stride > STRIDE_MIN {
+        stride /= 2;
+        if times.get(from + stride - 1).is_some_and(|time| *time <= time_ms) {
+            from += stride;
+        }
+    }
+    while times.get(from).is_some_and(|time| *time <= time_ms) {
+        from += 1;
+    }
+    from
 }
 
 /// Samples of one kind within a window.
@@ -267,5 +285,20 @@ impl Subject<'_> {
 
     pub fn ignored_histograms(&self, notes: &mut Notes) {
         notes.push(AnnotationKind::HistogramIgnoredInMixedRange { metric: self.metric() }, self.position);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strides_end_where_single_steps_do() {
+        let times: Vec<i64> = (0..150).map(|at| 2 * at).collect();
+        for from in 0..=times.len() {
+            for time_ms in -1..302 {
+                assert_eq!(first_after(&times, from, time_ms), times.partition_point(|time| *time <= time_ms).max(from));
+            }
+        }
     }
 }
