@@ -133,7 +133,8 @@ verify:
 
 bench:
 	cargo build --release --locked --workspace --bin tern --bin tern-bench
-	$(CARGO_TARGET_DIR)/release/tern-bench $(BENCH_ARGUMENTS) --tern $(CARGO_TARGET_DIR)/release/tern
+	bench/peers.sh $(CARGO_TARGET_DIR)/peers
+	PATH="$(CARGO_TARGET_DIR)/peers/usr/bin:$$PATH" $(CARGO_TARGET_DIR)/release/tern-bench $(BENCH_ARGUMENTS) --tern $(CARGO_TARGET_DIR)/release/tern
 
 # TERN=FILE floods a binary that is there already.
 flood:

@@ -26,6 +26,7 @@ const SEED: u64 = 20_261_123;
 pub struct LoadOptions {
     pub targets: usize,
     pub scrapes: usize,
+    pub interval_ms: i64,
     pub batch_samples: usize,
     pub connections: usize,
 }
@@ -76,7 +77,7 @@ impl Load {
         let mut random = StdRng::seed_from_u64(SEED);
         // A sender that is behind fills its requests: few series a connection give several scrapes a request.
         let scrapes_together = (options.batch_samples / group_size.max(1)).clamp(1, options.scrapes.max(1));
-        let time_of = |scrape: usize| end_ms - (options.scrapes - 1 - scrape) as i64 * SCRAPE_INTERVAL_MS;
+        let time_of = |scrape: usize| end_ms - (options.scrapes - 1 - scrape) as i64 * options.interval_ms;
         let times: Vec<i64> = (0..options.scrapes).map(time_of).collect();
         let mut scrapes = vec![Vec::new(); options.scrapes.div_ceil(scrapes_together)];
         let mut series = series_of(0..options.targets);
@@ -437,7 +438,7 @@ mod tests {
 
     #[test]
     fn every_sample_is_sent_once_and_in_time_order() {
-        let options = LoadOptions { targets: 1, scrapes: 3, batch_samples: 100, connections: 4 };
+        let options = LoadOptions { targets: 1, scrapes: 3, interval_ms: SCRAPE_INTERVAL_MS, batch_samples: 100, connections: 4 };
         let load = Load::generate(&options);
         assert_eq!((load.samples, load.connections.len()), (2100, 4));
         assert!(load.connections.iter().flatten().all(|body| body.samples <= 100));

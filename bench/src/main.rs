@@ -27,9 +27,13 @@ use clap::{Parser, Subcommand};
 use tern_jepsen::process::usage_of;
 use tern_jepsen::wait;
 
-use crate::load::{Load, LoadOptions};
+use crate::load::{Load, LoadOptions, SCRAPE_INTERVAL_MS};
+use crate::queries::Questions;
 use crate::report::Figures;
 use crate::system::{Running, System};
+
+/// After a load of days every system has this long to begin merging them: Tern and Prometheus look for such work once a minute.
+const MERGE_WAIT: Duration = Duration::from_secs(62);
 
 #[derive(Parser)]
 #[command(name = "tern-bench", about = "Runs one remote-write load and the questions of dashboards against Tern and its peers")]
@@ -43,6 +47,9 @@ struct Arguments {
     /// Scrapes of every target, 15 s apart, the last one now. 240 are an hour.
     #[arg(long, default_value_t = 240)]
     scrapes: usize,
+    /// Instead of these scrapes, one a minute for so many days, and questions over a day and twelve days. Meant for few targets.
+    #[arg(long, conflicts_with = "scrapes", value_parser = clap::value_parser!(u8).range(1..=14))]
+    days: Option<u8>,
     /// Largest number of samples in a request.
     #[arg(long, default_value_t = 2000)]
     batch_samples: usize,
@@ -75,6 +82,12 @@ struct Arguments {
     write: Option<PathBuf>,
 }
 
+impl Arguments {
+    fn questions(&self) -> Questions {
+        if self.days.is_some() { queries::OF_WEEKS } else { queries::OF_AN_HOUR }
+    }
+}
+
 /// Other measurements.
 #[derive(Subcommand)]
 enum Other {
@@ -99,7 +112,8 @@ async fn main() -> anyhow::Result<ExitCode> {
     }
     let load = Load::generate(&LoadOptions {
         targets: arguments.targets,
-        scrapes: arguments.scrapes,
+        scrapes: arguments.days.map_or(arguments.scrapes, |days| usize::from(days) * 24 * 60),
+        interval_ms: if arguments.days.is_some() { 60_000 } else { SCRAPE_INTERVAL_MS },
         batch_samples: arguments.batch_samples,
         connections: arguments.connections,
     });
@@ -116,7 +130,7 @@ async fn main() -> anyhow::Result<ExitCode> {
         }
     }
     if !arguments.writes_only {
-        let table = report::table(&load.to_string(), &all_figures);
+        let table = report::table(&load.to_string(), arguments.questions(), &all_figures);
         println!("{table}");
         if let Some(file) = &arguments.write {
             std::fs::write(file, table)?;
@@ -150,12 +164,16 @@ async fn measure(system: System, arguments: &Arguments, load: &Load, reference: 
         return Ok(None);
     }
     running.settle(!arguments.unsealed).await?;
+    if arguments.days.is_some() && !arguments.unsealed {
+        wait::pace(MERGE_WAIT).await;
+        running.settle(false).await?;
+    }
     let settled = running.usage()?;
     let disk = running.disk_bytes().await?;
     eprintln!("{}: querying", system.name());
     // A moment for caches and background work of the peers; the same for all.
     wait::pace(Duration::from_secs(2)).await;
-    let answers = queries::run_all(&running.addresses()[0], load.end_ms, arguments.query_runs).await;
+    let answers = queries::run_all(&running.addresses()[0], arguments.questions(), load.end_ms, arguments.query_runs).await;
     if arguments.hold_seconds > 0 {
         let address = &running.addresses()[0];
         eprintln!("{}: up at {address} for {} s, newest sample at {} ms", system.name(), arguments.hold_seconds, load.end_ms);

@@ -1,4 +1,5 @@
 //! What dashboards ask: ten queries over the last hour in steps of a minute, two of one moment, and the look-ups behind menus and completion.
+//! Of a load of weeks: queries over a day and over twelve days.
 //!
 //! Answers are compared with those of the first system. Prometheus is the reference; VictoriaMetrics computes `rate` differently by design,
 //! so its differences are no faults.
@@ -10,8 +11,8 @@ use anyhow::Context;
 use serde_json::Value;
 use tern_jepsen::client::{Client, parse_sample, parse_samples};
 
-const SPAN_SECONDS: i64 = 3600;
-const STEP_SECONDS: &str = "60";
+const HOUR_SECONDS: i64 = 3600;
+const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
 /// A quick question is asked again and again for so long: what a few milliseconds show depends on how busy the machine is just then.
 const ASKED_FOR: Duration = Duration::from_millis(400);
 /// Relative difference below which two values are the same: summation order may differ.
@@ -22,7 +23,9 @@ const TOLERANCE: f64 = 1e-9;
 pub enum Question {
     /// `query_range` over the last hour.
     Range(&'static str),
-    /// `query` at the end of it.
+    /// `query_range` over the last days.
+    Days { query: &'static str, days: i64, step_seconds: i64 },
+    /// `query` at the end of the load.
     Instant(&'static str),
     /// Names of labels of the last hour.
     LabelNames,
@@ -36,6 +39,7 @@ impl std::fmt::Display for Question {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Question::Range(query) | Question::Instant(query) => write!(formatter, "{query}"),
+            Question::Days { query, days, step_seconds } => write!(formatter, "{query}, {days}d in steps of {step_seconds}s"),
             Question::LabelNames => write!(formatter, "/api/v1/labels"),
             Question::LabelValues(name, None) => write!(formatter, "/api/v1/label/{name}/values"),
             Question::LabelValues(name, Some(selector)) => write!(formatter, "/api/v1/label/{name}/values?match[]={selector}"),
@@ -44,7 +48,10 @@ impl std::fmt::Display for Question {
     }
 }
 
-pub const QUESTIONS: [(&str, Question); 17] = [
+/// Questions with their names.
+pub type Questions = &'static [(&'static str, Question)];
+
+pub const OF_AN_HOUR: Questions = &[
     ("cpu by dc", Question::Range("sum by (dc) (rate(node_cpu_seconds_total[5m]))")),
     ("cpu busy", Question::Range(r#"100 - avg by (instance) (rate(node_cpu_seconds_total{mode="idle"}[5m])) * 100"#)),
     ("top network", Question::Range("topk(10, sum by (instance) (rate(node_network_receive_bytes_total[5m])))")),
@@ -67,6 +74,26 @@ pub const QUESTIONS: [(&str, Question); 17] = [
     ("series of a metric", Question::Series("node_cpu_seconds_total")),
 ];
 
+const CPU_BUSY: &str = r#"100 - avg by (instance) (rate(node_cpu_seconds_total{mode="idle"}[10m])) * 100"#;
+const CPU_BY_MODE: &str = "sum by (mode) (rate(node_cpu_seconds_total[1h]))";
+
+pub const OF_WEEKS: Questions = &[
+    ("cpu busy, an hour", Question::Range(CPU_BUSY)),
+    ("cpu busy, a day", Question::Days { query: CPU_BUSY, days: 1, step_seconds: 60 }),
+    ("cpu by mode, a day", Question::Days { query: CPU_BY_MODE, days: 1, step_seconds: 300 }),
+    (
+        "cpu now and a week ago",
+        Question::Instant("sum(rate(node_cpu_seconds_total[5m])) / sum(rate(node_cpu_seconds_total[5m] offset 7d))"),
+    ),
+    ("cpu busy", Question::Days { query: CPU_BUSY, days: 12, step_seconds: 600 }),
+    ("cpu by mode", Question::Days { query: CPU_BY_MODE, days: 12, step_seconds: 3600 }),
+    ("load", Question::Days { query: "node_load1", days: 12, step_seconds: 600 }),
+    ("highest load", Question::Instant("max_over_time(node_load1[12d])")),
+    ("load p95", Question::Instant("quantile_over_time(0.95, node_load1[12d])")),
+    ("top network", Question::Instant("topk(5, increase(node_network_receive_bytes_total[12d]))")),
+    ("memory share", Question::Instant("avg_over_time((node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes)[12d:5m])")),
+];
+
 /// Series by their labels, as text.
 type Matrix = BTreeMap<String, Vec<(i64, f64)>>;
 
@@ -85,10 +112,10 @@ impl QueryAnswer {
 }
 
 /// Asks every question at least `runs` times; keeps the median time. What is refused is told, and the others are asked all the same.
-pub async fn run_all(address: &str, end_ms: i64, runs: usize) -> Vec<QueryAnswer> {
+pub async fn run_all(address: &str, questions: Questions, end_ms: i64, runs: usize) -> Vec<QueryAnswer> {
     let client = Client::new(address);
-    let mut answers = Vec::with_capacity(QUESTIONS.len());
-    for (name, question) in QUESTIONS {
+    let mut answers = Vec::with_capacity(questions.len());
+    for &(name, question) in questions {
         answers.push(run(&client, question, end_ms, runs).await.unwrap_or_else(|error| {
             eprintln!("query {name:?}: {error:#}");
             QueryAnswer { median: None, matrix: Matrix::new() }
@@ -100,12 +127,16 @@ pub async fn run_all(address: &str, end_ms: i64, runs: usize) -> Vec<QueryAnswer
 async fn run(client: &Client, question: Question, end_ms: i64, runs: usize) -> anyhow::Result<QueryAnswer> {
     // On whole minutes, since VictoriaMetrics moves the ends of the range there.
     let end = end_ms / 60_000 * 60;
-    let (start_text, end_text) = ((end - SPAN_SECONDS).to_string(), end.to_string());
+    let (span_seconds, step_seconds) = match question {
+        Question::Days { days, step_seconds, .. } => (days * DAY_SECONDS, step_seconds),
+        _ => (HOUR_SECONDS, 60),
+    };
+    let (start_text, end_text, step_text) = ((end - span_seconds).to_string(), end.to_string(), step_seconds.to_string());
     let range = [("start", start_text.as_str()), ("end", &end_text)];
     let (path, parameters) = match question {
-        Question::Range(query) => ("/api/v1/query_range".to_owned(), {
+        Question::Range(query) | Question::Days { query, .. } => ("/api/v1/query_range".to_owned(), {
             // Both Tern and VictoriaMetrics remember answers, and that would tell nothing about evaluating them.
-            [&range[..], &[("query", query), ("step", STEP_SECONDS), ("nocache", "1")]].concat()
+            [&range[..], &[("query", query), ("step", &step_text), ("nocache", "1")]].concat()
         }),
         Question::Instant(query) => ("/api/v1/query".to_owned(), vec![("query", query), ("time", end_text.as_str())]),
         Question::LabelNames => ("/api/v1/labels".to_owned(), range.to_vec()),

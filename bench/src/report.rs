@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use crate::queries::{QUESTIONS, QueryAnswer};
+use crate::queries::{QueryAnswer, Questions};
 use crate::system::System;
 
 /// All figures of one system.
@@ -48,20 +48,20 @@ const ROWS: [Row; 12] = [
 ];
 
 /// Figures of all systems with, behind each of Tern's, its ratio to each peer.
-pub fn table(load: &str, all_figures: &[Figures]) -> String {
+pub fn table(load: &str, questions: Questions, all_figures: &[Figures]) -> String {
     let mut out = format!("Load: {load}.\nIn brackets: Tern's figure as a multiple of each peer's, in the order of the columns.\n\n");
     header(&mut out, all_figures);
     for (name, figure) in ROWS {
         row(&mut out, name, all_figures, figure);
     }
-    for (index, (name, _)) in QUESTIONS.iter().enumerate() {
+    for (index, (name, _)) in questions.iter().enumerate() {
         let series = all_figures.first().map_or(0, |figures| figures.answers[index].series());
         row(&mut out, &format!("query: {name} ({series} results), ms"), all_figures, |figures| {
             figures.answers[index].median.map_or(f64::NAN, milliseconds)
         });
     }
     out.push('\n');
-    for (index, (name, question)) in QUESTIONS.iter().enumerate() {
+    for (index, (name, question)) in questions.iter().enumerate() {
         writeln_to(&mut out, format_args!("- {name}: `{question}`"));
         for figures in all_figures {
             let Some(differences) = &figures.differences else { continue };

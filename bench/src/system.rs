@@ -16,6 +16,9 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(25);
 /// A system has settled when its processes together used less than a tenth of this time.
 const SETTLE_WINDOW: Duration = Duration::from_secs(2);
 
+/// In a load of days, one connection gets hours ahead of another. Without the window Prometheus would refuse the slower one.
+const PROMETHEUS_CONFIGURATION: &str = "storage:\n  tsdb:\n    out_of_order_time_window: 15d\n";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum System {
     TernOne,
@@ -69,7 +72,7 @@ impl Running {
             System::TernOne => Servers::Tern(Cluster::start(tern, 1).await?),
             System::TernThree => Servers::Tern(Cluster::start(tern, 3).await?),
             System::VictoriaMetrics => Servers::VictoriaMetrics(peers::victoria_metrics(directory.path()).await?),
-            System::Prometheus => Servers::Prometheus(peers::prometheus(directory.path(), "global: {}\n").await?),
+            System::Prometheus => Servers::Prometheus(peers::prometheus(directory.path(), PROMETHEUS_CONFIGURATION).await?),
         };
         let addresses = match &servers {
             Servers::Tern(cluster) => {
