@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy};
+use tern_storage::histogram::{Counts, Histogram, ResetHint, Span};
 use tern_storage::keys::BUCKET_MS;
 use tern_storage::{Engine, EngineOptions, HashKey, MemoryDisk, Shard, SnapshotImport, labels};
 
@@ -35,6 +36,10 @@ fn write(shard: &Shard, times: impl Iterator<Item = i64> + Clone) -> (u64, u64) 
             builder.push_new(&canonical, time, time as f64);
         });
     }
+    apply(shard, &mut builder)
+}
+
+fn apply(shard: &Shard, builder: &mut BatchBuilder) -> (u64, u64) {
     static ENTRIES: AtomicU64 = AtomicU64::new(1);
     let parts = shard.apply(ENTRIES.fetch_add(1, Ordering::Relaxed), &batch::join(&[builder.encode().into()])).unwrap().parts;
     (parts[0].accepted, parts[0].duplicates)
@@ -138,6 +143,29 @@ fn tables_that_a_day_table_replaces_are_removed_after_a_crash() {
     assert_eq!(reopened.tables().len(), 3, "the second day table and two buckets with late samples");
     times.sort_unstable();
     assert_eq!(times_in(&reopened, i64::MIN, i64::MAX), times);
+}
+
+#[test]
+fn a_day_with_a_very_dense_series_keeps_its_buckets() {
+    let (_engine, shard) = open(&MemoryDisk::new(), options());
+    write_day(&shard);
+    shard.compact_day(DAY, &|| true).unwrap();
+    // More than four million buckets in the day.
+    let histogram = Histogram {
+        reset_hint: ResetHint::Unknown,
+        schema: 8,
+        zero_threshold: 0.0,
+        sum: 0.0,
+        counts: Counts::Integer { count: 0, zero_count: 0, positive: vec![0; 1000], negative: vec![] },
+        positive_spans: vec![Span { offset: 0, length: 1000 }],
+        negative_spans: vec![],
+        custom_values: vec![],
+    };
+    let (mut builder, encoded) = (BatchBuilder::new(ConflictPolicy::Reject), histogram.encoded());
+    (0..4300).for_each(|at| builder.push_histogram(1, DAY * DAY_MS + 1 + at * 20_000, &encoded));
+    assert_eq!(apply(&shard, &mut builder), (4300, 0));
+    seal(&shard);
+    assert_eq!((shard.compact_day(DAY, &|| true).unwrap(), shard.tables().len()), (0, 13));
 }
 
 #[test]
