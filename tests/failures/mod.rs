@@ -1,5 +1,6 @@
 //! What a cluster survives: nodes that die or hang, damaged and full disks, new members, restarts, and data directories of each format version.
 
+mod healing;
 mod replication;
 mod crashes;
 mod damage;
