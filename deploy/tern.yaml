@@ -110,7 +110,8 @@ raft:
   # A node that has had no leader for this long assumes that it is on the minority side of a partition, and rejects writes and strong reads
   # with 503 and Retry-After. At least twice election_timeout_max.
   quorum_wait: 1800ms
-  # Raft log kept per shard after sealing, so that a returning node can catch up from the log instead of copying the whole shard.
+  # Sealed log kept, a shard, so that a node that was away catches up from the log instead of copying the whole shard.
+  # A shard with one replica keeps it for 15 seconds after a seal.
   log_retain_bytes: 128MiB
   # Leaders are spread evenly over the nodes once the cluster has been stable for this long. 0s: never.
   balance_after: 10s
@@ -136,8 +137,8 @@ storage:
   retention_by_selector: ""
   # Memory for RocksDB's blocks and indexes, shared by all shards.
   block_cache: 256MiB
-  # A shard's in-memory samples are sealed to disk, and its log is purged, when they reach this size (up to four times as much with millions
-  # of series) or this age.
+  # Samples waiting in memory, one shard: from this size (with millions of series, up to four times as much), or this age, they are sealed to disk and
+  # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end.
   head_bytes: 256MiB
   head_age: 15m
   # A shard is also sealed when its unsealed Raft log reaches this size. This limits what a restart has to replay.

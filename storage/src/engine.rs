@@ -170,7 +170,7 @@ impl Engine {
         install().inspect_err(|error| self.db.damages.report_database(error))
     }
 
-    /// Drops what is older than its retention, as seen from `now_ms`: buckets of raw samples by their last millisecond, and rollups by
+    /// Drops what is older than its retention, as seen from `now_ms`: tables of raw samples by their last millisecond, and rollups by
     /// their day. With rollups, raw samples stay until [`Self::roll_up`] has made some of them. Answers the tables dropped.
     ///
     /// This cannot be undone, so `now_ms` must be the time that the cluster agrees on, never one node's clock. It may be earlier than at
@@ -242,6 +242,9 @@ impl Engine {
             shard.state().forget_digest_view();
             if shard.stats().tombstones > 0 {
                 shard.freeze().map_or(Ok(()), Frozen::seal)?;
+            }
+            for day in shard.state().unclean_days() {
+                samples += shard.compact_day(day, goes_on)?;
             }
             for bucket in shard.state().unclean() {
                 if !goes_on() {

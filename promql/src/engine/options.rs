@@ -28,7 +28,7 @@ pub struct EngineOptions {
     pub start_timestamps: bool,
     /// How many threads may read the parts of one selection.
     pub threads_max: usize,
-    /// The number of values (series times steps, plus a fixed cost per series) that justifies another thread.
+    /// How many values (series times steps, and some for each series and each hour of its range) are worth a thread.
     pub thread_values: usize,
     /// The maximum number of series per slice. The source starts a new read for each slice.
     pub slice_series: usize,
