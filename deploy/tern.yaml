@@ -14,7 +14,8 @@ http: 127.0.0.1:9201
 # Address for gRPC between nodes. Empty: the HTTP address with the port + 100.
 grpc: ""
 
-# Addresses other nodes use to reach this one, when they differ from the two above (containers, NAT). Empty: the same.
+# Addresses other nodes use to reach this one, when they differ from the two above (containers, NAT). Empty: the same, or, in place
+# of 0.0.0.0, this node's entry in `peers`.
 advertise_http: ""
 advertise_grpc: ""
 
@@ -22,6 +23,7 @@ advertise_grpc: ""
 node_id: 0
 
 # The first members of a new cluster, the same on each: ID=GRPC_ADDRESS/HTTP_ADDRESS,… Empty: one node alone.
+# When addresses change, write the new ones here, under the same ids.
 # Example: 1=10.0.0.1:9301/10.0.0.1:9201,2=10.0.0.2:9301/10.0.0.2:9201,3=10.0.0.3:9301/10.0.0.3:9201
 peers: ""
 

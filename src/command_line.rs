@@ -9,7 +9,7 @@ use clap_complete::Shell;
 
 use crate::admin_client::AdminRequest;
 use crate::config::{ConfigError, Layers, Manual};
-use crate::operator::{Backup, BackupPlace, FoundCluster, GrowCluster, Import, Part, Place, Restore, Top};
+use crate::operator::{Backup, BackupPlace, FoundCluster, GrowCluster, Import, MoveNodes, Part, Place, Recover, Restore, Top};
 use crate::rule_tool::{CheckRules, TestRules};
 
 /// The end of the year 9999, in milliseconds since 1970.
@@ -19,6 +19,8 @@ const LATEST_MS: i64 = 253_402_300_799_999;
 pub enum Invocation {
     Server(Box<Layers>),
     PrintConfig,
+    Recover(Recover),
+    MoveNodes(MoveNodes),
     Backup {
         target: AdminTarget,
         backup: Backup,
@@ -107,6 +109,8 @@ pub fn write_manual(folder: &Path) -> std::io::Result<()> {
 fn interpret(manual: Manual, matches: &ArgMatches, environment: impl Fn(&str) -> Option<String>) -> Result<Invocation, ConfigError> {
     match matches.subcommand() {
         Some(("server", flags)) => Ok(Invocation::Server(Box::new(layers(manual, flags, environment)?))),
+        Some(("recover", flags)) => Ok(Invocation::Recover(Recover::read(layers(manual, flags, environment)?, flags))),
+        Some(("move", flags)) => Ok(Invocation::MoveNodes(MoveNodes::read(flags))),
         Some(("config", _)) => Ok(Invocation::PrintConfig),
         Some(("init", flags)) => Ok(init_invocation(flags)),
         Some(("backup", flags)) => Ok(Invocation::Backup { target: target(flags), backup: Backup { place: place(flags) } }),
@@ -259,6 +263,7 @@ fn command(manual: &Manual) -> Command {
         .subcommand(admin_command())
         .subcommand(top_command())
         .subcommands(backup_commands())
+        .subcommands([MoveNodes::command(), Recover::command(server_command(manual))])
         .subcommand(check_command())
         .subcommand(test_command())
         .subcommand(Command::new("hash-password").about("Read a password from standard input and print what auth.file keeps of it"))

@@ -22,6 +22,7 @@ pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTl
     std::fs::create_dir_all(folder).with_context(|| format!("create {} (data_dir)", folder.display()))?;
     // Before anything is opened: what a newer build wrote is no damage.
     data_version::claim(folder)?;
+    raft::recovery::check_start(folder)?;
     let connect_timeout = raft::Settings::default().connect_timeout;
     let log = match open_log(folder, files).await? {
         Ok(log) => log,
@@ -39,6 +40,16 @@ pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTl
         }
     };
     Ok((engine, Arc::new(log)))
+}
+
+/// Opens log and state as they are. The outer error: they cannot be opened, as while the node runs. The inner one: they are damaged.
+pub async fn open_unmended(settings: &Settings, files: OpenFiles) -> anyhow::Result<anyhow::Result<(Arc<Engine>, Arc<LogDb>)>> {
+    data_version::claim(&settings.data_dir)?;
+    let opened = match open_log(&settings.data_dir, files).await? {
+        Ok(log) => open_state(settings, files).await?.map(|engine| (engine, Arc::new(log))),
+        Err(reason) => Err(reason),
+    };
+    Ok(opened.map_err(|reason| anyhow::anyhow!("the data directory is damaged ({reason}): use another node, or restore a backup")))
 }
 
 /// A part of the disk, or why it cannot be trusted.

@@ -73,6 +73,8 @@ fn invoke() -> anyhow::Result<()> {
         Invocation::Backup { target, backup } => wait_for(backup.run(&reach(&target)?))?,
         Invocation::Restore { target, restore } => wait_for(restore.run(&reach(&target)?))?,
         Invocation::Import { target, import } => wait_for(import.run(&reach(&target)?))?,
+        Invocation::MoveNodes(moves) => print!("{}", moves.run()?),
+        Invocation::Recover(recover) => wait_for(recover.run())?,
         Invocation::Admin { target, request, report } => administrate(&target, &request, report)?,
         Invocation::Top { target, top } => wait_for(top.run(&reach(&target)?))?,
         Invocation::CheckRules(check) => exit::leave(check.run()),

@@ -131,18 +131,20 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::tell_file_problems(Arc::clone(&app))));
     tracing::info!(node = app.node.id(), "tern serves");
     tokio::spawn(service_manager::announce(Arc::clone(&app.node), stop.clone()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(follow_join_address(Arc::clone(&app))));
 
-    loop {
+    let outcome = loop {
         tokio::select! {
-            () = signals.wait() => break,
-            () = app.quit.cancelled() => break,
+            () = signals.wait() => break Ok(()),
+            () = app.quit.cancelled() => break Ok(()),
+            reason = app.node.left_behind() => break Err(anyhow::Error::msg(reason)),
             _ = hangup.recv() => {
                 if let Err(error) = http::reload_files(&app).await {
                     tracing::error!(%error, "reload after SIGHUP");
                 }
             }
         }
-    }
+    };
     tracing::info!("tern stops");
     service_manager::announce_stop();
     app.notifications.add("Tern is shutting down and finishes what it has begun.");
@@ -157,7 +159,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
         // What was acknowledged is on a majority of disks already; nothing is lost by leaving now.
         Err(_) => tracing::warn!("the node did not stop in time; leaving"),
     }
-    Ok(())
+    outcome
 }
 
 /// Opens the disk and joins the cluster.
@@ -306,6 +308,19 @@ async fn bootstrap(settings: &Settings, joined_as: Option<u64>) -> Bootstrap {
             return Bootstrap::Join { members: BTreeMap::new() };
         }
         tokio::time::sleep(JOIN_INTERVAL).await;
+    }
+}
+
+/// While there is no majority, asks the node that `join` names where the members are: all may have moved, and that one may start last.
+async fn follow_join_address(app: Arc<App>) {
+    let Some(Join::Ask(address)) = &app.settings.join else { return };
+    loop {
+        tokio::time::sleep(JOIN_INTERVAL).await;
+        if !app.node.hears_majority()
+            && let Ok(members) = admin_client::members(address).await
+        {
+            app.node.suggest_addresses(members);
+        }
     }
 }
 

@@ -27,12 +27,6 @@ fn tern(arguments: &[&str]) -> anyhow::Result<(Output, String)> {
     Ok((output, said))
 }
 
-/// A whole loopback network is this machine's, so a cluster can have addresses and the usual ports to itself.
-fn own_host(node: u64) -> String {
-    let [.., second, third] = std::process::id().to_be_bytes();
-    format!("127.{}.{third}.{node}", second.max(1))
-}
-
 #[tokio::test]
 async fn a_cluster_with_tls_and_accounts_is_up_in_three_commands() -> TestResult {
     let place = tempfile::tempdir()?;

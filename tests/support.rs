@@ -26,6 +26,12 @@ pub fn is_root() -> bool {
     Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout == b"0\n")
 }
 
+/// A whole loopback network is this machine's, so a cluster can have addresses and the usual ports to itself.
+pub fn own_host(node: u64) -> String {
+    let [.., second, third] = std::process::id().to_be_bytes();
+    format!("127.{}.{third}.{node}", second.max(1))
+}
+
 /// Milliseconds since the Unix epoch.
 pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)

@@ -283,6 +283,29 @@ restored=$(ask "$counted" "$now") || fail "no samples were restored"
 same "$written" "$restored"
 step "all $restored counted samples are there again"
 
+# Node 3 of the new cluster is on the fourth host.
+on 3 'rm -rf /var/lib/tern/* /etc/tern/*'
+on 4 'systemctl disable --quiet --now tern; tar -C /var/lib/tern -c . && rm -rf /var/lib/tern/*' | on 3 'tar -C /var/lib/tern -x'
+documented deploy/README.md 'tern move' >"$lab/said"
+start_nodes
+until_well
+grep -q "${names[3]}:9201" "$lab/status" || fail "node 3 has not moved: $(cat "$lab/status")"
+step "a node moves to another host with its data"
+
+for host in 2 3; do on "$host" 'systemctl disable --quiet --now tern; rm -rf /var/lib/tern/*'; done
+for command in 'systemctl stop' 'runuser -u tern -- tern recover --dry-run' 'runuser -u tern -- tern recover --config' 'systemctl start'; do
+  documented deploy/runbook.md "$command" 1 >"$lab/answer"
+done
+same "$written" "$(ask "$counted" "$now")"
+step "two of three disks are lost, and the third is a cluster again"
+for host in 2 3; do
+  operator tern init --add "${names[host]}" --instead-of "$host" >"$lab/said"
+  start_nodes
+  until operator tern admin --cluster tern-cluster replace "$host" $((host + 2)) >/dev/null 2>&1; do sleep 1; done
+done
+until operator tern admin --cluster tern-cluster status | [ "$(awk '$3 == "ready" && $7 == 4' | wc -l)" = 3 ]; do sleep 1; done
+step "two new nodes have joined it, and hold every shard"
+
 try_locally
 step "a cluster on one machine does what README says"
 

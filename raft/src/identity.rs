@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use prost::Message;
@@ -20,6 +20,7 @@ use crate::types::{GroupId, NodeId};
 const NODE_FACTS: GroupId = GroupId::MAX;
 const KEY_IDENTITY: &str = "identity";
 const KEY_ADDRESSES: &str = "addresses";
+const KEY_CONFIGURED: &str = "configured addresses";
 const KEY_FOUNDERS: &str = "founders";
 const KEY_STARTS: &str = "starts";
 
@@ -56,13 +57,30 @@ pub async fn save(writer: &LogWriter, identity: &wire::Identity) -> io::Result<(
 
 /// Addresses of the nodes as last known, to find them again when all start at once.
 pub fn load_addresses(db: &LogDb) -> io::Result<BTreeMap<NodeId, String>> {
-    let book: wire::AddressBook = read(db, KEY_ADDRESSES)?.unwrap_or_default();
-    Ok(book.nodes.into_iter().map(|node| (node.node_id, node.grpc_address)).collect())
+    read_addresses(db, KEY_ADDRESSES)
 }
 
 pub async fn save_addresses(writer: &LogWriter, addresses: &BTreeMap<NodeId, String>) -> io::Result<()> {
+    write_addresses(writer, KEY_ADDRESSES, addresses).await
+}
+
+/// The addresses that the configuration named at the last start.
+pub fn load_configured_addresses(db: &LogDb) -> io::Result<BTreeMap<NodeId, String>> {
+    read_addresses(db, KEY_CONFIGURED)
+}
+
+pub async fn save_configured_addresses(writer: &LogWriter, addresses: &BTreeMap<NodeId, String>) -> io::Result<()> {
+    write_addresses(writer, KEY_CONFIGURED, addresses).await
+}
+
+fn read_addresses(db: &LogDb, key: &str) -> io::Result<BTreeMap<NodeId, String>> {
+    let book: wire::AddressBook = read(db, key)?.unwrap_or_default();
+    Ok(book.nodes.into_iter().map(|node| (node.node_id, node.grpc_address)).collect())
+}
+
+async fn write_addresses(writer: &LogWriter, key: &'static str, addresses: &BTreeMap<NodeId, String>) -> io::Result<()> {
     let nodes = addresses.iter().map(|(&node_id, address)| wire::NodeAddress { node_id, grpc_address: address.clone() });
-    write(writer, KEY_ADDRESSES, &wire::AddressBook { nodes: nodes.collect() }).await
+    write(writer, key, &wire::AddressBook { nodes: nodes.collect() }).await
 }
 
 /// The directories that founded the cluster; only the node that founded it has them.
@@ -126,6 +144,58 @@ impl Card {
     /// Whether there is nobody else in the cluster.
     pub fn is_alone(&self) -> bool {
         self.nodes.keys().all(|node| *node == self.node_id)
+    }
+}
+
+/// A file in the data directory that keeps the node from starting.
+#[derive(Debug, Clone, Copy)]
+pub enum Notice {
+    /// `tern recover` has begun here. The file holds the id of the new cluster.
+    Recovering,
+    /// The cluster was founded anew without this node. The file holds what the new cluster answered.
+    LeftBehind,
+}
+
+impl Notice {
+    fn path(self, folder: &Path) -> PathBuf {
+        folder.join(match self {
+            Self::Recovering => "recovering",
+            Self::LeftBehind => "left-behind",
+        })
+    }
+
+    /// Its text; none when the file is not there.
+    pub fn read(self, folder: &Path) -> io::Result<Option<String>> {
+        match std::fs::read_to_string(self.path(folder)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            text => Ok(Some(text?.trim_end().to_owned())),
+        }
+    }
+
+    /// Durable on return.
+    pub fn write(self, folder: &Path, text: &str) -> io::Result<()> {
+        storage::write_durably(&self.path(folder), format!("{text}\n").as_bytes()).map_err(io::Error::other)
+    }
+
+    /// Durable on return; no error when the file is not there.
+    pub fn remove(self, folder: &Path) -> io::Result<()> {
+        match std::fs::remove_file(self.path(folder)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| storage::sync_directory_of(&self.path(folder))),
+        }
+    }
+
+    /// Why the node does not run, and what the operator can do.
+    pub fn explain(self, folder: &Path, text: &str) -> String {
+        let (file, folder) = (self.path(folder), folder.display());
+        match self {
+            Self::Recovering => format!("`tern recover` was interrupted in {folder}: run it again"),
+            Self::LeftBehind => format!(
+                "this node was left behind: {text}. Its data is untouched. To use this host again, move {folder} away and start with `join` \
+                 instead of `peers`. If the recovery was a mistake, stop the recovered cluster and remove {}",
+                file.display()
+            ),
+        }
     }
 }
 

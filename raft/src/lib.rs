@@ -36,7 +36,7 @@ mod node;
 #[cfg(test)]
 mod suite;
 
-pub use cluster::replacement;
+pub use cluster::{recovery, replacement};
 pub use error::{NodeError, ReadError, WriteError};
 pub use groups::applied_entries::AppliedEntry;
 pub use identity::node_id;

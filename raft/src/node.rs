@@ -4,7 +4,7 @@
 //! keep all that going ([`Keeper`], [`Controller`], sealing).
 //! Shutdown: refuse new work → hand leadership over → stop the groups → stop the server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use tonic::transport::Server;
 use tower::Layer;
 use tower::util::BoxCloneSyncService;
 
+use crate::cluster::addresses::{self, Greeter};
 use crate::cluster::context::NodeContext;
 use crate::cluster::controller::Controller;
 use crate::cluster::data_copy;
@@ -74,7 +75,9 @@ impl Node {
         }
         let peers = Arc::new(Peers::new(identity.node_id, &settings, config.tls.clone()));
         peers.set_cluster(&identity.cluster_id);
-        learn_peers(&peers, &config, &writer)?;
+        let known = addresses::load_and_save(&writer, config.bootstrap.addresses()).await;
+        peers.learn(known.map_err(|e| NodeError::storage("load addresses", e))?);
+        peers.learn([(identity.node_id, config.grpc_address.clone())]);
         data_copy::bump_if_restored(identity.node_id, &writer, &settings).await.map_err(|e| NodeError::storage("start from a copy", e))?;
         let start = identity::count_start(&writer, 0).await.map_err(|e| NodeError::storage("count this start", e))?;
 
@@ -147,7 +150,7 @@ impl Node {
         stopped: mpsc::UnboundedReceiver<crate::groups::group::Stopped>,
     ) -> Result<(), NodeError> {
         let context = &self.context;
-        let founders = founders(config, &identity);
+        let founders = config.bootstrap.founders(&identity);
         let founding = Founding { founders: founders.clone(), directory_id: identity.directory_id };
         if identity::directory(&identity) == Directory::Fresh {
             founding.check_directory(context, Directory::Fresh).await?;
@@ -158,6 +161,7 @@ impl Node {
         if !founders.is_empty() {
             founding.start_meta_group(context, &meta).await?;
         }
+        self.spawn(Greeter::new(Arc::clone(context), config.bootstrap.addresses().clone(), identity.directory_id).run());
         Keeper::open_known(context).await?;
         let announcement = Announcement { grpc: config.grpc_address.clone(), http: config.http_address.clone(), format: FORMAT };
         let founders_written = identity::load_founders(context.common.writer.db()).map_err(|e| NodeError::storage("load founders", e))?;
@@ -325,6 +329,17 @@ impl Node {
         self.context.common.peers.channel(node, Lane::Application)
     }
 
+    /// Has gRPC addresses tried for members that do not answer at their present ones.
+    pub fn suggest_addresses(&self, addresses: BTreeMap<NodeId, String>) {
+        addresses.into_iter().for_each(|(node, address)| self.context.common.peers.suggest(node, address));
+    }
+
+    /// Returns, with a message for the operator, when the node learns that `tern recover` has left it behind. It must be stopped then.
+    pub async fn left_behind(&self) -> String {
+        let mut reason = self.context.left_behind.subscribe();
+        reason.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()).unwrap_or_default()
+    }
+
     /// Index of the last entry that the local replica of a group has applied.
     pub fn applied(&self, group: GroupId) -> Option<u64> {
         self.context.groups.get(group)?.applied()
@@ -464,26 +479,6 @@ async fn establish_identity(config: &NodeConfig, writer: &LogWriter) -> Result<w
     }
     identity::save(writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
     Ok(identity)
-}
-
-fn learn_peers(peers: &Peers, config: &NodeConfig, writer: &LogWriter) -> Result<(), NodeError> {
-    if let Bootstrap::Founder { peers: founders, .. } = &config.bootstrap {
-        peers.learn(founders.clone());
-    }
-    // What was learnt later is newer than the configuration.
-    let known = identity::load_addresses(writer.db()).map_err(|e| NodeError::storage("load addresses", e))?;
-    peers.learn(known);
-    peers.learn([(peers.local(), config.grpc_address.clone())]);
-    Ok(())
-}
-
-/// All founders; none for a node that joined.
-fn founders(config: &NodeConfig, identity: &wire::Identity) -> BTreeSet<NodeId> {
-    match &config.bootstrap {
-        Bootstrap::Founder { .. } if identity.configured_node_id != 0 => BTreeSet::new(),
-        Bootstrap::Founder { peers, .. } => peers.keys().copied().chain([identity.node_id]).collect(),
-        Bootstrap::Join { .. } => BTreeSet::new(),
-    }
 }
 
 async fn follow_shard_map(mut meta: watch::Receiver<Arc<MetaState>>, shard_map: watch::Sender<Arc<ShardMap>>) {

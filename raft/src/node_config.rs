@@ -1,6 +1,6 @@
 //! What a node is started with.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -16,6 +16,22 @@ pub enum Bootstrap {
     Founder { id: NodeId, peers: BTreeMap<NodeId, String> },
     /// Comes to a cluster that exists: the ids and gRPC addresses of some of its nodes. The id is given by the cluster.
     Join { members: BTreeMap<NodeId, String> },
+}
+
+impl Bootstrap {
+    /// The gRPC addresses that the configuration names.
+    pub fn addresses(&self) -> &BTreeMap<NodeId, String> {
+        let (Self::Founder { peers: addresses, .. } | Self::Join { members: addresses }) = self;
+        addresses
+    }
+
+    /// All founders; none for a node that joined, or that the cluster has given another id since.
+    pub(crate) fn founders(&self, identity: &proto::raft::Identity) -> BTreeSet<NodeId> {
+        match self {
+            Self::Founder { peers, .. } if identity.configured_node_id == 0 => peers.keys().copied().chain([identity.node_id]).collect(),
+            Self::Founder { .. } | Self::Join { .. } => BTreeSet::new(),
+        }
+    }
 }
 
 /// What a node must be told.

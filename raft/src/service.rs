@@ -111,6 +111,12 @@ impl RaftPeer for RaftService {
             None => identity::load_founders(self.context.common.writer.db()).map_err(stopped)?,
         };
         answer.set_verdict(founding::verdict(&self.context, founders.as_ref(), hello.node_id, hello.directory_id));
+        let peers = &self.context.common.peers;
+        if answer.verdict() != Verdict::OtherDirectory {
+            peers.suggest(hello.node_id, hello.grpc_address);
+        }
+        answer.reached =
+            peers.hints.reached().into_iter().map(|(node_id, grpc_address)| wire::NodeAddress { node_id, grpc_address }).collect();
         Ok(Response::new(answer))
     }
 
@@ -418,7 +424,12 @@ impl Admin for AdminService {
 
     async fn replace_node(&self, request: Request<wire::ReplaceNodeRequest>) -> Reply<wire::ReplaceNodeAnswer> {
         let wire::ReplaceNodeRequest { old_node_id: node, new_node_id } = request.into_inner();
-        self.command(MetaCommand::Drain { node, replacement: Some(new_node_id) }).await?;
+        let state = self.context.state();
+        // As after `tern recover`: nothing is left to move, and the new node gets replicas by itself.
+        let is_done = state.member(node).is_some_and(Member::is_removed) && state.member(new_node_id).is_some_and(|new| !new.is_removed());
+        if !is_done {
+            self.command(MetaCommand::Drain { node, replacement: Some(new_node_id) }).await?;
+        }
         Ok(Response::new(wire::ReplaceNodeAnswer {}))
     }
 

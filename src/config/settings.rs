@@ -229,18 +229,20 @@ impl Settings {
     pub fn read(layers: &Layers) -> Result<Settings, ConfigError> {
         let http = layers.read("http", value::socket_address)?;
         let grpc = layers.read("grpc", |text| if text.is_empty() { grpc_address_for(http) } else { value::socket_address(text) })?;
-        let advertise = |name, listen: SocketAddr| {
-            layers.read(name, |text| if text.is_empty() { Ok(listen.to_string()) } else { value::dial_address(text) })
-        };
         let peers = layers.read("peers", parse_peers)?;
         let join = layers.read("join", |text| parse_join(text, &peers))?;
         let node_id = layers.read("node_id", |text| parse_node_id(text, &peers))?;
+        let own = peers.iter().find(|peer| peer.id == node_id);
+        let advertise = |name, listen: SocketAddr, in_peers: Option<&String>| {
+            let default = in_peers.filter(|_| listen.ip().is_unspecified()).map_or_else(|| listen.to_string(), String::clone);
+            layers.read(name, |text| if text.is_empty() { Ok(default.clone()) } else { value::dial_address(text) })
+        };
         let settings = Settings {
             data_dir: layers.read("data_dir", parse_data_dir)?,
             http,
             grpc,
-            advertise_http: advertise("advertise_http", http)?,
-            advertise_grpc: advertise("advertise_grpc", grpc)?,
+            advertise_http: advertise("advertise_http", http, own.map(|own| &own.http))?,
+            advertise_grpc: advertise("advertise_grpc", grpc, own.map(|own| &own.grpc))?,
             node_id,
             peers,
             join,

@@ -21,6 +21,7 @@ use crate::admin_client::{Ask, Reached};
 use crate::clock;
 use crate::operator::backup_place::{BackupPlace, OpenPlace};
 use crate::operator::part::{Part, Wanted, retention_ms};
+use crate::operator::without_majority::place_without_majority;
 
 const DAY_MS: i64 = 86_400_000;
 /// How long after its end a day is fetched for the last time: samples come late.
@@ -45,6 +46,13 @@ pub struct Restore {
 impl Backup {
     /// Prints each file when it is there.
     pub async fn run(&self, cluster: &Reached) -> anyhow::Result<()> {
+        match place_without_majority(cluster, &self.place, &date(clock::now_ms().div_euclid(DAY_MS))).await {
+            None => self.write(cluster, "strong").await,
+            Some(place) => Backup { place }.write(cluster, "eventual").await,
+        }
+    }
+
+    async fn write(&self, cluster: &Reached, consistency: &str) -> anyhow::Result<()> {
         let place = self.place.open()?;
         let there = place.names().await?;
         let now_ms = clock::now_ms();
@@ -59,7 +67,7 @@ impl Backup {
             }
             let is_over = now_ms >= (day + 1) * DAY_MS + LATE_MS;
             let name = if is_over { &complete } else { &partial };
-            let bytes = fetch(cluster, day, &place, name).await.with_context(|| format!("back up {}", date(day)))?;
+            let bytes = fetch(cluster, consistency, day, &place, name).await.with_context(|| format!("back up {}", date(day)))?;
             if is_over && there.contains(&partial) {
                 place.remove(&partial).await?;
             }
@@ -70,10 +78,10 @@ impl Backup {
 }
 
 /// Writes one day beside the others, and puts it in its place when it is on disk as a whole.
-async fn fetch(cluster: &Reached, day: i64, place: &OpenPlace, name: &str) -> anyhow::Result<u64> {
+async fn fetch(cluster: &Reached, consistency: &str, day: i64, place: &OpenPlace, name: &str) -> anyhow::Result<u64> {
     let all = utf8_percent_encode(r#"{__name__!=""}"#, NON_ALPHANUMERIC);
     let (start, end) = (seconds(day * DAY_MS), seconds((day + 1) * DAY_MS - 1));
-    let ask = Ask::get(format!("/api/v1/export?match[]={all}&start={start}&end={end}&consistency=strong"));
+    let ask = Ask::get(format!("/api/v1/export?match[]={all}&start={start}&end={end}&consistency={consistency}"));
     let unfinished = place.unfinished(name)?;
     let mut tries = 0;
     loop {

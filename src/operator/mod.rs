@@ -4,20 +4,25 @@
 
 mod cluster_folder;
 mod new_cluster;
+mod moved_nodes;
 mod table;
 mod status_report;
 mod top;
 mod part;
 mod bucket;
 mod backup_place;
+mod without_majority;
 mod backup;
 mod import;
+mod recover;
 
 pub use backup::{Backup, Restore};
 pub use backup_place::BackupPlace;
 pub use cluster_folder::ClusterFolder;
 pub use import::Import;
+pub use moved_nodes::MoveNodes;
 pub use new_cluster::{FoundCluster, GrowCluster, Place};
 pub use part::Part;
+pub use recover::Recover;
 pub use status_report::{status_report, upgrade_report};
 pub use top::Top;

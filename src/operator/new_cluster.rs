@@ -132,7 +132,7 @@ fn now() -> Duration {
     Duration::from_millis(clock::now_ms().unsigned_abs())
 }
 
-fn member(id: u64, host: &str) -> anyhow::Result<Member> {
+pub fn member(id: u64, host: &str) -> anyhow::Result<Member> {
     let problem = || format!("{host:?} is no HOST or HOST:PORT");
     let is_bare_ipv6 = host.parse::<std::net::Ipv6Addr>().is_ok();
     let (name, port) = match host.rsplit_once(':') {
@@ -153,7 +153,7 @@ fn setting_of(members: &[Member]) -> Value {
     members.iter().map(Member::text).collect::<Vec<_>>().join(",").into()
 }
 
-fn write_members(folder: &ClusterFolder, members: &[Member]) -> anyhow::Result<()> {
+pub fn write_members(folder: &ClusterFolder, members: &[Member]) -> anyhow::Result<()> {
     let lines: String = members.iter().map(|member| member.text() + "\n").collect();
     folder.write("members", Access::Everybody, &lines)
 }
@@ -232,19 +232,9 @@ impl NodeWriter<'_> {
         let ids = [member.id].into_iter().chain(spares..spares + SPARE_IDS);
         let node = nodes.issue(&own, ids.map(tls::node_name).collect()).map_err(anyhow::Error::msg)?;
         write("node-ca.pem", &self.folder.read("authority/nodes.pem")?)?;
-        self.write_issued(&own, "node", &node)?;
-
-        let users = Authority::open(USER_AUTHORITY, &self.folder.read("authority/users.key")?, now()).map_err(anyhow::Error::msg)?;
-        let own_names = [host_of(&member.http), "localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        let names: BTreeSet<String> = own_names.into_iter().chain(self.aliases.iter().cloned()).collect();
-        let web = users.issue(host_of(&member.http), names.into_iter().collect()).map_err(anyhow::Error::msg)?;
+        write_issued(self.folder, &format!("{own}/node"), &node)?;
         write("ca.pem", &self.folder.read("ca.pem")?)?;
-        self.write_issued(&own, "web", &web)
-    }
-
-    fn write_issued(&self, own: &str, name: &str, issued: &Issued) -> anyhow::Result<()> {
-        self.folder.write(&format!("{own}/{name}.key"), Access::Group, &issued.key)?;
-        self.folder.write(&format!("{own}/{name}.pem"), Access::Group, &issued.certificate)
+        write_web_certificate(self.folder, member, self.aliases)
     }
 
     fn settings(&self, member: &Member, membership: &str, files: &Path, data: &Path) -> String {
@@ -287,12 +277,26 @@ impl NodeWriter<'_> {
     }
 }
 
-fn host_of(address: &str) -> &str {
+/// Writes the certificate that a node shows to users.
+pub fn write_web_certificate(folder: &ClusterFolder, member: &Member, aliases: &[String]) -> anyhow::Result<()> {
+    let users = Authority::open(USER_AUTHORITY, &folder.read("authority/users.key")?, now()).map_err(anyhow::Error::msg)?;
+    let own_names = [host_of(&member.http), "localhost", "127.0.0.1", "::1"].map(str::to_owned);
+    let names: BTreeSet<String> = own_names.into_iter().chain(aliases.iter().cloned()).collect();
+    let web = users.issue(host_of(&member.http), names.into_iter().collect()).map_err(anyhow::Error::msg)?;
+    write_issued(folder, &format!("node-{}/web", member.id), &web)
+}
+
+fn write_issued(folder: &ClusterFolder, name: &str, issued: &Issued) -> anyhow::Result<()> {
+    folder.write(&format!("{name}.key"), Access::Group, &issued.key)?;
+    folder.write(&format!("{name}.pem"), Access::Group, &issued.certificate)
+}
+
+pub fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// All addresses of the host, unless it is reached only from itself.
-fn listen_address(address: &str) -> String {
+pub fn listen_address(address: &str) -> String {
     let (host, port) = (host_of(address), address.rsplit_once(':').map_or("", |(_, port)| port));
     match host.parse::<std::net::IpAddr>() {
         Ok(ip) if ip.is_loopback() => address.to_owned(),

@@ -212,7 +212,9 @@ impl<'a> Cluster<'a> {
         if !leaderless.is_empty() {
             found.push((
                 format!("No leader: {}. Writes to them and strong reads are answered 503.", leaderless.join(", ")),
-                "A majority of their replicas has to answer: bring nodes back that are silent.".to_owned(),
+                "A majority of their replicas has to answer: bring nodes back that are silent. If they have moved, write their addresses into \
+                 `peers` and restart. If they are lost for good: tern recover (TernShardWithoutLeader in the runbook)."
+                    .to_owned(),
             ));
         }
         found

@@ -8,6 +8,8 @@ mod disk_full;
 mod failed_syncs;
 mod five_nodes;
 pub mod membership;
+mod addresses;
+mod recovery;
 mod prometheus;
 mod old_directories;
 mod history;

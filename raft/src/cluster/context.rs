@@ -26,6 +26,8 @@ pub struct NodeContext {
     pub shard_map: watch::Receiver<Arc<ShardMap>>,
     pub closing: CancellationToken,
     pub ready: AtomicBool,
+    /// Why the node must stop, once it knows that the cluster was founded anew without it.
+    pub left_behind: watch::Sender<Option<String>>,
     /// By this node's clock, in milliseconds since 1970.
     pub started_ms: i64,
     pub time: ClusterTime,
@@ -53,6 +55,7 @@ impl NodeContext {
             shard_map,
             closing,
             ready,
+            left_behind: watch::Sender::default(),
             started_ms,
             time,
             groups,

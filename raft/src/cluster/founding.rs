@@ -147,7 +147,7 @@ impl Founding {
     async fn ask_all(&self, context: &NodeContext) -> BTreeMap<NodeId, wire::HelloAnswer> {
         let asks = self.others(context).map(|node| async move {
             let mut client = peer_client(&context.common.peers, node, Lane::Control).ok()?;
-            let hello = wire::HelloRequest { node_id: context.local(), directory_id: self.directory_id };
+            let hello = wire::HelloRequest { node_id: context.local(), directory_id: self.directory_id, grpc_address: String::new() };
             let answer = tokio::time::timeout(ASK_TIMEOUT, client.hello(hello)).await.ok()?.ok()?;
             Some((node, answer.into_inner()))
         });

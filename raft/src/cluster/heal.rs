@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use proto::raft as wire;
-use storage::SeededBug;
+use storage::{Engine, SeededBug};
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::{data_copy, status};
@@ -33,7 +33,7 @@ use crate::state_machine::snapshot::{
     Image, KEY_MARKER, KEY_META_IMAGE, Snapshot, blocking, encode_marker, encode_meta_image, write_marker,
 };
 use crate::transport::network::peer_client;
-use crate::transport::peers::Lane;
+use crate::transport::peers::{Lane, Peers};
 use crate::transport::transfer::{self, Head};
 use crate::types::{GroupId, Marker, NodeId, shard_of};
 
@@ -89,7 +89,7 @@ async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, incarnation: 
     context.groups.close(id).await;
     keep_copy(context).await?;
     let (leader, committed) = confirmed_leader(context, id, leader).await?;
-    let Received { marker, image } = receive(context, leader, id, committed).await?;
+    let Received { marker, image } = receive(&context.common.peers, &context.common.engine, leader, id, committed).await?;
     let last = marker.meta.last_log_id.ok_or_else(|| NodeError::Refused("the leader's image is empty".into()))?;
     let replace = async {
         let log = LogStore::open(id, context.common.writer.clone(), &context.common.settings)?;
@@ -181,9 +181,9 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId, incarnation: u64) -> Resu
 }
 
 /// A donor's image, complete and not yet in the place of the shard's content.
-struct Received {
-    marker: Marker,
-    image: Image,
+pub struct Received {
+    pub marker: Marker,
+    pub image: Image,
 }
 
 /// Puts a received image in the place of the shard's content. The group is closed.
@@ -210,7 +210,7 @@ async fn install(context: &NodeContext, group: GroupId, log: &LogStore, received
 async fn receive_from_any(context: &Arc<NodeContext>, group: GroupId, at_least: u64) -> Result<Received, NodeError> {
     let mut last = NodeError::Refused("no node answers".into());
     for donor in donors(context, group) {
-        match receive(context, donor, group, at_least).await {
+        match receive(&context.common.peers, &context.common.engine, donor, group, at_least).await {
             Ok(received) => return Ok(received),
             Err(error) => last = error,
         }
@@ -219,12 +219,12 @@ async fn receive_from_any(context: &Arc<NodeContext>, group: GroupId, at_least: 
 }
 
 /// Receives a donor's image beside the shard's content.
-async fn receive(context: &Arc<NodeContext>, donor: NodeId, group: GroupId, at_least: u64) -> Result<Received, NodeError> {
+pub async fn receive(peers: &Peers, engine: &Arc<Engine>, donor: NodeId, group: GroupId, at_least: u64) -> Result<Received, NodeError> {
     let failed = |what: &str| {
         let what = format!("{what} from node {donor}");
         move |error: String| NodeError::network(what, std::io::Error::other(error))
     };
-    let mut client = peer_client(&context.common.peers, donor, Lane::Bulk).map_err(|e| failed("fetch an image")(e.to_string()))?;
+    let mut client = peer_client(peers, donor, Lane::Bulk).map_err(|e| failed("fetch an image")(e.to_string()))?;
     let answer = client.fetch_image(wire::FetchImageRequest { group, at_least }).await;
     let mut frames = answer.map_err(|e| failed("fetch an image")(e.to_string()))?.into_inner();
     let first = frames.next().await.and_then(|frame| frame.ok()?.head);
@@ -233,7 +233,7 @@ async fn receive(context: &Arc<NodeContext>, donor: NodeId, group: GroupId, at_l
     if head.group != group || head.marker.meta.last_log_id.map(|id| id.index()) < Some(at_least) {
         return Err(failed("use an image")("it is not the one that was asked for".into()));
     }
-    let data = transfer::receive(&head, &context.common.engine, frames).await.map_err(|e| failed("receive an image")(e.to_string()))?;
+    let data = transfer::receive(&head, engine, frames).await.map_err(|e| failed("receive an image")(e.to_string()))?;
     Ok(Received { marker: head.marker, image: data.image })
 }
 

@@ -180,18 +180,24 @@ impl Keeper {
 
     async fn learn_addresses(&self, state: &MetaState) {
         let peers = &self.context.common.peers;
-        peers.set_cluster(&state.cluster_id);
-        let before = peers.addresses();
-        let local = self.context.local();
-        let living = state.members.values().filter(|member| !member.is_removed() && member.id != local);
-        peers.learn(living.filter(|member| !member.grpc.is_empty()).map(|member| (member.id, member.grpc.clone())));
-        let after = peers.addresses();
-        if before != after
-            && let Err(error) = identity::save_addresses(&self.context.common.writer, &after).await
+        if peers.cluster().is_empty()
+            && let Err(error) = self.save_cluster_id(state).await
         {
-            tracing::warn!(%error, "save addresses");
+            tracing::warn!(%error, "save the id of the cluster");
         }
+        peers.set_cluster(&state.cluster_id);
+        peers.set_former_clusters(&state.former_cluster_ids);
+        // Only of new members: `crate::cluster::addresses` follows those that move.
+        peers.learn_missing(state.members.values().filter(|member| !member.is_removed()).map(|member| (member.id, member.grpc.clone())));
         self.keep_card(state);
+    }
+
+    /// So that after the next start the first call already names the cluster.
+    async fn save_cluster_id(&self, state: &MetaState) -> std::io::Result<()> {
+        let writer = &self.context.common.writer;
+        let Some(mut identity) = identity::load(writer.db())? else { return Ok(()) };
+        identity.cluster_id.clone_from(&state.cluster_id);
+        identity::save(writer, &identity).await
     }
 
     /// Writes down, beside the log, what would be needed without it.
@@ -199,7 +205,8 @@ impl Keeper {
         let db = self.context.common.writer.db();
         let Some(folder) = db.directory().and_then(Path::parent) else { return };
         let living = state.members.values().filter(|member| !member.is_removed());
-        let nodes: BTreeMap<NodeId, String> = living.map(|member| (member.id, member.grpc.clone())).collect();
+        let peers = &self.context.common.peers;
+        let nodes: BTreeMap<NodeId, String> = living.filter_map(|member| Some((member.id, peers.address(member.id)?))).collect();
         let written = identity::load(db).and_then(|identity| {
             let identity = identity.unwrap_or_default();
             let card = Card {

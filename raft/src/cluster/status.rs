@@ -29,7 +29,8 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
     let state = context.state();
     let members = state.members.values().map(|member| wire::MemberStatus {
         node_id: member.id,
-        grpc_address: member.grpc.clone(),
+        // Without a majority the meta group cannot record that a node has moved.
+        grpc_address: context.common.peers.address(member.id).unwrap_or_else(|| member.grpc.clone()),
         http_address: member.http.clone(),
         state: format!("{:?}", member.state).to_lowercase(),
     });
@@ -83,6 +84,7 @@ pub fn group_status(group: &Group, leader_patience: Duration) -> wire::GroupStat
         leader_age_ms: group.leader_age().as_millis() as u64,
         lags: lags.collect(),
         quorum_age_ms: metrics.last_quorum_acked.map(|at| at.elapsed().as_millis() as u64),
+        applied: metrics.last_applied.as_ref().map(log_id_to_proto),
     }
 }
 

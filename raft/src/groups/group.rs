@@ -295,7 +295,7 @@ fn open_machine(id: GroupId, incarnation: u64, common: &Common, log: &LogStore) 
 }
 
 /// The image holds what the marker says, and the log goes on from there.
-fn check_image(group: GroupId, marker: &Marker, stamp: u64, log: &LogStore) -> Result<(), NodeError> {
+pub fn check_image(group: GroupId, marker: &Marker, stamp: u64, log: &LogStore) -> Result<(), NodeError> {
     let lost = |reason: String| Err(NodeError::ImageLost { group, reason });
     if stamp < marker.image {
         return lost(format!("it has stamp {stamp:x}, and {:x} had been durable", marker.image));

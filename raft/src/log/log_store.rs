@@ -173,6 +173,11 @@ impl LogStore {
         self.shared.state.lock().last.map(|last| last.index())
     }
 
+    /// The last entry, be it purged.
+    pub fn last_id(&self) -> Option<LogId> {
+        self.shared.state.lock().last
+    }
+
     /// Index up to which the log was purged.
     pub fn purged_index(&self) -> Option<u64> {
         self.shared.state.lock().purged.map(|purged| purged.index())

@@ -21,6 +21,9 @@ pub struct MetaState {
     pub revision: u64,
     /// Empty before the bootstrap.
     pub cluster_id: String,
+    /// The ids that the cluster had before each `tern recover`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_cluster_ids: BTreeSet<String>,
     #[serde(with = "super::encoding::key_bytes")]
     pub hash_key: [u8; 16],
     /// The wish; see [`super::initial::replicas_possible`] for what it gives.
@@ -39,6 +42,7 @@ impl Default for MetaState {
         Self {
             revision: 0,
             cluster_id: String::new(),
+            former_cluster_ids: BTreeSet::new(),
             hash_key: [0; 16],
             replication_factor: super::initial::REPLICATION_FACTOR_DEFAULT,
             next_node_id: 1,
@@ -104,6 +108,23 @@ impl MetaState {
     pub fn format(&self) -> u32 {
         let living = self.members.values().filter(|member| !member.is_removed());
         living.map(|member| member.format).min().unwrap_or(0)
+    }
+
+    /// Makes this the state of a new cluster in which `survivor`, at these addresses, is the only member and holds every group.
+    pub fn found_anew(&mut self, cluster_id: &str, survivor: NodeId, grpc: &str, http: &str) {
+        self.former_cluster_ids.insert(std::mem::replace(&mut self.cluster_id, cluster_id.to_owned()));
+        // A recovery that is repeated has the new id already.
+        self.former_cluster_ids.remove(cluster_id);
+        for member in self.members.values_mut() {
+            (member.state, member.replacement) = (MemberState::Removed, None);
+        }
+        if let Some(member) = self.members.get_mut(&survivor) {
+            (member.state, member.grpc, member.http) = (MemberState::Active, grpc.to_owned(), http.to_owned());
+        }
+        for placement in self.shards.values_mut().chain([&mut self.meta]) {
+            *placement = Placement::founded(BTreeSet::from([survivor]));
+        }
+        self.revision += 1;
     }
 
     /// The invariants, as a test asks for them.

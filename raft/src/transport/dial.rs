@@ -38,14 +38,14 @@ pub fn link(address: &str, node: NodeId, tls: Option<&Arc<NodeTls>>, connect_tim
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true);
-    let Some(tls) = tls else { return Ok(Link::Network(endpoint.connect_lazy())) };
+    let Some(tls) = tls else { return Ok(Link::over(endpoint.connect_lazy())) };
     let tls = Arc::clone(tls);
     let complaints = Arc::new(RateLimitedLog::default());
     let connector = service_fn(move |uri: Uri| {
         let (tls, complaints) = (Arc::clone(&tls), Arc::clone(&complaints));
         async move { secure(&uri, node, &tls, &complaints).await.map(TokioIo::new) }
     });
-    Ok(Link::Network(endpoint.connect_with_connector_lazy(connector)))
+    Ok(Link::over(endpoint.connect_with_connector_lazy(connector)))
 }
 
 async fn secure(uri: &Uri, node: NodeId, tls: &NodeTls, complaints: &RateLimitedLog) -> io::Result<TlsStream> {

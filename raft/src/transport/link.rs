@@ -1,5 +1,7 @@
 //! A connection to a peer: over the network, or inside a simulation.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
@@ -11,13 +13,27 @@ use tower::Service;
 
 use crate::runtime::Dialled;
 
+/// The header of a refusal from another node or cluster than the call was meant for.
+pub const KEY_MISDIRECTED: &str = "tern-misdirected";
+
 /// See the module's story; cheap to clone.
 #[derive(Clone)]
 pub enum Link {
     /// HTTP/2, made when first used and again when it broke.
-    Network(Channel),
+    Network { channel: Channel, is_misdirected: Arc<AtomicBool> },
     /// What the simulation made.
     Simulated(Dialled),
+}
+
+impl Link {
+    pub fn over(channel: Channel) -> Self {
+        Self::Network { channel, is_misdirected: Arc::default() }
+    }
+
+    /// Whether the wrong node has answered. The connection is sound and would stay, although its host name may lead elsewhere by now.
+    pub fn is_misdirected(&self) -> bool {
+        matches!(self, Self::Network { is_misdirected, .. } if is_misdirected.load(Ordering::Relaxed))
+    }
 }
 
 impl Service<Request<Body>> for Link {
@@ -27,16 +43,22 @@ impl Service<Request<Body>> for Link {
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
         match self {
-            Self::Network(channel) => channel.poll_ready(context).map_err(StdError::from),
+            Self::Network { channel, .. } => channel.poll_ready(context).map_err(StdError::from),
             Self::Simulated(dialled) => dialled.poll_ready(context),
         }
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         match self {
-            Self::Network(channel) => {
-                let answer = channel.call(request);
-                Box::pin(async move { answer.await.map_err(StdError::from) })
+            Self::Network { channel, is_misdirected } => {
+                let (answer, is_misdirected) = (channel.call(request), Arc::clone(is_misdirected));
+                Box::pin(async move {
+                    let answer = answer.await?;
+                    if answer.headers().contains_key(KEY_MISDIRECTED) {
+                        is_misdirected.store(true, Ordering::Relaxed);
+                    }
+                    Ok::<_, StdError>(answer)
+                })
             }
             Self::Simulated(dialled) => dialled.call(request),
         }

@@ -3,6 +3,7 @@
 pub mod link;
 pub mod dial;
 pub mod call_streams;
+pub mod address_hints;
 pub mod peers;
 pub mod transfer;
 pub mod network;

@@ -22,14 +22,17 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
 use crate::settings::Settings;
+use crate::transport::address_hints::AddressHints;
 use crate::transport::call_streams::{CallStreams, Numbered};
 use crate::transport::dial;
-use crate::transport::link::Link;
+use crate::transport::link::{KEY_MISDIRECTED, Link};
 use crate::types::NodeId;
 
 const KEY_TO: &str = "tern-to";
 const KEY_FROM: &str = "tern-from";
 const KEY_CLUSTER: &str = "tern-cluster";
+/// Marks the refusal of a call from a cluster that this one was recovered from.
+const KEY_LEFT_BEHIND: &str = "tern-left-behind";
 
 /// One message: an append request with several entries is the largest.
 pub const MESSAGE_BYTES_MAX: usize = 128 << 20;
@@ -58,7 +61,10 @@ pub type PeerChannel = InterceptedService<Link, Stamp>;
 pub struct Peers {
     local: NodeId,
     cluster: ArcSwap<String>,
+    /// The clusters that this one was recovered from.
+    former_clusters: Mutex<BTreeSet<String>>,
     addresses: ArcSwap<BTreeMap<NodeId, String>>,
+    pub hints: AddressHints,
     open: Mutex<BTreeMap<NodeId, Peer>>,
     connect_timeout: Duration,
     tls: Option<Arc<NodeTls>>,
@@ -90,7 +96,9 @@ impl Peers {
         Self {
             local,
             cluster: ArcSwap::default(),
+            former_clusters: Mutex::default(),
             addresses: ArcSwap::default(),
+            hints: AddressHints::default(),
             open: Mutex::default(),
             connect_timeout: settings.connect_timeout,
             tls,
@@ -108,6 +116,11 @@ impl Peers {
         self.cluster.store(Arc::new(cluster.to_owned()));
     }
 
+    /// From now on nodes of these clusters are told that they were left behind.
+    pub fn set_former_clusters(&self, clusters: &BTreeSet<String>) {
+        self.former_clusters.lock().clone_from(clusters);
+    }
+
     /// Empty while unknown.
     pub fn cluster(&self) -> Arc<String> {
         self.cluster.load_full()
@@ -115,14 +128,23 @@ impl Peers {
 
     /// Learns or corrects addresses. Open connections to a node that moved are dropped.
     pub fn learn(&self, addresses: impl IntoIterator<Item = (NodeId, String)>) {
-        let mut known = BTreeMap::clone(&self.addresses.load());
-        let mut changed = false;
-        for (node, address) in addresses {
-            changed |= known.get(&node) != Some(&address);
-            known.insert(node, address);
+        let learnt: Vec<_> = addresses.into_iter().collect();
+        self.addresses.rcu(|known| BTreeMap::clone(known).into_iter().chain(learnt.iter().cloned()).collect::<BTreeMap<_, _>>());
+    }
+
+    /// Learns the addresses of nodes that have none yet.
+    pub fn learn_missing(&self, addresses: impl IntoIterator<Item = (NodeId, String)>) {
+        let missing: Vec<_> =
+            addresses.into_iter().filter(|(node, address)| !address.is_empty() && self.address(*node).is_none()).collect();
+        if !missing.is_empty() {
+            self.learn(missing);
         }
-        if changed {
-            self.addresses.store(Arc::new(known));
+    }
+
+    /// Notes that a known node is said to be at this address.
+    pub fn suggest(&self, node: NodeId, address: String) {
+        if node != self.local && self.address(node).is_some_and(|present| present != address) {
+            self.hints.add(node, address);
         }
     }
 
@@ -145,13 +167,19 @@ impl Peers {
             *peer = Peer::at(&address);
         }
         let channel = match &peer.lanes[lane as usize] {
-            Some(channel) => channel.clone(),
-            None => {
+            Some(channel) if !channel.is_misdirected() => channel.clone(),
+            _ => {
                 let link = dial::link(&address, node, self.tls.as_ref(), self.connect_timeout)?;
                 peer.lanes[lane as usize].insert(link).clone()
             }
         };
         Ok(InterceptedService::new(channel, Stamp::new(self.local, node, &self.cluster.load())))
+    }
+
+    /// A connection of its own to an address at which a node may be.
+    pub fn channel_at(&self, node: NodeId, address: &str) -> Result<PeerChannel, Status> {
+        let link = dial::link(address, node, self.tls.as_ref(), self.connect_timeout)?;
+        Ok(InterceptedService::new(link, Stamp::new(self.local, node, &self.cluster.load())))
     }
 }
 
@@ -203,7 +231,7 @@ impl StampCheck {
     /// `proven`: the ids that the other end's certificate names, on a connection with TLS.
     pub fn check(&self, headers: &HeaderMap, proven: Option<&BTreeSet<NodeId>>) -> Result<(), Status> {
         let stamp = stamp_of(headers);
-        check_stamp(stamp, self.peers.local(), &self.peers.cluster())?;
+        check_stamp(stamp, self.peers.local(), &self.peers.cluster()).map_err(|refusal| self.explain(stamp, refusal))?;
         match (proven, stamp.from) {
             (Some(proven), Some(from)) if !proven.contains(&from) => {
                 Err(Status::permission_denied(format!("the call claims to come from node {from}, the certificate names {proven:?}")))
@@ -212,6 +240,25 @@ impl StampCheck {
             _ => Ok(()),
         }
     }
+
+    /// Marks the refusal of a stamp, so that the caller connects anew, or stops if it was left behind.
+    fn explain(&self, stamp: Stamped<'_>, refusal: Status) -> Status {
+        let (key, mut refusal) = match stamp.cluster.filter(|theirs| self.peers.former_clusters.lock().contains(*theirs)) {
+            None => (KEY_MISDIRECTED, refusal),
+            Some(theirs) => {
+                let (ours, from) = (self.peers.cluster(), stamp.from.unwrap_or(0));
+                let reason = format!("`tern recover` has founded cluster {theirs} anew as {ours}, without node {from}");
+                (KEY_LEFT_BEHIND, Status::failed_precondition(reason))
+            }
+        };
+        refusal.metadata_mut().insert(key, AsciiMetadataValue::from_static("1"));
+        refusal
+    }
+}
+
+/// Whether a call was refused because the caller's cluster has been founded anew without it.
+pub fn is_left_behind(refusal: &Status) -> bool {
+    refusal.metadata().contains_key(KEY_LEFT_BEHIND)
 }
 
 /// A stamp as it came; what is missing or malformed is none.

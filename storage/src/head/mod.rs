@@ -132,6 +132,11 @@ impl Head {
         extent
     }
 
+    /// The newest time ever applied. Looks at every series.
+    pub fn newest_ms(&self) -> Option<i64> {
+        self.stripes.read().iter().filter_map(|stripe| stripe.read().newest_ms()).max()
+    }
+
     /// Makes room for series `0..count`. The one writer calls it before it appends to new series.
     pub fn reserve(&self, count: u32) {
         let mut stripes = self.stripes.write();

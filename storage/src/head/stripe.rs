@@ -108,6 +108,11 @@ impl Stripe {
         *known = time_max.max(*known);
     }
 
+    /// The newest time ever applied to a series that is not removed.
+    pub fn newest_ms(&self) -> Option<i64> {
+        self.entries.iter().map(|entry| entry.time_max).filter(|time| ![UNUSED.time_max, REMOVED].contains(time)).max()
+    }
+
     /// No sample of a series is newer than this.
     pub fn time_max(&self, place: u32) -> i64 {
         self.entries.get(place as usize).map_or(i64::MIN, |entry| entry.time_max)

@@ -255,6 +255,11 @@ impl Shard {
         self.state().head.extent()
     }
 
+    /// The time of the newest sample, sealed or not, in Unix milliseconds; it may have been deleted since. Looks at every series.
+    pub fn newest_ms(&self) -> Option<i64> {
+        self.state().head.newest_ms()
+    }
+
     /// The sealed tables, oldest first.
     pub fn tables(&self) -> Vec<TableInfo> {
         let state = self.state();

@@ -1,0 +1,118 @@
+//! `tern recover`: founds a new cluster from what the survivors of an old one have, and tells the operator what may be missing.
+//! [`raft::recovery`] does the work.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use formats::time_text::rfc3339;
+use raft::recovery::{Origin, Recovery, Reply};
+
+use crate::config::{Join, Layers, Settings};
+use crate::disk;
+use crate::system::open_files::OpenFiles;
+use crate::trust::Trust;
+
+/// `tern recover`
+pub struct Recover {
+    /// The settings of the stopped node.
+    layers: Box<Layers>,
+    /// Only print the plan.
+    is_dry_run: bool,
+}
+
+impl Recover {
+    /// Made from `tern server`, because it takes the same settings.
+    pub fn command(server: Command) -> Command {
+        let settings = server.mut_args(|flag| {
+            let is_shown = matches!(flag.get_id().as_str(), "config" | "data_dir");
+            flag.hide(!is_shown)
+        });
+        let dry_run = Arg::new("dry-run").long("dry-run").action(ArgAction::SetTrue).help("Only say what would be kept and lost");
+        let about = "After a majority is lost for good: make this stopped node a new cluster, with what it and the running survivors have";
+        settings.name("recover").about(about).arg(dry_run)
+    }
+
+    /// From the arguments of [`Self::command`], and the settings read from them.
+    pub fn read(layers: Layers, flags: &ArgMatches) -> Self {
+        Self { layers: Box::new(layers), is_dry_run: flags.get_flag("dry-run") }
+    }
+
+    /// Prints the plan, then each shard when it is done. Errors while the node runs, and when the cluster has a majority.
+    pub async fn run(&self) -> anyhow::Result<()> {
+        let settings = Settings::read(&self.layers)?;
+        check_folder(&settings.data_dir)?;
+        let disk = disk::open_unmended(&settings, OpenFiles::raise()).await.context("stop the node first")??;
+        let members = if let Some(Join::Members(members)) = &settings.join { members } else { &settings.peers };
+        let configured = members.iter().map(|peer| (peer.id, peer.grpc.clone())).collect();
+        let recovery = Recovery::plan(&settings.data_dir, disk, &configured, Trust::open(&settings)?.node).await?;
+        let node = recovery.node;
+        if !recovery.is_needed()? {
+            ensure!(recovery.others.is_empty(), "a majority of the cluster runs, so nothing was changed: start this node again");
+            println!("Node {node} is the only member of its cluster already, so nothing was changed. Start it.");
+            return Ok(());
+        }
+        print!("{}", plan_text(&recovery));
+        if self.is_dry_run {
+            println!("\nNothing was changed (--dry-run).");
+            return Ok(());
+        }
+        println!();
+        let done = |shard, newest_ms: Option<i64>| match newest_ms {
+            Some(newest_ms) => println!("Shard {shard} is recovered; its newest sample is of {}.", rfc3339(newest_ms)),
+            None => println!("Shard {shard} is recovered; it has no samples."),
+        };
+        let founding = recovery.carry_out((&settings.advertise_grpc, &settings.advertise_http), done);
+        let cluster = founding.await.context("the recovery is unfinished; run the same command again")?;
+        println!(
+            "\nNode {node} is now the only member of cluster {cluster}. Start it with the same configuration.\n\
+             Then add two nodes with empty data directories: until then each sample has one copy.\n\
+             The former members stop when they reach this node."
+        );
+        Ok(())
+    }
+}
+
+/// Files that another user writes into the data directory would keep the service from starting.
+fn check_folder(folder: &Path) -> anyhow::Result<()> {
+    let log = std::fs::metadata(folder.join("log"));
+    let owner = log.with_context(|| format!("{} is no node's data directory; give the node's --config or --data-dir", folder.display()))?;
+    let is_owner = std::fs::metadata("/proc/self").map_or(true, |process| process.uid() == owner.uid());
+    ensure!(is_owner, "{} belongs to another user; run this as that user: runuser -u tern -- tern recover …", folder.display());
+    Ok(())
+}
+
+fn plan_text(recovery: &Recovery) -> String {
+    let mut lines = vec![format!("Node {} founds a new cluster. The other members leave it:", recovery.node)];
+    lines.extend(recovery.others.iter().map(|(node, (address, reply))| {
+        let state = match reply {
+            Reply::Runs(status) if status.groups.iter().any(|group| group.leader.is_some()) => {
+                "runs, and still has a majority for some shards: what it acknowledges from now on is not recovered".to_owned()
+            }
+            Reply::Runs(_) => "runs".to_owned(),
+            Reply::Recovered => "has founded a new cluster already; this one will be separate from it".to_owned(),
+            Reply::Silent(reason) => format!("does not answer: {reason}"),
+        };
+        format!("  node {node} at {address} {state}")
+    }));
+    lines.push(format!("Rules, silences, alerts and dashboards come from node {}.", recovery.meta_from));
+    lines.extend(recovery.shards.iter().map(|(shard, origin)| match origin {
+        Origin::Local => format!("Shard {shard} comes from node {}.", recovery.node),
+        Origin::Survivor(node) => format!("Shard {shard} comes from node {node}."),
+        Origin::Lost => format!("Shard {shard} has no replica left: its samples are LOST."),
+    }));
+    lines.push("\nWhat may be missing:".to_owned());
+    let since = recovery.last_majority_ms().map(|ms| format!(" The survivors were last known to be up to date at {}.", rfc3339(ms)));
+    lines.push(format!("  The last writes, if only the lost nodes had them.{}", since.unwrap_or_default()));
+    let lost = recovery.shards.values().filter(|origin| **origin == Origin::Lost).count();
+    if lost > 0 {
+        lines.push(format!(
+            "  All samples of {lost} of {} shards, about {} % of the series. If another node's disk is left, start that node before \
+             recovering; otherwise `tern restore` brings back what a backup has.",
+            recovery.shards.len(),
+            100 * lost / recovery.shards.len()
+        ));
+    }
+    lines.join("\n") + "\n"
+}

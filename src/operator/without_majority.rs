@@ -1,0 +1,39 @@
+//! `tern backup` of a cluster that has lost its majority: it copies what the survivors have.
+//!
+//! That may be less than an earlier backup holds, so it goes into a folder of its own and replaces nothing.
+
+use crate::admin_client::{Ask, Reached, Refused};
+use crate::operator::backup_place::BackupPlace;
+
+/// A strong read that selects nothing.
+const PROBE: &str = "/api/v1/export?match[]=tern_backup_probe&start=0&end=0&consistency=strong";
+/// So often, because an election may take longer than one read waits.
+const PROBES: usize = 3;
+
+/// Where to write the backup instead of `place`, if no node can answer a strong read for want of a majority. `today` is part of the name.
+pub async fn place_without_majority(cluster: &Reached, place: &BackupPlace, today: &str) -> Option<BackupPlace> {
+    for _ in 0..PROBES {
+        if !lacks_majority(cluster).await {
+            return None;
+        }
+    }
+    let name = format!("without-majority-{today}");
+    let place = match place {
+        BackupPlace::Folder(folder) => BackupPlace::Folder(folder.join(name)),
+        BackupPlace::Bucket(location) => BackupPlace::Bucket(format!("{}/{name}", location.trim_end_matches('/'))),
+    };
+    eprintln!(
+        "warning: the cluster has no majority. What the survivors have goes into {place}; the newest samples may be missing. \
+         If a shard has no replica left, this fails: run `tern recover` first."
+    );
+    Some(place)
+}
+
+async fn lacks_majority(cluster: &Reached) -> bool {
+    let mut says_so = false;
+    for address in &cluster.addresses {
+        let Err(error) = cluster.at(address.clone()).ask(&Ask::get(PROBE)).await else { return false };
+        says_so |= error.downcast_ref::<Refused>().is_some_and(|refused| refused.to_string().contains("no majority"));
+    }
+    says_so
+}
