@@ -67,7 +67,7 @@ async fn firing_since(client: &Client) -> anyhow::Result<Value> {
 
 /// Waits until a node has ended by itself, and returns the end of its log.
 async fn last_words(cluster: &mut Cluster, number: u64) -> anyhow::Result<String> {
-    let ended = wait::until(&format!("node {number} to stop"), READY_LIMIT, || {
+    let ended = wait::until("a node to stop", READY_LIMIT, || {
         std::future::ready(cluster.take_ended(number).map_err(|error| error.to_string()))
     });
     Ok(ended.await?)
