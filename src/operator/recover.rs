@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use formats::time_text::rfc3339;
+use promql::time_text::rfc3339;
 use raft::recovery::{Origin, Recovery, Reply};
 
 use crate::config::{Join, Layers, Settings};

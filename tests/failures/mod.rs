@@ -1,4 +1,4 @@
-//! What a cluster survives: nodes that die or hang, damaged and full disks, new members, restarts, and directories of earlier releases.
+//! What a cluster survives: nodes that die or hang, damaged and full disks, new members, restarts, and data directories of each format version.
 
 mod healing;
 mod replication;
@@ -12,7 +12,7 @@ pub mod membership;
 mod addresses;
 mod recovery;
 mod prometheus;
-mod old_directories;
+mod format_versions;
 mod history;
 mod divergence;
 mod chaos;

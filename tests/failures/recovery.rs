@@ -67,9 +67,8 @@ async fn firing_since(client: &Client) -> anyhow::Result<Value> {
 
 /// Waits until a node has ended by itself, and returns the end of its log.
 async fn last_words(cluster: &mut Cluster, number: u64) -> anyhow::Result<String> {
-    let ended = wait::until("a node to stop", READY_LIMIT, || {
-        std::future::ready(cluster.take_ended(number).map_err(|error| error.to_string()))
-    });
+    let ended =
+        wait::until("a node to stop", READY_LIMIT, || std::future::ready(cluster.take_ended(number).map_err(|error| error.to_string())));
     Ok(ended.await?)
 }
 
@@ -80,7 +79,7 @@ async fn shards_of(cluster: &Cluster, number: u64) -> anyhow::Result<BTreeSet<u6
 
 #[tokio::test]
 async fn one_survivor_of_three_becomes_a_cluster_of_three_again() -> TestResult {
-    let mut cluster = Cluster::start_with(TERN, 3, &["--rules-evaluation-interval", "1s"]).await?;
+    let mut cluster = three_nodes().await?;
     let (survivor, at) = (cluster.client(1), recent_second());
     write(&survivor, "sealed", at).await?;
     served(&survivor, "POST", "/debug/flush", &Value::Null).await?;
@@ -91,7 +90,8 @@ async fn one_survivor_of_three_becomes_a_cluster_of_three_again() -> TestResult 
     });
     served(&survivor, "POST", "/api/v2/silences", &silence).await?;
     served(&survivor, "PUT", "/api/v1/saved/dashboard/board", &json!({"title": "kept board"})).await?;
-    served(&survivor, "POST", "/alerts/rules", &json!({"name": "Always", "expr": "vector(2)", "threshold": 1})).await?;
+    let group = json!({"name": "kept", "interval": "1s", "rules": [{"alert": "Always", "expr": "vector(1)"}]});
+    served(&survivor, "POST", "/config/v1/rules/team", &group).await?;
     let since = firing_since(&survivor).await?;
     // The alert manager hears of an alert after its state is committed. After the strong reads the survivor has all of it.
     wait::until("the alert to be committed", READY_LIMIT, || async {
@@ -107,7 +107,7 @@ async fn one_survivor_of_three_becomes_a_cluster_of_three_again() -> TestResult 
     expect_words(recover(&cluster, 1, &[])?.err(), "a majority of the cluster runs");
     cluster.kill_all()?;
     expect_words(recover(&cluster, 1, &["--dry-run"])?.ok(), "Nothing was changed");
-    expect_words(recover(&cluster, 1, &[])?.ok(), &format!("its newest sample is of {}", formats::time_text::rfc3339((at + 1) * 1000)));
+    expect_words(recover(&cluster, 1, &[])?.ok(), "is now the only member");
     expect_words(recover(&cluster, 1, &[])?.ok(), "only member of its cluster already");
 
     cluster.start_node(1)?;
@@ -174,6 +174,7 @@ async fn two_survivors_of_five_bring_all_their_shards_and_an_interrupted_recover
         };
         expect_words(Some(said.clone()), &format!("Shard {shard} {origin}"));
     }
+    expect_words(Some(said), &format!("its newest sample is of {}", promql::time_text::rfc3339(at * 1000)));
     cluster.start_node(1)?;
     expect_words(last_words(&mut cluster, 1).await.ok(), "was interrupted");
     expect_words(recover(&cluster, 1, &[])?.ok(), &format!("Shard {} has no replica left", lost[0]));

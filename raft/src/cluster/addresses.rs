@@ -171,6 +171,9 @@ impl Greeter {
                 "node {node} does not answer at {}; if it has moved, write its new address into `peers` (or `join`) here and restart this node",
                 address(node)
             ),
+            Ok(answer) if answer.is_caller_removed => {
+                tracing::warn!("node {node} says that this node was removed from the cluster; stop it")
+            }
             Ok(_) => tracing::warn!(
                 "node {node} answers, but cannot reach this node at {}; set `advertise_grpc` here to an address that it can reach, or open the port",
                 address(local)

@@ -40,7 +40,7 @@ use crate::meta::MetaState;
 use crate::meta::agreed_time::AgreedTime;
 use crate::settings::Settings;
 use crate::state_machine::StateMachine;
-use crate::state_machine::machine::{DurableImage, Machine, MetaMachine, ShardMachine};
+use crate::state_machine::machine::{DurableImage, Machine, MetaMachine};
 use crate::state_machine::snapshot::{
     Image, KEY_MARKER, KEY_META_IMAGE, blocking, encode_marker, encode_meta_image, read_marker, read_meta_image,
 };
@@ -235,15 +235,15 @@ impl Recovery {
         if last.is_none() || (!is_stored && marker.image == 0 && log.last_index() == log.purged_index()) {
             return Ok(None);
         }
-        let content = self.engine.open_shard(shard, 1).map_err(|e| NodeError::image(group, "open shard", e))?;
+        let content = self.engine.open_shard(shard).map_err(|e| NodeError::image(group, "open shard", e))?;
         check_image(group, &marker, content.stamp(), &log)?;
         Ok(last)
     }
 
     /// Applies the whole log of a local shard and moves the result to disk.
     async fn seal(&self, shard: ShardId) -> io::Result<Arc<Shard>> {
-        let content = self.engine.open_shard(shard, 1).map_err(io::Error::other)?;
-        let machine = Machine::Shard(ShardMachine { incarnation: 1, shard: Arc::clone(&content) });
+        let content = self.engine.open_shard(shard).map_err(io::Error::other)?;
+        let machine = Machine::Shard(Arc::clone(&content));
         let mut machine = replay(&self.writer, group_of(shard), machine, read_marker(&self.writer, group_of(shard))?).await?;
         machine.get_snapshot_builder().await.build_snapshot().await?;
         Ok(content)
@@ -253,7 +253,7 @@ impl Recovery {
     async fn fetch_shard(&self, shard: ShardId, node: NodeId) -> Result<(Arc<Shard>, Option<LogId>), NodeError> {
         let at_least = self.newest_elsewhere(group_of(shard)).map_or(0, |(_, applied)| applied.index());
         let Received { marker, image } = heal::receive(&self.peers, &self.engine, node, group_of(shard), at_least).await?;
-        let Image::ReceivedShard { import, .. } = image else { return Err(NodeError::Refused("the image is not a shard's".into())) };
+        let Image::ReceivedShard(import) = image else { return Err(NodeError::Refused("the image is not a shard's".into())) };
         Ok((blocking(move || import.finish()).await.map_err(failed("install a shard"))?, marker.meta.last_log_id))
     }
 

@@ -10,12 +10,10 @@ use crate::index::MetricId;
 use crate::index::definitions::{Segment, SegmentBuilder};
 use crate::labels::{HashKey, SeriesId, ShardId};
 use crate::rocks::{Batch, Caching, Durability, Rocks};
-use crate::seeded_bug::SeededBug;
 use crate::series_set::SeriesSet;
 use crate::state_db::keys::{FAMILY_META, FAMILY_SERIES, Owner};
 
-/// One definition a record, as versions before 4 of the data directory have them.
-const KIND_DEFINITION: u8 = 1;
+const KIND_SEGMENT: u8 = 1;
 const KIND_TIMES_MAX: u8 = 2;
 const KIND_ACTIVE: u8 = 3;
 const KIND_TOMBSTONES: u8 = 4;
@@ -23,8 +21,7 @@ const KIND_EXEMPLARS: u8 = 5;
 const KIND_SEAL: u8 = 6;
 const KIND_ROLLED_DAYS: u8 = 7;
 const KIND_APPLIED: u8 = 8;
-const KIND_SEGMENT: u8 = 9;
-const KIND_REMOVED: u8 = 10;
+const KIND_REMOVED: u8 = 9;
 
 /// Series whose newest times stand in one record.
 const TIMES_MAX_SERIES: usize = 4096;
@@ -34,15 +31,6 @@ const STALE_SHARE: usize = 8;
 const BATCH_BYTES: usize = 4 << 20;
 /// Days are counted from this far before 1970, so that their keys sort.
 const DAY_BIAS: i64 = 1 << 62;
-
-/// What is stored about a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ShardRecord {
-    /// The incarnation it was created under; another one is another shard.
-    pub incarnation: u64,
-    /// The generation its content lies under.
-    pub generation: u32,
-}
 
 /// Records of which an owner has one each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -177,9 +165,6 @@ impl<'a> CatalogWriter<'a> {
     /// Makes everything durable.
     pub fn finish(mut self) -> Result<()> {
         self.write_if(0)?;
-        if SeededBug::SnapshotNotSynced.is_on() {
-            return Ok(());
-        }
         self.rocks.flush(FAMILY_SERIES)
     }
 
@@ -229,34 +214,6 @@ fn segment_of(rocks: &Rocks, owner: Owner, series: SeriesId) -> Result<Option<(S
 pub(crate) fn read_removed(rocks: &Rocks, owner: Owner) -> Result<SeriesSet> {
     let Some(bytes) = rocks.get(FAMILY_SERIES, &owner.record(KIND_REMOVED, &[]))? else { return Ok(SeriesSet::default()) };
     SeriesSet::from_bytes(&bytes).ok_or_else(|| StorageError::corrupt("removed series", format!("of {owner:?}")))
-}
-
-/// Turns definitions of one record each into segments. To be called before anything else is done with an owner's definitions; a crash in between
-/// leaves the old ones, and the next call begins anew.
-pub(crate) fn convert_definitions(rocks: &Rocks, owner: Owner, key: &HashKey) -> Result<()> {
-    let (from, to) = (owner.record(KIND_DEFINITION, &[]), owner.record(KIND_DEFINITION + 1, &[]));
-    let mut scan = rocks.scan(FAMILY_SERIES, &from, Some(&to), Caching::Bypass)?;
-    if scan.item()?.is_none() {
-        return Ok(());
-    }
-    let mut writer = CatalogWriter::new(rocks, owner);
-    let mut count = 0;
-    while let Some((record, value)) = scan.item()? {
-        let series = u32::from_be_bytes(tail(record)?);
-        let Some((metric, canonical)) = value.split_first_chunk::<4>().filter(|_| series == count) else {
-            return Err(StorageError::corrupt("series definition", format!("{series} of {owner:?}, {count} are before it")));
-        };
-        writer.put_definition(key, series, u32::from_le_bytes(*metric), canonical)?;
-        count += 1;
-        scan.advance();
-    }
-    writer.end_definitions();
-    writer.finish()?;
-    tracing::info!(shard = owner.shard, series = count, "series definitions have the form of version 4 now");
-    let mut batch = Batch::default();
-    batch.delete_range(FAMILY_SERIES, &from, &to);
-    rocks.write(batch, Durability::Unlogged)?;
-    rocks.flush(FAMILY_SERIES)
 }
 
 /// The newest times of all series, by number, as of the last seal.
@@ -333,25 +290,15 @@ pub(crate) fn shards(rocks: &Rocks) -> Result<Vec<ShardId>> {
     Ok(found)
 }
 
-/// The record of one shard.
-pub(crate) fn read_shard(rocks: &Rocks, shard: ShardId) -> Result<Option<ShardRecord>> {
-    let Some(value) = rocks.get(FAMILY_META, &shard_key(shard))? else {
-        return Ok(None);
-    };
-    let mut cursor = Cursor::new(&value, "shard record");
-    let incarnation = u64::from_le_bytes(cursor.array()?);
-    let generation = u32::from_le_bytes(cursor.array()?);
-    Ok(Some(ShardRecord { incarnation, generation }))
+/// The generation that a shard's content is stored under, if it has one.
+pub(crate) fn read_generation(rocks: &Rocks, shard: ShardId) -> Result<Option<u32>> {
+    let Some(value) = rocks.get(FAMILY_META, &shard_key(shard))? else { return Ok(None) };
+    Ok(Some(u32::from_le_bytes(Cursor::new(&value, "shard record").array()?)))
 }
 
-/// Sets (or without a record removes) what is stored about a shard, durably.
-pub(crate) fn write_shard(rocks: &Rocks, shard: ShardId, record: Option<ShardRecord>) -> Result<()> {
-    let value = record.map(|record| {
-        let mut value = record.incarnation.to_le_bytes().to_vec();
-        value.extend_from_slice(&record.generation.to_le_bytes());
-        value
-    });
-    write_fact(rocks, &shard_key(shard), value.as_deref())
+/// Sets or removes it, durably.
+pub(crate) fn write_generation(rocks: &Rocks, shard: ShardId, generation: Option<u32>) -> Result<()> {
+    write_fact(rocks, &shard_key(shard), generation.map(u32::to_le_bytes).as_ref().map(|bytes| &bytes[..]))
 }
 
 /// Sets (or removes) a fact of the engine, durably.
@@ -418,20 +365,15 @@ mod tests {
     }
 
     #[test]
-    fn definitions_of_an_older_version_are_converted_once() {
+    fn definitions_are_read_from_the_segment_that_holds_a_series() {
         let rocks = rocks();
-        let mut batch = Batch::default();
         let expected: Vec<_> =
             (0..10_000).map(|number| (number, number % 7, if number == 5 { Vec::new() } else { canonical(number) })).collect();
-        for (series, metric, canonical) in &expected {
-            let value = [&metric.to_le_bytes(), &canonical[..]].concat();
-            batch.put(FAMILY_SERIES, &OWNER.record(KIND_DEFINITION, &series.to_be_bytes()), &value);
-        }
-        rocks.write(batch, Durability::Unlogged).unwrap();
-        for _ in 0..2 {
-            convert_definitions(&rocks, OWNER, &KEY).unwrap();
-            assert_eq!(definitions(&rocks, 0), expected);
-        }
+        let mut writer = CatalogWriter::new(&rocks, OWNER);
+        expected.iter().for_each(|(series, metric, canonical)| writer.put_definition(&KEY, *series, *metric, canonical).unwrap());
+        writer.end_definitions();
+        writer.finish().unwrap();
+        assert_eq!(definitions(&rocks, 0), expected);
         assert_eq!(definitions(&rocks, 9_000), expected[8192..]);
     }
 
