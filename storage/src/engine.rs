@@ -183,7 +183,7 @@ impl Engine {
         let first_bucket = bucket_of(now_ms.saturating_sub(self.history_ms()));
         let first_day = day_of_bucket(first_bucket);
         self.db.expire_before(first_bucket, now_ms);
-        if let Err(error) = self.db.note_expiry(now_ms) {
+        if let Err(error) = self.db.note_retention(now_ms).and(self.db.note_expiry(now_ms)) {
             // A full disk needs the room all the more.
             tracing::warn!(%error, "note what expires");
         }
@@ -216,11 +216,32 @@ impl Engine {
         Some(self.db.options.retention_ms).filter(|retention_ms| *retention_ms < self.history_ms())
     }
 
+    /// The time of the first [`Self::expire`] after the retention of raw samples was last shortened; `i64::MIN` if it never was, or was
+    /// raised since. `None` before this process has expired anything.
+    pub fn retention_shortened_ms(&self) -> Option<i64> {
+        self.db.retention_shortened_ms()
+    }
+
+    /// Before which time this disk has ever dropped raw samples without rolling them up, in Unix milliseconds.
+    pub fn expired_ms(&self) -> i64 {
+        self.db.expired_ms()[0]
+    }
+
+    /// Stops or resumes RocksDB's merging of the files of aggregates, which needs room for a second copy of them.
+    pub fn set_merges_rollups(&self, merges: bool) -> Result<()> {
+        self.db.rocks.set_auto_compaction(FAMILY_ROLLUPS, merges)
+    }
+
     /// Rolls up the days of a shard that its log has named, and drops their raw samples. Answers how many days there were. This reads and
     /// writes much. It ends with an error, and begins the day anew at the next call, once `goes_on` answers false.
     pub fn roll_up(&self, shard: ShardId, goes_on: &dyn Fn() -> bool) -> Result<usize> {
+        self.roll_up_within(shard, &|| None, goes_on)
+    }
+
+    /// As [`Self::roll_up`], but a day stays pending if its aggregates take more bytes than `room` answers (`None`: there is enough).
+    pub fn roll_up_within(&self, shard: ShardId, room: &dyn Fn() -> Option<u64>, goes_on: &dyn Fn() -> bool) -> Result<usize> {
         let Some(shard) = self.shard(shard) else { return Ok(0) };
-        let days = shard.roll_up(goes_on)?;
+        let days = shard.roll_up(room, goes_on)?;
         if let Some(last) = days.last() {
             self.drop_empty_families(last.saturating_add(1))?;
         }

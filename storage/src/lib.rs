@@ -53,5 +53,5 @@ pub use shard::snapshot::SnapshotReader;
 pub use shard::{Shard, ShardStats};
 pub use state_db::EngineOptions;
 pub use state_db::keys;
-pub use state_db::rollups::RollupRetention;
+pub use state_db::rollups::{DayBytes, RollupRetention};
 pub use state_db::sorted_table::TableInfo;

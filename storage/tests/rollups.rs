@@ -116,9 +116,13 @@ impl World {
 
     /// As the leader does.
     fn order_roll_up(&mut self, now_ms: i64) {
+        self.order_roll_up_from(now_ms, Some(Resolution::FiveMinutes));
+    }
+
+    fn order_roll_up_from(&mut self, now_ms: i64, finest: Option<Resolution>) {
         let days = self.shard.raw_days_before((now_ms - options().retention_ms - 3_600_000).div_euclid(DAY_MS));
         let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-        builder.set_command(&batch::Command::RollUp { now_ms, days });
+        builder.set_command(&batch::Command::RollUp { now_ms, days, finest });
         self.apply(builder);
     }
 
@@ -580,4 +584,47 @@ fn a_late_sample_is_left_out_also_when_its_bucket_lies_beside_the_range() {
         reader.read(1, from_ms, to_ms, &mut times, &mut values).unwrap();
         assert_eq!((times.as_slice(), reader.buckets().len()), (&[][..], buckets), "{from_ms}..={to_ms}");
     }
+}
+
+#[test]
+fn a_day_waits_for_room_and_gets_only_the_ordered_aggregates_after_a_restart() {
+    let mut world = World::new();
+    world.write_days(FIRST_DAY..FIRST_DAY + 1);
+    world.seal();
+    let (now_ms, days) = ((FIRST_DAY + 4) * DAY_MS, FIRST_DAY..FIRST_DAY + 1);
+    let bytes = world.shard.day_bytes(FIRST_DAY, now_ms, &|| true).unwrap();
+    let hourly = bytes.rollups_from(Some(Resolution::Hour));
+    assert!(0 < hourly && hourly < bytes.rollups[0], "{bytes:?}");
+    world.order_roll_up_from(now_ms, Some(Resolution::Hour));
+    assert_eq!(world.engine.roll_up_within(0, &|| Some(hourly - 1), &|| true).unwrap(), 0);
+    assert_eq!(read(&world.shard, 0, days.clone(), Resolution::FiveMinutes), (Vec::new(), 1440));
+    world.restart();
+    assert_eq!(world.engine.roll_up_within(0, &|| Some(hourly), &|| true).unwrap(), 1);
+    assert_eq!(read(&world.shard, 0, days, Resolution::FiveMinutes), (expected(0, FIRST_DAY, Resolution::Hour), 0));
+}
+
+#[test]
+fn a_day_dropped_without_aggregates_stays_away_though_its_files_were_left() {
+    let mut world = World::new();
+    world.write_days(FIRST_DAY..FIRST_DAY + 1);
+    world.seal();
+    world.order_roll_up_from((FIRST_DAY + 4) * DAY_MS, None);
+    // A query under way keeps the files.
+    let reader = world.shard.reader();
+    assert_eq!(world.engine.roll_up_within(0, &|| Some(0), &|| true).unwrap(), 1);
+    world.restart();
+    drop(reader);
+    assert_eq!(read(&world.shard, 0, FIRST_DAY..FIRST_DAY + 1, Resolution::FiveMinutes), (Vec::new(), 0));
+}
+
+#[test]
+fn the_time_of_a_shortened_retention_is_remembered_until_it_is_raised() {
+    let disk = MemoryDisk::new();
+    let run = |days: i64, now_ms: i64| {
+        let engine = Engine::open_in_memory(&disk, EngineOptions { retention_ms: days * DAY_MS, ..options() }).unwrap();
+        assert_eq!(engine.retention_shortened_ms(), None);
+        engine.expire(now_ms).unwrap();
+        engine.retention_shortened_ms().unwrap()
+    };
+    assert_eq!([run(9, 1), run(9, 2), run(3, 3), run(3, 4), run(5, 5)], [i64::MIN, i64::MIN, 3, 3, i64::MIN]);
 }

@@ -95,7 +95,7 @@ impl World {
         self.engine.expire(now_ms).unwrap();
         let days = self.shard.raw_days_before((now_ms - self.engine.roll_up_after_ms().unwrap() - 3_600_000).div_euclid(DAY_MS));
         let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-        builder.set_command(&batch::Command::RollUp { now_ms, days });
+        builder.set_command(&batch::Command::RollUp { now_ms, days, finest: Some(tern_storage::rollup::Resolution::FiveMinutes) });
         self.apply(builder.encode().into());
         self.engine.roll_up(0, &|| true).unwrap();
         let candidates = self.shard.series_without_samples(None, 1 << 20);

@@ -206,3 +206,55 @@ async fn when_all_disks_are_full_queries_and_deletions_go_on() -> TestResult {
     drop(disks);
     cluster.finish()
 }
+
+/// Random values a minute apart: their aggregates over five minutes are larger than they are.
+#[tokio::test]
+async fn a_shorter_retention_frees_room_on_a_full_disk_and_replicas_stay_equal() -> TestResult {
+    if !is_root() {
+        eprintln!("not run: mounting a disk needs root");
+        return Ok(());
+    }
+    let (disks, mut cluster) = cluster_on_small_disks(&[2]).await?;
+    let start = (recent_second() / 86_400 - 6) * 86_400;
+    for n in 0..20 {
+        let sample = |minute: i64| element("old", &[("n", &n.to_string())], start + minute * 60 + 7, rand::random::<f64>());
+        wait_taken(&cluster, 1, &(0..2 * 1440).map(sample).collect()).await?;
+    }
+    cluster.wait_replicas_equal().await?;
+    for (_, client) in cluster.clients() {
+        expect_status(&client.post("/debug/flush", &[], "").await?, 204);
+    }
+    let client = cluster.client(2);
+    let bytes = async |name: &str| -> anyhow::Result<f64> {
+        let page = client.get("/metrics", &[]).await?.text();
+        let value = page.lines().find_map(|line| line.strip_prefix(&format!("tern_storage_{name}_bytes ")));
+        Ok(value.context("no such metric")?.parse()?)
+    };
+    let raw = bytes("raw").await?;
+    for number in cluster.numbers() {
+        cluster.terminate(number).await?;
+    }
+    disks[0].fill(40 << 20)?;
+    cluster.set_arguments(&[&SETTINGS[..], &["--storage-retention", "2d"]].concat());
+    // The full node comes last, as in a restart of one after the other.
+    for number in [1, 3, 2] {
+        cluster.start_node(number)?;
+    }
+    wait::until("the raw samples to go", LIMIT, || async {
+        bytes("raw").await.map_err(|error| error.to_string()).and_then(|left| if left == 0.0 { Ok(()) } else { Err(format!("{left}")) })
+    })
+    .await?;
+    let aggregates = bytes("rollup").await?;
+    assert!(aggregates < raw / 2.0, "{raw} bytes became {aggregates}");
+    cluster.wait_ready().await?;
+    for (number, client) in cluster.clients() {
+        let count = client.number("sum(count_over_time(old[2d]))", (start + 2 * 86_400) as f64).await?;
+        assert_eq!(count, Some(20.0 * 2880.0), "node {number}");
+    }
+    cluster.wait_replicas_equal().await?;
+    for number in cluster.numbers() {
+        cluster.terminate(number).await?;
+    }
+    drop(disks);
+    cluster.finish()
+}

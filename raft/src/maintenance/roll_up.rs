@@ -1,18 +1,29 @@
 //! Old days become aggregates at the same place of the log on all replicas: the leader of a shard names them in an entry, and each replica does
 //! the work in the background (`storage/src/shard/roll_up.rs`).
+//!
+//! Aggregates are written before the samples go, and those over five minutes can be larger than samples a minute apart. So on a full disk:
+//!
+//! - A replica puts off a day whose aggregates do not fit.
+//! - Days that became too old *because the operator shortened the retention* get only the aggregates that fit and free room: all, the hourly
+//!   ones, or none. The leader decides, so that replicas stay equal. A full disk alone never costs aggregates.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use storage::Shard;
+use proto::raft as wire;
 use storage::batch::Command;
 use storage::index::DAY_MS;
+use storage::rollup::Resolution;
+use storage::{DayBytes, Shard};
 use tokio::time::Instant;
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::status;
+use crate::groups::group::Group;
 use crate::maintenance::expiry;
 use crate::meta::agreed_time::AgreedTime;
+use crate::meta::observed::CATCH_UP_ENTRIES_MAX;
+use crate::space::Space;
 use crate::state_machine::snapshot::blocking;
 use crate::types::group_of;
 
@@ -21,19 +32,33 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A day is rolled up when all of it has been older than the retention for so long: what was let in just before is applied by then.
 const SETTLED_MS: i64 = 3_600_000;
+/// The days of one entry have raw samples of at most this part of the smallest free room. The disk may be full before the next are ordered.
+const ORDERED_PART: u64 = 8;
+/// After the retention was shortened, a replica that does not answer is waited for so long: it is being restarted, and may be the full one.
+const RESTART_MS: i64 = 600_000;
 
 /// Runs until the node closes.
 pub async fn run(context: Arc<NodeContext>) {
     let mut pause = INTERVAL;
+    let (mut merges, mut was_full) = (true, false);
     while context.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         pause = INTERVAL;
+        was_full |= room(&context).is_some();
+        if merges != room(&context).is_none() {
+            merges = !merges;
+            let engine = Arc::clone(&context.common.engine);
+            if let Err(error) = blocking(move || engine.set_merges_rollups(merges)).await {
+                tracing::warn!(%error, "stop or resume the merging of aggregates");
+            }
+        }
         for shard in context.common.engine.shards() {
-            context.closing.run_until_cancelled(propose_old_days(&context, &shard)).await;
+            context.closing.run_until_cancelled(propose_old_days(&context, &shard, &mut was_full)).await;
             if !shard.is_to_roll_up() {
                 continue;
             }
-            let (engine, closing, shard) = (Arc::clone(&context.common.engine), context.closing.clone(), shard.id());
-            if let Err(error) = blocking(move || engine.roll_up(shard, &|| !closing.is_cancelled())).await
+            let (node, shard) = (Arc::clone(&context), shard.id());
+            let roll_up = move || node.common.engine.roll_up_within(shard, &|| room(&node), &|| !node.closing.is_cancelled());
+            if let Err(error) = blocking(roll_up).await
                 && !context.closing.is_cancelled()
             {
                 tracing::error!(shard, %error, "roll up old samples");
@@ -43,23 +68,90 @@ pub async fn run(context: Arc<NodeContext>) {
     }
 }
 
+/// Bytes that the aggregates of one day may take on this node; `None` while its disk is not full.
+fn room(context: &NodeContext) -> Option<u64> {
+    let space = &context.common.space;
+    space.room().filter(|_| space.get() != Space::Ample).map(|room| room.free / 2)
+}
+
 /// As the shard's leader, names the days that are too old for this node and for a majority of the replicas: one node with a wrong
 /// `storage.retention` must not cost the others their raw samples. `None` when nothing was proposed.
-async fn propose_old_days(context: &Arc<NodeContext>, shard: &Shard) -> Option<()> {
+///
+/// `was_full`: whether this process has seen a full replica. It stays set, or the later days would use up the room that the first have freed.
+async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, was_full: &mut bool) -> Option<()> {
     let group = context.groups.get(group_of(shard.id())).filter(|group| group.leads())?;
-    let old_days = |now_ms: i64, age_ms: i64| {
-        let first_kept = now_ms.saturating_sub(age_ms).saturating_sub(SETTLED_MS).div_euclid(DAY_MS);
-        Some(shard.raw_days_before(first_kept)).filter(|days| !days.is_empty())
-    };
+    let old_days = |now_ms: i64, age_ms: i64| Some(shard.raw_days_before(first_kept(now_ms, age_ms))).filter(|days| !days.is_empty());
     let own_ms = context.common.engine.roll_up_after_ms()?;
     // Nearly always there are none, and nobody has to be asked.
     old_days(AgreedTime::of(&context.state())?.expiry_ms(), own_ms)?;
+    let shortened_ms = context.common.engine.retention_shortened_ms()?;
     let now_ms = expiry::present_time(context).await?.expiry_ms();
     let (statuses, voters) = (status::of_members(context).await, group.voters());
+    let replicas: Vec<&wire::NodeStatus> = voters.iter().filter_map(|node| statuses.get(node)).collect();
     // A replica that keeps no rollups would be left with nothing.
-    let mut ages_ms: Vec<i64> =
-        voters.iter().filter_map(|node| statuses.get(node)).map(|status| status.roll_up_after_ms).collect::<Option<_>>()?;
+    let mut ages_ms: Vec<i64> = replicas.iter().map(|status| status.roll_up_after_ms).collect::<Option<_>>()?;
     ages_ms.sort_unstable();
-    let days = old_days(now_ms, own_ms.max(*ages_ms.get(voters.len() / 2)?))?;
-    context.proposals.command(shard.id(), &Command::RollUp { now_ms, days }, Instant::now() + PROPOSE_TIMEOUT).await.ok().map(drop)
+    let mut days = old_days(now_ms, own_ms.max(*ages_ms.get(voters.len() / 2)?))?;
+    let mut finest = Some(Resolution::FiveMinutes);
+    let following: Vec<&wire::NodeStatus> = replicas.into_iter().filter(|status| follows(&group, status)).collect();
+    let free = following.iter().filter_map(|status| status.disk_free_bytes).min().unwrap_or(u64::MAX);
+    *was_full |= following.iter().any(|status| status.disk_full);
+    let is_shortened = days[0] < first_kept(shortened_ms, own_ms);
+    let is_known = following.iter().filter(|status| status.disk_free_bytes.is_some()).count() == voters.len();
+    if is_shortened && !is_known && !*was_full && now_ms < shortened_ms.saturating_add(RESTART_MS) {
+        return None;
+    }
+    if is_shortened && *was_full {
+        days.truncate(1);
+        let (measured, day, closing) = (Arc::clone(shard), days[0], context.closing.clone());
+        let bytes = blocking(move || measured.day_bytes(day, now_ms, &|| !closing.is_cancelled())).await.ok()?;
+        finest = finest_that_frees_room(bytes, free);
+        if finest != Some(Resolution::FiveMinutes) {
+            let kept = if finest.is_some() { "hourly aggregates only" } else { "no aggregates" };
+            tracing::warn!(shard = shard.id(), day, free, ?bytes, "the retention was shortened on a full disk: a day keeps {kept}");
+        }
+    } else {
+        let mut bytes = 0;
+        let fitting = days.iter().take_while(|day| {
+            bytes += shard.raw_bytes(**day);
+            bytes <= free / ORDERED_PART
+        });
+        let count = fitting.count();
+        days.truncate(count.max(1));
+    }
+    let command = Command::RollUp { now_ms, days, finest };
+    context.proposals.command(shard.id(), &command, Instant::now() + PROPOSE_TIMEOUT).await.ok().map(drop)
+}
+
+/// The first day (since 1970) that keeps its raw samples.
+fn first_kept(now_ms: i64, age_ms: i64) -> i64 {
+    now_ms.saturating_sub(age_ms).saturating_sub(SETTLED_MS).div_euclid(DAY_MS)
+}
+
+/// Whether a new entry would reach this replica. One whose disk is nearly used up stays behind, and giving up aggregates would not help it.
+fn follows(group: &Group, status: &wire::NodeStatus) -> bool {
+    let last = group.applied().unwrap_or(0);
+    status.groups.iter().any(|own| own.group == group.id && last.saturating_sub(own.last_index) <= CATCH_UP_ENTRIES_MAX)
+}
+
+/// Aggregates over five minutes have to free half of the day's room, hourly ones any of it. They may take a third of the `free` bytes, which is
+/// less than a replica allows ([`room`]), so that it does not put the day off.
+fn finest_that_frees_room(bytes: DayBytes, free: u64) -> Option<Resolution> {
+    let limits = [(Resolution::FiveMinutes, bytes.raw / 2), (Resolution::Hour, bytes.raw)];
+    limits.into_iter().find(|(finest, limit)| bytes.rollups_from(Some(*finest)) <= (free / 3).min(*limit)).map(|(finest, _)| finest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_day_keeps_the_finest_aggregates_that_fit_and_free_room() {
+        let finest = |rollups, free| finest_that_frees_room(DayBytes { raw: 1000, rollups }, free);
+        assert_eq!(finest([300, 30], 990), Some(Resolution::FiveMinutes));
+        assert_eq!(finest([300, 30], 900), Some(Resolution::Hour), "too little room");
+        assert_eq!(finest([1200, 100], u64::MAX), Some(Resolution::Hour), "larger than the samples");
+        assert_eq!(finest([300, 30], 80), None);
+        assert_eq!(finest([3000, 1001], u64::MAX), None);
+    }
 }

@@ -187,10 +187,10 @@ impl Proposals {
     }
 }
 
-/// Whether applying the batch takes room: deletions only give some back.
+/// Whether applying the batch takes room: deletions and the leader's commands only give some back.
 fn grows(batch: &BatchReader<'_>) -> bool {
     let is_empty = batch.is_empty() && batch.definitions().is_empty() && batch.exemplars().is_empty() && batch.metadata().is_empty();
-    !is_empty || (batch.deletions().is_empty() && batch.removal().is_none())
+    !is_empty || (batch.deletions().is_empty() && batch.removal().is_none() && batch.command().is_none())
 }
 
 /// Assigns batch ids.

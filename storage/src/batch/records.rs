@@ -8,6 +8,7 @@
 //!   9 removal     step (1)  varint(token)  numbers of series as a Roaring bitmap
 //!  11 HA replicas varint(interval)  { varint(first sample) varint(replica) }
 //!  12 command     0 varint(now) { varint(day) }  or  1 varint(first series) varint(count)
+//!                 2: as 0, with hourly aggregates only; 3: as 0, without aggregates
 //! ```
 //! A text is `varint(length) bytes`; times go through zigzag.
 
@@ -19,6 +20,7 @@ use crate::error::{Error, Result};
 use crate::exemplar::{Exemplar, LABEL_CHARS_MAX, Metadata, MetricType};
 use crate::index::{MatchOp, SeriesMatcher};
 use crate::labels::SeriesId;
+use crate::rollup::Resolution;
 use crate::series_set::SeriesSet;
 
 /// The most exemplars, entries of metadata or deletions in one batch.
@@ -94,7 +96,8 @@ impl HaReplicas {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// The raw samples of these days (since 1970) become aggregates. `now_ms` is the cluster's time, in Unix milliseconds.
-    RollUp { now_ms: i64, days: Vec<i64> },
+    /// No aggregates finer than `finest` are made; with `None` the samples are only dropped.
+    RollUp { now_ms: i64, days: Vec<i64>, finest: Option<Resolution> },
     /// A digest of these series will be asked for; see [`crate::Shard::digest`].
     Digest { series: Range<SeriesId> },
 }
@@ -114,8 +117,12 @@ pub(super) fn read_ha_replicas(cursor: &mut Cursor<'_>) -> Result<HaReplicas> {
 
 pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) {
     match command {
-        Command::RollUp { now_ms, days } => {
-            out.push(0);
+        Command::RollUp { now_ms, days, finest } => {
+            out.push(match finest {
+                Some(Resolution::FiveMinutes) => 0,
+                Some(Resolution::Hour) => 2,
+                None => 3,
+            });
             std::iter::once(now_ms).chain(days).for_each(|number| varint::put_signed(out, *number));
         }
         Command::Digest { series } => {
@@ -128,9 +135,14 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) {
 
 pub(super) fn read_command(cursor: &mut Cursor<'_>) -> Result<Command> {
     match cursor.byte()? {
-        0 => {
+        kind @ (0 | 2 | 3) => {
             let now_ms = cursor.signed()?;
             Ok(Command::RollUp {
+                finest: match kind {
+                    0 => Some(Resolution::FiveMinutes),
+                    2 => Some(Resolution::Hour),
+                    _ => None,
+                },
                 now_ms,
                 days: std::iter::from_fn(|| (!cursor.is_empty()).then(|| cursor.signed())).collect::<Result<_>>()?,
             })

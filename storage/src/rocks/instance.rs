@@ -237,6 +237,11 @@ impl Database for Instance {
         Ok(())
     }
 
+    fn set_auto_compaction(&self, family: &str, is_on: bool) -> Result<()> {
+        let option = [("disable_auto_compactions", if is_on { "false" } else { "true" })];
+        self.database.set_options_cf(&self.family(family)?, &option).map_err(|e| failed("set options", e))
+    }
+
     fn sorted_file(&self, file: TemporaryFile) -> Result<SortedFile<'_>> {
         let writer = SstFileWriter::create(&self.bulk);
         writer.open(file.path()).map_err(|e| failed("create sorted file", e))?;

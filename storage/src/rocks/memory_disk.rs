@@ -345,6 +345,10 @@ impl Database for MemoryStore {
         Ok(())
     }
 
+    fn set_auto_compaction(&self, _: &str, _: bool) -> Result<()> {
+        Ok(())
+    }
+
     fn sorted_file(&self, file: TemporaryFile) -> Result<SortedFile<'_>> {
         Ok(Box::new(MemorySortedFile { store: self, file, items: Items::new() }))
     }

@@ -146,6 +146,9 @@ pub(crate) trait Database: Send + Sync {
     /// Rewrites the files of `from..to`, so that what was deleted in them frees its space.
     fn compact(&self, family: &str, from: &[u8], to: &[u8]) -> Result<()>;
 
+    /// Whether the files of a family are merged in the background.
+    fn set_auto_compaction(&self, family: &str, is_on: bool) -> Result<()>;
+
     /// A writer of one sorted file, for a later `ingest`.
     fn sorted_file(&self, file: TemporaryFile) -> Result<SortedFile<'_>>;
 

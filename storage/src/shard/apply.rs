@@ -97,8 +97,8 @@ impl ShardState {
         applied.index = index;
         for command in scratch.commands.drain(..) {
             match command {
-                Command::RollUp { now_ms, days } => {
-                    applied.pending_days.extend(days.into_iter().map(|day| (day, RollUpOrder { index, now_ms })))
+                Command::RollUp { now_ms, days, finest } => {
+                    applied.pending_days.extend(days.into_iter().map(|day| (day, RollUpOrder { index, now_ms, finest })))
                 }
                 Command::Digest { series } => self.keep_view(series, &applied),
             }

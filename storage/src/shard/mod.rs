@@ -46,6 +46,7 @@ use crate::shard::snapshot::SnapshotReader;
 use crate::shard::state::ShardState;
 use crate::state_db::StateDb;
 use crate::state_db::keys::{Owner, TimeBucket, day_of_bucket};
+use crate::state_db::rollups::DayBytes;
 use crate::state_db::sorted_table::TableInfo;
 
 /// See the module's story. Shared by all threads; `apply` and `freeze` take turns.
@@ -372,8 +373,19 @@ impl Shard {
         days
     }
 
-    /// Rolls up the pending days, the oldest first, and answers them. Takes what deletions hide out of days that are rolled up already.
-    pub(crate) fn roll_up(&self, goes_on: &dyn Fn() -> bool) -> Result<Vec<i64>> {
+    /// Bytes of the sealed samples of a day (since 1970).
+    pub fn raw_bytes(&self, day: i64) -> u64 {
+        self.state().tables.list().in_day(day).map(|table| table.bytes).sum()
+    }
+
+    /// What rolling up a day as of `now_ms` would write and free. The first call reads the whole day; it errs once `goes_on` answers false.
+    pub fn day_bytes(&self, day: i64, now_ms: i64, goes_on: &dyn Fn() -> bool) -> Result<DayBytes> {
+        let state = self.state();
+        state.noting(state.day_bytes(day, now_ms, goes_on))
+    }
+
+    /// See [`crate::Engine::roll_up_within`]; answers the days. Takes what deletions hide out of days that are rolled up already.
+    pub(crate) fn roll_up(&self, room: &dyn Fn() -> Option<u64>, goes_on: &dyn Fn() -> bool) -> Result<Vec<i64>> {
         let (state, pending, frozen) = {
             let _no_apply_runs = self.scratch.lock();
             let state = self.state();
@@ -384,12 +396,18 @@ impl Shard {
         };
         frozen.map_or(Ok(()), Frozen::seal)?;
         state.noting(state.clean_rolled_days(goes_on))?;
-        for (day, order) in &pending {
-            state.noting(state.roll_up(*day, *order, goes_on))?;
+        let mut done = Vec::new();
+        for (day, order) in pending {
+            if room().map_or(Ok(true), |room| state.noting(state.fits(day, order, room, goes_on)))? {
+                state.noting(state.roll_up(day, order, goes_on))?;
+                // The next day may need this one's room.
+                state.remove_retired()?;
+                done.push(day);
+            }
         }
         state.remove_retired()?;
         state.forget_tombstones();
-        Ok(pending.into_keys().collect())
+        Ok(done)
     }
 
     /// Whether [`crate::Engine::roll_up`] has something to do.

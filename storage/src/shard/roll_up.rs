@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::batch::{self, BatchReader, Columns, ConflictPolicy};
+use crate::chunk::Encoder;
 use crate::fault::{Result, StorageError};
 use crate::histogram;
 use crate::index::{DAY_MS, MetricId, day_of};
@@ -27,7 +28,7 @@ use crate::shard::state::ShardState;
 use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
 use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};
 use crate::state_db::rollups::{
-    self, RolledDay, RolledDays, RollupKind, RollupMonth, RollupPlace, RollupWriter, base_of, month_of, place_of,
+    self, DayBytes, RolledDay, RolledDays, RollupKind, RollupMonth, RollupPlace, RollupWriter, base_of, month_of, place_of,
 };
 use crate::state_db::sorted_table::SortedTable;
 use crate::tombstones::{Tombstone, Tombstones};
@@ -51,6 +52,31 @@ impl ShardState {
         changed.map(|(day, order)| (*day, *order)).collect()
     }
 
+    /// See [`crate::Shard::day_bytes`].
+    pub fn day_bytes(&self, day: i64, now_ms: i64, goes_on: &dyn Fn() -> bool) -> Result<DayBytes> {
+        let list = self.tables.list();
+        let tables: Vec<Arc<SortedTable>> = list.in_day(day).cloned().collect();
+        let mut bytes = DayBytes { raw: tables.iter().map(|table| table.bytes).sum(), rollups: [0; 2] };
+        if let Some(known) = self.measured_days.lock().get(&day).filter(|known| known.raw == bytes.raw) {
+            return Ok(*known);
+        }
+        let mut encoder = Encoder::new();
+        self.each_series(&tables, &list.tombstones, |_, times, values, histograms| {
+            self.limit_table_memory();
+            for resolution in Resolution::ALL.into_iter().filter(|resolution| !self.is_past(day, now_ms, *resolution)) {
+                bytes.rollups[resolution as usize] += rollups::record_bytes(&mut encoder, day, resolution, (times, values, histograms));
+            }
+            if goes_on() { Ok(()) } else { Err(closing()) }
+        })?;
+        self.measured_days.lock().insert(day, bytes);
+        Ok(bytes)
+    }
+
+    /// Whether the aggregates of a pending day take at most `room` bytes.
+    pub fn fits(&self, day: i64, order: RollUpOrder, room: u64, goes_on: &dyn Fn() -> bool) -> Result<bool> {
+        Ok(order.finest.is_none() || self.day_bytes(day, order.now_ms, goes_on)?.rollups_from(order.finest) <= room)
+    }
+
     /// Rolls up a pending day, unless another thread has. The image must hold the entry that ordered it.
     pub fn roll_up(&self, day: i64, order: RollUpOrder, goes_on: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
@@ -67,20 +93,28 @@ impl ShardState {
         if list.in_day(day).next().is_some() {
             let tombstones = list.durable_tombstones();
             self.clean(list.sealed as u32, &tombstones, goes_on)?;
-            let written = self.write_rollups(day, order.now_ms, (list.sealed as u32, &tombstones), goes_on);
+            let written = self.write_rollups(day, order, (list.sealed as u32, &tombstones), goes_on);
             self.changes.note(day.saturating_mul(DAY_MS));
             written?;
             tracing::info!(shard = self.owner.shard, day, "rolled up old samples");
         }
         self.series.applied().pending_days.remove(&day);
+        self.measured_days.lock().remove(&day);
         Ok(())
     }
 
     /// Replaces the tables of a day by rollups. `tombstones` are all that came before the seal `number`.
-    fn write_rollups(&self, day: i64, now_ms: i64, (number, tombstones): (u32, &Tombstones), goes_on: &dyn Fn() -> bool) -> Result<()> {
+    fn write_rollups(
+        &self,
+        day: i64,
+        order: RollUpOrder,
+        (number, tombstones): (u32, &Tombstones),
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<()> {
         let list = self.tables.list();
         let tables: Vec<Arc<SortedTable>> = list.in_day(day).cloned().collect();
-        let mut kept = Resolution::ALL.map(|resolution| !self.is_past(day, now_ms, resolution));
+        let is_ordered = |resolution: Resolution| order.finest.is_some_and(|finest| finest <= resolution);
+        let mut kept = Resolution::ALL.map(|resolution| is_ordered(resolution) && !self.is_past(day, order.now_ms, resolution));
         let mut days = RolledDays::clone(&list.rolled);
         let begun = days.0.get(&day).copied();
         let before = begun.filter(|before| before.kept != NONE);
@@ -89,6 +123,8 @@ impl ShardState {
             // A resolution that began later has nothing of the series that are there already.
             kept = std::array::from_fn(|at| kept[at] && before.kept[at]);
         }
+        let sealed = tables.iter().map(|table| table.key.seal).max().unwrap_or(0);
+        let sealed = before.map_or(sealed, |before| before.sealed.max(sealed));
         if kept != NONE {
             if begun.is_none() {
                 days.0.insert(day, RolledDay { kept: NONE, sealed: 0, cleaned: number });
@@ -107,9 +143,11 @@ impl ShardState {
                 writer.push(series, times, values, histograms)
             })?;
             writer.finish()?;
-            let sealed = tables.iter().map(|table| table.key.seal).max().unwrap_or(0);
-            let sealed = before.map_or(sealed, |before| before.sealed.max(sealed));
             days.0.insert(day, RolledDay { kept, sealed, cleaned: number });
+            self.write_rolled_days(&days)?;
+        } else if order.finest != Some(Resolution::FiveMinutes) {
+            // The tables are too young to expire. Without this record, those that a crash leaves would be read again.
+            days.0.insert(day, RolledDay { kept: before.map_or(NONE, |before| before.kept), sealed, cleaned: number });
             self.write_rolled_days(&days)?;
         }
         let replaced: Vec<TableKey> = tables.iter().map(|table| table.key).collect();

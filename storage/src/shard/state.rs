@@ -27,7 +27,7 @@ use crate::shard::tables::ShardTables;
 use crate::state_db::StateDb;
 use crate::state_db::catalog::{self, CatalogRecord};
 use crate::state_db::keys::{FAMILY_RAW_PREFIX, Owner, TableKey, TimeBucket, bucket_start, day_of_bucket};
-use crate::state_db::rollups::{self, RolledDays};
+use crate::state_db::rollups::{self, DayBytes, RolledDays};
 use crate::state_db::sorted_table::{SortedTable, TableList};
 use crate::tombstones::Tombstones;
 
@@ -53,6 +53,8 @@ pub(crate) struct ShardState {
     pub(super) digest_view: Ranked<Mutex<Option<DigestView>>>,
     /// Grows before finished rollups are changed in place. Exports and digests that began earlier are void then.
     pub(super) rollup_rewrites: AtomicU64,
+    /// Days that were measured because the disk is full. No other lock is taken while this one is held.
+    pub(super) measured_days: Mutex<BTreeMap<i64, DayBytes>>,
     /// Another content has taken its place. What its last readers find damaged says nothing about that one.
     is_replaced: AtomicBool,
 }
@@ -144,6 +146,7 @@ impl ShardState {
             changes: Changes::default(),
             digest_view: Ranked::mutex(Rank::DigestView, None),
             rollup_rewrites: AtomicU64::new(0),
+            measured_days: Mutex::default(),
             is_replaced: AtomicBool::new(false),
         })
     }

@@ -24,6 +24,7 @@ use crate::state_db::table_writer::SortedFiles;
 
 const FACT_HASH_KEY: &[u8] = b"hash key";
 const FACT_EXPIRED: &[u8] = b"expired";
+const FACT_RETENTION: &[u8] = b"retention";
 const FACT_GENERATION: &[u8] = b"generation";
 
 /// Sizes and times of the engine.
@@ -87,6 +88,8 @@ pub(crate) struct StateDb {
     first_bucket: AtomicI64,
     latest_expiry_ms: AtomicI64,
     expired_ms: Mutex<[i64; 3]>,
+    /// See [`Self::note_retention`].
+    retention_shortened_ms: Mutex<Option<i64>>,
     hash_key: Mutex<Option<HashKey>>,
     generation: Mutex<u32>,
 }
@@ -125,6 +128,7 @@ impl StateDb {
             first_bucket: AtomicI64::new(i64::MIN),
             latest_expiry_ms: AtomicI64::new(i64::MIN),
             expired_ms: Mutex::new(expired_ms),
+            retention_shortened_ms: Mutex::default(),
             hash_key: Mutex::new(hash_key),
             generation: Mutex::new(generation),
         })
@@ -188,6 +192,32 @@ impl StateDb {
             return Ok(());
         }
         catalog::write_fact(&self.rocks, FACT_EXPIRED, Some(expired_ms.map(i64::to_le_bytes).as_flattened()))
+    }
+
+    /// Compares the retention of raw samples with that of the run before, once, and makes both it and the time of a shortening durable.
+    pub fn note_retention(&self, now_ms: i64) -> Result<()> {
+        let mut shortened_ms = self.retention_shortened_ms.lock();
+        if shortened_ms.is_some() {
+            return Ok(());
+        }
+        let numbers = |bytes: [u8; 16]| std::array::from_fn(|at| i64::from_le_bytes(bytes.as_chunks().0[at]));
+        let before: Option<[i64; 2]> = read_fact(&self.rocks, FACT_RETENTION)?.map(numbers);
+        let retention_ms = self.options.retention_ms;
+        let since_ms = match before {
+            Some([before_ms, _]) if retention_ms < before_ms => now_ms,
+            Some([before_ms, since_ms]) if retention_ms == before_ms => since_ms,
+            _ => i64::MIN,
+        };
+        *shortened_ms = Some(since_ms);
+        if before == Some([retention_ms, since_ms]) {
+            return Ok(());
+        }
+        catalog::write_fact(&self.rocks, FACT_RETENTION, Some([retention_ms, since_ms].map(i64::to_le_bytes).as_flattened()))
+    }
+
+    /// See [`crate::Engine::retention_shortened_ms`].
+    pub fn retention_shortened_ms(&self) -> Option<i64> {
+        *self.retention_shortened_ms.lock()
     }
 
     /// Sets the first bucket that is kept. It may be earlier than before: then a clock was ahead, and what comes now is kept again.

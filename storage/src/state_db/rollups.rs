@@ -25,6 +25,8 @@ const MONTH_DAYS: i64 = 32;
 /// Days are counted from this far before 1970, so that their numbers are not negative.
 const DAY_BIAS: i64 = 1 << 31;
 const KEY_BYTES: usize = 8 + 2 + 4 + 12;
+/// About what a key takes in a file, where it shares its beginning with the one before.
+const STORED_KEY_BYTES: usize = 16;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// How long rollups are kept, in milliseconds; 0: there are none of this resolution.
@@ -46,6 +48,22 @@ impl RollupRetention {
     /// The longest.
     pub fn longest_ms(&self) -> i64 {
         self.five_minutes_ms.max(self.hour_ms)
+    }
+}
+
+/// What one day of a shard takes on disk, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DayBytes {
+    /// Its sealed samples.
+    pub raw: u64,
+    /// The aggregates that they would become, by [`Resolution`]; 0 for a resolution that is not kept.
+    pub rollups: [u64; 2],
+}
+
+impl DayBytes {
+    /// The aggregates of this resolution and of coarser ones.
+    pub fn rollups_from(&self, finest: Option<Resolution>) -> u64 {
+        finest.map_or(0, |finest| self.rollups[finest as usize..].iter().sum())
     }
 }
 
@@ -301,6 +319,21 @@ impl<'a> RollupWriter<'a> {
     fn month(&self, resolution: Resolution, kind: RollupKind) -> RollupMonth {
         RollupMonth { owner: self.owner, resolution, kind, month: month_of(self.day) }
     }
+}
+
+/// Bytes that a series' samples of a day take as records of one resolution, before compression.
+pub(crate) fn record_bytes(encoder: &mut Encoder, day: i64, resolution: Resolution, samples: (&[i64], &[f64], &[Sample])) -> u64 {
+    let (times, values, histograms) = samples;
+    let (mut buckets, mut records) = (Vec::new(), Vec::new());
+    rollup::fold(times, values, resolution.width_ms(), &mut buckets);
+    if !buckets.is_empty() {
+        rollup::encode(base_of(day), &buckets, encoder, &mut records);
+    }
+    let histograms = one_of_each_bucket(histograms, resolution.width_ms());
+    if !histograms.is_empty() {
+        histogram::chunk::encode(encoder, base_of(day), &histograms, &mut records);
+    }
+    (STORED_KEY_BYTES + records.len()) as u64
 }
 
 /// What the times in the records of a day are counted from.

@@ -106,7 +106,7 @@ impl History {
     fn order_roll_up(&mut self) -> Bytes {
         let day = self.time().div_euclid(DAY_MS);
         self.trace.push(format!("order to roll up the day from {}", day * DAY_MS - BASE_MS));
-        command(&Command::RollUp { now_ms: BASE_MS, days: vec![day] })
+        command(&Command::RollUp { now_ms: BASE_MS, days: vec![day], finest: Some(tern_storage::rollup::Resolution::FiveMinutes) })
     }
 
     fn write(&mut self) -> Bytes {

@@ -6,6 +6,7 @@
 //! ```text
 //! varint(index)  varint(token)  candidates as a Roaring bitmap
 //! from data version 5 on:  varint(term)  varint(count) { varint(day) varint(index) varint(now) }  HA tracker  journal
+//! if a pending day does not get all aggregates:  { resolutions left out (1) } for each pending day
 //! ```
 
 pub mod ha_tracker;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
 use crate::labels::SeriesId;
+use crate::rollup::Resolution;
 use crate::series_set::SeriesSet;
 use ha_tracker::HaTracker;
 use journal::Journal;
@@ -52,6 +54,8 @@ pub(crate) struct RollUpOrder {
     pub index: u64,
     /// The cluster's time then, in Unix milliseconds.
     pub now_ms: i64,
+    /// No finer aggregates are made; `None`: none at all.
+    pub finest: Option<Resolution>,
 }
 
 impl Removals {
@@ -79,6 +83,10 @@ impl AppliedState {
         }
         self.ha_tracker.encode(&mut out);
         self.journal.encode(&mut out);
+        let left_out = self.pending_days.values().map(|order| order.finest.map_or(Resolution::ALL.len() as u8, |finest| finest as u8));
+        if left_out.clone().any(|count| count > 0) {
+            out.extend(left_out);
+        }
         out
     }
 
@@ -94,10 +102,16 @@ impl AppliedState {
         }
         state.term = cursor.varint()?;
         for _ in 0..cursor.count(bytes.len())? {
-            state.pending_days.insert(cursor.signed()?, RollUpOrder { index: cursor.varint()?, now_ms: cursor.signed()? });
+            let finest = Some(Resolution::FiveMinutes);
+            state.pending_days.insert(cursor.signed()?, RollUpOrder { index: cursor.varint()?, now_ms: cursor.signed()?, finest });
         }
         state.ha_tracker = Arc::new(HaTracker::decode(&mut cursor)?);
         state.journal = Journal::decode(&mut cursor)?;
+        if !cursor.is_empty() {
+            for order in state.pending_days.values_mut() {
+                order.finest = Resolution::ALL.get(usize::from(cursor.byte()?)).copied();
+            }
+        }
         if cursor.is_empty() { Ok(state) } else { Err(cursor.corrupt("bytes left over")) }
     }
 }
