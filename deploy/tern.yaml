@@ -108,7 +108,7 @@ raft:
   # A node that has not heard of a leader for this long answers writes and strong reads 503 with Retry-After, because it is on the
   # smaller side of a partition. At least twice election_timeout_max.
   quorum_wait: 1800ms
-  # Sealed log kept, a shard, so that a node that was away catches up from the log instead of copying the whole shard.
+  # Sealed log kept, a shard, so that a node that was away catches up from the log instead of copying the whole shard. At most 1/64 of the disk.
   log_retain_bytes: 128MiB
   # Leadership is spread evenly over the nodes after the cluster was calm for this long. 0s: never.
   balance_after: 10s
@@ -138,7 +138,7 @@ storage:
   # the log is purged.
   head_bytes: 256MiB
   head_age: 15m
-  # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays.
+  # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays. At most a sixteenth of the disk.
   log_bytes: 1GiB
   # Exemplars that each shard keeps, about 200 bytes each; the oldest go first. Set it alike on all nodes. 0: none.
   exemplars_max: 16384
@@ -148,7 +148,7 @@ storage:
   scrub_bytes_per_second: 16MiB
   # With less room than this on the disk the node answers writes 503 with Retry-After and hands its leaderships over; with less
   # than half of it, it also follows its leaders only in small things. Queries, deletions, expiry and elections go on, and all
-  # the rest when there is room again. 0: a twentieth of the disk, at least 1GiB and at most 10GiB.
+  # the rest when there is room again. 0: a twentieth of the disk, from 1GiB to 10GiB, and at most a quarter of a small one.
   free_bytes_min: 0
   # Size of a file that holds room in reserve: removed when there is less than a quarter of the above. 0: none.
   reserve_bytes: 64MiB

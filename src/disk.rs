@@ -14,6 +14,7 @@ use tls::NodeTls;
 
 use crate::config::Settings;
 use crate::system::blocking::spawn_blocking;
+use crate::system::disk_space;
 use crate::system::open_files::OpenFiles;
 
 /// Opens log and state, mended if need be. Mending the log waits until the others answer.
@@ -47,7 +48,14 @@ type Opened<T> = Result<T, String>;
 async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogDb>> {
     let folder = folder.to_path_buf();
     let job = spawn_blocking(move || {
-        let options = LogOptions { open_files_max: files.for_log(), ..LogOptions::default() };
+        let (usual, part) = (LogOptions::default(), disk_space::log_part_bytes(&folder));
+        let options = LogOptions {
+            open_files_max: files.for_log(),
+            memtable_bytes: (usual.memtable_bytes as u64).min(part) as usize,
+            wal_bytes_max: usual.wal_bytes_max.min(part.saturating_mul(4)),
+            reclaim_bytes_min: usual.reclaim_bytes_min.min(part.saturating_mul(2)),
+            ..usual
+        };
         let opened = LogDb::open(&folder.join("log"), options).and_then(|log| Ok((log.check_high_water()?, log)));
         match judge(opened, &folder, "log")? {
             Err(reason) => Ok(Err(reason)),

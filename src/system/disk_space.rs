@@ -24,6 +24,10 @@ const RESERVE_FILE: &str = "reserve";
 const FREE_PART: u64 = 20;
 const FREE_BYTES_LEAST: u64 = 1 << 30;
 const FREE_BYTES_MOST: u64 = 10 << 30;
+/// But never more than this part of a small disk.
+const FREE_PART_OF_SMALL: u64 = 4;
+/// See [`log_part_bytes`].
+const LOG_PART: u64 = 64;
 
 /// Asks the file system that `path` is on.
 pub fn room(path: &Path) -> io::Result<Room> {
@@ -37,6 +41,12 @@ pub fn room(path: &Path) -> io::Result<Room> {
         answer.assume_init()
     };
     Ok(Room { free: answer.f_bavail * answer.f_frsize, total: answer.f_blocks * answer.f_frsize })
+}
+
+/// Bytes that one part of the Raft log may take on the disk of `folder`: a memtable, or what one shard retains. The usual sizes would fill a
+/// small disk with no samples on it.
+pub fn log_part_bytes(folder: &Path) -> u64 {
+    room(folder).ok().filter(|room| room.total > 0).map_or(u64::MAX, |room| room.total / LOG_PART)
 }
 
 /// Tells the node about its disk until `stop` is cancelled.
@@ -91,9 +101,10 @@ impl Watcher {
     }
 }
 
-fn free_bytes_min(setting: u64, total: u64) -> u64 {
+/// The room below which writes are refused, from `storage.free_bytes_min` and the size of the disk.
+pub fn free_bytes_min(setting: u64, total: u64) -> u64 {
     match setting {
-        0 => (total / FREE_PART).clamp(FREE_BYTES_LEAST, FREE_BYTES_MOST),
+        0 => (total / FREE_PART).clamp(FREE_BYTES_LEAST, FREE_BYTES_MOST).min(total / FREE_PART_OF_SMALL),
         bytes => bytes,
     }
 }
@@ -142,7 +153,8 @@ mod tests {
 
     #[test]
     fn without_a_setting_it_is_a_part_of_the_disk_within_bounds() {
-        assert_eq!(free_bytes_min(0, 1 << 30), FREE_BYTES_LEAST);
+        assert_eq!(free_bytes_min(0, 900 << 20), 225 << 20);
+        assert_eq!(free_bytes_min(0, 8 << 30), FREE_BYTES_LEAST);
         assert_eq!(free_bytes_min(0, 100 << 30), 5 << 30);
         assert_eq!(free_bytes_min(0, 1 << 44), FREE_BYTES_MOST);
         assert_eq!(free_bytes_min(7, 1 << 44), 7);
