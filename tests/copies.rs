@@ -184,3 +184,106 @@ async fn a_backup_restores_every_sample_into_another_cluster() -> TestResult {
     source.finish()?;
     target.finish()
 }
+
+/// A node, and a folder for its backups.
+struct BackedUp {
+    place: tempfile::TempDir,
+    cluster: Cluster,
+    /// Noon (UTC) four days ago, in seconds.
+    noon: i64,
+}
+
+impl BackedUp {
+    async fn start() -> anyhow::Result<BackedUp> {
+        let cluster = Cluster::start_with(TERN, 1, &["--web-enable-admin-api", "true"]).await?;
+        Ok(BackedUp { place: tempfile::tempdir()?, cluster, noon: (recent_second() / 86_400 - 4) * 86_400 + 43_200 })
+    }
+
+    /// An hour of samples, a minute apart, `day` days after `noon`.
+    async fn write(&self, job: &str, day: i64) -> TestResult {
+        let samples: Value = (0..60).map(|at| element("kept", &[("job", job)], self.noon + day * 86_400 + at * MINUTE, at)).collect();
+        expect_status(&self.cluster.client(1).ingest(&samples).await?, 204);
+        Ok(())
+    }
+
+    /// Answers how many days were fetched.
+    fn back_up(&self) -> anyhow::Result<usize> {
+        Ok(tern(self.place.path(), &["backup", "copy"], &self.cluster)?.matches(" samples, ").count())
+    }
+
+    fn file(&self, day: i64) -> std::path::PathBuf {
+        let (year, month, day) = promql::time_text::civil_from_days(self.noon / 86_400 + day);
+        self.place.path().join(format!("copy/{year:04}-{month:02}-{day:02}.jsonl.gz"))
+    }
+}
+
+/// Every sample of a node.
+async fn export(cluster: &Cluster) -> anyhow::Result<String> {
+    Ok(cluster.client(1).get("/api/v1/export", &[("match[]", "kept")]).await?.text())
+}
+
+#[tokio::test]
+async fn changes_of_old_days_reach_the_backup_and_it_is_restored_without_its_cluster() -> TestResult {
+    let source = BackedUp::start().await?;
+    for (job, day) in [("a", 0), ("a", 1), ("deleted", 1), ("a", 2)] {
+        source.write(job, day).await?;
+    }
+    assert_eq!((source.back_up()?, source.back_up()?), (3, 0));
+    source.write("late", 0).await?;
+    assert_eq!(source.back_up()?, 1);
+    let before = std::fs::read(source.file(1))?;
+    expect_status(&source.cluster.client(1).post("/api/v1/admin/tsdb/delete_series?match[]={job=%22deleted%22}", &[], "").await?, 204);
+    assert_eq!(source.back_up()?, 1);
+    assert_eq!(std::fs::read(source.file(1).with_extension("gz.previous"))?, before, "the deletion can be undone");
+
+    let mut flipped = std::fs::read(source.file(0))?;
+    let middle = flipped.len() / 2;
+    flipped[middle] ^= 0x10;
+    std::fs::write(source.file(0), flipped)?;
+    std::fs::write(source.file(1), "")?;
+    std::fs::remove_file(source.file(2))?;
+    let target = one_node().await?;
+    let (succeeded, printed) = run(source.place.path(), &["restore", "copy"], &target)?;
+    ensure!(!succeeded && printed.contains("3 of 3 files"), "{printed}");
+    assert_eq!(export(&target).await?, "", "nothing of a damaged file is stored");
+    assert_eq!(source.back_up()?, 3);
+
+    // Only the files are left. The nightly backup meets the new cluster before somebody restores it.
+    let expected = export(&source.cluster).await?;
+    let BackedUp { place, cluster, noon } = source;
+    cluster.finish()?;
+    let successor = BackedUp { place, cluster: target, noon };
+    successor.write("new", 2).await?;
+    assert_eq!(successor.back_up()?, 1);
+    let (moved, cold) = (tempfile::tempdir()?, one_node().await?);
+    std::fs::rename(successor.place.path().join("copy"), moved.path().join("copy"))?;
+    tern(moved.path(), &["restore", "copy"], &cold)?;
+    assert_eq!(export(&cold).await?, expected + &export(&successor.cluster).await?);
+    successor.cluster.finish()?;
+    cold.finish()
+}
+
+#[tokio::test]
+async fn aggregates_are_backed_up_but_never_replace_raw_samples() -> TestResult {
+    let mut source = BackedUp::start().await?;
+    source.write("a", 0).await?;
+    source.back_up()?;
+    let raw = std::fs::read(source.file(0))?;
+    source.write("a", 1).await?;
+    expect_status(&source.cluster.client(1).post("/debug/flush", &[], "").await?, 204);
+    for retention in ["1d", "15d"] {
+        source.cluster.terminate(1).await?;
+        source.cluster.set_arguments(&["--storage-retention", retention]);
+        source.cluster.start_node(1)?;
+        source.cluster.wait_ready().await?;
+        wait::until("both days to be rolled up", LIMIT, || async {
+            let text = export(&source.cluster).await.map_err(|error| error.to_string())?;
+            let line: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
+            if line["timestamps"].as_array().is_some_and(|times| (1..30).contains(&times.len())) { Ok(()) } else { Err(text) }
+        })
+        .await?;
+        assert_eq!(source.back_up()?, usize::from(retention == "1d"));
+        assert_eq!((std::fs::read(source.file(0))?, source.file(1).exists()), (raw.clone(), true));
+    }
+    source.cluster.finish()
+}

@@ -102,6 +102,7 @@ fn bulk_reads() -> Routes {
         .route("/api/v1/read", post(remote_read::read))
         .route("/api/v1/export", get(export::json_lines).post(export::json_lines))
         .route("/api/v1/export/csv", get(export::csv).post(export::csv))
+        .route("/api/v1/export/digest", get(export::digest))
         .route("/federate", get(federate::federate))
 }
 

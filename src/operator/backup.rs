@@ -1,33 +1,38 @@
-//! `tern backup` and `tern restore`: the samples of a cluster as files, one a day, and back into any cluster.
+//! `tern backup`: the samples of a cluster as files, one a day.
 //!
 //! A file `2026-12-20.jsonl.gz` holds one day (UTC) as `/api/v1/export` answers it: a strong read, so everything that was acknowledged before,
-//! of all shards. A day that may still grow is `2026-12-20.partial.jsonl.gz`, and is fetched again by the next backup; the others are not.
-//! Restoring the same twice changes nothing, so what broke off is just begun again.
+//! of all shards. A day is fetched again when its digest differs from that in the manifest, or its file is missing or damaged. The digest is
+//! computed from the samples, so it needs no state on the nodes and sees every kind of change: late samples, imports, overwrites, deletions.
+//!
+//! A backup that runs after an accident must not destroy the copy that would repair it:
+//!
+//! - A file that is replaced by one with fewer samples stays as `….jsonl.gz.previous`, a damaged one as `….damaged`. Neither is restored.
+//! - A file of another cluster stays as `2026-12-20.earlier-TIME.jsonl.gz`, which is restored too.
+//! - A day that retention has rolled up or cut short does not replace its file.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use flate2::Compression;
-use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use http_body_util::BodyExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::Value;
 
 use crate::admin_client::{Ask, Reached};
 use crate::clock;
 use crate::operator::backup_place::{BackupPlace, OpenPlace};
-use crate::operator::part::{Part, Wanted, retention_ms};
+use crate::operator::manifest::{self, Entry, Manifest, SAMPLES};
 
 const DAY_MS: i64 = 86_400_000;
-/// How long after its end a day is fetched for the last time: samples come late.
-const LATE_MS: i64 = 3_600_000;
-const COMPLETE: &str = ".jsonl.gz";
-const PARTIAL: &str = ".partial.jsonl.gz";
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const ALL_SERIES: &str = r#"{__name__!=""}"#;
+const NO_SERIES: &str = r#"{__name__="a",__name__="b"}"#;
 
 /// `tern backup`
 #[derive(Clone, Debug)]
@@ -35,60 +40,171 @@ pub struct Backup {
     pub place: BackupPlace,
 }
 
-/// `tern restore`
-#[derive(Clone, Debug)]
-pub struct Restore {
-    pub place: BackupPlace,
-    pub part: Part,
+/// The `data` of `/api/v1/export/digest`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Digest {
+    samples: u64,
+    hash: String,
+    aged: bool,
+    history_ms: i64,
+}
+
+/// What a backup has of a day.
+enum Found {
+    Nothing,
+    /// As the manifest describes it.
+    Known(Entry),
+    /// A whole file with samples that the manifest does not describe.
+    Unknown,
+    /// Damaged, or missing though the manifest names it.
+    Lost,
+}
+
+/// One backup under way.
+struct Run<'a> {
+    cluster: &'a Reached,
+    cluster_id: String,
+    shown: &'a BackupPlace,
+    place: OpenPlace,
+    /// What was there at the beginning: bytes by name.
+    files: BTreeMap<String, u64>,
+    manifest: Manifest,
+    now_ms: i64,
 }
 
 impl Backup {
-    /// Prints each file when it is there.
+    /// Prints each file when it is there. Errs at the end if a file is lost that the cluster cannot replace; the other days are backed up then.
     pub async fn run(&self, cluster: &Reached) -> anyhow::Result<()> {
         let place = self.place.open()?;
-        let there = place.names().await?;
+        let files = place.files().await?;
+        let manifest = Manifest::read(&place, &files).await?;
+        let status = data(cluster, "/api/v1/status/cluster").await?;
+        let cluster_id = status["clusterId"].as_str().unwrap_or_default().to_owned();
         let now_ms = clock::now_ms();
-        let oldest_ms = now_ms - retention_ms(cluster).await?;
-        for day in oldest_ms.div_euclid(DAY_MS)..=now_ms.div_euclid(DAY_MS) {
-            let (complete, partial) = (date(day) + COMPLETE, date(day) + PARTIAL);
-            if there.contains(&complete) {
-                if there.contains(&partial) {
-                    place.remove(&partial).await?;
-                }
-                continue;
+        let today = now_ms.div_euclid(DAY_MS);
+        let mut run = Run { cluster, cluster_id, shown: &self.place, place, files, manifest, now_ms };
+        let history_ms = run.digest(today, NO_SERIES).await?.history_ms;
+        let mut lost = Vec::new();
+        for day in now_ms.saturating_sub(history_ms).max(0).div_euclid(DAY_MS)..=today {
+            if !run.back_up(day).await.with_context(|| format!("back up {}", date(day)))? {
+                lost.push(date(day));
             }
-            let is_over = now_ms >= (day + 1) * DAY_MS + LATE_MS;
-            let name = if is_over { &complete } else { &partial };
-            let bytes = fetch(cluster, day, &place, name).await.with_context(|| format!("back up {}", date(day)))?;
-            if is_over && there.contains(&partial) {
-                place.remove(&partial).await?;
-            }
-            println!("{}/{name}: {bytes} bytes", self.place);
         }
+        ensure!(
+            lost.is_empty(),
+            "the files of {} are damaged, and the cluster has none of their samples any more. Take them from another copy, or remove them",
+            lost.join(", ")
+        );
         Ok(())
     }
 }
 
-/// Writes one day beside the others, and puts it in its place when it is on disk as a whole.
-async fn fetch(cluster: &Reached, day: i64, place: &OpenPlace, name: &str) -> anyhow::Result<u64> {
-    let all = utf8_percent_encode(r#"{__name__!=""}"#, NON_ALPHANUMERIC);
+impl Run<'_> {
+    /// Brings one day up to date. False if its file is damaged and stays so.
+    async fn back_up(&mut self, day: i64) -> anyhow::Result<bool> {
+        let name = date(day) + SAMPLES;
+        // A year of such days is read neither here nor by the cluster, which tells their age without any series.
+        let is_complete = |bytes: &u64| self.manifest.files.get(&name).is_none_or(|entry| entry.bytes == *bytes && !entry.is_partial);
+        if self.files.get(&name).is_some_and(is_complete) && self.digest(day, NO_SERIES).await?.aged {
+            return Ok(true);
+        }
+        let found = self.find(&name).await?;
+        let digest = self.digest(day, ALL_SERIES).await?;
+        let is_partial = self.now_ms < (day + 1) * DAY_MS;
+        let earlier = format!("{}.earlier-{}{SAMPLES}", date(day), self.now_ms);
+        let aside = match found {
+            Found::Known(entry) if entry.hash == digest.hash => {
+                if entry.is_partial != is_partial || entry.cluster != self.cluster_id {
+                    self.note(&name, Some(Entry { is_partial, cluster: self.cluster_id.clone(), ..entry })).await?;
+                }
+                return Ok(true);
+            }
+            Found::Known(entry) if entry.cluster == self.cluster_id && !digest.aged => {
+                (digest.samples < entry.samples).then(|| format!("{name}.previous"))
+            }
+            Found::Lost if digest.samples == 0 && self.files.contains_key(&name) => return Ok(false),
+            Found::Lost if digest.samples == 0 => {
+                eprintln!("{}/{name} is gone, and the cluster has no samples of that day", self.shown);
+                return self.note(&name, None).await.map(|()| true);
+            }
+            _ if digest.samples == 0 => return Ok(true),
+            Found::Known(_) | Found::Unknown => Some(earlier),
+            Found::Lost => self.files.contains_key(&name).then(|| format!("{name}.damaged")),
+            Found::Nothing => None,
+        };
+        let unfinished = self.place.unfinished(&name)?;
+        let ask = Ask::get(request("/api/v1/export", day, ALL_SERIES));
+        retrying(self.cluster, async || fetch_once(self.cluster, &ask, &unfinished).await).await?;
+        let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
+        if let Some(aside) = aside {
+            self.place.copy(&name, &aside).await?;
+            println!("{}/{aside}: what the backup had of that day before", self.shown);
+        }
+        self.place.keep(&unfinished, &name).await?;
+        let Digest { samples, hash, aged, .. } = digest;
+        self.note(&name, Some(Entry { cluster: self.cluster_id.clone(), samples, hash, is_partial, bytes, crc32c })).await?;
+        println!("{}/{name}: {samples} samples, {bytes} bytes{}", self.shown, if aged { " (what retention has left)" } else { "" });
+        Ok(true)
+    }
+
+    /// A folder's files are read. A bucket has checksums of its own and charges for downloads: there the size has to do.
+    async fn find(&self, name: &str) -> anyhow::Result<Found> {
+        let entry = self.manifest.files.get(name);
+        let Some(&bytes) = self.files.get(name) else { return Ok(if entry.is_some() { Found::Lost } else { Found::Nothing }) };
+        if let Some(entry) = entry.filter(|entry| entry.bytes == bytes && matches!(self.place, OpenPlace::Bucket(..))) {
+            return Ok(Found::Known(entry.clone()));
+        }
+        let path = self.place.fetch(name).await?;
+        if let Some(entry) = entry.filter(|entry| manifest::checksum(&path).is_ok_and(|checksum| checksum == entry.crc32c)) {
+            return Ok(Found::Known(entry.clone()));
+        }
+        Ok(match manifest::verify(&path) {
+            Ok(0) if entry.is_none() => Found::Nothing,
+            Ok(0) => Found::Lost,
+            Ok(_) => Found::Unknown,
+            Err(error) => {
+                eprintln!("{}/{name} is damaged: {error}", self.shown);
+                Found::Lost
+            }
+        })
+    }
+
+    async fn digest(&self, day: i64, selector: &str) -> anyhow::Result<Digest> {
+        let path = request("/api/v1/export/digest", day, selector);
+        Ok(serde_json::from_value(retrying(self.cluster, async || data(self.cluster, &path).await).await?)?)
+    }
+
+    async fn note(&mut self, name: &str, entry: Option<Entry>) -> anyhow::Result<()> {
+        match entry {
+            Some(entry) => self.manifest.files.insert(name.to_owned(), entry),
+            None => self.manifest.files.remove(name),
+        };
+        self.manifest.write(&self.place).await
+    }
+}
+
+fn request(path: &str, day: i64, selector: &str) -> String {
     let (start, end) = (seconds(day * DAY_MS), seconds((day + 1) * DAY_MS - 1));
-    let ask = Ask::get(format!("/api/v1/export?match[]={all}&start={start}&end={end}&consistency=strong"));
-    let unfinished = place.unfinished(name)?;
-    let mut tries = 0;
-    loop {
-        tries += 1;
-        match fetch_once(cluster, &ask, &unfinished).await {
-            Ok(()) => break,
-            Err(error) if tries >= cluster.addresses.len().max(3) => return Err(error),
-            // A node that ends takes its answers along; another one goes on.
+    format!("{path}?match[]={}&start={start}&end={end}&consistency=strong", utf8_percent_encode(selector, NON_ALPHANUMERIC))
+}
+
+/// The `data` of an answer.
+async fn data(cluster: &Reached, path: &str) -> anyhow::Result<Value> {
+    let body = cluster.ask(&Ask::get(path)).await?.into_body().collect().await?.to_bytes();
+    Ok(serde_json::from_slice::<Value>(&body)?["data"].take())
+}
+
+/// A node that ends takes its answers along; another one goes on.
+async fn retrying<T>(cluster: &Reached, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    for _ in 1..cluster.addresses.len().max(3) {
+        match attempt().await {
+            Ok(done) => return Ok(done),
             Err(error) => eprintln!("{error:#}; once more"),
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-    let bytes = std::fs::metadata(&unfinished)?.len();
-    place.keep(&unfinished, name).await?;
-    Ok(bytes)
+    attempt().await
 }
 
 async fn fetch_once(cluster: &Reached, ask: &Ask, path: &Path) -> anyhow::Result<()> {
@@ -102,48 +218,6 @@ async fn fetch_once(cluster: &Reached, ask: &Ask, path: &Path) -> anyhow::Result
     }
     packed.finish()?.into_inner().map_err(|error| error.into_error())?.sync_all()?;
     Ok(())
-}
-
-impl Restore {
-    pub async fn run(&self, cluster: &Reached) -> anyhow::Result<()> {
-        let wanted = self.part.wanted(cluster).await?;
-        let place = self.place.open()?;
-        let names = self.wanted_names(place.names().await?);
-        ensure!(!names.is_empty(), "{} has no files of `tern backup`", self.place);
-        let mut failed = 0;
-        for name in &names {
-            match restore(cluster, &wanted, &place, name).await {
-                Ok(samples) => println!("{}/{name}: {samples} samples", self.place),
-                Err(error) => {
-                    eprintln!("{}/{name}: {error:#}", self.place);
-                    failed += 1;
-                }
-            }
-        }
-        ensure!(failed == 0, "{failed} of {} files were not restored as a whole", names.len());
-        Ok(())
-    }
-
-    /// Those of days that may hold something wanted, the oldest first.
-    fn wanted_names(&self, mut names: Vec<String>) -> Vec<String> {
-        let complete: BTreeSet<String> = names.iter().filter(|name| !name.ends_with(PARTIAL)).cloned().collect();
-        // A backup that was stopped may have left an older copy beside a complete day.
-        let is_older = |name: &String| name.strip_suffix(PARTIAL).is_some_and(|day| complete.contains(&format!("{day}{COMPLETE}")));
-        names.retain(|name| name.ends_with(COMPLETE) && !is_older(name));
-        names.sort();
-        let (first, last) = (date(self.part.start_ms.div_euclid(DAY_MS)), date(self.part.end_ms.div_euclid(DAY_MS)));
-        names.retain(|name| name.get(..10).is_some_and(|day| first.as_str() <= day && day <= last.as_str()));
-        names
-    }
-}
-
-async fn restore(cluster: &Reached, wanted: &Wanted, place: &OpenPlace, name: &str) -> anyhow::Result<usize> {
-    let file = place.fetch(name).await?;
-    let mut storing = wanted.store(cluster, &[]);
-    for line in BufReader::new(MultiGzDecoder::new(BufReader::new(File::open(file)?))).lines() {
-        storing.push_line(&line?).await?;
-    }
-    storing.finish().await
 }
 
 /// `2026-12-20`

@@ -1,5 +1,6 @@
 //! Where a backup lies: a folder, or a bucket (`s3://BUCKET/PREFIX`).
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -58,15 +59,18 @@ impl BackupPlace {
 }
 
 impl OpenPlace {
-    /// The files that are there; none when nothing was ever written.
-    pub async fn names(&self) -> anyhow::Result<Vec<String>> {
+    /// The sizes of the files in bytes, by name; none when nothing was ever written.
+    pub async fn files(&self) -> anyhow::Result<BTreeMap<String, u64>> {
         match self {
-            OpenPlace::Folder(folder) if !folder.exists() => Ok(Vec::new()),
+            OpenPlace::Folder(folder) if !folder.exists() => Ok(BTreeMap::new()),
             OpenPlace::Folder(folder) => {
                 let entries = fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
-                Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+                Ok(entries
+                    .flatten()
+                    .filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?.len())))
+                    .collect())
             }
-            OpenPlace::Bucket(bucket, _) => bucket.names().await,
+            OpenPlace::Bucket(bucket, _) => bucket.files().await,
         }
     }
 
@@ -105,6 +109,20 @@ impl OpenPlace {
                 Ok(path)
             }
         }
+    }
+
+    /// Gives a file a second name, in the place of what had it. The file of the first name may then be replaced.
+    pub async fn copy(&self, name: &str, copy: &str) -> anyhow::Result<()> {
+        let (source, unfinished) = (self.fetch(name).await?, self.unfinished(copy)?);
+        let _ = fs::remove_file(&unfinished);
+        // Some file systems have no links.
+        if fs::hard_link(&source, &unfinished).is_err() {
+            fs::copy(&source, &unfinished).and_then(|_| File::open(&unfinished)?.sync_all()).with_context(|| format!("copy {name}"))?;
+        }
+        self.keep(&unfinished, copy).await?;
+        // Renaming a link to another link of the same file leaves both.
+        let _ = fs::remove_file(&unfinished);
+        Ok(())
     }
 
     pub async fn remove(&self, name: &str) -> anyhow::Result<()> {

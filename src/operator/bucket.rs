@@ -1,6 +1,7 @@
 //! Files in a bucket of S3, or of what speaks like it. `rusty-s3` signs the requests; the credentials come from where the tools of AWS
 //! look first: the environment.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -61,9 +62,9 @@ impl Bucket {
         Ok(Bucket { bucket, credentials, prefix, client, part_bytes: PART_BYTES })
     }
 
-    /// The names of all files.
-    pub async fn names(&self) -> anyhow::Result<Vec<String>> {
-        let (mut names, mut token) = (Vec::new(), None::<String>);
+    /// The sizes of all files in bytes, by name.
+    pub async fn files(&self) -> anyhow::Result<BTreeMap<String, u64>> {
+        let (mut names, mut token) = (BTreeMap::new(), None::<String>);
         loop {
             let mut list = self.bucket.list_objects_v2(Some(&self.credentials));
             list.with_prefix(&self.prefix);
@@ -72,8 +73,11 @@ impl Bucket {
             }
             let text = text(self.call(Method::GET, list.sign(VALID), Vec::new()).await?).await?;
             let answer = ListObjectsV2::parse_response(&text).context("read the list of objects")?;
-            let keys = answer.contents.iter().filter_map(|object| object.key.strip_prefix(&self.prefix));
-            names.extend(keys.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned));
+            let keys = answer
+                .contents
+                .iter()
+                .filter_map(|object| Some((object.key.strip_prefix(&self.prefix)?.to_owned(), object.size.unwrap_or(0))));
+            names.extend(keys.filter(|(name, _)| !name.is_empty() && !name.contains('/')));
             token = answer.next_continuation_token;
             if token.is_none() {
                 return Ok(names);
@@ -188,8 +192,6 @@ fn next_part(file: &mut File, bytes_max: usize) -> std::io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use tern_jepsen::peers::bucket_server::BucketServer;
 
     use super::*;
@@ -214,9 +216,9 @@ mod tests {
             assert_eq!(std::fs::read(&copy).unwrap(), content, "{length}");
         }
         // The server lists two at a time.
-        assert_eq!(bucket.names().await.unwrap(), ["0", "1000", "1001", "4500", "7"]);
+        assert_eq!(Vec::from_iter(bucket.files().await.unwrap().into_keys()), ["0", "1000", "1001", "4500", "7"]);
         bucket.remove("1000").await.unwrap();
-        assert_eq!(bucket.names().await.unwrap(), ["0", "1001", "4500", "7"]);
+        assert_eq!(Vec::from_iter(bucket.files().await.unwrap().into_keys()), ["0", "1001", "4500", "7"]);
         assert!(server.keys().iter().all(|key| key.starts_with("copies/of/tern/")), "{:?}", server.keys());
         let error = bucket.get("1000", &copy).await.unwrap_err();
         assert!(error.to_string().contains("404"), "{error}");

@@ -61,7 +61,7 @@ impl Part {
 }
 
 /// How long the cluster keeps samples.
-pub async fn retention_ms(cluster: &Reached) -> anyhow::Result<i64> {
+async fn retention_ms(cluster: &Reached) -> anyhow::Result<i64> {
     let answer = cluster.ask(&Ask::get("/api/v1/status/runtimeinfo")).await?;
     let answer: Value = serde_json::from_slice(&answer.into_body().collect().await?.to_bytes())?;
     answer["data"]["storageRetention"].as_str().and_then(parse_duration_words).context("the node does not say how long it keeps samples")

@@ -169,6 +169,7 @@ const NOT_CALLED: [(&str, &str); 21] = [
     ("/import/prometheus", "lines; has tests of its own"),
     ("/import/prometheus/{path}", "lines; has tests of its own"),
     ("/export", "lines; has tests of its own"),
+    ("/export/digest", "the tests of backups ask it"),
     ("/export/csv", "lines; has tests of its own"),
     ("/admin/tsdb/delete_series", "changes data; has tests of its own"),
     ("/admin/tsdb/clean_tombstones", "changes data; has tests of its own"),

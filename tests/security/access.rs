@@ -93,6 +93,7 @@ const PATHS: &[(&str, &str, Need)] = &[
     ("GET", "/api/v1/status/walreplay", READ),
     ("POST", "/api/v1/read", READ),
     ("GET", "/api/v1/export?match[]=x", READ),
+    ("GET", "/api/v1/export/digest?match[]=x", READ),
     ("GET", "/api/v1/export/csv?match[]=x", READ),
     ("GET", "/federate?match[]=x", READ),
     ("POST", "/ingest/metrics", WRITE),

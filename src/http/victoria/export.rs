@@ -1,4 +1,5 @@
 //! `GET`, `POST /api/v1/export` and `/api/v1/export/csv`: whole series out of the store, as VictoriaMetrics gives them.
+//! `GET /api/v1/export/digest` is Tern's own: it tells `tern backup` whether an export would differ from the last one.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -10,6 +11,8 @@ use formats::csv::encode::RowFields;
 use formats::json_lines::encode::{ROWS_DEFAULT, write_series};
 use formats::stored_series::StoredSeries;
 use formats::time_text::EARLIEST_MS;
+use serde_json::json;
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::clock;
 use crate::http::App;
@@ -20,11 +23,13 @@ use crate::http::params::Params;
 use crate::http::request;
 use crate::http::transport::answer;
 use crate::query::failure::QueryFailure;
+use crate::query::whole_series::SeriesStream;
 
 /// `match[]`, `start`, `end`, `max_rows_per_line`. (`reduce_mem_usage` changes nothing: memory is always bounded.)
 pub async fn json_lines(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let rows_max = params.limit("max_rows_per_line")?.unwrap_or(ROWS_DEFAULT);
-    export(&app, read, &headers, &params, "application/stream+json", move |out, series| Ok(write_series(out, series, rows_max)?)).await
+    export(&app, read, &headers, &params, "application/stream+json", each(move |out, series| Ok(write_series(out, series, rows_max)?)))
+        .await
 }
 
 /// The same parameters, and `format`: the fields of a row.
@@ -32,11 +37,52 @@ pub async fn csv(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, pa
     let format =
         params.get("format").ok_or_else(|| Failure::parameter("format", "is missing, e.g. __name__,job,__value__,__timestamp__"))?;
     let fields = RowFields::parse(format).map_err(|problem| Failure::parameter("format", problem))?;
-    export(&app, read, &headers, &params, "text/csv; charset=utf-8", move |out, series| {
+    let write = each(move |out, series| {
         series.require_floats("CSV").map_err(|problem| QueryFailure::Execution(problem.to_string()))?;
         Ok(fields.write_series(out, series)?)
-    })
-    .await
+    });
+    export(&app, read, &headers, &params, "text/csv; charset=utf-8", write).await
+}
+
+/// `match[]`, `start`, `end`. Reads what an export would, and answers `samples`, a `hash` over labels, times and values, `aged`: whether
+/// retention has dropped or rolled up samples from `start` on, as far as this node's replicas tell, and `historyMs`: the longest retention.
+pub async fn digest(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
+    let start_ms = params.time("start")?.unwrap_or(EARLIEST_MS);
+    let (engine, history_ms) = (Arc::clone(&app.engine), app.settings.storage.history().as_millis() as i64);
+    let write = move |out: &mut dyn Write, mut selected: SeriesStream| {
+        let (mut hash, mut samples, mut bytes) = (Xxh3::new(), 0, Vec::new());
+        while let Some(mut series) = selected.next()? {
+            samples += series.timestamps.len() + series.histograms.len();
+            bytes.clear();
+            bytes.extend((series.timestamps.len() as u64).to_le_bytes());
+            bytes.extend(series.timestamps.drain(..).flat_map(i64::to_le_bytes));
+            bytes.extend(series.values.drain(..).flat_map(f64::to_le_bytes));
+            // Floats are not worth being printed; labels and histograms are few.
+            write!(bytes, "{}", series.labels)?;
+            if !series.histograms.is_empty() {
+                write_series(&mut bytes, &series, ROWS_DEFAULT)?;
+            }
+            hash.update(&bytes);
+        }
+        // After the reading: samples may have aged meanwhile.
+        let oldest_ms = engine.expired_ms().max(clock::now_ms().saturating_sub(history_ms));
+        let aged = start_ms < oldest_ms || engine.shards().iter().any(|shard| shard.has_rollups_since(start_ms));
+        let data = json!({"samples": samples, "hash": format!("{:032x}", hash.digest128()), "aged": aged, "historyMs": history_ms});
+        Ok(write!(out, "{}", json!({"status": "success", "data": data}))?)
+    };
+    export(&app, read, &headers, &params, "application/json", write).await
+}
+
+/// Writes one series after the other.
+fn each(
+    write: impl Fn(&mut dyn Write, &StoredSeries) -> Result<(), QueryFailure>,
+) -> impl Fn(&mut dyn Write, SeriesStream) -> Result<(), QueryFailure> {
+    move |out, mut selected| {
+        while let Some(series) = selected.next()? {
+            write(out, &series)?;
+        }
+        Ok(())
+    }
 }
 
 async fn export(
@@ -45,7 +91,7 @@ async fn export(
     headers: &HeaderMap,
     params: &Params,
     content_type: &'static str,
-    write: impl Fn(&mut dyn Write, &StoredSeries) -> Result<(), QueryFailure> + Send + 'static,
+    write: impl Fn(&mut dyn Write, SeriesStream) -> Result<(), QueryFailure> + Send + 'static,
 ) -> Result<Response, Failure> {
     let mut selectors = request::selectors(app, params)?;
     if selectors.is_empty() {
@@ -61,12 +107,6 @@ async fn export(
     let series = app.queries.whole_series(consistency, read.admitted).await?;
     let mut head = [(header::CONTENT_TYPE, content_type)].into_response();
     answer::add_warnings(&mut head, &series.warnings);
-    let written = answer::respond(read.delivery, head, move |out| {
-        let mut selected = series.select(&selectors, start_ms, end_ms)?;
-        while let Some(series) = selected.next()? {
-            write(out, &series)?;
-        }
-        Ok(())
-    });
+    let written = answer::respond(read.delivery, head, move |out| write(out, series.select(&selectors, start_ms, end_ms)?));
     Ok(written.await?)
 }

@@ -883,6 +883,37 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Lines'}
         default: {$ref: '#/components/responses/Error'}
+  /export/digest:
+    get:
+      tags: [read]
+      operationId: export-digest
+      summary: Count and hash of what an export would hold, by which `tern backup` finds days that have changed
+      parameters:
+        - {$ref: '#/components/parameters/matchRequired'}
+        - {$ref: '#/components/parameters/start'}
+        - {$ref: '#/components/parameters/end'}
+        - {$ref: '#/components/parameters/consistency'}
+        - {$ref: '#/components/parameters/extraLabel'}
+        - {$ref: '#/components/parameters/extraFilters'}
+      responses:
+        '200':
+          description: The digest.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [status, data]
+                properties:
+                  status: {type: string}
+                  data:
+                    type: object
+                    required: [samples, hash, aged, historyMs]
+                    properties:
+                      samples: {type: integer}
+                      hash: {type: string, description: 'Over labels, times and values. It may change with the version of Tern.'}
+                      aged: {type: boolean, description: Retention has dropped or rolled up samples from `start` on.}
+                      historyMs: {type: integer, description: How long samples or aggregates are kept.}
+        default: {$ref: '#/components/responses/Error'}
   /export/csv:
     get:
       tags: [read]

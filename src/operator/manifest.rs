@@ -1,0 +1,76 @@
+//! `manifest.json` of a backup: for each day's file, what it was made from and how to tell that it is whole.
+//!
+//! It only saves work and notices missing files. Without it a backup can be restored all the same, and the next `tern backup` writes it anew.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Write};
+use std::path::Path;
+
+use flate2::read::MultiGzDecoder;
+use serde::{Deserialize, Serialize};
+
+use crate::operator::backup_place::OpenPlace;
+
+const NAME: &str = "manifest.json";
+/// The end of the names of all files that are restored.
+pub const SAMPLES: &str = ".jsonl.gz";
+
+/// Entries by the name of their file.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Manifest {
+    pub files: BTreeMap<String, Entry>,
+}
+
+/// One day's file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Entry {
+    /// The id of the cluster that it came from.
+    pub cluster: String,
+    /// Of `/api/v1/export/digest`, asked just before the export. What came in between makes the next backup fetch the day again.
+    pub samples: u64,
+    pub hash: String,
+    /// Whether it was fetched before the day's end.
+    pub is_partial: bool,
+    pub bytes: u64,
+    pub crc32c: u32,
+}
+
+impl Manifest {
+    /// Empty if there is none among `files`, or it is damaged.
+    pub async fn read(place: &OpenPlace, files: &BTreeMap<String, u64>) -> anyhow::Result<Manifest> {
+        if !files.contains_key(NAME) {
+            return Ok(Manifest::default());
+        }
+        let bytes = std::fs::read(place.fetch(NAME).await?)?;
+        Ok(serde_json::from_slice(&bytes).inspect_err(|error| eprintln!("{NAME} is damaged and is not used: {error}")).unwrap_or_default())
+    }
+
+    /// Replaces the one that is there, as a whole.
+    pub async fn write(&self, place: &OpenPlace) -> anyhow::Result<()> {
+        let unfinished = place.unfinished(NAME)?;
+        let mut file = File::create(&unfinished)?;
+        file.write_all(&serde_json::to_vec_pretty(self)?)?;
+        file.sync_all()?;
+        place.keep(&unfinished, NAME).await
+    }
+}
+
+/// The CRC-32C of a file.
+pub fn checksum(path: &Path) -> io::Result<u32> {
+    let (mut file, mut checksum) = (BufReader::with_capacity(1 << 20, File::open(path)?), 0);
+    loop {
+        let piece = file.fill_buf()?;
+        if piece.is_empty() {
+            return Ok(checksum);
+        }
+        checksum = crc32c::crc32c_append(checksum, piece);
+        let length = piece.len();
+        file.consume(length);
+    }
+}
+
+/// Uncompresses a file, for gzip's own checksum; answers the bytes of its content. Errs if it is damaged.
+pub fn verify(path: &Path) -> io::Result<u64> {
+    io::copy(&mut MultiGzDecoder::new(BufReader::new(File::open(path)?)), &mut io::sink())
+}
