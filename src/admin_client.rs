@@ -13,6 +13,7 @@ use hyper::{Method, Response, StatusCode};
 use scraping::prometheus_config::HttpConfig;
 use serde_json::Value;
 
+use crate::trust::RENEWAL;
 use crate::web_client::request::Request;
 use crate::web_client::{Limits, WebClient, read_http_config};
 
@@ -193,5 +194,9 @@ async fn open(address: &str, client: &WebClient, ask: &Ask) -> anyhow::Result<Re
     let url = format!("{scheme}{}{}", address.trim_end_matches('/'), ask.path);
     let request = Request::new(ask.method.clone(), &url).map_err(anyhow::Error::msg).with_context(|| address.to_owned())?;
     let answer = client.send(request.with_body(ask.body.clone())).await;
-    answer.map_err(anyhow::Error::msg).with_context(|| format!("reach {address}"))
+    let explain = |error: String| match error.to_lowercase().contains("expired") {
+        true => anyhow::anyhow!("{error}. {RENEWAL}"),
+        false => anyhow::Error::msg(error),
+    };
+    answer.map_err(explain).with_context(|| format!("reach {address}"))
 }

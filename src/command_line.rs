@@ -9,7 +9,7 @@ use clap_complete::Shell;
 
 use crate::admin_client::AdminRequest;
 use crate::config::{ConfigError, Layers, Manual};
-use crate::operator::{Backup, BackupPlace, FoundCluster, GrowCluster, Import, Part, Place, Restore, Top};
+use crate::operator::{Backup, BackupPlace, FoundCluster, GrowCluster, Import, Part, Place, RenewCertificates, Restore, Top};
 use crate::rule_tool::{CheckRules, TestRules};
 
 /// The end of the year 9999, in milliseconds since 1970.
@@ -36,6 +36,7 @@ pub enum Invocation {
     FoundCluster(FoundCluster),
     /// The same for a node more.
     GrowCluster(GrowCluster),
+    Renew(RenewCertificates),
     Admin {
         target: AdminTarget,
         request: AdminRequest,
@@ -159,6 +160,7 @@ fn init_invocation(flags: &ArgMatches) -> Invocation {
             aliases,
             place,
         }),
+        None if flags.get_flag("renew") => Invocation::Renew(RenewCertificates { folder, aliases }),
         None => {
             let hosts = flags.get_many::<String>("hosts").into_iter().flatten().cloned().collect();
             Invocation::FoundCluster(FoundCluster { folder, hosts, aliases, place })
@@ -355,11 +357,11 @@ fn init_command() -> Command {
         .value_name("FOLDER")
         .default_value("tern-cluster")
         .value_parser(clap::value_parser!(PathBuf))
-        .help("Folder to be written, or, with --add, the one that was");
+        .help("Folder to be written, or, with --add or --renew, the one that was");
     let hosts = Arg::new("hosts")
         .value_name("HOST")
         .num_args(1..)
-        .required_unless_present("add")
+        .required_unless_present_any(["add", "renew"])
         .help("Where the nodes will be, as all of them and their users reach it: HOST or HOST:PORT (9201). One, three or five");
     let add = Arg::new("add").long("add").value_name("HOST").conflicts_with("hosts").help("Write the files of a further node");
     let here =
@@ -375,10 +377,15 @@ fn init_command() -> Command {
         .requires("add")
         .value_parser(clap::value_parser!(u64))
         .help("With --add: the dead node that the new one replaces");
-    Command::new("init")
-        .about("Write configuration, certificates and accounts for a new cluster")
-        .arg(hosts)
-        .args([add, instead_of, alias, folder, here])
+    let renew = Arg::new("renew").long("renew").action(ArgAction::SetTrue).help("Write new certificates for all nodes and authorities");
+    Command::new("init").about("Write configuration, certificates and accounts for a new cluster").arg(hosts).args([
+        add,
+        renew.conflicts_with_all(["hosts", "add"]),
+        instead_of,
+        alias,
+        folder,
+        here,
+    ])
 }
 
 /// Options that say which cluster is meant.
@@ -419,7 +426,7 @@ fn backup_commands() -> [Command; 3] {
     let place =
         |help: &'static str| Arg::new("place").value_name("PLACE").required(true).value_parser(clap::value_parser!(BackupPlace)).help(help);
     let backup = Command::new("backup")
-        .about("Copy all samples of a running cluster into files, one a day; later only what is new")
+        .about("Copy all samples of a running cluster into files, one a day; later only days that have changed")
         .arg(place("A folder, or s3://BUCKET/PREFIX; one with earlier backups goes on from them"))
         .args(target_arguments());
     let restore = Command::new("restore")

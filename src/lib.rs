@@ -70,6 +70,7 @@ fn invoke() -> anyhow::Result<()> {
         Invocation::PrintVersion => println!("tern {}", version::TERN),
         Invocation::FoundCluster(found) => print!("{}", found.run()?),
         Invocation::GrowCluster(grow) => print!("{}", grow.run()?),
+        Invocation::Renew(renew) => print!("{}", renew.run()?),
         Invocation::Backup { target, backup } => wait_for(backup.run(&reach(&target)?))?,
         Invocation::Restore { target, restore } => wait_for(restore.run(&reach(&target)?))?,
         Invocation::Import { target, import } => wait_for(import.run(&reach(&target)?))?,

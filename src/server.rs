@@ -129,6 +129,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let forwarding = tokio::spawn(Arc::clone(&app.forwarder).run(stop.clone()));
     let scraping = tokio::spawn(Arc::clone(&app.scraper).run(stop.clone()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::tell_file_problems(Arc::clone(&app))));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_node_facts(Arc::clone(&app))));
     tracing::info!(node = app.node.id(), "tern serves");
     tokio::spawn(service_manager::announce(Arc::clone(&app.node), stop.clone()));
 
@@ -230,6 +231,7 @@ async fn start(
         metrics,
         alertmanager,
         accounts: trust.accounts.clone(),
+        trust: trust.clone(),
         wrong_credentials: RateLimitedLog::default(),
         otlp_start_times: Arc::default(),
         started_ms: clock::now_ms(),
@@ -316,6 +318,7 @@ fn grpc_by_id(peers: &[Peer]) -> BTreeMap<u64, String> {
 fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
     let raft = &settings.raft;
     let storage = &settings.storage;
+    let log_part = disk_space::log_part_bytes(&settings.data_dir);
     raft::Settings {
         heartbeat_interval: raft.heartbeat,
         election_timeout_min: raft.election_timeout_min,
@@ -324,12 +327,12 @@ fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
         merge_bytes_max: raft.merge_bytes,
         in_flight_bytes_max: raft.in_flight_bytes,
         quorum_wait: raft.quorum_wait,
-        log_retain_bytes: raft.log_retain_bytes as u64,
+        log_retain_bytes: (raft.log_retain_bytes as u64).min(log_part),
         balance_interval: raft.balance_after,
         consistency_check_interval: raft.consistency_check_interval,
         seal_bytes: storage.head_bytes as u64,
         seal_interval: storage.head_age,
-        seal_log_bytes: storage.log_bytes as u64,
+        seal_log_bytes: (storage.log_bytes as u64).min(log_part.saturating_mul(4)),
         shards_per_node: settings.cluster.shards_per_node,
         replicas: settings.cluster.replication_factor,
         replace_after: settings.cluster.replace_after,

@@ -1,14 +1,33 @@
 //! What this process shows to others and whom it believes: certificates and accounts, kept as fresh as their files.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use promql::time_text::format_rfc3339_ms;
+use serde::{Deserialize, Serialize};
 use tls::{FileError, NodeTls, WebTls};
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::Authenticator;
+use crate::clock;
 use crate::config::Settings;
 use crate::system::blocking::spawn_blocking;
+
+/// From so long before a certificate expires, the log, `tern admin status` and the alert `TernCertificateExpires` warn of it.
+pub const EXPIRY_WARNING_MS: i64 = 30 * 86_400_000;
+/// What an operator does then.
+pub const RENEWAL: &str = "Run `tern init --renew` and the commands that it prints, or replace the file; no restart is needed.";
+const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// A certificate in use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Certificate {
+    /// The setting that names its file: `tls.node_ca`, ….
+    pub setting: String,
+    /// Unix milliseconds.
+    pub expires_ms: i64,
+}
 
 /// None where a setting is empty: in the clear, or everybody may do everything. Cheap to copy.
 #[derive(Clone)]
@@ -32,9 +51,38 @@ impl Trust {
         })
     }
 
-    /// Looks at the files until told to stop.
+    /// The certificates in use, and their authorities.
+    pub fn certificates(&self) -> Vec<Certificate> {
+        let (node, web) = (self.node.as_deref().map(NodeTls::expiry), self.web.as_deref().map(WebTls::expiry));
+        let all = [
+            ("tls.node_certificate", node.and_then(|expiry| expiry.certificate)),
+            ("tls.node_ca", node.and_then(|expiry| expiry.authority)),
+            ("tls.web_certificate", web.and_then(|expiry| expiry.certificate)),
+            ("tls.web_client_ca", web.and_then(|expiry| expiry.authority)),
+        ];
+        all.into_iter().filter_map(|(setting, end)| Some(Certificate { setting: setting.to_owned(), expires_ms: end? * 1000 })).collect()
+    }
+
+    /// Looks at the files until told to stop, and logs certificates that expire: every hour, and at once when one has.
     pub async fn keep_fresh(self, interval: Duration, stop: CancellationToken) {
-        while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
+        let mut logged: Option<(Instant, Vec<(Certificate, bool)>)> = None;
+        loop {
+            let now_ms = clock::now_ms();
+            let expiring = self.certificates().into_iter().filter(|it| it.expires_ms - now_ms < EXPIRY_WARNING_MS);
+            let expiring: Vec<(Certificate, bool)> = expiring.map(|it| (it.clone(), it.expires_ms < now_ms)).collect();
+            if logged.as_ref().is_none_or(|(at, before)| at.elapsed() >= EXPIRY_LOG_INTERVAL || *before != expiring) {
+                for (Certificate { setting, expires_ms }, has_expired) in &expiring {
+                    let time = format_rfc3339_ms(*expires_ms);
+                    match has_expired {
+                        true => tracing::error!("the certificate of {setting} has expired, at {time}. {RENEWAL}"),
+                        false => tracing::warn!("the certificate of {setting} expires at {time}. {RENEWAL}"),
+                    }
+                }
+                logged = Some((Instant::now(), expiring));
+            }
+            if stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_none() {
+                return;
+            }
             let trust = self.clone();
             let _ = spawn_blocking(move || trust.refresh()).await;
         }

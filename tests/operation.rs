@@ -47,7 +47,7 @@ async fn a_cluster_with_tls_and_accounts_is_up_in_three_commands() -> TestResult
     let start = |id: u64| {
         let own = folder.join(format!("node-{id}"));
         let mut command = Command::new(TERN);
-        command.arg("server").arg("--config").arg(own.join("tern.yaml"));
+        command.arg("server").arg("--config").arg(own.join("tern.yaml")).args(["--tls-reload-interval", "100ms"]);
         Process::start(&format!("node {id}"), &mut command, &own.join("log"))
     };
     let [first, second, third] = [start(1)?, start(2)?, start(3)?];
@@ -81,6 +81,29 @@ async fn a_cluster_with_tls_and_accounts_is_up_in_three_commands() -> TestResult
     })
     .await?;
     expect_status(&Client::secure(&base, Some(&authority), None)?.get("/api/v1/query", &[("query", "1")]).await?, 401);
+
+    // New certificates are taken up while the nodes run, and a client that has the old authority goes on.
+    let expiries = || async {
+        let (_, json) = tern(&["admin", "--cluster", &folder_text, "status", "--json"]).map_err(|error| error.to_string())?;
+        let status: Value = serde_json::from_str(&json).map_err(|_| json.clone())?;
+        let certificates = status["nodes"].as_array().into_iter().flatten().filter_map(|node| node["certificates"].as_array()).flatten();
+        let times: Vec<i64> = certificates.filter_map(|certificate| certificate["expiresMs"].as_i64()).collect();
+        if times.len() == 9 { Ok(times) } else { Err(json) }
+    };
+    let before = wait::until("three certificates of each node", LIMIT, expiries).await?.into_iter().max();
+    let (renewed, said) = tern(&["init", "--renew", "--folder", &folder_text])?;
+    ensure!(renewed.status.success(), "{said}");
+    wait::until("the new certificates to be in use", LIMIT, || async {
+        let times = expiries().await?;
+        if times.iter().copied().min() > before { Ok(()) } else { Err(format!("{times:?}")) }
+    })
+    .await?;
+    let page = Client::secure(&base, Some(&authority), Some(&authorization))?.get("/metrics", &[]).await?.text();
+    ensure!(page.contains("\ntern_certificate_expiry_timestamp_seconds{setting=\"tls.node_ca\"} "), "{page:.300}");
+    third.kill()?;
+    let third = start(3)?;
+    let said = wait::until("a node to join again with its new certificate", LIMIT, is_well).await?;
+    ensure!(said.contains("The first certificate expires in 3649d"), "{said}");
 
     third.kill()?;
     let said = wait::until("the dead node to be missed", LIMIT, || async {

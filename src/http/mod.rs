@@ -32,6 +32,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use admin::file_problems::tell_file_problems;
 pub use admin::health::reload_files;
+pub use admin::node_facts::publish_node_facts;
 pub use admission::Lanes;
 use formats::otlp::replicas::StartTimes;
 use promql::labels::{Labels, LabelsBuilder};
@@ -80,6 +81,8 @@ pub struct App {
     pub alertmanager: AlertManager,
     /// None: everybody may do everything.
     pub accounts: Option<Arc<Authenticator>>,
+    /// For the expiry of certificates.
+    pub trust: crate::trust::Trust,
     /// Bounds how often the log tells of them.
     pub wrong_credentials: RateLimitedLog,
     /// Of OpenTelemetry's counters, to notice replicas that write one series.

@@ -4,20 +4,25 @@
 
 mod cluster_folder;
 mod new_cluster;
+mod renewal;
 mod table;
 mod status_report;
 mod top;
 mod part;
 mod bucket;
 mod backup_place;
+mod manifest;
 mod backup;
+mod restore;
 mod import;
 
-pub use backup::{Backup, Restore};
+pub use backup::Backup;
 pub use backup_place::BackupPlace;
 pub use cluster_folder::ClusterFolder;
 pub use import::Import;
 pub use new_cluster::{FoundCluster, GrowCluster, Place};
 pub use part::Part;
+pub use renewal::RenewCertificates;
+pub use restore::Restore;
 pub use status_report::{status_report, upgrade_report};
 pub use top::Top;

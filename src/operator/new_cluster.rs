@@ -17,9 +17,9 @@ use crate::clock;
 const HTTP_PORT: u16 = 9201;
 const GRPC_PORT_OFFSET: u16 = 100;
 /// Ids beyond those in use that each certificate names. A node gets a new id when it joins, and when it replaces its own damaged disk.
-const SPARE_IDS: u64 = 32;
-const NODE_AUTHORITY: &str = "Tern, between nodes";
-const USER_AUTHORITY: &str = "Tern, for users";
+pub const SPARE_IDS: u64 = 32;
+pub const NODE_AUTHORITY: &str = "Tern, between nodes";
+pub const USER_AUTHORITY: &str = "Tern, for users";
 /// The accounts that every cluster begins with: name and roles.
 const ACCOUNTS: [(&str, &str); 4] = [("admin", "read, write, admin"), ("prometheus", "read, write"), ("grafana", "read"), ("tern", "read")];
 /// Rules about Tern itself, see deploy/runbook.md.
@@ -128,7 +128,7 @@ impl GrowCluster {
 }
 
 /// Since 1970.
-fn now() -> Duration {
+pub fn now() -> Duration {
     Duration::from_millis(clock::now_ms().unsigned_abs())
 }
 
@@ -287,7 +287,7 @@ impl NodeWriter<'_> {
     }
 }
 
-fn host_of(address: &str) -> &str {
+pub fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 

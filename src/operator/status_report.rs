@@ -4,9 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use promql::time_text::format_rfc3339_ms;
+use raft::meta::observed::CATCH_UP_ENTRIES_MAX;
 use serde_json::Value;
 
 use crate::operator::table::table;
+use crate::trust::{EXPIRY_WARNING_MS, RENEWAL};
 
 /// Entries behind the newest that any node knows, from which on a replica counts as behind.
 const LAG_MAX: u64 = 10_000;
@@ -25,7 +28,9 @@ pub struct StatusReport {
 /// `now_ms`: milliseconds since 1970.
 pub fn status_report(status: &Value, now_ms: i64) -> StatusReport {
     let cluster = Cluster::read(status);
-    let mut problems = cluster.problems();
+    // An expired certificate is the cause of what follows.
+    let mut problems = cluster.expiring_certificates(now_ms);
+    problems.extend(cluster.problems());
     problems.extend(cluster.mixed_versions());
     problems.extend(refused_samples(&status["refusals"]));
     problems.extend(cluster.file_problems());
@@ -37,6 +42,9 @@ pub fn status_report(status: &Value, now_ms: i64) -> StatusReport {
     };
     let mut text = format!("{} node(s), {shards} shards: {verdict}\n\n", cluster.nodes.len());
     text.push_str(&table(HEADER, cluster.nodes.iter().map(|node| cluster.row(node, now_ms))));
+    if let Some((expires_ms, _)) = cluster.certificates().into_keys().next().filter(|(expires_ms, _)| *expires_ms >= now_ms) {
+        text.push_str(&format!("\nThe first certificate expires in {}.\n", duration(expires_ms - now_ms)));
+    }
     text.push_str(&list(&problems));
     StatusReport { text, is_well: problems.is_empty() }
 }
@@ -225,6 +233,57 @@ impl<'a> Cluster<'a> {
         (versions.len() > 1).then(|| (format!("Nodes have different versions: {names}."), remedy))
     }
 
+    /// The nodes that have a certificate, by its expiry in Unix milliseconds and its setting.
+    fn certificates(&self) -> BTreeMap<(i64, &str), Vec<String>> {
+        let mut nodes: BTreeMap<(i64, &str), Vec<String>> = BTreeMap::new();
+        for node in &self.nodes {
+            let certificates = node.json["certificates"].as_array().into_iter().flatten();
+            for key in certificates.filter_map(|certificate| certificate["expiresMs"].as_i64().zip(certificate["setting"].as_str())) {
+                nodes.entry(key).or_default().push(node.id.to_string());
+            }
+        }
+        nodes
+    }
+
+    fn expiring_certificates(&self, now_ms: i64) -> Vec<Problem> {
+        let expiring = self.certificates().into_iter().filter(|((expires_ms, _), _)| expires_ms.saturating_sub(now_ms) < EXPIRY_WARNING_MS);
+        let problem = |((expires_ms, setting), ids): ((i64, &str), Vec<String>)| {
+            let when = if expires_ms < now_ms { "has expired".to_owned() } else { format!("expires in {}", duration(expires_ms - now_ms)) };
+            (
+                format!("The certificate of node {} ({setting}) {when}, at {}.", ids.join(", "), format_rfc3339_ms(expires_ms)),
+                RENEWAL.to_owned(),
+            )
+        };
+        expiring.map(problem).collect()
+    }
+
+    /// What frees room on this node's full disk, and nothing that does not.
+    fn disk_remedy(&self, node: &NodeView) -> String {
+        let usage = &node.json["diskUse"];
+        let bytes = |name: &str| usage[name].as_f64().unwrap_or(0.0);
+        let mut remedies = vec!["Enlarge the disk, or remove other files from it.".to_owned()];
+        let copies: Vec<&str> = usage["copies"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        if !copies.is_empty() {
+            remedies.push(format!("Remove these copies if you need them no more: {}.", copies.join(" ")));
+        }
+        let (least, free) = (bytes("freeBytesMin"), node.disk().map_or(0.0, |(free, _)| free));
+        let (samples, aggregates) = (bytes("oldSampleBytes"), bytes("aggregateBytes"));
+        if node.replicas.iter().any(|replica| self.behind(replica) > CATCH_UP_ENTRIES_MAX) {
+            remedies.push(
+                "It has fallen behind, so a shorter retention does not reach it. It can be replaced: see TernDiskFull in the runbook."
+                    .into(),
+            );
+        } else if samples + aggregates > least - free && samples > 0.0 {
+            remedies.push(format!("Or shorten storage.retention on all nodes and restart them: older samples take {}.", size(samples)));
+        }
+        if samples + aggregates > least - free && aggregates > samples {
+            remedies.push(format!("Or shorten storage.retention_5m and storage.retention_1h: aggregates take {}.", size(aggregates)));
+        }
+        let now = if least > 0.0 { format!(" (now {}; {} are free)", size(least), size(free)) } else { String::new() };
+        remedies.push(format!("Or lower storage.free_bytes_min{now} and restart it. It takes writes again by itself when there is room."));
+        remedies.join("\n  ")
+    }
+
     /// Each once, with the nodes that have it. They do not hold up an upgrade, which may be their cure.
     fn file_problems(&self) -> Vec<Problem> {
         let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -248,12 +307,11 @@ impl<'a> Cluster<'a> {
         }
         let is_nearly_full = node.disk().is_some_and(|(free, all)| free < all * FREE_SHARE_MIN);
         if node.json["diskFull"] == true {
-            let remedy = "Make room on its disk, or shorten storage.retention on all nodes. It takes writes again by itself.";
-            found.push((format!("Node {id} takes no writes: its disk is full."), remedy.to_owned()));
+            found.push((format!("Node {id} takes no writes: its disk is full."), self.disk_remedy(node)));
         } else if is_nearly_full {
             found.push((
                 format!("The disk of node {id} is nearly full."),
-                "Make room, or shorten storage.retention on all nodes.".to_owned(),
+                "Enlarge it or remove other files, or keep less: see TernDiskFull in the runbook.".to_owned(),
             ));
         }
         let damaged: Vec<String> =
@@ -301,6 +359,10 @@ fn group_name(group: u64) -> String {
         Some(shard) => format!("shard {shard}"),
         None => "the meta group".to_owned(),
     }
+}
+
+fn size(bytes: f64) -> String {
+    if bytes < 1e9 { format!("{:.0} MB", bytes / 1e6) } else { format!("{:.1} GB", bytes / 1e9) }
 }
 
 /// The two greatest units.
@@ -364,6 +426,34 @@ mod tests {
             assert!(report.text.contains(expected), "{expected}: {}", report.text);
         }
         assert!(!report.is_well);
+    }
+
+    #[test]
+    fn a_full_disk_gets_the_remedies_that_help_there() {
+        let text = |samples: f64, aggregates: f64, applied: u64| {
+            let mut full = node(1, &[group(0, Some(2), applied)]);
+            (full["diskFull"], full["diskFreeBytes"]) = (true.into(), 4e9.into());
+            full["diskUse"] =
+                json!({"freeBytesMin": 5e9, "oldSampleBytes": samples, "aggregateBytes": aggregates, "copies": ["/d/damaged-1"]});
+            status_report(&json!({"nodes": [full, node(2, &[group(0, Some(2), 1000)])]}), 0).text
+        };
+        let named = |text: String| ["shorten storage.retention on", "retention_5m", "replaced"].map(|remedy| text.contains(remedy));
+        assert_eq!(named(text(1e6, 0.0, 1000)), [false, false, false], "the room is taken by others");
+        assert_eq!(named(text(9e9, 1e9, 1000)), [true, false, false]);
+        assert_eq!(named(text(0.0, 9e9, 1000)), [false, true, false]);
+        assert_eq!(named(text(9e9, 0.0, 5)), [false, false, true]);
+        let text = text(0.0, 0.0, 1000);
+        assert!(text.contains("storage.free_bytes_min (now 5.0 GB; 4.0 GB are free)") && text.contains("/d/damaged-1"), "{text}");
+    }
+
+    #[test]
+    fn certificates_are_counted_down_also_for_silent_nodes() {
+        const DAY_MS: i64 = 86_400_000;
+        let silent = json!({"id": 3, "answers": false, "certificates": [{"setting": "tls.node_ca", "expiresMs": 40 * DAY_MS}]});
+        let text = |day: i64| status_report(&json!({"nodes": [silent]}), day * DAY_MS).text;
+        assert!(text(0).contains("first certificate expires in 40d0h") && !text(0).contains("--renew"), "{}", text(0));
+        assert!(text(11).contains("! The certificate of node 3 (tls.node_ca) expires in 29d0h"), "{}", text(11));
+        assert!(text(41).contains("(tls.node_ca) has expired, at 1970-02-10") && text(41).contains("--renew"), "{}", text(41));
     }
 
     #[test]

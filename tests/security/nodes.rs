@@ -122,7 +122,8 @@ async fn a_node_needs_a_certificate_that_names_it_is_valid_and_comes_from_the_au
     let heard = secured.log(1)?.len();
     secured.issue(3, "node-3.tern", Validity::Expired)?;
     secured.cluster.start_node(3)?;
-    secured.says(1, heard, "xpired").await?;
+    secured.says(1, heard, "the certificate of the other node has expired").await?;
+    secured.says(3, said, "the certificate of tls.node_certificate has expired, at 2021-01-01").await?;
     assert_eq!(secured.cluster.client(3).get("/-/ready", &[]).await?.status, 503);
 
     let heard = secured.log(1)?.len();

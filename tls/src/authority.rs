@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    date_time_ymd,
+    SerialNumber, date_time_ymd,
 };
+
+use crate::certificate::Fields;
+use crate::material;
 
 /// Certificates are good from a day ago, because clocks differ, and for ten years.
 const BACKDATED: Duration = Duration::from_secs(86_400);
@@ -19,6 +22,7 @@ pub struct Issued {
 
 /// Signs certificates with its key.
 pub struct Authority {
+    name: String,
     issuer: Issuer<'static, KeyPair>,
     now: Duration,
 }
@@ -30,13 +34,22 @@ impl Authority {
         let parameters = authority(name, now)?;
         let certificate = parameters.self_signed(&key).map_err(fault)?.pem();
         let issued = Issued { certificate, key: key.serialize_pem() };
-        Ok((Authority { issuer: Issuer::new(parameters, key), now }, issued))
+        Ok((Authority { name: name.to_owned(), issuer: Issuer::new(parameters, key), now }, issued))
     }
 
     /// One that was created under this name, from its key in PEM.
     pub fn open(name: &str, key: &str, now: Duration) -> Result<Authority, String> {
         let key = KeyPair::from_pem(key).map_err(|_| "holds no private key in PEM (-----BEGIN PRIVATE KEY-----)".to_owned())?;
-        Ok(Authority { issuer: Issuer::new(authority(name, now)?, key), now })
+        Ok(Authority { name: name.to_owned(), issuer: Issuer::new(authority(name, now)?, key), now })
+    }
+
+    /// A new certificate of the authority itself, in PEM. Name and key stay, so whoever trusts the old one or the new one accepts all that
+    /// either has issued.
+    pub fn renewed(&self) -> Result<String, String> {
+        let mut parameters = authority(&self.name, self.now)?;
+        // The default is made from the key, and two certificates of one issuer must not have the same (RFC 5280, 4.1.2.2).
+        parameters.serial_number = Some(SerialNumber::from(self.now.as_millis() as u64));
+        Ok(parameters.self_signed(self.issuer.key()).map_err(fault)?.pem())
     }
 
     /// For these DNS names and IP addresses; good for servers and for clients.
@@ -51,6 +64,13 @@ impl Authority {
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(fault)?.pem();
         Ok(Issued { certificate, key: key.serialize_pem() })
     }
+}
+
+/// The DNS names and IP addresses of a certificate in PEM, as [`Authority::issue`] takes them. Errs if it is none.
+pub fn subjects(pem: &str) -> Result<Vec<String>, String> {
+    let chain = material::chain(pem.as_bytes())?;
+    let fields = Fields::read(&chain[0]).map_err(|error| format!("not a usable certificate: {error}"))?;
+    Ok(material::names(&chain[0])?.into_iter().chain(fields.addresses.iter().map(ToString::to_string)).collect())
 }
 
 fn authority(name: &str, now: Duration) -> Result<CertificateParams, String> {
@@ -97,5 +117,21 @@ mod tests {
         let (ca, certificate, key) = (write("ca", &kept.certificate), write("pem", &issued.certificate), write("key", &issued.key));
         let node = NodeTls::open(ca, certificate, key).expect("usable");
         assert!(node.claim(3).is_ok() && Authority::open("x", "y", now).is_err());
+        assert_eq!(subjects(&issued.certificate), Ok(vec![node_name(3), "10.0.0.3".to_owned()]));
+    }
+
+    #[test]
+    fn of_several_authorities_the_newest_certificate_of_the_issuer_counts() {
+        let at = |years: u64| Duration::from_secs(1_797_000_000 + years * 365 * 86_400);
+        let end = |years: u64| Some((at(years) + LIFETIME).as_secs() as i64);
+        let (first, kept) = Authority::create("own", at(0)).expect("created");
+        let renewed = Authority::open("own", &kept.key, at(2)).and_then(|again| again.renewed()).expect("renewed");
+        let (_, other) = Authority::create("other", at(5)).expect("created");
+        let chain = |pem: &str| material::chain(pem.as_bytes()).expect("PEM");
+        let issued = chain(&first.issue("node", vec![node_name(1)]).expect("issued").certificate);
+        let expiry = |authorities: &[&str]| crate::Expiry::of(&issued, &chain(&authorities.concat()));
+        assert_eq!(expiry(&[&kept.certificate, &other.certificate]), crate::Expiry { certificate: end(0), authority: end(0) });
+        assert_eq!(expiry(&[&kept.certificate, &other.certificate, &renewed]).authority, end(2));
+        assert_eq!(expiry(&[&other.certificate]).authority, end(5));
     }
 }

@@ -1,9 +1,12 @@
-//! The fields of a certificate that `webpki` does not show: its times and what it may be used for (RFC 5280, 4.1 and 4.2).
+//! The fields of a certificate that `webpki` does not show: its times, its addresses and what it may be used for (RFC 5280, 4.1 and 4.2).
+
+use std::net::IpAddr;
 
 use yasna::tags::TAG_UTCTIME;
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, Tag};
 
 const KEY_USAGE: [u64; 4] = [2, 5, 29, 15];
+const ALTERNATIVE_NAMES: [u64; 4] = [2, 5, 29, 17];
 const BASIC_CONSTRAINTS: [u64; 4] = [2, 5, 29, 19];
 const EXTENDED_KEY_USAGE: [u64; 4] = [2, 5, 29, 37];
 const ANY_PURPOSE: [u64; 5] = [2, 5, 29, 37, 0];
@@ -21,6 +24,11 @@ pub struct Fields {
     /// Seconds since 1970.
     pub not_before: i64,
     pub not_after: i64,
+    /// Distinguished names, in DER.
+    pub issuer: Vec<u8>,
+    pub subject: Vec<u8>,
+    /// The IP addresses among the subject alternative names.
+    pub addresses: Vec<IpAddr>,
     /// Where the byte of `CA:TRUE` stands in the DER.
     pub authority_flag: Option<usize>,
     /// How many intermediate certificates may follow below it.
@@ -59,10 +67,12 @@ impl Fields {
         signed.read_sequence(|parts| {
             let version = parts.read_optional(|version| version.read_tagged(Tag::context(0), |number| number.read_u8()))?;
             self.has_version_3 = version >= Some(2);
-            // Serial number, algorithm and issuer.
-            (0..3).try_for_each(|_| parts.next().read_der().map(drop))?;
+            // Serial number and algorithm.
+            (0..2).try_for_each(|_| parts.next().read_der().map(drop))?;
+            self.issuer = parts.next().read_der()?;
             (self.not_before, self.not_after) = parts.next().read_sequence(|times| Ok((time(times.next())?, time(times.next())?)))?;
-            // Subject, key, and the two unique ids that hardly any certificate has.
+            self.subject = parts.next().read_der()?;
+            // The key, and the two unique ids that hardly any certificate has.
             while let Ok(tag) = parts.next().lookahead_tag() {
                 if tag == Tag::context(3) {
                     return parts.next().read_tagged(tag, |all| all.read_sequence_of(|extension| self.read_extension(extension, der)));
@@ -90,6 +100,12 @@ impl Fields {
             let purposes = yasna::parse_der(&value, |all| all.collect_sequence_of(|purpose| purpose.read_oid()))?;
             let has = |wanted: &[u64]| purposes.iter().any(|purpose| purpose.components() == wanted);
             self.purposes_exclude_servers = !purposes.is_empty() && !has(&SERVER_AUTH) && !has(&ANY_PURPOSE);
+        } else if id == ALTERNATIVE_NAMES {
+            // Whether the names are well formed is for `webpki` to say.
+            let names = yasna::parse_der(&value, |all| all.collect_sequence_of(|name| name.read_tagged_der())).unwrap_or_default();
+            let address =
+                |bytes: &[u8]| <[u8; 4]>::try_from(bytes).map(IpAddr::from).or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok();
+            self.addresses = names.iter().filter(|name| name.tag() == Tag::context(7)).filter_map(|name| address(name.value())).collect();
         } else if id == BASIC_CONSTRAINTS {
             let value_begins = end_in(der, as_written) - value.len();
             yasna::parse_der(&value, |constraints| {

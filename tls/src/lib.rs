@@ -13,15 +13,17 @@
 
 mod watched;
 mod material;
+mod certificate;
+mod expiry;
 mod node;
 mod web;
-mod certificate;
 mod server_verifier;
 mod client;
 mod authority;
 
-pub use authority::{Authority, Issued};
+pub use authority::{Authority, Issued, subjects};
 pub use client::{ClientSettings, ClientStream, ClientTls};
+pub use expiry::Expiry;
 pub use node::{NodeTls, node_name};
 pub use watched::{FileError, Watched};
 pub use web::WebTls;

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::TlsStream;
+use crate::expiry::{self, Expiry};
 use crate::material;
 use crate::watched::{FileError, Watched};
 
@@ -44,6 +45,7 @@ struct Ends {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     nodes: BTreeSet<u64>,
+    expiry: Expiry,
 }
 
 /// Never shows the key.
@@ -82,17 +84,22 @@ impl NodeTls {
         self.ends.refresh()
     }
 
+    /// Of the files in use.
+    pub fn expiry(&self) -> Expiry {
+        self.ends.current().expiry
+    }
+
     /// Makes sure that the other end is the node that was dialled.
     pub async fn connect(&self, stream: TcpStream, node: u64) -> io::Result<TlsStream> {
         let name = ServerName::try_from(node_name(node)).map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::clone(&self.ends.current().client));
-        Ok(connector.connect(name, stream).await?.into())
+        Ok(connector.connect(name, stream).await.map_err(expiry::explain)?.into())
     }
 
     /// The connection, and the ids that its other end may use: none for a node that has not joined yet.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(TlsStream, BTreeSet<u64>)> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.ends.current().server));
-        let stream = acceptor.accept(stream).await?;
+        let stream = acceptor.accept(stream).await.map_err(expiry::explain)?;
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let end = certificates.first().ok_or_else(|| io::Error::other("the peer showed no certificate"))?;
         let names = material::names(end).map_err(io::Error::other)?;
@@ -116,6 +123,7 @@ fn ends(contents: &[Vec<u8>]) -> Result<Ends, String> {
     let [authority, certificate, key] = contents else { return Err("three files are needed".to_owned()) };
     let (roots, chain, key) = (material::roots(authority)?, material::chain(certificate)?, material::key(key)?);
     let nodes = ids(&material::names(&chain[0])?);
+    let expiry = Expiry::of(&chain, &material::chain(authority)?);
     let builder = ClientConfig::builder_with_provider(material::provider()).with_protocol_versions(VERSIONS);
     let builder = builder.map_err(|error| error.to_string())?.with_root_certificates(Arc::clone(&roots));
     let client = builder.with_client_auth_cert(chain.clone(), key.clone_key());
@@ -126,7 +134,7 @@ fn ends(contents: &[Vec<u8>]) -> Result<Ends, String> {
     let server = builder.with_single_cert(chain, key);
     let mut server = server.map_err(|error| format!("certificate and key do not work: {error}"))?;
     server.alpn_protocols = vec![PROTOCOL.to_vec()];
-    Ok(Ends { server: Arc::new(server), client: Arc::new(client), nodes })
+    Ok(Ends { server: Arc::new(server), client: Arc::new(client), nodes, expiry })
 }
 
 #[cfg(test)]

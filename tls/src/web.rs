@@ -2,12 +2,14 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use crate::TlsStream;
+use crate::expiry::Expiry;
 use crate::material;
 use crate::watched::{FileError, Watched};
 
@@ -16,7 +18,7 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The certificate that users see.
 pub struct WebTls {
-    server: Watched<ServerConfig>,
+    server: Watched<(Arc<ServerConfig>, Expiry)>,
 }
 
 impl WebTls {
@@ -31,14 +33,19 @@ impl WebTls {
         self.server.refresh()
     }
 
+    /// Of the files in use; the authority is that of clients.
+    pub fn expiry(&self) -> Expiry {
+        self.server.current().1
+    }
+
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream> {
-        let acceptor = TlsAcceptor::from(self.server.current());
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.server.current().0));
         Ok(acceptor.accept(stream).await?.into())
     }
 }
 
 /// From certificate, key and, where there is one, the clients' authority.
-fn server(contents: &[Vec<u8>]) -> Result<ServerConfig, String> {
+fn server(contents: &[Vec<u8>]) -> Result<(Arc<ServerConfig>, Expiry), String> {
     let [certificate, key, rest @ ..] = contents else { return Err("a certificate and a key are needed".to_owned()) };
     let builder = ServerConfig::builder_with_provider(material::provider()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
@@ -46,8 +53,10 @@ fn server(contents: &[Vec<u8>]) -> Result<ServerConfig, String> {
         Some(authority) => builder.with_client_cert_verifier(material::client_verifier(material::roots(authority)?)?),
         None => builder.with_no_client_auth(),
     };
-    let server = builder.with_single_cert(material::chain(certificate)?, material::key(key)?);
+    let chain = material::chain(certificate)?;
+    let expiry = Expiry::of(&chain, &rest.first().map(|pem| material::chain(pem)).transpose()?.unwrap_or_default());
+    let server = builder.with_single_cert(chain, material::key(key)?);
     let mut server = server.map_err(|error| format!("certificate and key do not work: {error}"))?;
     server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-    Ok(server)
+    Ok((Arc::new(server), expiry))
 }

@@ -4,6 +4,7 @@
 
 pub mod health;
 pub mod file_problems;
+pub mod node_facts;
 pub mod metric_families;
 pub mod self_metrics;
 pub mod cluster;

@@ -67,6 +67,11 @@ async fn collect(app: &App) -> Page {
     }
     let refuses = app.node.space() != raft::Space::Ample;
     page.gauge("tern_disk_full", "1 while writes are refused for want of room (storage.free_bytes_min).", f64::from(u8::from(refuses)));
+    let name = "tern_certificate_expiry_timestamp_seconds";
+    page.family(name, "gauge", "When the certificate in use expires, by the setting that names its file.");
+    for certificate in app.trust.certificates() {
+        page.sample(name, &format!("setting=\"{}\"", certificate.setting), (certificate.expires_ms / 1000) as f64);
+    }
     write_reload(&mut page, app);
     app.rules.write_metrics(&mut page);
     app.notifier.write_metrics(&mut page);

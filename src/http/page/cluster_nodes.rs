@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::http::App;
 use crate::http::admin::cluster::{group_json, status_json};
-use crate::http::admin::file_problems;
+use crate::http::admin::{file_problems, node_facts};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::query::replicas::read_here;
@@ -35,6 +35,7 @@ pub async fn status(State(app): State<Arc<App>>, params: Params) -> Response {
 
 async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus) -> Value {
     let status = if member.node_id == own.node_id { Some(own.clone()) } else { ask(app, member.node_id).await };
+    let facts = node_facts::of_node(app, member.node_id);
     let mut view = json!({
         "id": member.node_id,
         "http": member.http_address,
@@ -42,6 +43,8 @@ async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus) ->
         "state": member.state,
         "answers": status.is_some(),
         "fileProblems": file_problems::of_node(&app.node.meta(), member.node_id),
+        "certificates": facts.certificates,
+        "diskUse": facts.disk_use,
     });
     if let Some(status) = status {
         view["ready"] = status.ready.into();

@@ -1052,6 +1052,18 @@ components:
               version: {type: [string, 'null']}
               startedMs: {type: [integer, 'null'], description: 'By the node''s own clock, in milliseconds since 1970.'}
               fileProblems: {type: array, items: {type: string}, description: What the node cannot use of its configuration and rule files.}
+              certificates:
+                type: array
+                description: As the node has last published them, so also for one that does not answer.
+                items: {type: object, properties: {setting: {type: string}, expiresMs: {type: integer}}}
+              diskUse:
+                type: [object, 'null']
+                description: What could free room, while the disk is full.
+                properties:
+                  freeBytesMin: {type: integer}
+                  oldSampleBytes: {type: integer, description: Raw samples from before yesterday.}
+                  aggregateBytes: {type: integer}
+                  copies: {type: array, items: {type: string}, description: Paths of snapshots and of damaged files.}
               damagedGroups: {type: array, items: {type: integer}}
               mismatches:
                 type: array
