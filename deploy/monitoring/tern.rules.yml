@@ -112,6 +112,23 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Rules of group {{ $labels.rule_group }} fail: their alerts neither begin nor end, and their series have gaps."
+      - alert: TernRulesLate
+        expr: sum by (rule_group) (increase(prometheus_rule_group_iterations_missed_total{job="tern"}[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Evaluations of group {{ $labels.rule_group }} are left out: it takes longer than its interval, and its alerts come late."
+      - alert: TernAlertsNotSent
+        expr: sum by (alertmanager) (increase(prometheus_notifications_errors_total{job="tern"}[5m]) + increase(prometheus_notifications_dropped_total{job="tern"}[5m])) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The Alertmanager {{ $labels.alertmanager }} does not take the alerts of this cluster's rules."
+      - alert: TernCertificateExpires
+        expr: tern_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.setting }} of node {{ $labels.instance }} {{ if lt $value 0.0 }}has expired{{ else }}expires in {{ $value | humanizeDuration }}{{ end }}."
       - alert: TernVersionsDiffer
         expr: count(count by (version) (tern_build_info)) > 1
         for: 1h

@@ -135,3 +135,32 @@ tests:
       - {series: 'tern_consistency_mismatched_groups{instance="a"}', values: '0 0 1'}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing",alertname="TernReplicasDiffer"})', eval_time: 2m, exp_samples: [{labels: '{}', value: 1}]}
+
+  - name: one group is always late, another was once; an Alertmanager elsewhere does not answer
+    interval: 1m
+    input_series:
+      - {series: 'prometheus_rule_group_iterations_missed_total{job="tern",instance="a",rule_group="shop"}', values: '0+1x30'}
+      - {series: 'prometheus_rule_group_iterations_missed_total{job="tern",instance="a",rule_group="other"}', values: '0x5 3x25'}
+      - {series: 'prometheus_notifications_errors_total{job="tern",instance="a",alertmanager="m"}', values: '0+1x30'}
+      - {series: 'prometheus_notifications_dropped_total{job="tern",instance="a",alertmanager="m"}', values: '0x30'}
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing",alertname!="Watchdog"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="TernRulesLate"}', value: 1}
+          - {labels: '{alertname="TernAlertsNotSent"}', value: 1}
+
+  - name: one certificate has expired, one has 29 days left, one 31
+    interval: 1m
+    input_series:
+      - {series: 'tern_certificate_expiry_timestamp_seconds{instance="a",setting="tls.node_certificate"}', values: '30x2'}
+      - {series: 'tern_certificate_expiry_timestamp_seconds{instance="a",setting="tls.node_ca"}', values: '2505660x2'}
+      - {series: 'tern_certificate_expiry_timestamp_seconds{instance="a",setting="tls.web_certificate"}', values: '2678460x2'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TernCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, setting: tls.node_certificate}
+            exp_annotations: {summary: The certificate tls.node_certificate of node a has expired.}
+          - exp_labels: {severity: warning, instance: a, setting: tls.node_ca}
+            exp_annotations: {summary: The certificate tls.node_ca of node a expires in 29d 0h 0m 0s.}
