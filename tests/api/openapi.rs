@@ -154,7 +154,7 @@ const OWN_CALLS: &[Call] = &[
 ];
 
 /// What the descriptions list and is not called here, with the reason.
-const NOT_CALLED: [(&str, &str); 21] = [
+const NOT_CALLED: [(&str, &str); 22] = [
     ("/status/buildinfo", "has features beside what Prometheus describes, for Grafana"),
     ("/rules/{namespace}", "YAML; has tests of its own"),
     ("/rules/{namespace}/{group}", "YAML; has tests of its own"),
