@@ -44,7 +44,6 @@ const WAITING_FACTOR: usize = 14;
 /// A lookup of series ids at another node must not hold up the write for longer; without it labels are sent.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-const HA_SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// What routing takes for each series that the cache does not know: places, keys, hashes.
 const ROUTING_BYTES: usize = 64;
 
@@ -88,8 +87,6 @@ pub struct Writer {
     sent_metadata: SentMetadata,
     /// Of this process, so that collisions of the raw hash cannot be prepared.
     secret: u64,
-    /// The incarnations that the cached ids belong to.
-    incarnations: Mutex<Vec<u64>>,
     columns: Mutex<Vec<SampleColumns>>,
     budget: Arc<ByteBudget>,
     /// A client's small requests queue apart from its large ones.
@@ -123,7 +120,6 @@ impl Writer {
             parser_runtime,
             secret: rand::random(),
             refusals,
-            incarnations: Mutex::new(Vec::new()),
             columns: Mutex::new(Vec::new()),
             node,
             limits,
@@ -198,9 +194,6 @@ impl Writer {
     {
         let topology = self.topology()?;
         let (mut routed, foreign, _reservation) = self.parse_and_route(origins, body, claimed_bytes, topology, rules, parse).await?;
-        if routed.has_ha_replicas() {
-            self.wait_for_ha_support().await?;
-        }
         let silent = self.look_up_elsewhere(&mut routed, &foreign).await;
         if self.limits.has_selectors() && routed.cache_misses() > 0 {
             let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), topology.shards);
@@ -222,18 +215,6 @@ impl Writer {
         }
         self.keep(routed.into_columns());
         report
-    }
-
-    /// Nodes say what they read within moments after a cluster is founded. Until then the samples of a pair would be stored twice.
-    async fn wait_for_ha_support(&self) -> Result<(), WriteFailure> {
-        let mut meta = self.node.watch_meta();
-        let deadline = tokio::time::Instant::now() + HA_SUPPORT_TIMEOUT;
-        while !self.node.is_upgraded() {
-            if !matches!(tokio::time::timeout_at(deadline, meta.changed()).await, Ok(Ok(()))) {
-                return Err(WriteFailure::Unavailable("HA pairs are deduplicated once all nodes run this version; try again".to_owned()));
-            }
-        }
-        Ok(())
     }
 
     async fn parse_and_route<P>(
@@ -419,7 +400,7 @@ impl Writer {
                 last = Some(ShardEntry { shard, entry });
                 continue;
             }
-            // Ids that the shard does not know: it is not the incarnation they were learnt from.
+            // The shard does not know some of the cached ids: their series were removed.
             self.metrics.ingest.unknown_series_retries.add(1);
             self.cache.clear();
             let mut again = PartOutcome::default();
@@ -470,13 +451,6 @@ impl Writer {
         let map = self.node.shard_map();
         if map.shard_count() == 0 {
             return Err(WriteFailure::Unavailable("the cluster is still forming; try again".to_string()));
-        }
-        let incarnations = map.shards.iter().map(|route| route.incarnation);
-        let mut known = self.incarnations.lock();
-        if !known.iter().copied().eq(incarnations.clone()) {
-            self.cache.clear();
-            self.sent_metadata.forget();
-            *known = incarnations.collect();
         }
         Ok(Topology { hash_key: HashKey(self.node.meta().hash_key), shards: map.shard_count() })
     }

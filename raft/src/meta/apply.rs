@@ -4,7 +4,6 @@
 //! changes nothing. It checks everything itself, because between the proposal and its turn other commands came first.
 
 use super::command::{MetaAnswer, MetaCommand, NewMember};
-use super::encoding::FORMAT;
 use super::ids::{GroupId, META_GROUP, NodeId};
 use super::initial::{SHARDS_MAX, place};
 use super::kv::{KvChange, KvCondition, KvRefusal};
@@ -51,16 +50,10 @@ impl MetaState {
         ensure(self.is_bootstrapped(), || "the cluster is not founded yet".to_string())?;
         match command {
             MetaCommand::Bootstrap { .. } => Err(MetaAnswer::Done),
-            MetaCommand::Admit { token, grpc, http, format } => self.admit(token, grpc, http, format),
+            MetaCommand::Admit { token, grpc, http } => self.admit(token, grpc, http),
             MetaCommand::Announce { node, grpc, http, format } => self.announce(node, grpc, http, format),
             MetaCommand::Drain { node, replacement } => self.drain(node, replacement),
-            MetaCommand::CancelDrain { node } => self.cancel_drain(node),
             MetaCommand::Remove { node } => self.remove(node),
-            MetaCommand::SetReplicationFactor { replication_factor } => {
-                check_replication_factor(replication_factor)?;
-                self.replication_factor = replication_factor;
-                Ok(MetaAnswer::Done)
-            }
             MetaCommand::StartMove { group, replicas, learners } => self.start_move(group, replicas, learners),
             MetaCommand::AdvanceMove { group, from } => self.advance_move(group, from),
             MetaCommand::WithdrawMove { group } => self.withdraw_move(group),
@@ -96,7 +89,7 @@ impl MetaState {
         Ok(MetaAnswer::Done)
     }
 
-    fn admit(&mut self, token: String, grpc: String, http: String, format: u32) -> Outcome {
+    fn admit(&mut self, token: String, grpc: String, http: String) -> Outcome {
         ensure(!token.is_empty(), || "a joining node needs a token".to_string())?;
         if let Some(known) = self.members.values().find(|member| member.token == token) {
             let node = known.id;
@@ -106,7 +99,7 @@ impl MetaState {
         ensure(self.members.len() < MEMBERS_MAX, || format!("more than {MEMBERS_MAX} nodes were ever admitted"))?;
         let node = self.next_node_id;
         self.next_node_id += 1;
-        let state = MemberState::Joining;
+        let (state, format) = (MemberState::Joining, self.format_version());
         self.members.insert(node, Member { id: node, grpc, http, state, token, replacement: None, format });
         Ok(MetaAnswer::Admitted { node })
     }
@@ -146,23 +139,11 @@ impl MetaState {
         Ok(MetaAnswer::Done)
     }
 
-    /// A node that had not got as far as being a member of the meta group is joining again.
-    fn cancel_drain(&mut self, node: NodeId) -> Outcome {
-        let in_meta = self.meta.members().contains(&node);
-        let leaving_meta = self.meta.moving.as_ref().is_some_and(|change| in_meta && !change.members().contains(&node));
-        let member = self.living_member(node)?;
-        ensure(member.state == MemberState::Draining, || format!("node {node} is not to leave"))?;
-        ensure(!leaving_meta, || format!("node {node} is already leaving the meta group"))?;
-        member.state = if in_meta { MemberState::Active } else { MemberState::Joining };
-        member.replacement = None;
-        Ok(MetaAnswer::Done)
-    }
-
     fn remove(&mut self, node: NodeId) -> Outcome {
         let holds = self.groups_of(node);
         let member = self.living_member(node)?;
         ensure(member.state == MemberState::Draining, || format!("node {node} must be drained first"))?;
-        ensure(holds.is_empty(), || format!("node {node} still holds groups {:?}", holds.keys()))?;
+        ensure(holds.is_empty(), || format!("node {node} still holds groups {holds:?}"))?;
         member.state = MemberState::Removed;
         member.replacement = None;
         Ok(MetaAnswer::Done)
@@ -266,7 +247,8 @@ fn founder(member: NewMember) -> Member {
         state: MemberState::Active,
         token: String::new(),
         replacement: None,
-        format: FORMAT as u32,
+        // Not the version of this build: every replica must compute the same. The founder announces a later one itself.
+        format: 1,
     }
 }
 
