@@ -335,12 +335,15 @@ fn check_append(group: &Group, request: wire::AppendRequest) -> Result<AppendReq
     Ok(request)
 }
 
-/// A follower whose disk is all but full takes only what is small.
+/// A follower whose disk is all but full takes only what is small. Entries that it has already do not count: a new leader sends some of them
+/// to find where the logs agree.
 fn check_room(group: &Group, space: Space, request: &wire::AppendRequest) -> Result<(), Status> {
     if request.entries.is_empty() {
         return Ok(());
     }
-    let bytes: usize = request.entries.iter().map(|entry| entry.payload.len() + entry.batch_ids.len()).sum();
+    let last = group.log.last_index();
+    let new = request.entries.iter().filter(|entry| Some(entry.index) > last);
+    let bytes: usize = new.map(|entry| entry.payload.len() + entry.batch_ids.len()).sum();
     let has_room = space < Space::Critical || bytes <= APPEND_BYTES_CRITICAL_MAX;
     group.set_behind(!has_room);
     match has_room {
