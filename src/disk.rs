@@ -21,6 +21,7 @@ use crate::system::open_files::OpenFiles;
 pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTls>>) -> anyhow::Result<(Arc<Engine>, Arc<LogDb>)> {
     let folder = &settings.data_dir;
     std::fs::create_dir_all(folder).with_context(|| format!("create {} (data_dir)", folder.display()))?;
+    disk_space::release_reserve_if_needed(folder, settings.storage.space);
     // Before anything is opened: data of another format version would look like damage.
     format_version::claim(folder)?;
     let connect_timeout = raft::Settings::default().connect_timeout;
@@ -49,7 +50,10 @@ async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogD
     let folder = folder.to_path_buf();
     let job = spawn_blocking(move || {
         let (usual, part) = (LogOptions::default(), disk_space::log_part_bytes(&folder));
+        let free = disk_space::room(&folder).map_or(u64::MAX, |room| room.free);
         let options = LogOptions {
+            // A shorter retention needs a restart, which must work on a full disk.
+            keeps_wal_on_open: free < usual.wal_bytes_max.min(part.saturating_mul(16)),
             open_files_max: files.for_log(),
             memtable_bytes: (usual.memtable_bytes as u64).min(part) as usize,
             wal_bytes_max: usual.wal_bytes_max.min(part.saturating_mul(4)),
@@ -93,6 +97,9 @@ fn judge<T>(opened: Result<T, StorageError>, folder: &Path, part: &str) -> anyho
     match opened {
         Ok(opened) => Ok(Ok(opened)),
         Err(error) if error.is_damage() => Ok(Err(error.to_string())),
+        Err(error) if error.to_string().contains("No space left") => Err(error).with_context(|| {
+            format!("open {}/{part}: the disk is full; free a few megabytes, then see TernDiskFull in the runbook", folder.display())
+        }),
         Err(error) => Err(error).with_context(|| format!("open {}/{part}; is another tern running on this folder?", folder.display())),
     }
 }

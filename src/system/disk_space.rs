@@ -49,6 +49,20 @@ pub fn log_part_bytes(folder: &Path) -> u64 {
     room(folder).ok().filter(|room| room.total > 0).map_or(u64::MAX, |room| room.total / LOG_PART)
 }
 
+/// Before the databases are opened: the disk may have run full while the node was stopped.
+pub fn release_reserve_if_needed(folder: &Path, settings: SpaceSettings) {
+    if let Ok(room) = room(folder) {
+        let least = free_bytes_min(settings.free_bytes_min, room.total);
+        if room.free < least / 4 {
+            Watcher { reserve: folder.join(RESERVE_FILE), folder: folder.to_owned(), settings }.keep_reserve(
+                Space::Critical,
+                room.free,
+                least,
+            );
+        }
+    }
+}
+
 /// Tells the node about its disk until `stop` is cancelled.
 pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, stop: CancellationToken) {
     let mut watcher = Watcher { reserve: folder.join(RESERVE_FILE), folder, settings };

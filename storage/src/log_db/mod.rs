@@ -52,6 +52,8 @@ pub struct LogOptions {
     pub high_water_interval: Duration,
     /// Bytes of purged entries on disk from which on `reclaim` rewrites files to free their space. Default 256 MiB.
     pub reclaim_bytes_min: u64,
+    /// For a disk that is nearly full: opening writes no second copy of the write-ahead log. Default false.
+    pub keeps_wal_on_open: bool,
     /// Files of the database kept open. Default 512.
     pub open_files_max: i32,
 }
@@ -63,6 +65,7 @@ impl Default for LogOptions {
             memtable_bytes: 128 << 20,
             high_water_interval: Duration::from_millis(250),
             reclaim_bytes_min: 256 << 20,
+            keeps_wal_on_open: false,
             open_files_max: 512,
         }
     }
@@ -119,6 +122,7 @@ impl LogDb {
         let tuning = LogTuning {
             wal_bytes_max: options.wal_bytes_max,
             memtable_bytes: options.memtable_bytes,
+            keeps_wal_on_open: options.keeps_wal_on_open,
             open_files_max: options.open_files_max,
         };
         damage::refuse_noted(directory)?;

@@ -40,6 +40,9 @@ impl Instance {
     /// family can pin old write-ahead logs.
     pub fn open_log(path: &Path, tuning: &LogTuning) -> Result<Self> {
         let mut options = instance_options();
+        if tuning.keeps_wal_on_open {
+            options = options.get_options_from_string("avoid_flush_during_recovery=true").map_err(|e| failed("set options", e))?;
+        }
         options.set_max_open_files(tuning.open_files_max);
         options.set_manual_wal_flush(true);
         options.set_max_total_wal_size(tuning.wal_bytes_max);

@@ -31,6 +31,8 @@ pub(crate) struct LogTuning {
     pub wal_bytes_max: u64,
     /// One memtable, in bytes. Entries that are purged before it fills up never reach an SST file.
     pub memtable_bytes: usize,
+    /// Whether opening leaves the write-ahead log as it is, and does not write its content to an SST file.
+    pub keeps_wal_on_open: bool,
     /// Tables kept open.
     pub open_files_max: i32,
 }

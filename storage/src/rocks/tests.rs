@@ -5,8 +5,11 @@ use crate::rocks::memory_disk::Syncs;
 
 fn on_disk() -> (tempfile::TempDir, Rocks) {
     let directory = tempfile::tempdir().unwrap();
-    let rocks =
-        Rocks::open_log(directory.path(), &LogTuning { wal_bytes_max: 1 << 20, memtable_bytes: 1 << 20, open_files_max: 16 }).unwrap();
+    let rocks = Rocks::open_log(
+        directory.path(),
+        &LogTuning { wal_bytes_max: 1 << 20, memtable_bytes: 1 << 20, keeps_wal_on_open: false, open_files_max: 16 },
+    )
+    .unwrap();
     (directory, rocks)
 }
 
