@@ -64,6 +64,7 @@ enum Found {
 /// One backup under way.
 struct Run<'a> {
     cluster: &'a Reached,
+    consistency: &'a str,
     cluster_id: String,
     shown: &'a BackupPlace,
     place: OpenPlace,
@@ -76,6 +77,10 @@ struct Run<'a> {
 impl Backup {
     /// Prints each file when it is there. Errs at the end if a file is lost that the cluster cannot replace; the other days are backed up then.
     pub async fn run(&self, cluster: &Reached) -> anyhow::Result<()> {
+        self.write(cluster, "strong").await
+    }
+
+    async fn write(&self, cluster: &Reached, consistency: &str) -> anyhow::Result<()> {
         let place = self.place.open()?;
         let files = place.files().await?;
         let manifest = Manifest::read(&place, &files).await?;
@@ -83,11 +88,15 @@ impl Backup {
         let cluster_id = status["clusterId"].as_str().unwrap_or_default().to_owned();
         let now_ms = clock::now_ms();
         let today = now_ms.div_euclid(DAY_MS);
-        let mut run = Run { cluster, cluster_id, shown: &self.place, place, files, manifest, now_ms };
+        let mut run = Run { cluster, consistency, cluster_id, shown: &self.place, place, files, manifest, now_ms };
         let history_ms = run.digest(today, NO_SERIES).await?.history_ms;
+        let oldest = now_ms.saturating_sub(history_ms).max(0).div_euclid(DAY_MS);
+        let first_with_series = run.first_day_with_series(oldest, today).await?;
         let mut lost = Vec::new();
-        for day in now_ms.saturating_sub(history_ms).max(0).div_euclid(DAY_MS)..=today {
-            if !run.back_up(day).await.with_context(|| format!("back up {}", date(day)))? {
+        for day in oldest..=today {
+            let name = date(day) + SAMPLES;
+            let matters = day >= first_with_series || run.files.contains_key(&name) || run.manifest.files.contains_key(&name);
+            if matters && !run.back_up(day).await.with_context(|| format!("back up {}", date(day)))? {
                 lost.push(date(day));
             }
         }
@@ -134,7 +143,7 @@ impl Run<'_> {
             Found::Nothing => None,
         };
         let unfinished = self.place.unfinished(&name)?;
-        let ask = Ask::get(request("/api/v1/export", day, ALL_SERIES));
+        let ask = Ask::get(self.request("/api/v1/export", day, ALL_SERIES));
         retrying(self.cluster, async || fetch_once(self.cluster, &ask, &unfinished).await).await?;
         let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
         if let Some(aside) = aside {
@@ -171,7 +180,7 @@ impl Run<'_> {
     }
 
     async fn digest(&self, day: i64, selector: &str) -> anyhow::Result<Digest> {
-        let path = request("/api/v1/export/digest", day, selector);
+        let path = self.request("/api/v1/export/digest", day, selector);
         Ok(serde_json::from_value(retrying(self.cluster, async || data(self.cluster, &path).await).await?)?)
     }
 
@@ -182,11 +191,27 @@ impl Run<'_> {
         };
         self.manifest.write(&self.place).await
     }
-}
 
-fn request(path: &str, day: i64, selector: &str) -> String {
-    let (start, end) = (seconds(day * DAY_MS), seconds((day + 1) * DAY_MS - 1));
-    format!("{path}?match[]={}&start={start}&end={end}&consistency=strong", utf8_percent_encode(selector, NON_ALPHANUMERIC))
+    /// By bisection in the index, so that a young cluster is not asked about a year of empty days. `last` if there is none.
+    async fn first_day_with_series(&self, mut first: i64, mut last: i64) -> anyhow::Result<i64> {
+        while first < last {
+            let middle = first + (last - first) / 2;
+            let (start, end) = (seconds(first * DAY_MS), seconds((middle + 1) * DAY_MS - 1));
+            let path = format!("/api/v1/labels?start={start}&end={end}&consistency={}", self.consistency);
+            let names = retrying(self.cluster, async || data(self.cluster, &path).await).await?;
+            if names.as_array().is_some_and(Vec::is_empty) { first = middle + 1 } else { last = middle }
+        }
+        Ok(last)
+    }
+
+    fn request(&self, path: &str, day: i64, selector: &str) -> String {
+        let (start, end) = (seconds(day * DAY_MS), seconds((day + 1) * DAY_MS - 1));
+        format!(
+            "{path}?match[]={}&start={start}&end={end}&consistency={}",
+            utf8_percent_encode(selector, NON_ALPHANUMERIC),
+            self.consistency
+        )
+    }
 }
 
 /// The `data` of an answer.

@@ -124,11 +124,4 @@ impl OpenPlace {
         let _ = fs::remove_file(&unfinished);
         Ok(())
     }
-
-    pub async fn remove(&self, name: &str) -> anyhow::Result<()> {
-        match self {
-            OpenPlace::Folder(folder) => fs::remove_file(folder.join(name)).with_context(|| format!("remove {name}")),
-            OpenPlace::Bucket(bucket, _) => bucket.remove(name).await.with_context(|| format!("remove {name}")),
-        }
-    }
 }

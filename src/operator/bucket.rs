@@ -140,13 +140,6 @@ impl Bucket {
         Ok(())
     }
 
-    pub async fn remove(&self, name: &str) -> anyhow::Result<()> {
-        let key = self.key(name);
-        let delete = self.bucket.delete_object(Some(&self.credentials), &key);
-        self.call(Method::DELETE, delete.sign(VALID), Vec::new()).await?;
-        Ok(())
-    }
-
     fn key(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
@@ -217,10 +210,8 @@ mod tests {
         }
         // The server lists two at a time.
         assert_eq!(Vec::from_iter(bucket.files().await.unwrap().into_keys()), ["0", "1000", "1001", "4500", "7"]);
-        bucket.remove("1000").await.unwrap();
-        assert_eq!(Vec::from_iter(bucket.files().await.unwrap().into_keys()), ["0", "1001", "4500", "7"]);
         assert!(server.keys().iter().all(|key| key.starts_with("copies/of/tern/")), "{:?}", server.keys());
-        let error = bucket.get("1000", &copy).await.unwrap_err();
+        let error = bucket.get("999", &copy).await.unwrap_err();
         assert!(error.to_string().contains("404"), "{error}");
     }
 
