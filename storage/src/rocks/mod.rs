@@ -31,6 +31,8 @@ pub(crate) struct LogTuning {
     pub wal_bytes_max: u64,
     /// One memtable, in bytes. Entries that are purged before it fills up never reach an SST file.
     pub memtable_bytes: usize,
+    /// Whether opening leaves the write-ahead log as it is, and does not write its content to an SST file.
+    pub keeps_wal_on_open: bool,
     /// Tables kept open.
     pub open_files_max: i32,
 }
@@ -145,6 +147,9 @@ pub(crate) trait Database: Send + Sync {
 
     /// Rewrites the files of `from..to`, so that what was deleted in them frees its space.
     fn compact(&self, family: &str, from: &[u8], to: &[u8]) -> Result<()>;
+
+    /// Whether the files of a family are merged in the background.
+    fn set_auto_compaction(&self, family: &str, is_on: bool) -> Result<()>;
 
     /// A writer of one sorted file, for a later `ingest`.
     fn sorted_file(&self, file: TemporaryFile) -> Result<SortedFile<'_>>;
