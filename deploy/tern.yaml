@@ -14,14 +14,16 @@ http: 127.0.0.1:9201
 # Address for gRPC between nodes. Empty: the HTTP address with the port + 100.
 grpc: ""
 
-# Addresses other nodes use to reach this one, when they differ from the two above (containers, NAT). Empty: the same.
+# Addresses other nodes use to reach this one, when they differ from the two above (containers, NAT). Empty: the same, or, in place
+# of 0.0.0.0, this node's entry in `peers`.
 advertise_http: ""
 advertise_grpc: ""
 
 # This node's id in `peers`, from 1. Needed only with `peers`; a joining node is assigned its id.
 node_id: 0
 
-# The initial members of a new cluster, identical on each: ID=GRPC_ADDRESS/HTTP_ADDRESS,… Empty: a single node.
+# The first members of a new cluster, the same on each: ID=GRPC_ADDRESS/HTTP_ADDRESS,… Empty: one node alone.
+# When addresses change, write the new ones here, under the same ids.
 # Example: 1=10.0.0.1:9301/10.0.0.1:9201,2=10.0.0.2:9301/10.0.0.2:9201,3=10.0.0.3:9301/10.0.0.3:9201
 peers: ""
 
@@ -110,8 +112,7 @@ raft:
   # A node that has had no leader for this long assumes that it is on the minority side of a partition, and rejects writes and strong reads
   # with 503 and Retry-After. At least twice election_timeout_max.
   quorum_wait: 1800ms
-  # Sealed log kept, a shard, so that a node that was away catches up from the log instead of copying the whole shard.
-  # A shard with one replica keeps it for 15 seconds after a seal.
+  # Sealed log kept, a shard, so that a node that was away catches up from the log instead of copying the whole shard. At most 1/64 of the disk.
   log_retain_bytes: 128MiB
   # Leaders are spread evenly over the nodes once the cluster has been stable for this long. 0s: never.
   balance_after: 10s
@@ -141,7 +142,7 @@ storage:
   # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end.
   head_bytes: 256MiB
   head_age: 15m
-  # A shard is also sealed when its unsealed Raft log reaches this size. This limits what a restart has to replay.
+  # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays. At most a sixteenth of the disk.
   log_bytes: 1GiB
   # Exemplars kept per shard, about 200 bytes each; the oldest are dropped first. Use the same value on all nodes. 0: none.
   exemplars_max: 16384
@@ -149,9 +150,9 @@ storage:
   # this long after each scrub ends. Damaged data is fetched from other nodes. 0s: never.
   scrub_interval: 1d
   scrub_bytes_per_second: 16MiB
-  # With less free disk space than this, the node rejects writes with 503 and Retry-After and transfers its leaderships; with less than half
-  # of it, it also accepts only small log entries from its leaders. Queries, deletions, expiry and elections continue, and the rest resumes
-  # when space is free again. 0: a twentieth of the disk, at least 1GiB and at most 10GiB.
+  # With less room than this on the disk the node answers writes 503 with Retry-After and hands its leaderships over; with less
+  # than half of it, it also follows its leaders only in small things. Queries, deletions, expiry and elections go on, and all
+  # the rest when there is room again. 0: a twentieth of the disk, from 1GiB to 10GiB, and at most a quarter of a small one.
   free_bytes_min: 0
   # Size of a file that reserves disk space. It is deleted when free space drops below a quarter of free_bytes_min. 0: none.
   reserve_bytes: 64MiB

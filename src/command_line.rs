@@ -9,7 +9,9 @@ use clap_complete::Shell;
 
 use crate::admin_client::AdminRequest;
 use crate::config::{ConfigError, Layers, Manual};
-use crate::operator::{Backup, BackupPlace, FoundCluster, GrowCluster, Import, Part, Place, Restore, Top};
+use crate::operator::{
+    Backup, BackupPlace, FoundCluster, GrowCluster, Import, MoveNodes, Part, Place, Recover, RenewCertificates, Restore, Top,
+};
 use crate::rule_tool::{CheckRules, TestRules};
 
 /// The end of the year 9999, in milliseconds since 1970.
@@ -19,6 +21,8 @@ const LATEST_MS: i64 = 253_402_300_799_999;
 pub enum Invocation {
     Server(Box<Layers>),
     PrintConfig,
+    Recover(Recover),
+    MoveNodes(MoveNodes),
     Backup {
         target: AdminTarget,
         backup: Backup,
@@ -36,6 +40,7 @@ pub enum Invocation {
     FoundCluster(FoundCluster),
     /// Writes the files for one more node.
     GrowCluster(GrowCluster),
+    Renew(RenewCertificates),
     Admin {
         target: AdminTarget,
         request: AdminRequest,
@@ -107,6 +112,8 @@ pub fn write_manual(folder: &Path) -> std::io::Result<()> {
 fn interpret(manual: Manual, matches: &ArgMatches, environment: impl Fn(&str) -> Option<String>) -> Result<Invocation, ConfigError> {
     match matches.subcommand() {
         Some(("server", flags)) => Ok(Invocation::Server(Box::new(layers(manual, flags, environment)?))),
+        Some(("recover", flags)) => Ok(Invocation::Recover(Recover::read(layers(manual, flags, environment)?, flags))),
+        Some(("move", flags)) => Ok(Invocation::MoveNodes(MoveNodes::read(flags))),
         Some(("config", _)) => Ok(Invocation::PrintConfig),
         Some(("init", flags)) => Ok(init_invocation(flags)),
         Some(("backup", flags)) => Ok(Invocation::Backup { target: target(flags), backup: Backup { place: place(flags) } }),
@@ -159,6 +166,7 @@ fn init_invocation(flags: &ArgMatches) -> Invocation {
             aliases,
             place,
         }),
+        None if flags.get_flag("renew") => Invocation::Renew(RenewCertificates { folder, aliases }),
         None => {
             let hosts = flags.get_many::<String>("hosts").into_iter().flatten().cloned().collect();
             Invocation::FoundCluster(FoundCluster { folder, hosts, aliases, place })
@@ -259,6 +267,7 @@ fn command(manual: &Manual) -> Command {
         .subcommand(admin_command())
         .subcommand(top_command())
         .subcommands(backup_commands())
+        .subcommands([MoveNodes::command(), Recover::command(server_command(manual))])
         .subcommand(check_command())
         .subcommand(test_command())
         .subcommand(Command::new("hash-password").about("Read a password from standard input and print what auth.file keeps of it"))
@@ -355,11 +364,11 @@ fn init_command() -> Command {
         .value_name("FOLDER")
         .default_value("tern-cluster")
         .value_parser(clap::value_parser!(PathBuf))
-        .help("Folder to be written, or, with --add, the one that was");
+        .help("Folder to be written, or, with --add or --renew, the one that was");
     let hosts = Arg::new("hosts")
         .value_name("HOST")
         .num_args(1..)
-        .required_unless_present("add")
+        .required_unless_present_any(["add", "renew"])
         .help("Where the nodes will be, as all of them and their users reach it: HOST or HOST:PORT (9201). One, three or five");
     let add = Arg::new("add").long("add").value_name("HOST").conflicts_with("hosts").help("Write the files of a further node");
     let here =
@@ -375,10 +384,9 @@ fn init_command() -> Command {
         .requires("add")
         .value_parser(clap::value_parser!(u64))
         .help("With --add: the dead node that the new one replaces");
-    Command::new("init")
-        .about("Write configuration, certificates and accounts for a new cluster")
-        .arg(hosts)
-        .args([add, instead_of, alias, folder, here])
+    let renew = Arg::new("renew").long("renew").action(ArgAction::SetTrue).help("Write new certificates for all nodes and authorities");
+    let arguments = [hosts, add, renew.conflicts_with_all(["hosts", "add"]), instead_of, alias, folder, here];
+    Command::new("init").about("Write configuration, certificates and accounts for a new cluster").args(arguments)
 }
 
 /// Options that select the cluster.
@@ -419,7 +427,7 @@ fn backup_commands() -> [Command; 3] {
     let place =
         |help: &'static str| Arg::new("place").value_name("PLACE").required(true).value_parser(clap::value_parser!(BackupPlace)).help(help);
     let backup = Command::new("backup")
-        .about("Copy all samples of a running cluster into files, one a day; later only what is new")
+        .about("Copy all samples of a running cluster into files, one a day; later only days that have changed")
         .arg(place("A folder, or s3://BUCKET/PREFIX; one with earlier backups goes on from them"))
         .args(target_arguments());
     let restore = Command::new("restore")

@@ -14,14 +14,17 @@ use tls::NodeTls;
 
 use crate::config::Settings;
 use crate::system::blocking::spawn_blocking;
+use crate::system::disk_space;
 use crate::system::open_files::OpenFiles;
 
 /// Opens log and state, repairing them if needed. Repairing the log waits until other nodes answer.
 pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTls>>) -> anyhow::Result<(Arc<Engine>, Arc<LogDb>)> {
     let folder = &settings.data_dir;
     std::fs::create_dir_all(folder).with_context(|| format!("create {} (data_dir)", folder.display()))?;
+    disk_space::release_reserve_if_needed(folder, settings.storage.space);
     // Before anything is opened: data of another format version would look like damage.
     format_version::claim(folder)?;
+    raft::recovery::check_start(folder)?;
     let connect_timeout = raft::Settings::default().connect_timeout;
     let log = match open_log(folder, files).await? {
         Ok(log) => log,
@@ -41,13 +44,33 @@ pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTl
     Ok((engine, Arc::new(log)))
 }
 
+/// Opens log and state as they are. The outer error: they cannot be opened, as while the node runs. The inner one: they are damaged.
+pub async fn open_unmended(settings: &Settings, files: OpenFiles) -> anyhow::Result<anyhow::Result<(Arc<Engine>, Arc<LogDb>)>> {
+    format_version::claim(&settings.data_dir)?;
+    let opened = match open_log(&settings.data_dir, files).await? {
+        Ok(log) => open_state(settings, files).await?.map(|engine| (engine, Arc::new(log))),
+        Err(reason) => Err(reason),
+    };
+    Ok(opened.map_err(|reason| anyhow::anyhow!("the data directory is damaged ({reason}): use another node, or restore a backup")))
+}
+
 /// A part of the disk, or why it cannot be trusted.
 type Opened<T> = Result<T, String>;
 
 async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogDb>> {
     let folder = folder.to_path_buf();
     let job = spawn_blocking(move || {
-        let options = LogOptions { open_files_max: files.for_log(), ..LogOptions::default() };
+        let (usual, part) = (LogOptions::default(), disk_space::log_part_bytes(&folder));
+        let free = disk_space::room(&folder).map_or(u64::MAX, |room| room.free);
+        let options = LogOptions {
+            // A shorter retention needs a restart, which must work on a full disk.
+            keeps_wal_on_open: free < usual.wal_bytes_max.min(part.saturating_mul(16)),
+            open_files_max: files.for_log(),
+            memtable_bytes: (usual.memtable_bytes as u64).min(part) as usize,
+            wal_bytes_max: usual.wal_bytes_max.min(part.saturating_mul(4)),
+            reclaim_bytes_min: usual.reclaim_bytes_min.min(part.saturating_mul(2)),
+            ..usual
+        };
         let opened = LogDb::open(&folder.join("log"), options).and_then(|log| Ok((log.check_high_water()?, log)));
         match judge(opened, &folder, "log")? {
             Err(reason) => Ok(Err(reason)),
@@ -85,6 +108,9 @@ fn judge<T>(opened: Result<T, StorageError>, folder: &Path, part: &str) -> anyho
     match opened {
         Ok(opened) => Ok(Ok(opened)),
         Err(error) if error.is_damage() => Ok(Err(error.to_string())),
+        Err(error) if error.to_string().contains("No space left") => Err(error).with_context(|| {
+            format!("open {}/{part}: the disk is full; free a few megabytes, then see TernDiskFull in the runbook", folder.display())
+        }),
         Err(error) => Err(error).with_context(|| format!("open {}/{part}; is another tern running on this folder?", folder.display())),
     }
 }

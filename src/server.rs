@@ -133,20 +133,23 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let forwarding = tokio::spawn(Arc::clone(&app.forwarder).run(stop.clone()));
     let scraping = tokio::spawn(Arc::clone(&app.scraper).run(stop.clone()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::tell_file_problems(Arc::clone(&app))));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_node_facts(Arc::clone(&app))));
     tracing::info!(node = app.node.id(), "tern serves");
     tokio::spawn(service_manager::announce(Arc::clone(&app.node), stop.clone()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(follow_join_address(Arc::clone(&app))));
 
-    loop {
+    let outcome = loop {
         tokio::select! {
-            () = signals.wait() => break,
-            () = app.quit.cancelled() => break,
+            () = signals.wait() => break Ok(()),
+            () = app.quit.cancelled() => break Ok(()),
+            reason = app.node.left_behind() => break Err(anyhow::Error::msg(reason)),
             _ = hangup.recv() => {
                 if let Err(error) = http::reload_files(&app).await {
                     tracing::error!(%error, "reload after SIGHUP");
                 }
             }
         }
-    }
+    };
     tracing::info!("tern stops");
     service_manager::announce_stop();
     app.notifications.add("Tern is shutting down and finishes what it has begun.");
@@ -162,7 +165,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
         // What was acknowledged is on a majority of disks already; nothing is lost by leaving now.
         Err(_) => tracing::warn!("the node did not stop in time; leaving"),
     }
-    Ok(())
+    outcome
 }
 
 /// Opens the disk and joins the cluster.
@@ -235,6 +238,7 @@ async fn start(
         metrics,
         alertmanager,
         accounts: trust.accounts.clone(),
+        trust: trust.clone(),
         wrong_credentials: RateLimitedLog::default(),
         otlp_start_times: Arc::default(),
         started_ms: clock::now_ms(),
@@ -314,6 +318,19 @@ async fn bootstrap(settings: &Settings, joined_as: Option<u64>) -> Bootstrap {
     }
 }
 
+/// While there is no majority, asks the node that `join` names where the members are: all may have moved, and that one may start last.
+async fn follow_join_address(app: Arc<App>) {
+    let Some(Join::Ask(address)) = &app.settings.join else { return };
+    loop {
+        tokio::time::sleep(JOIN_INTERVAL).await;
+        if !app.node.hears_majority()
+            && let Ok(members) = admin_client::members(address).await
+        {
+            app.node.suggest_addresses(members);
+        }
+    }
+}
+
 fn grpc_by_id(peers: &[Peer]) -> BTreeMap<u64, String> {
     peers.iter().map(|peer| (peer.id, peer.grpc.clone())).collect()
 }
@@ -321,6 +338,7 @@ fn grpc_by_id(peers: &[Peer]) -> BTreeMap<u64, String> {
 fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
     let raft = &settings.raft;
     let storage = &settings.storage;
+    let log_part = disk_space::log_part_bytes(&settings.data_dir);
     raft::Settings {
         heartbeat_interval: raft.heartbeat,
         election_timeout_min: raft.election_timeout_min,
@@ -329,12 +347,12 @@ fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
         merge_bytes_max: raft.merge_bytes,
         in_flight_bytes_max: raft.in_flight_bytes,
         quorum_wait: raft.quorum_wait,
-        log_retain_bytes: raft.log_retain_bytes as u64,
+        log_retain_bytes: (raft.log_retain_bytes as u64).min(log_part),
         balance_interval: raft.balance_after,
         consistency_check_interval: raft.consistency_check_interval,
         seal_bytes: storage.head_bytes as u64,
         seal_interval: storage.head_age,
-        seal_log_bytes: storage.log_bytes as u64,
+        seal_log_bytes: (storage.log_bytes as u64).min(log_part.saturating_mul(4)),
         shards_per_node: settings.cluster.shards_per_node,
         replicas: settings.cluster.replication_factor,
         replace_after: settings.cluster.replace_after,

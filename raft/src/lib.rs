@@ -40,7 +40,7 @@ mod node;
 mod suite;
 
 pub use cluster::probes::{ProbeRound, Probes};
-pub use cluster::replacement;
+pub use cluster::{recovery, replacement};
 pub use error::{NodeError, ReadError, WriteError};
 pub use groups::applied_entries::AppliedEntry;
 pub use identity::node_id;

@@ -110,6 +110,13 @@ impl RaftPeer for RaftService {
             None => identity::load_founders(self.context.common.writer.db()).map_err(stopped)?,
         };
         answer.set_verdict(founding::verdict(&self.context, founders.as_ref(), hello.node_id, hello.directory_id));
+        let peers = &self.context.common.peers;
+        if answer.verdict() != Verdict::OtherDirectory {
+            peers.suggest(hello.node_id, hello.grpc_address);
+        }
+        answer.is_caller_removed = self.context.state().member(hello.node_id).is_some_and(Member::is_removed);
+        answer.reached =
+            peers.hints.reached().into_iter().map(|(node_id, grpc_address)| wire::NodeAddress { node_id, grpc_address }).collect();
         Ok(Response::new(answer))
     }
 
@@ -337,12 +344,15 @@ fn check_append(group: &Group, request: wire::AppendRequest) -> Result<AppendReq
     Ok(request)
 }
 
-/// A follower whose disk is all but full takes only what is small.
+/// A follower whose disk is all but full takes only what is small. Entries that it has already do not count: a new leader sends some of them
+/// to find where the logs agree.
 fn check_room(group: &Group, space: Space, request: &wire::AppendRequest) -> Result<(), Status> {
     if request.entries.is_empty() {
         return Ok(());
     }
-    let bytes: usize = request.entries.iter().map(|entry| entry.payload.len() + entry.batch_ids.len()).sum();
+    let last = group.log.last_index();
+    let new = request.entries.iter().filter(|entry| Some(entry.index) > last);
+    let bytes: usize = new.map(|entry| entry.payload.len() + entry.batch_ids.len()).sum();
     let has_room = space < Space::Critical || bytes <= APPEND_BYTES_CRITICAL_MAX;
     group.set_behind(!has_room);
     match has_room {
@@ -420,7 +430,12 @@ impl Admin for AdminService {
 
     async fn replace_node(&self, request: Request<wire::ReplaceNodeRequest>) -> Reply<wire::ReplaceNodeAnswer> {
         let wire::ReplaceNodeRequest { old_node_id: node, new_node_id } = request.into_inner();
-        self.command(MetaCommand::Drain { node, replacement: Some(new_node_id) }).await?;
+        let state = self.context.state();
+        // As after `tern recover`: nothing is left to move, and the new node gets replicas by itself.
+        let is_done = state.member(node).is_some_and(Member::is_removed) && state.member(new_node_id).is_some_and(|new| !new.is_removed());
+        if !is_done {
+            self.command(MetaCommand::Drain { node, replacement: Some(new_node_id) }).await?;
+        }
         Ok(Response::new(wire::ReplaceNodeAnswer {}))
     }
 

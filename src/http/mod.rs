@@ -32,6 +32,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use admin::file_problems::tell_file_problems;
 pub use admin::health::reload_files;
+pub use admin::node_facts::publish_node_facts;
 pub use admission::Lanes;
 use formats::otlp::replicas::StartTimes;
 use promql::labels::{Labels, LabelsBuilder};
@@ -80,7 +81,9 @@ pub struct App {
     pub alertmanager: AlertManager,
     /// `None`: authentication is disabled.
     pub accounts: Option<Arc<Authenticator>>,
-    /// Rate-limits the log line about wrong credentials.
+    /// For the expiry of certificates.
+    pub trust: crate::trust::Trust,
+    /// Bounds how often the log tells of them.
     pub wrong_credentials: RateLimitedLog,
     /// Start times of OpenTelemetry counters, used to detect replicas that write the same series.
     pub otlp_start_times: Arc<StartTimes>,

@@ -157,7 +157,7 @@ const OWN_CALLS: &[Call] = &[
 ];
 
 /// What the descriptions list and is not called here, with the reason.
-const NOT_CALLED: [(&str, &str); 21] = [
+const NOT_CALLED: [(&str, &str); 22] = [
     ("/status/buildinfo", "has features beside what Prometheus describes, for Grafana"),
     ("/rules/{namespace}", "YAML; has tests of its own"),
     ("/rules/{namespace}/{group}", "YAML; has tests of its own"),
@@ -172,6 +172,7 @@ const NOT_CALLED: [(&str, &str); 21] = [
     ("/import/prometheus", "lines; has tests of its own"),
     ("/import/prometheus/{path}", "lines; has tests of its own"),
     ("/export", "lines; has tests of its own"),
+    ("/export/digest", "the tests of backups ask it"),
     ("/export/csv", "lines; has tests of its own"),
     ("/admin/tsdb/delete_series", "changes data; has tests of its own"),
     ("/admin/tsdb/clean_tombstones", "changes data; has tests of its own"),

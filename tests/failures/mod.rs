@@ -9,6 +9,8 @@ mod disk_full;
 mod failed_syncs;
 mod five_nodes;
 pub mod membership;
+mod addresses;
+mod recovery;
 mod prometheus;
 mod format_versions;
 mod history;

@@ -43,6 +43,9 @@ impl Instance {
     /// family can pin old write-ahead logs.
     pub fn open_log(path: &Path, tuning: &LogTuning) -> Result<Self> {
         let mut options = instance_options();
+        if tuning.keeps_wal_on_open {
+            options = options.get_options_from_string("avoid_flush_during_recovery=true").map_err(|e| failed("set options", e))?;
+        }
         options.set_max_open_files(tuning.open_files_max);
         options.set_manual_wal_flush(true);
         options.set_max_total_wal_size(tuning.wal_bytes_max);
@@ -238,6 +241,11 @@ impl Database for Instance {
         options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
         self.database.compact_range_cf_opt(&family, Some(from), Some(to), &options);
         Ok(())
+    }
+
+    fn set_auto_compaction(&self, family: &str, is_on: bool) -> Result<()> {
+        let option = [("disable_auto_compactions", if is_on { "false" } else { "true" })];
+        self.database.set_options_cf(&self.family(family)?, &option).map_err(|e| failed("set options", e))
     }
 
     fn sorted_file(&self, file: TemporaryFile) -> Result<SortedFile<'_>> {
