@@ -61,6 +61,18 @@ until_well() {
   fail "the cluster is not well after $look looks"
 }
 
+# until_said TEXT: until the status has it.
+until_said() {
+  local look
+  for look in $(seq 240); do
+    operator tern admin --cluster tern-cluster status >"$lab/status" 2>&1 || true
+    if grep -qF "$1" "$lab/status"; then return; fi
+    sleep 0.5
+  done
+  cat "$lab/status"
+  fail "the status does not say '$1' after $look looks"
+}
+
 # ask QUERY TIME: the value, from any node that answers.
 ask() {
   local node password
@@ -253,6 +265,31 @@ for host in 1 2 4; do
   until_well
 done
 step "all nodes are upgraded, one after the other"
+
+# Host 2 gets a small disk, and something else fills it.
+on 2 'systemctl stop tern && cp -a /var/lib/tern /root/data && mount -t tmpfs -o size=800m small /var/lib/tern && cp -a /root/data/. /var/lib/tern &&
+  rm -r /root/data && systemctl start tern'
+until_well
+on 2 'fallocate -l $(($(df --output=avail -m /var/lib/tern | tail -n 1) - 150))M /var/lib/tern/other'
+until_said 'storage.free_bytes_min (now'
+grep -q 'Node 2 takes no writes' "$lab/status"
+on 2 'echo TERN_STORAGE_FREE_BYTES_MIN=50MiB >>/etc/default/tern && systemctl restart tern'
+until_well
+on 2 'rm /var/lib/tern/other'
+step "a disk runs full, and the remedy that status names helps"
+
+# A certificate for the key of node 2 that expired yesterday.
+operator openssl req -new -key tern-cluster/node-2/node.key -subj /CN=node-2 -addext subjectAltName=DNS:node-2.tern -out node.csr
+operator openssl x509 -req -in node.csr -copy_extensions copy -CA tern-cluster/authority/nodes.pem -CAkey tern-cluster/authority/nodes.key -days -1 -out node.pem
+operator scp node.pem "root@${names[2]}:/etc/tern/"
+until_said 'certificate of node 2 (tls.node_certificate) has expired'
+on 2 'systemctl restart --no-block tern'
+until_said 'Node 2 does not answer'
+grep -q 'has expired' "$lab/status"
+operator tern init --renew >"$lab/said"
+start_nodes
+until_well
+step "a node's certificate expires, and all are renewed"
 
 import_others
 step "the data of another Prometheus and of a VictoriaMetrics is imported"
