@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use promql::time_text::format_rfc3339_ms;
+use promql::time_text::rfc3339;
 use serde::{Deserialize, Serialize};
 use tls::{FileError, NodeTls, WebTls};
 use tokio_util::sync::CancellationToken;
@@ -72,7 +72,7 @@ impl Trust {
             let expiring: Vec<(Certificate, bool)> = expiring.map(|it| (it.clone(), it.expires_ms < now_ms)).collect();
             if logged.as_ref().is_none_or(|(at, before)| at.elapsed() >= EXPIRY_LOG_INTERVAL || *before != expiring) {
                 for (Certificate { setting, expires_ms }, has_expired) in &expiring {
-                    let time = format_rfc3339_ms(*expires_ms);
+                    let time = rfc3339(*expires_ms);
                     match has_expired {
                         true => tracing::error!("the certificate of {setting} has expired, at {time}. {RENEWAL}"),
                         false => tracing::warn!("the certificate of {setting} expires at {time}. {RENEWAL}"),

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use promql::time_text::format_rfc3339_ms;
+use promql::time_text::rfc3339;
 use raft::meta::observed::CATCH_UP_ENTRIES_MAX;
 use serde_json::Value;
 
@@ -249,10 +249,7 @@ impl<'a> Cluster<'a> {
         let expiring = self.certificates().into_iter().filter(|((expires_ms, _), _)| expires_ms.saturating_sub(now_ms) < EXPIRY_WARNING_MS);
         let problem = |((expires_ms, setting), ids): ((i64, &str), Vec<String>)| {
             let when = if expires_ms < now_ms { "has expired".to_owned() } else { format!("expires in {}", duration(expires_ms - now_ms)) };
-            (
-                format!("The certificate of node {} ({setting}) {when}, at {}.", ids.join(", "), format_rfc3339_ms(expires_ms)),
-                RENEWAL.to_owned(),
-            )
+            (format!("The certificate of node {} ({setting}) {when}, at {}.", ids.join(", "), rfc3339(expires_ms)), RENEWAL.to_owned())
         };
         expiring.map(problem).collect()
     }
