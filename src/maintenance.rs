@@ -14,7 +14,7 @@ use crate::config::ScrubSettings;
 use crate::system::blocking::spawn_blocking;
 use crate::system::disk_space;
 
-/// Pieces of a past hour appear when a head is sealed, that is every few minutes.
+/// Each seal, every few minutes, can add tables to a past hour.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 /// The copy of a day may take one part in so many of the free space.
 const FREE_SHARE_OF_A_DAY: u64 = 4;
@@ -24,7 +24,7 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
     while stop.run_until_cancelled(tokio::time::sleep(COMPACTION_INTERVAL)).await.is_some() {
         let job = {
             let (engine, folder, stop) = (Arc::clone(&engine), folder.clone(), stop.clone());
-            // Compaction needs room before it gives some back.
+            // Compaction needs free space before it frees any.
             let has_room = node.space() == Space::Ample;
             spawn_blocking(move || {
                 if has_room {

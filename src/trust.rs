@@ -29,7 +29,7 @@ pub struct Certificate {
     pub expires_ms: i64,
 }
 
-/// None where a setting is empty: in the clear, or everybody may do everything. Cheap to copy.
+/// A field is `None` if its setting is empty: no TLS, or no authentication. Cheap to clone.
 #[derive(Clone)]
 pub struct Trust {
     pub node: Option<Arc<NodeTls>>,

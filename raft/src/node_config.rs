@@ -34,7 +34,7 @@ impl Bootstrap {
     }
 }
 
-/// What a node must be told.
+/// The configuration of a node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
     pub bootstrap: Bootstrap,

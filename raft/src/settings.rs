@@ -55,7 +55,7 @@ pub struct Settings {
     /// A backfill is sealed when it has paused for this long. A group with one replica keeps sealed log for this long: time for remote write
     /// to say how far it has come.
     pub quiet_time: Duration,
-    /// The meta group writes its image after this many entries, once they weigh half as much as its store.
+    /// The meta group writes its image after this many entries, once they are half as large as its store.
     pub meta_seal_entries: u64,
 
     /// Connections that others may have to this node; further ones are closed at once.

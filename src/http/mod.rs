@@ -83,7 +83,7 @@ pub struct App {
     pub accounts: Option<Arc<Authenticator>>,
     /// For the expiry of certificates.
     pub trust: crate::trust::Trust,
-    /// Bounds how often the log tells of them.
+    /// Rate-limits log messages about wrong credentials.
     pub wrong_credentials: RateLimitedLog,
     /// Start times of OpenTelemetry counters, used to detect replicas that write the same series.
     pub otlp_start_times: Arc<StartTimes>,

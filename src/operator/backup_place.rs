@@ -1,4 +1,4 @@
-//! Where a backup lies: a folder, or a bucket (`s3://BUCKET/PREFIX`).
+//! The location of a backup: a folder, or a bucket (`s3://BUCKET/PREFIX`).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,5 +1,4 @@
-//! Files in a bucket of S3, or of what speaks like it. `rusty-s3` signs the requests; the credentials come from where the tools of AWS
-//! look first: the environment.
+//! Files in an S3-compatible bucket. `rusty-s3` signs the requests, with credentials from the environment variables that AWS' tools use.
 
 use std::collections::BTreeMap;
 use std::fs::File;

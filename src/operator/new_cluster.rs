@@ -296,7 +296,7 @@ pub fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// All addresses of the host, unless it is reached only from itself.
+/// Listens on all interfaces, unless the address is local.
 pub fn listen_address(address: &str) -> String {
     let (host, port) = (host_of(address), address.rsplit_once(':').map_or("", |(_, port)| port));
     match host.parse::<std::net::IpAddr>() {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::operator::table::table;
 use crate::trust::{EXPIRY_WARNING_MS, RENEWAL};
 
-/// Entries behind the newest that any node knows, from which on a replica counts as behind.
+/// A replica lags when it is this many entries behind the newest that any node knows.
 const LAG_MAX: u64 = 10_000;
 /// The minimum free fraction of a disk.
 const FREE_SHARE_MIN: f64 = 0.1;
@@ -283,7 +283,7 @@ impl<'a> Cluster<'a> {
         remedies.join("\n  ")
     }
 
-    /// Each once, with the nodes that have it. They do not hold up an upgrade, which may be their cure.
+    /// Each problem once, with the nodes that have it. They do not block an upgrade, which may fix them.
     fn file_problems(&self) -> Vec<Problem> {
         let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for node in &self.nodes {
@@ -364,7 +364,7 @@ fn size(bytes: f64) -> String {
     if bytes < 1e9 { format!("{:.0} MB", bytes / 1e6) } else { format!("{:.1} GB", bytes / 1e9) }
 }
 
-/// The two greatest units.
+/// Formats a duration with its two largest units.
 fn duration(ms: i64) -> String {
     let minutes = ms.max(0) / 60_000;
     match (minutes / 1440, minutes / 60 % 24, minutes % 60) {

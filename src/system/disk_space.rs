@@ -63,7 +63,7 @@ pub fn release_reserve_if_needed(folder: &Path, settings: SpaceSettings) {
     }
 }
 
-/// Tells the node about its disk until `stop` is cancelled.
+/// Reports the free space to the node until `stop` is cancelled.
 pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, stop: CancellationToken) {
     let mut watcher = Watcher { reserve: folder.join(RESERVE_FILE), folder, settings };
     loop {

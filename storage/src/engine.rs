@@ -180,7 +180,7 @@ impl Engine {
         let first_day = day_of_bucket(first_bucket);
         self.db.expire_before(first_bucket, now_ms);
         if let Err(error) = self.db.note_retention(now_ms).and(self.db.note_expiry(now_ms)) {
-            // A full disk needs the room all the more.
+            // Continue: if the disk is full, dropping data is all the more urgent.
             tracing::warn!(%error, "note what expires");
         }
         let rocks = &self.db.rocks;
@@ -228,8 +228,8 @@ impl Engine {
         self.db.rocks.set_auto_compaction(FAMILY_ROLLUPS, merges)
     }
 
-    /// Rolls up the days of a shard that its log has named, and drops their raw samples. Answers how many days there were. This reads and
-    /// writes much. It ends with an error, and begins the day anew at the next call, once `goes_on` answers false.
+    /// Rolls up the days that a shard's log has ordered, drops their raw samples, and returns the number of days. This is heavy on I/O.
+    /// Once `goes_on` returns false it fails, and the next call starts that day again.
     pub fn roll_up(&self, shard: ShardId, goes_on: &dyn Fn() -> bool) -> Result<usize> {
         self.roll_up_within(shard, &|| None, goes_on)
     }

@@ -176,7 +176,7 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId) -> Result<(), NodeError> 
     Ok(())
 }
 
-/// A donor's image, complete and not yet in the place of the shard's content.
+/// A donor's image, completely received but not installed yet.
 pub struct Received {
     pub marker: Marker,
     pub image: Image,

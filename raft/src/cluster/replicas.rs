@@ -200,7 +200,7 @@ impl Keeper {
         identity::save(writer, &identity).await
     }
 
-    /// Writes down, beside the log, what would be needed without it.
+    /// Saves the node's identity and its peers' addresses outside the log, for when the log is damaged.
     fn keep_card(&self, state: &MetaState) {
         let db = self.context.common.writer.db();
         let Some(folder) = db.directory().and_then(Path::parent) else { return };

@@ -295,7 +295,7 @@ fn open_machine(id: GroupId, common: &Common, log: &LogStore) -> Result<(Machine
     Ok((Machine::Shard(shard), DurableImage::new(marker)))
 }
 
-/// The image holds what the marker says, and the log goes on from there.
+/// Checks that the image matches the marker, and that the log continues from there.
 pub fn check_image(group: GroupId, marker: &Marker, stamp: u64, log: &LogStore) -> Result<(), NodeError> {
     let lost = |reason: String| Err(NodeError::ImageLost { group, reason });
     if stamp < marker.image {

@@ -1,5 +1,5 @@
-//! Old days become aggregates at the same place of the log on all replicas: the leader of a shard names them in an entry, and each replica does
-//! the work in the background (`storage/src/shard/roll_up.rs`).
+//! Proposes the rollup of old days. The leader of a shard names the days in a log entry, so that all replicas aggregate the same samples,
+//! and each does the work in the background (`storage/src/shard/roll_up.rs`).
 //!
 //! Aggregates are written before the samples go, and those over five minutes can be larger than samples a minute apart. So on a full disk:
 //!
@@ -74,8 +74,8 @@ fn room(context: &NodeContext) -> Option<u64> {
     space.room().filter(|_| space.get() != Space::Ample).map(|room| room.free / 2)
 }
 
-/// As the shard's leader, names the days that are too old for this node and for a majority of the replicas: one node with a wrong
-/// `storage.retention` must not cost the others their raw samples. `None` when nothing was proposed.
+/// On the shard's leader: proposes the days that are past the retention of this node and of a majority of the replicas, so that a wrong
+/// `storage.retention` on one node does not delete the raw samples of the others. `None` when nothing was proposed.
 ///
 /// `was_full`: whether this process has seen a full replica. It stays set, or the later days would use up the room that the first have freed.
 async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, was_full: &mut bool) -> Option<()> {

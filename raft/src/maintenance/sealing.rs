@@ -30,7 +30,7 @@ const QUIET_SHARE: u64 = 256;
 /// It was a backfill if it left so much log, and so many samples a series that a seal writes chunks of a good length.
 const BACKFILL_LOG_BYTES: u64 = 1 << 20;
 const BACKFILL_SERIES_SAMPLES: u64 = 120;
-/// How often somebody looks whether purged entries take much of the disk.
+/// How often to check whether purged entries take much disk space.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A group's state between two checks.

@@ -124,7 +124,7 @@ impl MetaState {
         self.revision += 1;
     }
 
-    /// The invariants, as a test asks for them.
+    /// Asserts the invariants; for tests.
     #[cfg(test)]
     pub fn check(&self) {
         for (group, placement) in self.placements() {

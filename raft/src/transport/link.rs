@@ -16,12 +16,12 @@ use crate::runtime::Dialled;
 /// The header of a refusal from another node or cluster than the call was meant for.
 pub const KEY_MISDIRECTED: &str = "tern-misdirected";
 
-/// See the module's story; cheap to clone.
+/// A connection to a peer; cheap to clone.
 #[derive(Clone)]
 pub enum Link {
     /// HTTP/2, made when first used and again when it broke.
     Network { channel: Channel, is_misdirected: Arc<AtomicBool> },
-    /// What the simulation made.
+    /// A connection of the simulation.
     Simulated(Dialled),
 }
 

@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use storage::index::DAY_MS;
 use tokio::time::Instant;
 
+use crate::clock;
+use crate::coordination::store;
 use crate::http::App;
 use crate::system::blocking::spawn_blocking;
 use crate::system::disk_space;
 use crate::trust::Certificate;
-use crate::{clock, meta_store};
 
 /// Followed by a node's id. The value is [`NodeFacts`] as JSON; without any there is no key.
 const PREFIX: &str = "tern/node-facts/";
@@ -93,7 +94,7 @@ async fn store(app: &App, facts: &NodeFacts) {
     let key = format!("{PREFIX}{}", app.node.id());
     let value = serde_json::json!(facts).to_string().into_bytes();
     let change = if *facts == NodeFacts::default() { KvChange::Delete { key } } else { KvChange::Put { key, value } };
-    if let Err(error) = meta_store::write(&app.node, Vec::new(), vec![change], Instant::now() + WRITE_TIMEOUT).await {
+    if let Err(error) = store::write(&app.node, Vec::new(), vec![change], Instant::now() + WRITE_TIMEOUT).await {
         tracing::debug!(%error, "publish the facts of this node");
     }
 }

@@ -23,9 +23,9 @@ use crate::http::transport::answer;
 const LISTENERS_MAX: usize = 256;
 static LISTENERS: LazyLock<Arc<FairSemaphore<Client>>> = LazyLock::new(|| FairSemaphore::new(LISTENERS_MAX, 0));
 
-/// Documents of which a page wants to hear. That an alert goes on firing changes other ones.
+/// The key prefixes that trigger an event. An alert that merely keeps firing changes other keys.
 const WATCHED: [&str; 4] = ["tern/alertmanager/state/silence/", "tern/alertmanager/history/", "tern/rules/", MEMBERS];
-/// Changes in between are told as one.
+/// Changes within this interval are merged into one event.
 const EVERY: Duration = Duration::from_millis(500);
 /// Keep-alive interval: proxies close idle connections.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(20);

@@ -1,4 +1,7 @@
 //! Query results in the JSON format of the Prometheus API.
+//!
+//! With `columns=true` a range query returns one number per step instead of a timestamp and a string, which browsers parse ten times as
+//! fast.
 
 use std::io::{self, Write};
 

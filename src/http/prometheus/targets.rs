@@ -83,7 +83,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// Beside what Prometheus tells: the node that scrapes the target.
+/// Prometheus' fields, plus the node that scrapes the target.
 fn active(app: &App, job: &str, target: &Target, cluster_health: &ClusterHealth) -> Value {
     let (scraper, state) = cluster_health.of(job, target.hash);
     let health = match state {

@@ -3,15 +3,15 @@
 //! Longer chunks take fewer bytes a sample, and a reader has one table to visit instead of many. The new table is ingested first, and the
 //! old ones are removed once no reader holds them. In between, also after a crash, samples exist twice, which changes no result.
 //!
-//! Late samples make new tables in past buckets again and again. A bucket is written anew only when enough of it is new, or when it has come to
-//! many tables: else a trickle of late samples would have everything written after each seal.
+//! Late samples keep adding tables to past buckets. A bucket is rewritten only when enough of it is new, or when it has many tables;
+//! otherwise a trickle of late samples would cause a full rewrite after each seal.
 //!
 //! A query over weeks pays for each table (a file, an iterator) and each chunk (a checksum, a header) more than for the samples of two hours. So
 //! a past day becomes one *day table*. Late samples stand beside it in tables of their buckets, until they are enough to write the day anew.
 //! The price: each sample is written once more, a short range of a past day reads chunks of the whole day, and a day expires as a whole.
 //!
-//! What deletions hide is left out, from each table by its own seal, because the new table stands under the
-//! newest one's. So a bucket of one table is written anew as well when its tombstones are to go.
+//! Deleted samples are left out, judged by the seal of the table that they come from, because the new table gets the number of the newest.
+//! So a bucket with a single table is rewritten too when its tombstones are to be removed.
 
 use std::sync::Arc;
 

@@ -61,13 +61,17 @@ impl ShardState {
             return Ok(*known);
         }
         let mut encoder = Encoder::new();
-        self.each_series(&tables, &list.tombstones, |_, times, values, histograms| {
-            self.limit_table_memory();
-            for resolution in Resolution::ALL.into_iter().filter(|resolution| !self.is_past(day, now_ms, *resolution)) {
-                bytes.rollups[resolution as usize] += rollups::record_bytes(&mut encoder, day, resolution, (times, values, histograms));
+        let mut merged = MergedTables::open(self, &tables, &list.tombstones, usize::MAX)?;
+        while let Next::Series(_) = merged.read_next()? {
+            if !goes_on() {
+                return Err(closing());
             }
-            if goes_on() { Ok(()) } else { Err(closing()) }
-        })?;
+            self.limit_table_memory();
+            let samples = (&merged.samples.timestamps[..], &merged.samples.values[..], &merged.samples.histograms[..]);
+            for resolution in Resolution::ALL.into_iter().filter(|resolution| !self.is_past(day, now_ms, *resolution)) {
+                bytes.rollups[resolution as usize] += rollups::record_bytes(&mut encoder, day, resolution, samples);
+            }
+        }
         self.measured_days.lock().insert(day, bytes);
         Ok(bytes)
     }

@@ -55,7 +55,7 @@ pub(crate) struct ShardState {
     pub(super) rollup_rewrites: AtomicU64,
     /// Days that were measured because the disk is full. No other lock is taken while this one is held.
     pub(super) measured_days: Mutex<BTreeMap<i64, DayBytes>>,
-    /// Another content has taken its place. What its last readers find damaged says nothing about that one.
+    /// Whether another content has replaced it. Damage that its last readers find does not concern the new one.
     is_replaced: AtomicBool,
 }
 

@@ -1,7 +1,7 @@
 //! The tables of a shard that are on disk, and the tombstones that hide samples in them.
 //!
-//! Readers take the list as of one moment and keep it; every change puts a new list in its place. Files of tables that were replaced go when no
-//! reader holds them any more.
+//! The list is copy-on-write: a reader keeps the list that it started with, and every change installs a new one. The files of replaced
+//! tables are removed when no reader holds them any more.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl ShardTables {
         self.compacting.lock()
     }
 
-    /// The same, unless one is compacted now.
+    /// The same lock, unless a compaction is running.
     pub fn try_compacting(&self) -> Option<Held<MutexGuard<'_, BTreeSet<i64>>>> {
         self.compacting.try_lock()
     }
@@ -71,7 +71,7 @@ impl ShardTables {
         });
     }
 
-    /// Puts the table into which others were merged in their place; none, when nothing was left of them.
+    /// Replaces tables with the one they were merged into, or with none if nothing was left.
     pub fn replace(&self, replaced: &[TableKey], merged: Option<SortedTable>) {
         self.change(|list| {
             let mut gone = list.remove(replaced);

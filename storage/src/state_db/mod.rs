@@ -220,7 +220,7 @@ impl StateDb {
         *self.retention_shortened_ms.lock()
     }
 
-    /// Sets the first bucket that is kept. It may be earlier than before: then a clock was ahead, and what comes now is kept again.
+    /// Sets the first bucket that is kept. It may move back, if a clock was ahead; new samples in between are then kept again.
     pub fn expire_before(&self, bucket: TimeBucket, now_ms: i64) {
         self.latest_expiry_ms.fetch_max(now_ms, Ordering::SeqCst);
         self.first_bucket.store(bucket, Ordering::Relaxed);
