@@ -58,9 +58,14 @@ async fn a_cluster_with_tls_and_accounts_is_up_in_three_commands() -> TestResult
 
     let (checked, said) = tern(&["admin", "--cluster", &folder_text, "upgrade-check"])?;
     ensure!(checked.status.success() && said.starts_with("All 3 node(s) run "), "{said}");
-    let (shown, said) = tern(&["top", "--cluster", &folder_text, "--interval", "1", "--rounds", "1"])?;
-    ensure!(shown.status.success() && hosts.iter().all(|host| said.contains(&format!("{host}:9201"))), "{said}");
-    ensure!(said.contains("SAMPLES/S") && !said.contains("silent"), "{said}");
+    // A node that takes three seconds to answer is shown as silent.
+    let said = wait::until("all nodes to answer `tern top`", LIMIT, || async {
+        let arguments = ["top", "--cluster", &folder_text, "--interval", "1", "--rounds", "1"];
+        let (shown, said) = tern(&arguments).map_err(|error| error.to_string())?;
+        if shown.status.success() && !said.contains("silent") { Ok(said) } else { Err(said) }
+    })
+    .await?;
+    ensure!(said.contains("SAMPLES/S") && hosts.iter().all(|host| said.contains(&format!("{host}:9201"))), "{said}");
 
     // It scrapes itself, with an account of its own over TLS.
     let passwords = std::fs::read_to_string(folder.join("passwords"))?;

@@ -1,4 +1,5 @@
-//! Finding the other nodes when addresses change. This needs no majority, because no majority can form without it.
+//! Finding the other nodes when addresses change. This needs no majority, because no majority can form without it
+//! (ARCHITECTURE.md, decision 23).
 //!
 //! - At a start, an address that was changed in the configuration replaces the remembered one.
 //! - Every second a node greets all members. The greeting carries the caller's address, and the answer all addresses that work for the callee.

@@ -1,5 +1,5 @@
 //! `tern recover`: a stopped node whose cluster has lost its majority becomes the only member of a new cluster, with everything that is left.
-//! It does what etcd's `--force-new-cluster` does, for many groups.
+//! It does what etcd's `--force-new-cluster` does, for many groups (ARCHITECTURE.md, decision 24).
 //!
 //! [`Recovery::plan`] changes nothing. It asks the members that still run, and chooses the newest replica of each group: the local one with its
 //! whole log, committed or not, or what another survivor has applied. [`Recovery::carry_out`] then:

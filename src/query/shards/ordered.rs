@@ -113,7 +113,7 @@ impl OrderedCursor {
     /// The samples of a series, without its labels.
     fn read(&mut self, id: SeriesId) -> Result<StoredSeries, SourceError> {
         let mut series = StoredSeries::default();
-        let StoredSeries { timestamps, values, .. } = &mut series;
+        let (timestamps, values) = (&mut series.timestamps, &mut series.values);
         self.reader.read(id, self.start_ms, self.end_ms, timestamps, values).map_err(read_failed)?;
         series.histograms = histograms::take_out(self.reader.histograms(), timestamps, values);
         if !self.reader.thinned().is_empty() {
