@@ -604,6 +604,26 @@ fn a_day_waits_for_room_and_gets_only_the_ordered_aggregates_after_a_restart() {
 }
 
 #[test]
+fn a_second_order_for_a_day_has_the_same_result_on_fast_and_slow_replicas() {
+    for is_fast in [true, false] {
+        let mut world = World::new();
+        world.write_days(FIRST_DAY..FIRST_DAY + 1);
+        world.seal();
+        let now_ms = (FIRST_DAY + 4) * DAY_MS;
+        world.order_roll_up(now_ms);
+        if is_fast {
+            world.engine.roll_up(0, &|| true).unwrap();
+        }
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        builder.set_command(&batch::Command::RollUp { now_ms, days: vec![FIRST_DAY], finest: None });
+        world.apply(builder);
+        world.engine.roll_up(0, &|| true).unwrap();
+        let found = read(&world.shard, 0, FIRST_DAY..FIRST_DAY + 1, Resolution::FiveMinutes);
+        assert_eq!(found, (expected(0, FIRST_DAY, Resolution::FiveMinutes), 0), "fast: {is_fast}");
+    }
+}
+
+#[test]
 fn a_day_dropped_without_aggregates_stays_away_though_its_files_were_left() {
     let mut world = World::new();
     world.write_days(FIRST_DAY..FIRST_DAY + 1);

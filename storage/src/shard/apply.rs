@@ -98,7 +98,10 @@ impl ShardState {
         for command in scratch.commands.drain(..) {
             match command {
                 Command::RollUp { now_ms, days, finest } => {
-                    applied.pending_days.extend(days.into_iter().map(|day| (day, RollUpOrder { index, now_ms, finest })))
+                    // The first order stands, because other replicas may have carried it out already.
+                    for day in days {
+                        applied.pending_days.entry(day).or_insert(RollUpOrder { index, now_ms, finest });
+                    }
                 }
                 Command::Digest { series } => self.keep_view(series, &applied),
             }
