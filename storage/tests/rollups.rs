@@ -624,6 +624,20 @@ fn a_second_order_for_a_day_has_the_same_result_on_fast_and_slow_replicas() {
 }
 
 #[test]
+fn late_samples_on_a_full_disk_do_not_cost_a_day_its_finer_aggregates() {
+    let mut world = World::new();
+    world.write_days(FIRST_DAY..FIRST_DAY + 1);
+    world.seal();
+    assert_eq!(world.maintain(FIRST_DAY + 4), 1);
+    world.write([(1, FIRST_DAY * DAY_MS + 30_000, 1.0)].into_iter());
+    world.seal();
+    world.order_roll_up_from((FIRST_DAY + 4) * DAY_MS, Some(Resolution::Hour));
+    assert_eq!(world.engine.roll_up(0, &|| true).unwrap(), 1);
+    let found = read(&world.shard, 0, FIRST_DAY..FIRST_DAY + 1, Resolution::FiveMinutes);
+    assert_eq!(found, (expected(0, FIRST_DAY, Resolution::FiveMinutes), 0));
+}
+
+#[test]
 fn a_day_dropped_without_aggregates_stays_away_though_its_files_were_left() {
     let mut world = World::new();
     world.write_days(FIRST_DAY..FIRST_DAY + 1);

@@ -78,7 +78,15 @@ impl ShardState {
 
     /// Whether the aggregates of a pending day take at most `room` bytes.
     pub fn fits(&self, day: i64, order: RollUpOrder, room: u64, goes_on: &dyn Fn() -> bool) -> Result<bool> {
-        Ok(order.finest.is_none() || self.day_bytes(day, order.now_ms, goes_on)?.rollups_from(order.finest) <= room)
+        let finest = self.finest_written(day, order);
+        Ok(finest.is_none() || self.day_bytes(day, order.now_ms, goes_on)?.rollups_from(finest) <= room)
+    }
+
+    /// The finest aggregates that an order writes. A day that has those over five minutes keeps them: hiding them would free no room.
+    fn finest_written(&self, day: i64, order: RollUpOrder) -> Option<Resolution> {
+        let list = self.tables.list();
+        let has_five_minutes = list.rolled.0.get(&day).is_some_and(|rolled| rolled.kept[Resolution::FiveMinutes as usize]);
+        order.finest.map(|finest| if has_five_minutes { Resolution::FiveMinutes } else { finest })
     }
 
     /// Rolls up a pending day, unless another thread has. The image must hold the entry that ordered it.
@@ -117,7 +125,8 @@ impl ShardState {
     ) -> Result<()> {
         let list = self.tables.list();
         let tables: Vec<Arc<SortedTable>> = list.in_day(day).cloned().collect();
-        let is_ordered = |resolution: Resolution| order.finest.is_some_and(|finest| finest <= resolution);
+        let finest = self.finest_written(day, order);
+        let is_ordered = |resolution: Resolution| finest.is_some_and(|finest| finest <= resolution);
         let mut kept = Resolution::ALL.map(|resolution| is_ordered(resolution) && !self.is_past(day, order.now_ms, resolution));
         let mut days = RolledDays::clone(&list.rolled);
         let begun = days.0.get(&day).copied();
