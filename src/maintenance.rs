@@ -1,7 +1,8 @@
 //! Housekeeping that the clock starts: merging the small pieces of past hours and days into long ones, and reading everything for its checksums.
 //! Merging takes one thread, so that it never takes more than one core from writes and queries.
 
-use std::path::PathBuf;
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,14 +24,17 @@ const FREE_SHARE_OF_A_DAY: u64 = 4;
 pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(COMPACTION_INTERVAL)).await.is_some() {
         let job = {
-            let (engine, folder, stop) = (Arc::clone(&engine), folder.clone(), stop.clone());
-            // Compaction needs free space before it frees any.
-            let has_room = node.space() == Space::Ample;
+            let (node, engine, folder, stop) = (Arc::clone(&node), Arc::clone(&engine), folder.clone(), stop.clone());
             spawn_blocking(move || {
-                if has_room {
-                    compact_days(&engine, disk_space::room(&folder).map_or(0, |room| room.free), &stop);
-                    compact(&engine, &stop);
-                }
+                // Compaction needs free space before it frees any. Once false, this stays false until the next round, because
+                // `compact_day` asks again to learn why a merge has ended.
+                let has_ended = Cell::new(false);
+                let goes_on = || {
+                    has_ended.set(has_ended.get() || stop.is_cancelled() || node.space() != Space::Ample);
+                    !has_ended.get()
+                };
+                compact_days(&engine, &folder, &goes_on);
+                compact(&engine, &goes_on);
             })
         };
         if let Err(error) = job.await {
@@ -40,14 +44,18 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
 }
 
 /// Before the buckets, which a day's merge would write once more.
-fn compact_days(engine: &Engine, free_bytes: u64, stop: &CancellationToken) {
+fn compact_days(engine: &Engine, folder: &Path, goes_on: &dyn Fn() -> bool) {
     for shard in engine.shards() {
-        for day in shard.compactable_days(clock::now_ms(), free_bytes / FREE_SHARE_OF_A_DAY) {
-            if stop.is_cancelled() {
+        for day in shard.compactable_days(clock::now_ms(), u64::MAX) {
+            if !goes_on() {
                 return;
             }
+            // Measured for each day, because queries may still hold the files that earlier merges have replaced.
+            if shard.raw_bytes(day) > disk_space::room(folder).map_or(0, |room| room.free) / FREE_SHARE_OF_A_DAY {
+                continue;
+            }
             let start = Instant::now();
-            match shard.compact_day(day, &|| !stop.is_cancelled()) {
+            match shard.compact_day(day, goes_on) {
                 Ok(samples) => tracing::debug!(shard = shard.id(), day, samples, took = ?start.elapsed(), "compacted"),
                 Err(error) => tracing::error!(shard = shard.id(), day, %error, "compact"),
             }
@@ -55,10 +63,10 @@ fn compact_days(engine: &Engine, free_bytes: u64, stop: &CancellationToken) {
     }
 }
 
-fn compact(engine: &Engine, stop: &CancellationToken) {
+fn compact(engine: &Engine, goes_on: &dyn Fn() -> bool) {
     for shard in engine.shards() {
         for bucket in shard.compactable(clock::now_ms()) {
-            if stop.is_cancelled() {
+            if !goes_on() {
                 return;
             }
             let start = Instant::now();
