@@ -7,6 +7,7 @@
 //! - Days that became too old *because the operator shortened the retention* get only the aggregates that fit and free room: all, the hourly
 //!   ones, or none. The leader decides, so that replicas stay equal. A full disk alone never costs aggregates.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,10 +41,11 @@ const RESTART_MS: i64 = 600_000;
 /// Runs until the node closes.
 pub async fn run(context: Arc<NodeContext>) {
     let mut pause = INTERVAL;
-    let (mut merges, mut was_full) = (true, false);
+    let mut merges = true;
+    let mut was_full_by_shard: BTreeMap<u32, bool> = BTreeMap::new();
     while context.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         pause = INTERVAL;
-        was_full |= room(&context).is_some();
+        let is_full = room(&context).is_some();
         if merges != room(&context).is_none() {
             merges = !merges;
             let engine = Arc::clone(&context.common.engine);
@@ -52,7 +54,9 @@ pub async fn run(context: Arc<NodeContext>) {
             }
         }
         for shard in context.common.engine.shards() {
-            context.closing.run_until_cancelled(propose_old_days(&context, &shard, &mut was_full)).await;
+            let was_full = was_full_by_shard.entry(shard.id()).or_default();
+            *was_full |= is_full;
+            context.closing.run_until_cancelled(propose_old_days(&context, &shard, was_full)).await;
             if !shard.is_to_roll_up() {
                 continue;
             }
@@ -77,7 +81,8 @@ fn room(context: &NodeContext) -> Option<u64> {
 /// On the shard's leader: proposes the days that are past the retention of this node and of a majority of the replicas, so that a wrong
 /// `storage.retention` on one node does not delete the raw samples of the others. `None` when nothing was proposed.
 ///
-/// `was_full`: whether this process has seen a full replica. It stays set, or the later days would use up the room that the first have freed.
+/// `was_full`: whether this process has seen a full replica of this shard. It stays set, or the later days would use up the room that
+/// the first have freed.
 async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, was_full: &mut bool) -> Option<()> {
     let group = context.groups.get(group_of(shard.id())).filter(|group| group.leads())?;
     let old_days = |now_ms: i64, age_ms: i64| Some(shard.raw_days_before(first_kept(now_ms, age_ms))).filter(|days| !days.is_empty());
