@@ -234,7 +234,21 @@ async fn changes_of_old_days_reach_the_backup_and_it_is_restored_without_its_clu
     let before = std::fs::read(source.file(1))?;
     expect_status(&source.cluster.client(1).post("/api/v1/admin/tsdb/delete_series?match[]={job=%22deleted%22}", &[], "").await?, 204);
     assert_eq!(source.back_up()?, 1);
-    assert_eq!(std::fs::read(source.file(1).with_extension("gz.previous"))?, before, "the deletion can be undone");
+    let shrunk = std::fs::read(source.file(1))?;
+    source.write("deleted_later", 1).await?;
+    assert_eq!(source.back_up()?, 1);
+    let grown = std::fs::read(source.file(1))?;
+    let deletion = "/api/v1/admin/tsdb/delete_series?match[]={job=%22deleted_later%22}";
+    expect_status(&source.cluster.client(1).post(deletion, &[], "").await?, 204);
+    assert_eq!(source.back_up()?, 1);
+    let mut previous = Vec::new();
+    for file in std::fs::read_dir(source.place.path().join("copy"))? {
+        let path = file?.path();
+        if path.to_string_lossy().contains(".gz.previous-") {
+            previous.push(std::fs::read(path)?);
+        }
+    }
+    assert!(previous.contains(&before) && previous.contains(&grown) && !previous.contains(&shrunk), "both deletions can be undone");
 
     let mut flipped = std::fs::read(source.file(0))?;
     let middle = flipped.len() / 2;

@@ -6,7 +6,8 @@
 //!
 //! A backup that runs after an accident must not destroy the copy that would repair it:
 //!
-//! - A file that is replaced by one with fewer samples stays as `….jsonl.gz.previous`, a damaged one as `….damaged`. Neither is restored.
+//! - A file that is replaced by one with fewer samples stays as `….jsonl.gz.previous-TIME`, a damaged one as `….damaged`. Neither is
+//!   restored. Of a file that was fetched before its day ended, only the hours that it covers are compared.
 //! - A file of another cluster stays as `2026-12-20.earlier-TIME.jsonl.gz`, which is restored too.
 //! - A day that retention has rolled up or cut short does not replace its file.
 
@@ -31,6 +32,8 @@ use crate::operator::manifest::{self, Entry, Manifest, SAMPLES};
 use crate::operator::without_majority::place_without_majority;
 
 const DAY_MS: i64 = 86_400_000;
+/// Samples of this age have usually arrived, so their number changes only by a deletion.
+const ARRIVED_MS: i64 = 600_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ALL_SERIES: &str = r#"{__name__!=""}"#;
 const NO_SERIES: &str = r#"{__name__="a",__name__="b"}"#;
@@ -134,7 +137,12 @@ impl Run<'_> {
                 return Ok(true);
             }
             Found::Known(entry) if entry.cluster == self.cluster_id && !digest.aged => {
-                (digest.samples < entry.samples).then(|| format!("{name}.previous"))
+                let has_shrunk = match entry.arrived {
+                    _ if digest.samples < entry.samples => true,
+                    Some((end_ms, samples)) => self.digest_until(day, end_ms, ALL_SERIES).await?.samples < samples,
+                    None => false,
+                };
+                has_shrunk.then(|| format!("{name}.previous-{}", self.now_ms))
             }
             Found::Lost if digest.samples == 0 && self.files.contains_key(&name) => return Ok(false),
             Found::Lost if digest.samples == 0 => {
@@ -146,8 +154,10 @@ impl Run<'_> {
             Found::Lost => self.files.contains_key(&name).then(|| format!("{name}.damaged")),
             Found::Nothing => None,
         };
+        let arrived_ms = (self.now_ms - ARRIVED_MS).max(day * DAY_MS);
+        let arrived = if is_partial { Some((arrived_ms, self.digest_until(day, arrived_ms, ALL_SERIES).await?.samples)) } else { None };
         let unfinished = self.place.unfinished(&name)?;
-        let ask = Ask::get(self.request("/api/v1/export", day, ALL_SERIES));
+        let ask = Ask::get(self.request("/api/v1/export", day, (day + 1) * DAY_MS - 1, ALL_SERIES));
         retrying(self.cluster, async || fetch_once(self.cluster, &ask, &unfinished).await).await?;
         let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
         if let Some(aside) = aside {
@@ -156,7 +166,7 @@ impl Run<'_> {
         }
         self.place.keep(&unfinished, &name).await?;
         let Digest { samples, hash, aged, .. } = digest;
-        self.note(&name, Some(Entry { cluster: self.cluster_id.clone(), samples, hash, is_partial, bytes, crc32c })).await?;
+        self.note(&name, Some(Entry { cluster: self.cluster_id.clone(), samples, hash, is_partial, arrived, bytes, crc32c })).await?;
         println!("{}/{name}: {samples} samples, {bytes} bytes{}", self.shown, if aged { " (what retention has left)" } else { "" });
         Ok(true)
     }
@@ -184,7 +194,11 @@ impl Run<'_> {
     }
 
     async fn digest(&self, day: i64, selector: &str) -> anyhow::Result<Digest> {
-        let path = self.request("/api/v1/export/digest", day, selector);
+        self.digest_until(day, (day + 1) * DAY_MS - 1, selector).await
+    }
+
+    async fn digest_until(&self, day: i64, end_ms: i64, selector: &str) -> anyhow::Result<Digest> {
+        let path = self.request("/api/v1/export/digest", day, end_ms, selector);
         Ok(serde_json::from_value(retrying(self.cluster, async || data(self.cluster, &path).await).await?)?)
     }
 
@@ -208,8 +222,8 @@ impl Run<'_> {
         Ok(last)
     }
 
-    fn request(&self, path: &str, day: i64, selector: &str) -> String {
-        let (start, end) = (seconds(day * DAY_MS), seconds((day + 1) * DAY_MS - 1));
+    fn request(&self, path: &str, day: i64, end_ms: i64, selector: &str) -> String {
+        let (start, end) = (seconds(day * DAY_MS), seconds(end_ms));
         format!(
             "{path}?match[]={}&start={start}&end={end}&consistency={}",
             utf8_percent_encode(selector, NON_ALPHANUMERIC),

@@ -32,6 +32,9 @@ pub struct Entry {
     pub hash: String,
     /// Whether it was fetched before the day's end.
     pub is_partial: bool,
+    /// Of such a day: a time in milliseconds, and the number of samples up to it. It reveals a deletion even if the day has grown since.
+    #[serde(default)]
+    pub arrived: Option<(i64, u64)>,
     pub bytes: u64,
     pub crc32c: u32,
 }
