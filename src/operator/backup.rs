@@ -129,7 +129,8 @@ impl Run<'_> {
         let digest = self.digest(day, ALL_SERIES).await?;
         let is_partial = self.now_ms < (day + 1) * DAY_MS;
         let earlier = format!("{}.earlier-{}{SAMPLES}", date(day), self.now_ms);
-        let aside = match found {
+        let was_raw = matches!(found, Found::Known(_)) && !digest.aged;
+        let mut aside = match found {
             Found::Known(entry) if entry.hash == digest.hash => {
                 if entry.is_partial != is_partial || entry.cluster != self.cluster_id {
                     self.note(&name, Some(Entry { is_partial, cluster: self.cluster_id.clone(), ..entry })).await?;
@@ -150,7 +151,7 @@ impl Run<'_> {
                 return self.note(&name, None).await.map(|()| true);
             }
             _ if digest.samples == 0 => return Ok(true),
-            Found::Known(_) | Found::Unknown => Some(earlier),
+            Found::Known(_) | Found::Unknown => Some(earlier.clone()),
             Found::Lost => self.files.contains_key(&name).then(|| format!("{name}.damaged")),
             Found::Nothing => None,
         };
@@ -160,6 +161,10 @@ impl Run<'_> {
         let ask = Ask::get(self.request("/api/v1/export", day, (day + 1) * DAY_MS - 1, ALL_SERIES));
         retrying(self.cluster, async || fetch_once(self.cluster, &ask, &unfinished).await).await?;
         let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
+        // Retention may have thinned the day while it was fetched.
+        if was_raw && self.digest(day, NO_SERIES).await?.aged {
+            aside = Some(earlier);
+        }
         if let Some(aside) = aside {
             self.place.copy(&name, &aside).await?;
             println!("{}/{aside}: what the backup had of that day before", self.shown);
