@@ -299,5 +299,9 @@ async fn aggregates_are_backed_up_but_never_replace_raw_samples() -> TestResult 
         assert_eq!(source.back_up()?, usize::from(retention == "1d"));
         assert_eq!((std::fs::read(source.file(0))?, source.file(1).exists()), (raw.clone(), true));
     }
+    // The day is within the retention again.
+    source.write("late", 0).await?;
+    expect_status(&source.cluster.client(1).post("/debug/flush", &[], "").await?, 204);
+    assert_eq!((source.back_up()?, source.back_up()?), (1, 0));
     source.cluster.finish()
 }

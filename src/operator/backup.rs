@@ -9,7 +9,8 @@
 //! - A file that is replaced by one with fewer samples stays as `….jsonl.gz.previous-TIME`, a damaged one as `….damaged`. Neither is
 //!   restored. Of a file that was fetched before its day ended, only the hours that it covers are compared.
 //! - A file of another cluster stays as `2026-12-20.earlier-TIME.jsonl.gz`, which is restored too.
-//! - A day that retention has rolled up or cut short does not replace its file.
+//! - A day that retention has rolled up or cut short does not replace its complete file. If it gets new samples after the retention was
+//!   raised, it is fetched again, and the old file stays as `….earlier-TIME.jsonl.gz`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -51,6 +52,8 @@ struct Digest {
     samples: u64,
     hash: String,
     aged: bool,
+    #[serde(default)]
+    refilled: bool,
     history_ms: i64,
 }
 
@@ -121,9 +124,13 @@ impl Run<'_> {
     async fn back_up(&mut self, day: i64) -> anyhow::Result<bool> {
         let name = date(day) + SAMPLES;
         // A year of such days is read neither here nor by the cluster, which tells their age without any series.
-        let is_complete = |bytes: &u64| self.manifest.files.get(&name).is_none_or(|entry| entry.bytes == *bytes && !entry.is_partial);
-        if self.files.get(&name).is_some_and(is_complete) && self.digest(day, NO_SERIES).await?.aged {
-            return Ok(true);
+        let is_complete =
+            |entry: &Entry| self.files.get(&name) == Some(&entry.bytes) && !entry.is_partial && entry.cluster == self.cluster_id;
+        if self.manifest.files.get(&name).is_some_and(is_complete) {
+            let age = self.digest(day, NO_SERIES).await?;
+            if age.aged && !age.refilled {
+                return Ok(true);
+            }
         }
         let found = self.find(&name).await?;
         let digest = self.digest(day, ALL_SERIES).await?;

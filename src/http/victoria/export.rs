@@ -12,6 +12,7 @@ use formats::json_lines::encode::{ROWS_DEFAULT, write_series};
 use formats::stored_series::StoredSeries;
 use formats::time_text::EARLIEST_MS;
 use serde_json::json;
+use storage::index::DAY_MS;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::clock;
@@ -45,10 +46,12 @@ pub async fn csv(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, pa
 }
 
 /// `match[]`, `start`, `end`. Reads what an export would, and answers `samples`, a `hash` over labels, times and values, `aged`: whether
-/// retention has dropped or rolled up samples from `start` on, as far as this node's replicas tell, and `historyMs`: the longest retention.
+/// retention has dropped or rolled up samples from `start` on, as far as this node's replicas tell, `refilled`: whether the day of `start`
+/// is within the raw retention and has raw samples on disk, and `historyMs`: the longest retention.
 pub async fn digest(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let start_ms = params.time("start")?.unwrap_or(EARLIEST_MS);
     let (engine, history_ms) = (Arc::clone(&app.engine), app.settings.storage.history().as_millis() as i64);
+    let retention_ms = app.settings.storage.retention.as_millis() as i64;
     let write = move |out: &mut dyn Write, mut selected: SeriesStream| {
         let (mut hash, mut samples, mut bytes) = (Xxh3::new(), 0, Vec::new());
         while let Some(mut series) = selected.next()? {
@@ -67,7 +70,10 @@ pub async fn digest(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
         // After the reading: samples may have aged meanwhile.
         let oldest_ms = engine.expired_ms().max(clock::now_ms().saturating_sub(history_ms));
         let aged = start_ms < oldest_ms || engine.shards().iter().any(|shard| shard.has_rollups_since(start_ms));
-        let data = json!({"samples": samples, "hash": format!("{:032x}", hash.digest128()), "aged": aged, "historyMs": history_ms});
+        let refilled = start_ms >= clock::now_ms().saturating_sub(retention_ms)
+            && engine.shards().iter().any(|shard| shard.raw_bytes(start_ms.div_euclid(DAY_MS)) > 0);
+        let hash = format!("{:032x}", hash.digest128());
+        let data = json!({"samples": samples, "hash": hash, "aged": aged, "refilled": refilled, "historyMs": history_ms});
         Ok(write!(out, "{}", json!({"status": "success", "data": data}))?)
     };
     export(&app, read, &headers, &params, "application/json", write).await

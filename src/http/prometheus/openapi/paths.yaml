@@ -929,6 +929,7 @@ paths:
                       samples: {type: integer}
                       hash: {type: string, description: 'Over labels, times and values. It may change with the version of Tern.'}
                       aged: {type: boolean, description: Retention has dropped or rolled up samples from `start` on.}
+                      refilled: {type: boolean, description: Whether the day of start is within the raw retention and has raw samples on disk.}
                       historyMs: {type: integer, description: How long samples or aggregates are kept.}
         default: {$ref: '#/components/responses/Error'}
   /export/csv:
