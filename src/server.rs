@@ -201,6 +201,8 @@ async fn start(
     let writer = Arc::new(writer);
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping);
     scrape_service.attach(Arc::clone(&scraper));
+    // Nothing below waits, so scraping and rule evaluation begin in a moment.
+    node.probes().work_status(|work| work.started = true);
     let queries = Runner::new(Arc::clone(&node), peers, settings.query.clone(), settings.features, history, Arc::clone(&metrics));
     let queries = Arc::new(queries.with_subquery_step(evaluation_interval(&settings, &scraper)));
     let notifier = Arc::new(Notifier::new(&settings.rules, Arc::clone(&scraper))?);

@@ -123,7 +123,7 @@ impl FailureDetector {
         for (id, status) in &round.answers {
             let work = status.work.unwrap_or_default();
             let since = self.0.remove(id).and_then(|node| node.can_scrape_since).unwrap_or(now);
-            if !work.stopping {
+            if work.started && !work.stopping {
                 let can_scrape_since = (!work.targets_unreachable).then_some(since);
                 self.0.insert(*id, LiveNode { last_answer: now, is_ready: status.ready, can_scrape_since });
             }
@@ -167,10 +167,15 @@ mod tests {
         }
 
         /// Runs rounds 500 ms apart and returns "evaluators/scrapers". Each node has a letter: ready, not ready, stopping, targets
-        /// unreachable, or `-` for no answer.
+        /// unreachable, opening its shards, or `-` for no answer.
         fn rounds(&mut self, count: usize, answers: &str) -> String {
             let status = |letter| {
-                let work = WorkStatus { stopping: letter == 's', targets_unreachable: letter == 'u', ..WorkStatus::default() };
+                let work = WorkStatus {
+                    started: letter != 'o',
+                    stopping: letter == 's',
+                    targets_unreachable: letter == 'u',
+                    ..WorkStatus::default()
+                };
                 NodeStatus { ready: letter != 'n', work: Some(work), ..NodeStatus::default() }
             };
             for _ in 0..count {
@@ -203,6 +208,15 @@ mod tests {
         assert_eq!(leader.rounds(11, "rrs"), "12/12");
         leader.active.remove(&2);
         assert_eq!(leader.rounds(1, "rr-"), "1/1", "a draining node gets no work");
+    }
+
+    #[test]
+    fn a_node_has_no_work_while_it_opens_its_shards() {
+        let mut leader = Leader::new(&[1, 2, 3]);
+        assert_eq!(leader.rounds(1, "ror"), "13/13", "it has restarted before it was missed");
+        assert_eq!(leader.rounds(20, "ror"), "13/13");
+        assert_eq!(leader.rounds(10, "rrr"), "123/13", "the probation begins when it has started");
+        assert_eq!(leader.rounds(1, "rrr"), "123/123");
     }
 
     #[test]
