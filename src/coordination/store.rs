@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use raft::meta::kv::{Expect, Kv, KvChange, KvCondition, OPERATIONS_MAX};
+use raft::meta::kv::{Expect, Kv, KvChange, KvCondition, OPERATIONS_MAX, VALUE_BYTES_MAX};
 use raft::{MetaAnswer, MetaCommand, Node};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -102,9 +102,20 @@ impl BatchWriter {
 
     /// Like [`write`], for one change.
     pub async fn write(&self, conditions: Vec<KvCondition>, change: KvChange) -> Result<u64, StoreError> {
+        check_size(&change)?;
         let bytes = bytes(&change) + conditions.len() * OPERATION_BYTES;
         let written = self.0.submit(Write { conditions, change }, bytes).await;
         written.unwrap_or_else(|| Err(StoreError::Unavailable("this node is stopping".to_owned())))
+    }
+}
+
+/// Refuses here what the meta group would refuse only after replicating it, which may time out.
+fn check_size(change: &KvChange) -> Result<(), StoreError> {
+    match change {
+        KvChange::Put { value, .. } if value.len() > VALUE_BYTES_MAX => {
+            Err(StoreError::Refused(format!("it has {} bytes, of which {VALUE_BYTES_MAX} fit into the store", value.len())))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -127,6 +138,13 @@ async fn write_together(node: &Node, writes: &[Write]) -> Result<u64, StoreError
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_oversized_value_is_refused_locally() {
+        let check = |bytes: usize| check_size(&KvChange::Put { key: "k".to_owned(), value: vec![0; bytes] });
+        assert!(check(VALUE_BYTES_MAX).is_ok());
+        assert!(matches!(check(VALUE_BYTES_MAX + 1), Err(StoreError::Refused(_))));
+    }
 
     #[test]
     fn large_writes_are_split_by_bytes_and_by_operations() {
