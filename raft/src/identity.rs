@@ -191,8 +191,10 @@ impl Notice {
         match self {
             Self::Recovering => format!("`tern recover` was interrupted in {folder}: run it again"),
             Self::LeftBehind => format!(
-                "this node was left behind: {text}. Its data is untouched. To use this host again, move {folder} away and start with `join` \
-                 instead of `peers`. If the recovery was a mistake, stop the recovered cluster and remove {}",
+                "this node was left behind: {text}. Its data is untouched, and may be newer than that of the recovered cluster. If the \
+                 recovery was a mistake, stop the recovered cluster and keep it stopped, remove {} on every node that was left behind, and \
+                 start those. Only if the recovery was intended: to use this host again, move {folder} away and start with `join` instead \
+                 of `peers`",
                 file.display()
             ),
         }

@@ -1,10 +1,11 @@
 //! `tern recover`: founds a new cluster from what the survivors of an old one have, and tells the operator what may be missing.
 //! [`raft::recovery`] does the work.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use promql::time_text::rfc3339;
 use raft::recovery::{Origin, Recovery, Reply};
@@ -20,6 +21,8 @@ pub struct Recover {
     layers: Box<Layers>,
     /// Only print the plan.
     is_dry_run: bool,
+    /// The members that the operator knows to be lost.
+    lost: BTreeSet<u64>,
 }
 
 impl Recover {
@@ -30,13 +33,16 @@ impl Recover {
             flag.hide(!is_shown)
         });
         let dry_run = Arg::new("dry-run").long("dry-run").action(ArgAction::SetTrue).help("Only say what would be kept and lost");
+        let lost = Arg::new("lost").long("lost").value_name("ID,…").value_delimiter(',').value_parser(clap::value_parser!(u64));
+        let lost = lost.help("The members that are lost for good: exactly those that do not answer");
         let about = "After a majority is lost for good: make this stopped node a new cluster, with what it and the running survivors have";
-        settings.name("recover").about(about).arg(dry_run)
+        settings.name("recover").about(about).arg(dry_run).arg(lost)
     }
 
     /// From the arguments of [`Self::command`], and the settings read from them.
     pub fn read(layers: Layers, flags: &ArgMatches) -> Self {
-        Self { layers: Box::new(layers), is_dry_run: flags.get_flag("dry-run") }
+        let lost = flags.get_many::<u64>("lost").into_iter().flatten().copied().collect();
+        Self { layers: Box::new(layers), is_dry_run: flags.get_flag("dry-run"), lost }
     }
 
     /// Prints the plan, then each shard when it is done. Errors while the node runs, and when the cluster has a majority.
@@ -54,10 +60,15 @@ impl Recover {
             return Ok(());
         }
         print!("{}", plan_text(&recovery));
+        check_survivors(&recovery)?;
+        let silent = recovery.others.iter().filter(|(_, (_, reply))| matches!(reply, Reply::Silent(_)));
+        let silent: BTreeSet<u64> = silent.map(|(id, _)| *id).collect();
         if self.is_dry_run {
-            println!("\nNothing was changed (--dry-run).");
+            println!("\nNothing was changed (--dry-run). {}", how_to_confirm(&silent));
             return Ok(());
         }
+        // An interrupted recovery may have removed the other members already, and the same command must finish it.
+        ensure!(self.lost == silent || recovery.others.is_empty(), "nothing was changed. {}", how_to_confirm(&silent));
         println!();
         let done = |shard, newest_ms: Option<i64>| match newest_ms {
             Some(newest_ms) => println!("Shard {shard} is recovered; its newest sample is of {}.", rfc3339(newest_ms)),
@@ -72,6 +83,29 @@ impl Recover {
         );
         Ok(())
     }
+}
+
+/// Errors while a member runs that the plan cannot take into account.
+fn check_survivors(recovery: &Recovery) -> anyhow::Result<()> {
+    if let Some((node, _)) = recovery.others.iter().find(|(_, (_, reply))| matches!(reply, Reply::Refuses(_))) {
+        bail!(
+            "node {node} refuses this node, so the cluster may be healthy without it; nothing was changed. Check the certificates and that \
+             both run the same release. If node {node} is lost for good, stop what listens at its address"
+        );
+    }
+    Ok(())
+}
+
+/// From here a lost member looks like one that this node is cut off from, so the operator has to name the lost ones.
+fn how_to_confirm(silent: &BTreeSet<u64>) -> String {
+    if silent.is_empty() {
+        return "No member is silent: to recover, run this without --lost.".to_owned();
+    }
+    let ids = silent.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+    format!(
+        "Check on their own hosts that the members that do not answer are lost for good: if this node is only cut off from them, \
+         recovering stops them later. Then recover with --lost {ids}"
+    )
 }
 
 /// Files that another user writes into the data directory would keep the service from starting.
@@ -92,6 +126,7 @@ fn plan_text(recovery: &Recovery) -> String {
             }
             Reply::Runs(_) => "runs".to_owned(),
             Reply::Recovered => "has founded a new cluster already; this one will be separate from it".to_owned(),
+            Reply::Refuses(reason) => format!("refuses this node: {reason}"),
             Reply::Silent(reason) => format!("does not answer: {reason}"),
         };
         format!("  node {node} at {address} {state}")

@@ -106,8 +106,10 @@ async fn one_survivor_of_three_becomes_a_cluster_of_three_again() -> TestResult 
     cluster.terminate(1).await?;
     expect_words(recover(&cluster, 1, &[])?.err(), "a majority of the cluster runs");
     cluster.kill_all()?;
-    expect_words(recover(&cluster, 1, &["--dry-run"])?.ok(), "Nothing was changed");
-    expect_words(recover(&cluster, 1, &[])?.ok(), "is now the only member");
+    expect_words(recover(&cluster, 1, &["--dry-run"])?.ok(), "--lost 2,3");
+    expect_words(recover(&cluster, 1, &[])?.err(), "--lost 2,3");
+    expect_words(recover(&cluster, 1, &["--lost", "2"])?.err(), "--lost 2,3");
+    expect_words(recover(&cluster, 1, &["--lost", "2,3"])?.ok(), "is now the only member");
     expect_words(recover(&cluster, 1, &[])?.ok(), "only member of its cluster already");
 
     cluster.start_node(1)?;
@@ -164,7 +166,7 @@ async fn two_survivors_of_five_bring_all_their_shards_and_an_interrupted_recover
     // The last step fails, because it cannot create this file.
     let obstacle = cluster.data_directory(1)?.join("identity.new");
     std::fs::create_dir(&obstacle)?;
-    let said = recover(&cluster, 1, &[])?.err().context("it has not failed")?;
+    let said = recover(&cluster, 1, &["--lost", "3,4,5"])?.err().context("it has not failed")?;
     std::fs::remove_dir(&obstacle)?;
     for shard in 0..5 {
         let origin = match (others.contains(&shard), own.contains(&shard)) {
@@ -177,7 +179,7 @@ async fn two_survivors_of_five_bring_all_their_shards_and_an_interrupted_recover
     expect_words(Some(said), &format!("its newest sample is of {}", promql::time_text::rfc3339(at * 1000)));
     cluster.start_node(1)?;
     expect_words(last_words(&mut cluster, 1).await.ok(), "was interrupted");
-    expect_words(recover(&cluster, 1, &[])?.ok(), &format!("Shard {} has no replica left", lost[0]));
+    expect_words(recover(&cluster, 1, &["--lost", "3,4,5"])?.ok(), &format!("Shard {} has no replica left", lost[0]));
 
     cluster.start_node(1)?;
     expect_words(last_words(&mut cluster, 2).await.ok(), "this node was left behind");

@@ -26,7 +26,9 @@ use openraft::{RaftLogReader, RaftSnapshotBuilder};
 use proto::raft as wire;
 use storage::{Engine, HashKey, LogDb, Shard};
 use tls::NodeTls;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tonic::{Code, Status};
 
 use crate::cluster::addresses::{self, Addresses};
 use crate::cluster::heal::{self, Received};
@@ -75,6 +77,8 @@ pub enum Reply {
     Runs(Box<wire::NodeStatus>),
     /// It has been recovered itself, and belongs to another cluster now.
     Recovered,
+    /// Something runs at its address and refuses this node, for this reason. It may be part of a healthy majority.
+    Refuses(String),
     /// Why it cannot be asked.
     Silent(String),
 }
@@ -95,6 +99,7 @@ pub struct Recovery {
     writer: LogWriter,
     engine: Arc<Engine>,
     peers: Peers,
+    has_tls: bool,
 }
 
 impl Recovery {
@@ -114,11 +119,12 @@ impl Recovery {
         let (Some(node), Some(meta_last)) = (node.filter(|node| state.member(*node).is_some()), last) else {
             return Err(NodeError::Refused(format!("{} has never been part of a cluster: run this on another node", folder.display())));
         };
+        let has_tls = tls.is_some();
         let peers = Peers::new(node, &settings, tls);
         peers.set_cluster(&state.cluster_id);
         peers.learn(addresses::at_start(writer.db(), configured).map_err(failed("read the addresses"))?);
         let (others, shards, folder) = (BTreeMap::new(), BTreeMap::new(), folder.to_owned());
-        let mut recovery = Self { node, others, shards, meta_from: node, state, meta_last, folder, writer, engine, peers };
+        let mut recovery = Self { node, others, shards, meta_from: node, state, meta_last, folder, writer, engine, peers, has_tls };
         recovery.ask_others().await;
         if let Some((survivor, applied)) = recovery.newest_elsewhere(META_GROUP).filter(|(_, applied)| *applied > meta_last) {
             recovery.fetch_meta(survivor, applied).await?;
@@ -190,15 +196,28 @@ impl Recovery {
             Ok(Ok(status)) if status.get_ref().cluster_id == self.state.cluster_id => Reply::Runs(Box::new(status.into_inner())),
             Ok(Ok(_)) => Reply::Silent("it has no data of this cluster".into()),
             Ok(Err(status)) if is_left_behind(&status) => Reply::Recovered,
-            Ok(Err(status)) => Reply::Silent(status.message().to_owned()),
+            Ok(Err(status)) => self.reply_of_error(node, status).await,
             Err(_) => Reply::Silent("no answer in time".into()),
         }
+    }
+
+    async fn reply_of_error(&self, node: NodeId, status: Status) -> Reply {
+        let reason = status.message().to_owned();
+        if matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied) {
+            return Reply::Refuses(reason);
+        }
+        // A rejected certificate may look like any broken connection, but then the port is open.
+        let address = self.peers.address(node).unwrap_or_default();
+        if self.has_tls && matches!(tokio::time::timeout(ASK_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+            return Reply::Refuses(format!("its port is open, but the call over TLS fails ({reason})"));
+        }
+        Reply::Silent(reason)
     }
 
     fn running(&self) -> impl Iterator<Item = (NodeId, &wire::NodeStatus)> {
         self.others.iter().filter_map(|(&node, (_, reply))| match reply {
             Reply::Runs(status) => Some((node, &**status)),
-            Reply::Recovered | Reply::Silent(_) => None,
+            Reply::Recovered | Reply::Refuses(_) | Reply::Silent(_) => None,
         })
     }
 

@@ -245,14 +245,17 @@ impl StampCheck {
 
     /// Marks the refusal of a stamp, so that the caller connects anew, or stops if it was left behind.
     fn explain(&self, stamp: Stamped<'_>, refusal: Status) -> Status {
-        let (key, mut refusal) = match stamp.cluster.filter(|theirs| self.peers.former_clusters.lock().contains(*theirs)) {
-            None => (KEY_MISDIRECTED, refusal),
-            Some(theirs) => {
-                let (ours, from) = (self.peers.cluster(), stamp.from.unwrap_or(0));
-                let reason = format!("`tern recover` has founded cluster {theirs} anew as {ours}, without node {from}");
-                (KEY_LEFT_BEHIND, Status::failed_precondition(reason))
-            }
-        };
+        // A call in another format, or for another node, must not stop its sender.
+        let is_for_this_node = stamp.format_version == FORMAT_VERSION && stamp.to == Some(self.peers.local());
+        let (key, mut refusal) =
+            match stamp.cluster.filter(|theirs| is_for_this_node && self.peers.former_clusters.lock().contains(*theirs)) {
+                None => (KEY_MISDIRECTED, refusal),
+                Some(theirs) => {
+                    let (ours, from) = (self.peers.cluster(), stamp.from.unwrap_or(0));
+                    let reason = format!("`tern recover` has founded cluster {theirs} anew as {ours}, without node {from}");
+                    (KEY_LEFT_BEHIND, Status::failed_precondition(reason))
+                }
+            };
         refusal.metadata_mut().insert(key, AsciiMetadataValue::from_static("1"));
         refusal
     }
@@ -333,6 +336,20 @@ mod tests {
         let mut newer = stamped(1, "a");
         newer.insert(KEY_FORMAT, 99.into());
         assert!(check(&newer, "a").unwrap_err().message().contains("uses format version 99"));
+    }
+
+    #[test]
+    fn only_a_call_for_this_node_and_in_its_format_is_told_that_it_was_left_behind() {
+        let peers = Arc::new(Peers::new(1, &Settings::default(), None));
+        peers.set_cluster("new");
+        peers.set_former_clusters(&BTreeSet::from(["old".to_owned()]));
+        let check = StampCheck::new(peers);
+        let is_told = |headers: &HeaderMap| is_left_behind(&check.check(headers, None).unwrap_err());
+        assert!(is_told(&stamped(1, "old")));
+        assert!(!is_told(&stamped(2, "old")));
+        let mut newer = stamped(1, "old");
+        newer.insert(KEY_FORMAT, 99.into());
+        assert!(!is_told(&newer));
     }
 
     #[test]
