@@ -93,6 +93,12 @@ fn check_survivors(recovery: &Recovery) -> anyhow::Result<()> {
              both run the same release. If node {node} is lost for good, stop what listens at its address"
         );
     }
+    if let Some((node, group)) = recovery.unopened_replica() {
+        bail!(
+            "node {node} has not opened its replica of group {group} yet; nothing was changed. Run this again when it logs `tern serves`. \
+             If its log says that it cannot open the replica, stop it and name it in --lost"
+        );
+    }
     Ok(())
 }
 

@@ -146,6 +146,14 @@ impl Recovery {
         Ok(!all_have_majority || has_notice(Notice::Recovering)? || has_notice(Notice::LeftBehind)?)
     }
 
+    /// A running member and a group of which it should have a replica but reports none, as while it opens its shards.
+    pub fn unopened_replica(&self) -> Option<(NodeId, GroupId)> {
+        self.running().find_map(|(node, status)| {
+            let mut placed = self.state.placements().filter(|(_, placement)| placement.replicas.contains(&node)).map(|(group, _)| group);
+            placed.find(|group| !reports(status, *group)).map(|group| (node, group))
+        })
+    }
+
     /// When the meta group last wrote down the time, which it does every minute while it has a majority. In milliseconds since 1970.
     pub fn last_majority_ms(&self) -> Option<i64> {
         AgreedTime::of(&self.state).map(|time| time.now_ms)
@@ -322,6 +330,11 @@ pub fn check_start(folder: &Path) -> Result<(), NodeError> {
     Ok(())
 }
 
+/// Whether a node has opened its replica of a group, or found it damaged.
+fn reports(status: &wire::NodeStatus, group: GroupId) -> bool {
+    status.damaged_groups.contains(&group) || status.groups.iter().any(|it| it.group == group)
+}
+
 /// The state of the meta group after its whole local log, and the last entry of that.
 async fn replay_meta(writer: &LogWriter) -> io::Result<(MetaState, Option<LogId>)> {
     let (marker, image) = read_meta_image(writer, META_GROUP)?;
@@ -350,4 +363,16 @@ fn open_log(writer: &LogWriter, group: GroupId) -> io::Result<LogStore> {
 
 fn failed(action: &'static str) -> impl FnOnce(io::Error) -> NodeError {
     move |error| NodeError::storage(action, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_reported_when_it_is_open_or_damaged() {
+        let groups = vec![wire::GroupStatus { group: 1, ..Default::default() }];
+        let status = wire::NodeStatus { groups, damaged_groups: vec![2], ..Default::default() };
+        assert_eq!([1, 2, 3].map(|group| reports(&status, group)), [true, true, false]);
+    }
 }
