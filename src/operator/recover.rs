@@ -144,8 +144,13 @@ fn plan_text(recovery: &Recovery) -> String {
         Origin::Lost => format!("Shard {shard} has no replica left: its samples are LOST."),
     }));
     lines.push("\nWhat may be missing:".to_owned());
-    let since = recovery.last_majority_ms().map(|ms| format!(" The survivors were last known to be up to date at {}.", rfc3339(ms)));
+    let since =
+        recovery.last_majority_ms().map(|ms| format!(" Rules, silences and alerts were last known to be up to date at {}.", rfc3339(ms)));
     lines.push(format!("  The last writes, if only the lost nodes had them.{}", since.unwrap_or_default()));
+    lines.push("  A replica of a shard may be much older than that. Its newest sample is printed when it is recovered.".to_owned());
+    if recovery.others.values().any(|(_, reply)| matches!(reply, Reply::Runs(_))) {
+        lines.push("  Writes that a running survivor has in its log but has not applied: it gives only what it has applied.".to_owned());
+    }
     let lost = recovery.shards.values().filter(|origin| **origin == Origin::Lost).count();
     if lost > 0 {
         lines.push(format!(

@@ -176,6 +176,7 @@ async fn two_survivors_of_five_bring_all_their_shards_and_an_interrupted_recover
         };
         expect_words(Some(said.clone()), &format!("Shard {shard} {origin}"));
     }
+    expect_words(Some(said.clone()), "only what it has applied");
     expect_words(Some(said), &format!("its newest sample is of {}", promql::time_text::rfc3339(at * 1000)));
     cluster.start_node(1)?;
     expect_words(last_words(&mut cluster, 1).await.ok(), "was interrupted");
