@@ -270,7 +270,7 @@ impl Leadership {
         let _ = self.work(Queue::Outcomes, move |state, now_ms| state.note_outcome(&notification, outcome, now_ms)).await;
     }
 
-    /// Without a majority another node may be sending already.
+    /// True while this node leads and hears a majority; otherwise a new leader may already be sending.
     fn may_send(&self) -> bool {
         !self.has_ended() && self.node.leads_meta() && self.node.hears_majority()
     }

@@ -59,8 +59,8 @@ enum Verdict {
 }
 
 impl AppliedBatches {
-    /// Applies one entry of a shard, which is a join of batches. `apply` gets the join with the already applied batches emptied, so that
-    /// positions stay the same and the shard knows the outcome of each batch in the log.
+    /// Applies one entry of a shard, which is a join of batches. Batches that were applied before are passed to `apply` as empty
+    /// ones, so each outcome keeps the position of its batch.
     pub fn apply_batches<E>(
         &mut self,
         index: u64,

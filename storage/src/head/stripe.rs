@@ -2,8 +2,8 @@
 //!
 //! A stripe has an open generation, which `append` fills, and the frozen generations that are being
 //! persisted. Per series it knows the newest time ever applied: a sample after it is new without any
-//! search, which is the path nearly every sample takes. Anything else is looked for everywhere before it
-//! is accepted, so that the outcome depends on the log alone and not on when this node sealed.
+//! search, which is the path nearly every sample takes. Any other sample is first looked up in memory
+//! and on disk, so all replicas decide alike, whenever each of them sealed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
