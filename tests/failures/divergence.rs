@@ -1,11 +1,11 @@
 //! Replicas that could come to differ: nodes restored from copies of different ages, and days that are rolled up at different moments.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde_json::Value;
-use tern_jepsen::cluster::Cluster;
+use tern_jepsen::cluster::{Cluster, Ground};
 use tern_jepsen::wait;
 
 use crate::support::*;
@@ -146,7 +146,7 @@ async fn a_replica_that_lacks_samples_is_found_and_healed() -> TestResult {
 
 #[tokio::test]
 async fn a_replica_that_rolls_up_later_deletes_and_imports_the_same() -> TestResult {
-    let mut cluster = Cluster::start_with(TERN, 3, &arguments("60d")).await?;
+    let mut cluster = Cluster::start_on(Ground { clocks: Some(0), ..Ground::loopback() }, TERN, 3, &arguments("60d")).await?;
     let start = (recent_second() / DAY_S - 20) * DAY_S;
     // A counter with a reset, and NaN as the first, a middle and the last sample of an hour.
     let value = |minute: i64| if [60, 150, 239].contains(&minute) { "NaN".to_owned() } else { (minute % 200).to_string() };
@@ -160,7 +160,14 @@ async fn a_replica_that_rolls_up_later_deletes_and_imports_the_same() -> TestRes
     }
     cluster.set_arguments(&arguments("15d"));
     restart(&mut cluster, &[1, 2]).await?;
-    wait_logged(&cluster, 1, "rolled up old samples").await?;
+    // After the retention was shortened, the leader waits ten minutes for a missing replica, whose disk may be full.
+    let (deadline, mut minutes) = (Instant::now() + LIMIT, 0);
+    while !has_logged(&cluster, 1, "rolled up old samples") {
+        ensure!(Instant::now() < deadline, "node 1 has not rolled up after {minutes} minutes of its clock");
+        minutes += 11;
+        cluster.numbers().into_iter().try_for_each(|node| cluster.set_clock(node, &format!("+{minutes}m x1.0")))?;
+        wait::pace(Duration::from_secs(2)).await;
+    }
     let rolled = cluster.client(1).number(query, noon as f64).await?;
     assert!(raw.zip(rolled).is_some_and(|(raw, rolled)| (raw - rolled).abs() < 1e-6), "{raw:?} became {rolled:?}");
     let cut = cluster.client(1).number("increase(x[10m])", (start + 72 * 60) as f64).await?;

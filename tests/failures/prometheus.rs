@@ -41,6 +41,12 @@ async fn prometheus_writes_while_nodes_restart() -> TestResult {
     let restarts = restart_for(&mut cluster, &balancer.client(), acceptance_seconds()).await?;
     let end_ms = now_ms();
     let (span_seconds, end) = ((end_ms - began_ms) / 1000 + 60, end_ms as f64 / 1000.0);
+    // A scrape that began before the end is committed after it.
+    wait::until("every target to be scraped after the end", DELIVERY_LIMIT, || async {
+        let oldest = prometheus.client().number("min(timestamp(up))", now_ms() as f64 / 1000.0).await.map_err(|error| error.to_string())?;
+        if oldest > Some(end) { Ok(()) } else { Err(format!("{oldest:?}")) }
+    })
+    .await?;
     let expected = counts(&prometheus.client(), span_seconds, end).await?;
     let samples: u64 = expected.values().sum();
     assert!(expected.len() > 300 && samples > 3000, "Prometheus itself has too little: {} series, {samples} samples", expected.len());
