@@ -22,7 +22,7 @@ QUICK := --config .config/quick.toml
 # Says how far RocksDB is, the first time.
 CARGO := deploy/progress.sh cargo
 
-.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood programs programs-failover compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
+.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood programs programs-failover compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets dashboards package image hosts
 
 help:
 	@echo 'make cluster        three nodes that scrape this machine, and a load balancer'
@@ -35,6 +35,7 @@ help:
 	@echo 'make test           all tests, with clusters of real processes, and the page in Chromium where that is installed'
 	@echo 'make verify         clippy, documentation, dependencies'
 	@echo 'make ui             builds the web page (needs Node); make ui-dev serves it while you write; make ui-test tests it in Chromium, make ui-budgets measures it'
+	@echo 'make dashboards     FOLDER=… draws every panel of a folder of Grafana dashboards, and compares it with what the libraries of Grafana compute'
 	@echo 'make bench          Tern, VictoriaMetrics and Prometheus side by side (BENCH_ARGUMENTS=…)'
 	@echo 'make flood          floods every route of one node on loopback for four minutes; others must still be served (FLOOD_ARGUMENTS=…)'
 	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names)'
@@ -70,6 +71,10 @@ ui-test: build
 # How long the page takes to paint, to edit and to draw, and the memory it needs; for a machine that does nothing else.
 ui-budgets: build
 	@PAGE_TESTS=always ui/test.sh --project budgets
+
+# Every panel of a folder of Grafana's dashboards, in Chromium and against Grafana's published libraries: make dashboards FOLDER=/tmp/dashboards
+dashboards:
+	@DASHBOARDS=$(abspath $(FOLDER)) PAGE_TESTS=always ui/test.sh --project dashboards
 
 build:
 	$(CARGO) build --release --locked --workspace --bin tern

@@ -5,7 +5,7 @@ import {join} from 'node:path'
 import {crc32, gzipSync} from 'node:zlib'
 
 /** What the built page depends on, relative to ui/. */
-const ROOTS = ['index.html', 'pack.ts', 'package-lock.json', 'package.json', 'src', 'tsconfig.json', 'vite.config.ts']
+const ROOTS = ['index.html', 'pack.ts', 'package-lock.json', 'package.json', 'slim.ts', 'src', 'tsconfig.json', 'vite.config.ts']
 
 /** Limits in gzipped bytes: up to the first graph, and the whole page. */
 const FIRST_BYTES_MAX = 60_000

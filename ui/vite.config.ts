@@ -1,11 +1,17 @@
 // How the page is built. `vite build` writes plain files to .out; pack.ts turns them into what the server embeds.
+import {createRequire} from 'node:module'
+
 import {defineConfig} from 'vitest/config'
 
 import {pack} from './pack.ts'
+import {slim} from './slim.ts'
 import {pages} from './src/pages/list.ts'
 
 // `make ui-dev TERN=http://…`: Vite in front of a running cluster.
 const tern = process.env.TERN ?? 'http://127.0.0.1:9200'
+
+/** Only the CommonJS form of Grafana's library loads without a bundler. */
+const PUBLISHED = createRequire(import.meta.url).resolve('@grafana/data')
 
 /** uPlot asks for these when it is loaded, to write numbers and times that the page writes itself. Each new tab pays 30 ms for them, a busy one 80. */
 const UNUSED_IN_UPLOT = {
@@ -29,7 +35,7 @@ export default defineConfig({
     modulePreload: {polyfill: false},
     rolldownOptions: {output: {hashCharacters: 'base36'}},
   },
-  plugins: [{
+  plugins: [slim(), {
     // The bar is in the HTML, so that it is visible and its links work before any code has loaded. The frame replaces it.
     name: 'bar',
     transformIndexHtml: html => {
@@ -52,7 +58,7 @@ export default defineConfig({
   server: {proxy: {'/api': tern, '/-/': tern, '/alerts/rules': tern, '/ui/changes': tern}},
   test: {
     projects: [
-      {test: {name: 'units', include: ['src/**/*.test.ts'], pool: 'threads', sequence: {groupOrder: 0}}},
+      {test: {name: 'units', include: ['src/**/*.test.ts'], pool: 'threads', sequence: {groupOrder: 0}, alias: {'@grafana/data': PUBLISHED}}},
       {test: {
         name: 'browser',
         include: ['tests/*.test.ts'],
@@ -64,6 +70,8 @@ export default defineConfig({
         testTimeout: 180_000,
         hookTimeout: 180_000,
       }},
+      // `make dashboards`
+      {test: {name: 'dashboards', include: ['tests/dashboards/*.test.ts'], testTimeout: 3600_000, hookTimeout: 600_000}},
       // `make ui-budgets`
       {test: {name: 'budgets', include: ['tests/budgets.test.ts'], sequence: {groupOrder: 2}, testTimeout: 600_000, hookTimeout: 180_000}},
     ],

@@ -210,7 +210,7 @@ test('11: an exemplar leads to its trace', () =>
 
 test('28: a dashboard of Grafana is drawn, and exported as it came', () => with_(`http://${cluster.balancer}/ui/dashboards?t=${range.start + 60}..${range.end}`, async page => {
   const panel = (type: string, expr: string, at: number, more = {}) =>
-    ({id: at, type, title: `${type} of $zone`, gridPos: {x: at % 3 * 8, y: Math.floor(at / 3) * 8, w: 8, h: 8}, targets: expr ? [{expr, legendFormat: '{{instance}}'}] : [], ...more})
+    ({id: at, type, title: `${type} of $zone`, gridPos: {x: at % 3 * 8, y: Math.floor(at / 3) * 8, w: 8, h: 8}, targets: expr ? [{expr, legendFormat: '{{instance}}', ...type === 'table' && {format: 'table', instant: true}}] : [], ...more})
   const rate = 'sum by (instance) (rate(http_requests_total{job="api", zone=~"$zone"}[$__rate_interval]))'
   const text = JSON.stringify({title: 'Requests / Überblick', schemaVersion: 41, templating: {list: [
     {name: 'zone', type: 'query', query: 'label_values(http_requests_total{job="api"}, zone)', current: {value: 'z1'}},
@@ -246,7 +246,7 @@ test('numbers, repeats and windows of a dashboard are those of Grafana', async (
   await with_(`http://${cluster.balancer}/ui/dashboards/numbers?t=${end - 900}..${end}`, async page => {
     await until('every panel is drawn', 30, async () => await page.locator('.board .values li').count() === 5)
     const texts = (await page.locator('.board-panel').allInnerTexts()).map(text => text.replace(/\s+/g, ' '))
-    expect(texts).toEqual(['longest a 9', 'longest b.c 9', 'rate 2/s', 'shares ● a 1 50 % ● b.c 1 50 %'])
+    expect(texts).toEqual(['longest a 9', 'longest b.c 9', 'rate 2', 'shares a 1 50% b.c 1 50%'])
     await shot(page, 'dashboard-numbers')
     expect(await accessibility(page)).toEqual([])
   })

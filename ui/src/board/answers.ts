@@ -3,8 +3,8 @@ import {type Freshness, read} from '../ask.ts'
 import {type Grid, type RawSeries, type Series, onGrid, toNumber} from '../graph/matrix.ts'
 import {extraFilters} from '../parts/filters.ts'
 import type {Labels} from '../parts/labels.ts'
-import {type Range, durationMs, grid as gridOf} from '../parts/time.ts'
-import {type Variable, filled, intervals} from './fill.ts'
+import {type Range, grid as gridOf} from '../parts/time.ts'
+import {type Variable, filled, intervals, secondsOf} from './fill.ts'
 import type {Panel} from './model.ts'
 import {SERIES_MAX, askRange} from './ranges.ts'
 
@@ -19,6 +19,9 @@ export interface Answers {
   queries: string[]
   /** For each query; one that was asked for a moment has one value. */
   series: Series[][]
+  /** For each query; that of a moment has one step. */
+  grids: Grid[]
+  /** That of the longest step. */
   grid: Grid
   freshness?: Freshness
 }
@@ -42,22 +45,32 @@ function scrapeInterval(expr: string, range: Range): Promise<number | null> {
   })
 }
 
-/** `width` is the panel's, in pixels. `spacing` is the seconds between two samples, if the caller knows them. */
-export async function answers(panel: Panel, variables: Variable[], range: Range, {width, spacing}: {width: number, spacing?: number}, signal: AbortSignal): Promise<Answers> {
-  const spacings = await Promise.all(panel.queries.map(async ({expr, interval}) => {
-    const least = (durationMs(filled(interval, variables).replace(/^>/, '')) ?? 0) / 1000
-    return Math.ceil(Math.max(least, spacing ?? await scrapeInterval(filled(expr, variables), range) ?? 0))
-  }))
-  const step = Math.max(gridOf(range, width).step, ...spacings)
-  // Graphs are aligned to multiples of the step, so that they do not shift at a refresh. A single number must include the newest sample.
-  const end = panel.kind === 'graph' && range.endMs - range.startMs >= ALIGNED_MS_MIN ? Math.floor(range.endMs / 1000 / step) * step : range.endMs / 1000
-  const grid = {start: end - Math.ceil(Math.max(0, end - range.startMs / 1000) / step) * step, end, step}
-  const queries = panel.queries.map(({expr}, at) => filled(expr, variables, intervals(range, step, Math.max(spacings[at], spacing ? 1 : SCRAPE_INTERVAL_DEFAULT))))
+export interface Resolution {
+  /** The panel's, in pixels. */
+  width: number
+  /** The seconds between two samples, if the caller knows them. */
+  spacing?: number
+  /** In seconds, instead of the step that the width gives. With it each query has a step of its own, as in Grafana. */
+  step?: number
+}
+
+export async function answers(panel: Panel, variables: Variable[], range: Range, {width, spacing, step}: Resolution, signal: AbortSignal): Promise<Answers> {
+  const spacings = await Promise.all(panel.queries.map(async ({expr, interval}) =>
+    Math.ceil(Math.max(secondsOf(interval, variables), spacing ?? await scrapeInterval(filled(expr, variables), range) ?? 0))))
+  const gridFor = (step: number) => {
+    // Graphs are aligned to multiples of the step, so that they do not shift at a refresh. A single number must include the newest sample.
+    const end = panel.kind === 'graph' && range.endMs - range.startMs >= ALIGNED_MS_MIN ? Math.floor(range.endMs / 1000 / step) * step : range.endMs / 1000
+    return {start: end - Math.ceil(Math.max(0, end - range.startMs / 1000) / step) * step, end, step}
+  }
+  const steps = panel.queries.map(({stepFactor}, at) => step ? Math.max(step, spacings[at]) * stepFactor : Math.max(gridOf(range, width).step, ...spacings))
+  const grids = panel.queries.map(({isInstant}, at) => isInstant ? {start: range.endMs / 1000, end: range.endMs / 1000, step: steps[at]} : gridFor(steps[at]))
+  const queries = panel.queries.map(({expr}, at) => filled(expr, variables, intervals(range, steps[at], Math.max(spacings[at], spacing ? 1 : SCRAPE_INTERVAL_DEFAULT))))
   const all = await Promise.all(queries.map(async (query, at) => {
-    if (panel.kind === 'graph' || !panel.queries[at].isInstant) {
-      const {data, freshness} = await askRange(query, {...grid, columns: 'true', ...extraFilters.peek()}, signal)
+    const {end, step} = grids[at]
+    if (!panel.queries[at].isInstant) {
+      const {data, freshness} = await askRange(query, {...grids[at], columns: 'true', ...extraFilters.peek()}, signal)
       // Fractions of seconds make the number of steps a matter of rounding.
-      return {freshness, series: data.result.map(raw => onGrid(raw, {...grid, end: end + step / 2}))}
+      return {freshness, series: data.result.map(raw => onGrid(raw, {...grids[at], end: end + step / 2}))}
     }
     const fields = {query, limit: SERIES_MAX, time: end, ...extraFilters.peek()}
     const {data: {result}, freshness} = await read<{result: {metric: Labels, value?: [number, string]}[] | [number, string]}>('api/v1/query', fields, {signal})
@@ -65,5 +78,5 @@ export async function answers(panel: Panel, variables: Variable[], range: Range,
     const samples = typeof result[0] === 'number' ? [{metric: {}, value: result as [number, string]}] : result as {metric: Labels, value?: [number, string]}[]
     return {freshness, series: samples.map(({metric, value}) => ({metric, values: value ? [toNumber(value[1])] : []}))}
   }))
-  return {queries, grid, series: all.map(({series}) => series), freshness: all.find(({freshness}) => freshness?.consistency === 'eventual')?.freshness}
+  return {queries, grids, grid: gridFor(Math.max(...steps)), series: all.map(({series}) => series), freshness: all.find(({freshness}) => freshness?.consistency === 'eventual')?.freshness}
 }

@@ -1,11 +1,8 @@
 import {expect, test} from 'vitest'
 
-import {PLAIN} from '../parts/unit.ts'
-import {fieldOf, shown} from './field.ts'
 import {ALL, type Variable, filled, intervals, named} from './fill.ts'
 import {legendOf, measureIn, readBoard} from './model.ts'
 import {repeated} from './repeats.ts'
-import {type Cell, tableOf} from './table.ts'
 
 const panel = (id: number, x: number, y: number, more: object = {}) => ({id, type: 'timeseries', title: `p${id}`, gridPos: {x, y, w: 12, h: 8}, targets: [{expr: 'up'}], ...more})
 
@@ -23,7 +20,7 @@ test('rows, folded or not, become sections whose panels begin at their top', () 
 })
 
 test('panels of before Grafana 5 are placed by their spans', () => {
-  const old = (title: string, span: number) => ({type: 'graph', title, span, yaxes: [{format: 'bytes'}], targets: [{expr: 'up'}]})
+  const old = (title: string, span: number) => ({type: 'graph', title, span, fieldConfig: {defaults: {unit: 'bytes'}}, targets: [{expr: 'up'}]})
   const {sections} = readBoard(JSON.stringify({rows: [{height: '250px', panels: [old('a', 6), old('b', 6), old('c', 12)]}]}))
   expect(sections[0].panels.map(({title, x, y, width, field}) => [title, x, y, width, field.unit])).toEqual([['a', 0, 0, 12, 'bytes'], ['b', 12, 0, 12, 'bytes'], ['c', 0, 7, 24, 'bytes']])
   expect(() => readBoard('{"a": 1}')).toThrow('no dashboard')
@@ -59,7 +56,7 @@ test('resources and the schema v2 are read like the classic form', () => {
   const board = readBoard(JSON.stringify({kind: 'Dashboard', spec}))
   expect(board.variables).toMatchObject([{name: 'job', type: 'query', query: 'label_values(job)', hide: 0}])
   expect(board.sections).toMatchObject([{title: 'tab / row', isOpen: false, repeat: 'job', panels: [
-    {title: 'a', kind: 'number', x: 0, width: 12, reducer: 'max', queries: [{expr: 'up', refId: 'B', isInstant: true}]}, {title: 'b', x: 12},
+    {title: 'a', kind: 'number', x: 0, width: 12, raw: {options: {reduceOptions: {calcs: ['max']}}}, queries: [{expr: 'up', refId: 'B', isInstant: true}]}, {title: 'b', x: 12},
   ]}])
   expect(readBoard(JSON.stringify({spec: {panels: [panel(1, 0, 0)]}})).sections[0].panels[0].title).toBe('p1')
 })
@@ -75,21 +72,11 @@ test('panels and rows are repeated, and others make room', () => {
   ])
 })
 
-test('old mappings, thresholds and overrides', () => {
-  const [old] = readBoard(JSON.stringify({panels: [{type: 'singlestat', valueMaps: [{value: 'null', text: 'N/A'}, {value: '1', text: 'Up'}]}]})).sections[0].panels
-  expect([old.reducer, ...[null, 1, 2].map(value => shown(old.field, value, PLAIN).text)]).toEqual(['mean', 'N/A', 'Up', '2'])
-  const field = {unit: 'percent', thresholds: {steps: [{color: 'green', value: 0}, {color: '#EAB839', value: 50}, {color: 'rgba(245, 54, 54, 0.9)', value: 80}]}}
-  expect([-1, 50, 90].map(value => shown(field, value, PLAIN))).toEqual([{text: '-1 %', tone: 'ok'}, {text: '50 %', tone: 'warning'}, {text: '90 %', tone: 'critical'}])
-  const overrides = [{matcher: {id: 'byRegexp', options: '/^mem/'}, properties: [{id: 'unit', value: 'bytes'}]}]
-  expect(['memory', 'cpu'].map(name => fieldOf({field, overrides}, name, 'A').unit)).toEqual(['bytes', 'percent'])
-})
-
-test('several queries share the rows of a table', () => {
-  const cells: Cell[] = [
-    {refId: 'A', labels: {__name__: 'pods', namespace: 'a'}, value: 2}, {refId: 'A', labels: {__name__: 'pods', namespace: 'b'}, value: 3},
-    {refId: 'B', labels: {__name__: 'cores', namespace: 'b', zone: 'z'}, value: 8},
-  ]
-  const organize = {id: 'organize', options: {excludeByName: {zone: true}, renameByName: {'Value #A': 'pods'}, indexByName: {'Value #A': 0}}}
-  const {columns, rows} = tableOf(cells, ['A', 'B'], [{id: 'merge'}, organize, {id: 'sortBy', options: {sort: [{field: 'pods', desc: true}]}}])
-  expect([columns.map(({title}) => title), ...rows.map(row => columns.map(({name}) => row[name]))]).toEqual([['pods', 'namespace', 'Value #B'], [3, 'b', 8], [2, 'a', undefined]])
+test('a panel takes its library panel, the queries of another panel and the kind of its data source from elsewhere in the file', () => {
+  const {sections: [{panels}]} = readBoard(JSON.stringify({
+    __elements: {u: {uid: 'u', model: {type: 'stat', title: 'shared', targets: [{expr: 'a'}, {expr: 'b', refId: 'A'}]}}},
+    templating: {list: [{type: 'datasource', name: 'logs', query: 'loki'}]},
+    panels: [{id: 1, libraryPanel: {uid: 'u'}}, panel(2, 0, 8, {targets: [{panelId: 1}]}), panel(3, 0, 16, {datasource: '${logs}'})],
+  }))
+  expect(panels.map(({title, queries}) => [title, ...queries.map(({refId, expr}) => `${refId} ${expr}`)])).toEqual([['shared', 'B a', 'A b'], ['p2', 'B a', 'A b'], ['p3']])
 })

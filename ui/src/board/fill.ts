@@ -1,5 +1,5 @@
 // Queries with the chosen values of a dashboard's variables.
-import type {Range} from '../parts/time.ts'
+import {type Range, durationMs} from '../parts/time.ts'
 
 export const ALL = '$__all'
 
@@ -12,8 +12,14 @@ export interface Variable {
   isShown: boolean
   /** Its values were written by people, not found in labels. */
   isLiteral?: boolean
+  /** Its value is typed, not chosen. */
+  isTyped?: boolean
   /** The value of the option "all"; empty: the options themselves. */
   all: string
+  /** The names of options that are not shown by their value. */
+  texts?: Map<string, string>
+  /** Why it does not work as in Grafana. */
+  fault?: string
 }
 
 export type Intervals = Record<string, string>
@@ -39,14 +45,15 @@ const alternatives = (values: string[]) => values.length === 1 ? values[0] : `($
 
 /** `${name:format}` */
 const FORMATS: Record<string, (values: string[]) => string> = {
-  raw: values => values.join(','), csv: values => values.join(','), pipe: values => values.join('|'), text: values => values.join(' + '),
+  raw: values => values.join(','), csv: values => values.join(','), pipe: values => values.join('|'),
   regex: values => alternatives(values.map(value => inQuotes(inPattern(value)))), glob: values => values.length === 1 ? values[0] : `{${values.join(',')}}`,
   doublequote: values => values.map(value => `"${inQuotes(value)}"`).join(','), singlequote: values => values.map(value => `'${value.replaceAll("'", "\\'")}'`).join(','),
 }
 
 function replaced(text: string, variables: Variable[], fixed: Intervals, write: (variable: Variable, format?: string) => string): string {
-  return text.replace(/\$(\w+)|\$\{(\w+)(?::(\w+))?\}|\[\[(\w+)(?::(\w+))?\]\]/g, (whole, plain?: string, braced?: string, format?: string, old?: string, oldFormat?: string) => {
+  return text.replace(/\$(\w+)|\$\{(\w+)(?::([\w:]+))?\}|\[\[(\w+)(?::(\w+))?\]\]/g, (whole, plain?: string, braced?: string, format?: string, old?: string, oldFormat?: string) => {
     const name = plain ?? braced ?? old ?? ''
+    if (format === 'date:seconds' && Object.hasOwn(fixed, name)) return String(Math.floor(Number(fixed[name]) / 1000))
     if (Object.hasOwn(fixed, name)) return fixed[name]
     const variable = variables.find(variable => variable.name === name)
     return variable ? write(variable, format ?? oldFormat) : whole
@@ -56,6 +63,7 @@ function replaced(text: string, variables: Variable[], fixed: Intervals, write: 
 /** A query with the chosen values: one as it is, several as alternatives of a pattern. */
 export function filled(text: string, variables: Variable[], fixed: Intervals = {}): string {
   return replaced(text, variables, fixed, (variable, format = '') => {
+    if (format === 'text') return named(`$${variable.name}`, [variable])
     if (variable.chosen.includes(ALL) && variable.all) return variable.all
     const values = valuesOf(variable)
     if (Object.hasOwn(FORMATS, format)) return FORMATS[format](values)
@@ -65,7 +73,16 @@ export function filled(text: string, variables: Variable[], fixed: Intervals = {
   })
 }
 
-/** A title, a legend or a text with the chosen values. */
-export function named(text: string, variables: Variable[]): string {
-  return replaced(text, variables, {}, ({chosen}) => chosen.includes(ALL) ? 'All' : chosen.join(' + '))
+/** A legend or a setting with the chosen values, which are not escaped. */
+export function plainly(text: string, variables: Variable[]): string {
+  return replaced(text, variables, {}, (variable, format = 'glob') => format === 'text' ? named(`$${variable.name}`, [variable])
+    : variable.chosen.includes(ALL) && variable.all || FORMATS[Object.hasOwn(FORMATS, format) ? format : 'glob'](valuesOf(variable)))
 }
+
+/** A title or a text with the chosen values. */
+export function named(text: string, variables: Variable[]): string {
+  return replaced(text, variables, {}, ({chosen, texts}) => chosen.includes(ALL) ? 'All' : chosen.map(value => texts?.get(value) ?? value).join(' + '))
+}
+
+/** `>1m` or `$variable` in seconds; 0 where it names no duration. */
+export const secondsOf = (interval: string, variables: Variable[]) => (durationMs(filled(interval, variables).replace(/^>/, '').replace(/^\d+$/, '$&s')) ?? 0) / 1000

@@ -1,6 +1,6 @@
 // Grafana's JSON as it is: what this page draws is read from it, and the text stays the document.
 import type {Measure} from '../parts/unit.ts'
-import {type RawField, type RawMapping, type RawOverride, type RawPanel, type RawTransformation, type RawVariable, classic} from './schema.ts'
+import {type RawBoard, type RawField, type RawPanel, type RawSource, type RawTarget, type RawVariable, classic} from './schema.ts'
 
 export interface Query {
   expr: string
@@ -10,10 +10,14 @@ export interface Query {
   isInstant: boolean
   /** The least step, perhaps a variable; empty if there is none. */
   interval: string
+  /** What the step is multiplied by. */
+  stepFactor: number
+  /** `table`, `heatmap`, or anything else for series. */
+  format: string
 }
 
 export interface Panel {
-  kind: 'graph' | 'number' | 'bar' | 'pie' | 'table' | 'text' | null
+  kind: 'graph' | 'number' | 'table' | 'text' | null
   /** As the file names its kind. */
   type: string
   title: string
@@ -27,13 +31,9 @@ export interface Panel {
   repeat: {variable: string, perRow: number} | null
   queries: Query[]
   field: RawField
-  overrides: RawOverride[]
-  transformations: RawTransformation[]
-  /** How a series becomes one number, by Grafana's name. */
-  reducer: string
-  hasColour: boolean
   isStacked: boolean
   text: string
+  raw: RawPanel
 }
 
 /** A row of the dashboard: panels under one title, which can be folded. */
@@ -41,31 +41,54 @@ export interface Section {title: string, isOpen: boolean, repeat: string | null,
 
 export interface Board {title: string, sections: Section[], variables: RawVariable[]}
 
+/** `graph`: over time; `number`: of the whole range. */
 const KINDS: Record<string, Panel['kind']> = {
-  timeseries: 'graph', graph: 'graph', heatmap: 'graph', barchart: 'graph', 'state-timeline': 'graph', 'status-history': 'graph', stat: 'number', singlestat: 'number',
-  gauge: 'bar', bargauge: 'bar', piechart: 'pie', 'grafana-piechart-panel': 'pie', table: 'table', 'table-old': 'table', text: 'text',
+  timeseries: 'graph', graph: 'graph', heatmap: 'graph', 'state-timeline': 'graph', 'status-history': 'graph', stat: 'number', singlestat: 'number', gauge: 'number',
+  bargauge: 'number', barchart: 'number', histogram: 'number', piechart: 'number', 'grafana-piechart-panel': 'number', table: 'table', 'table-old': 'table', text: 'text',
 }
 
-/** What `valueName` of a panel of before Grafana 8 means. */
-const OLD_REDUCERS: Record<string, string> = {current: 'lastNotNull', avg: 'mean', total: 'sum', first: 'firstNotNull'}
+/** The kind of a target's data source, if that is known to be no Prometheus. */
+export function foreignSource({datasource}: RawTarget): string | null {
+  const type = typeof datasource === 'object' && datasource?.type || ''
+  return /^(datasource|mixed)?$|prom|victoriametrics-(metrics-)?datasource|\$/i.test(type) ? null : type
+}
 
-function panelOf(raw: RawPanel, top: number): Panel {
+export function panelOf(raw: RawPanel, top = 0): Panel {
   const {x = 0, y = top, w = 12, h = 8} = raw.gridPos ?? {}
-  const defaults = raw.fieldConfig?.defaults ?? {}
-  const oldMappings = (raw.mappingType === 2 ? raw.rangeMaps : raw.valueMaps)?.map((old): RawMapping => ({...old, type: raw.mappingType ?? 1}))
-  const oldReducer = raw.type === 'singlestat' ? raw.valueName ?? 'avg' : raw.type === 'grafana-piechart-panel' ? raw.valueName : undefined
-  const targets = (raw.targets ?? []).map((target, at) => ({refId: String.fromCharCode(65 + at), ...target})).filter(target => target.expr && !target.hide)
+  const field = raw.fieldConfig?.defaults ?? {}
   return {
-    kind: KINDS[raw.type] ?? null, type: raw.type, title: raw.title ?? '', description: raw.description ?? '',
+    kind: Object.hasOwn(KINDS, raw.type) ? KINDS[raw.type] : null, type: raw.type, title: raw.title ?? '', description: raw.description ?? '',
     x, y: y - top, width: w, height: h, repeat: raw.repeat ? {variable: raw.repeat, perRow: raw.repeatDirection === 'v' ? 1 : raw.maxPerRow || 4} : null,
-    queries: targets.map(target => ({
-      expr: target.expr!, legend: target.legendFormat ?? '', refId: target.refId ?? '', isInstant: !!target.instant && !target.range, interval: target.interval || raw.interval || '',
+    queries: (raw.targets ?? []).filter(target => target.expr && !target.hide && !foreignSource(target)).map(target => ({
+      expr: target.expr!, legend: target.legendFormat ?? '', refId: target.refId ?? '', isInstant: !!target.instant && !target.range, interval: target.interval || '',
+      stepFactor: Number(target.intervalFactor) || 1, format: target.format ?? '',
     })),
-    field: {...defaults, unit: defaults.unit ?? raw.yaxes?.[0]?.format ?? raw.format ?? '', mappings: defaults.mappings?.length ? defaults.mappings : oldMappings},
-    overrides: raw.fieldConfig?.overrides ?? [], transformations: (raw.transformations ?? []).filter(transformation => !transformation.disabled),
-    reducer: oldReducer ? OLD_REDUCERS[oldReducer] ?? oldReducer : (raw.options?.reduceOptions ?? raw.options?.fieldOptions)?.calcs?.[0] ?? 'lastNotNull',
-    hasColour: raw.options?.colorMode !== 'none',
-    isStacked: raw.stack === true || ['normal', 'percent'].includes(defaults.custom?.stacking?.mode ?? ''), text: raw.options?.content ?? raw.content ?? '',
+    field, isStacked: ['normal', 'percent'].includes(field.custom?.stacking?.mode ?? ''), text: raw.options?.content ?? raw.content ?? '', raw,
+  }
+}
+
+/** Gives each panel what it takes from elsewhere in the file: its library panel, another panel's queries, the kind of its data source. */
+function complete(board: RawBoard): void {
+  const all = [...board.panels ?? [], ...[...board.panels ?? [], ...board.rows ?? []].flatMap(row => row.panels ?? [])]
+  const sourceOf = (source?: RawSource): RawSource | undefined => {
+    const name = /^\$\{?(\w+)/.exec((typeof source === 'object' ? source?.uid : source) ?? '')?.[1]
+    const type = board.templating?.list?.find(variable => variable.type === 'datasource' && variable.name === name)?.query
+    return typeof type === 'string' ? {type} : source
+  }
+  for (const panel of all) {
+    const {libraryPanel, id, gridPos} = panel
+    const model = libraryPanel && Object.values(board.__elements ?? {}).find(({uid}) => uid === libraryPanel.uid)?.model
+    if (model) Object.assign(panel, model, {id, gridPos})
+    const taken = new Set(panel.targets?.map(({refId}) => refId))
+    const freeId = () => { for (let code = 65; ; code++) if (taken.size < taken.add(String.fromCharCode(code)).size) return String.fromCharCode(code) }
+    panel.targets = panel.targets?.map(target => ({...target, refId: target.refId || freeId(), datasource: sourceOf(target.datasource ?? panel.datasource)}))
+  }
+  for (const panel of all) {
+    const {panelId, withTransforms} = panel.targets?.find(target => !target.expr) ?? {}
+    const other = panelId === undefined ? undefined : all.find(({id}) => id === panelId)
+    if (!other) continue
+    const {targets, interval, maxDataPoints, timeFrom, timeShift, transformations} = other
+    Object.assign(panel, {targets, interval, maxDataPoints, timeFrom, timeShift, transformations: [...withTransforms && transformations || [], ...panel.transformations ?? []]})
   }
 }
 
@@ -91,6 +114,7 @@ function placed(panels: RawPanel[], height: number): RawPanel[] {
 export function readBoard(text: string): Board {
   const raw = classic(JSON.parse(text))
   if (!Array.isArray(raw.panels) && !Array.isArray(raw.rows)) throw new Error('This is no dashboard of Grafana: it has neither panels, rows nor elements.')
+  complete(raw)
   const sections = (raw.rows ?? []).filter(row => !row.repeatRowId).map(row =>
     section(row, !row.collapse, placed(row.panels ?? [], Math.max(3, Math.round((parseInt(String(row.height ?? 250)) || 250) / 38)))))
   let open: {row: Partial<RawPanel>, panels: RawPanel[]} = {row: {}, panels: []}
@@ -124,4 +148,10 @@ export function measureIn(unit: string): {measure: Measure, factor: number} | nu
 /** `{{mode}} on {{instance}}`; empty when the file leaves the name open. */
 export function legendOf(format: string, labels: Record<string, string>): string {
   return /^(__auto)?$/.test(format) ? '' : format.replace(/\{\{\s*([\w.]+)\s*\}\}/g, (_, name: string) => labels[name] ?? '')
+}
+
+/** Of the page's own boards, whose thresholds are orange and red. */
+export function toneOf({thresholds}: RawField, value: number): 'warning' | 'critical' | undefined {
+  const colour = thresholds?.steps?.findLast(step => value >= (step.value ?? -Infinity))?.color
+  return colour === 'red' ? 'critical' : colour === 'orange' ? 'warning' : undefined
 }

@@ -1,46 +1,49 @@
-// One panel of a dashboard.
-import type {RefObject} from 'preact'
+// One panel of a board: its title, its queries and their faults. The page's own boards are lines; ../grafana draws those of Grafana.
+import type {ComponentChildren, ComponentType, RefObject} from 'preact'
 import {useEffect, useMemo, useRef, useState} from 'preact/hooks'
 
 import {change, to} from '../address.ts'
 import {Refusal} from '../ask.ts'
 import type {Mark} from '../graph/chart.ts'
-import {colours} from '../graph/colours.ts'
 import {Graph} from '../graph/graph.tsx'
 import type {Series} from '../graph/matrix.ts'
 import {Notice, Status} from '../parts/pieces.tsx'
 import {extraFilters} from '../parts/filters.ts'
-import {identity, seriesName} from '../parts/labels.ts'
-import {isDark, now, range as chosenRange, rangeField} from '../parts/settings.ts'
+import {identity} from '../parts/labels.ts'
+import {now, range as chosenRange, rangeField} from '../parts/settings.ts'
 import {type Range, fixedRange} from '../parts/time.ts'
-import {PLAIN, valueText} from '../parts/unit.ts'
+import {valueText} from '../parts/unit.ts'
 import {measureOf} from '../query/measure.ts'
 import {type Answers, answers} from './answers.ts'
-import {fieldOf, shown} from './field.ts'
 import {type Variable, filled, intervals, named} from './fill.ts'
-import {type Panel, legendOf, measureIn} from './model.ts'
-import {isKnownReducer, reduce} from './reduce.ts'
-import {TABLE_TRANSFORMATIONS, tableOf} from './table.ts'
+import {type Panel, legendOf, measureIn, toneOf} from './model.ts'
 import './board.css'
 
 /** A row of the grid, and what a panel needs beside its drawing: title, padding, legend. */
 const ROW_PX = 38
 const AROUND_PX = 140
-const VALUES_MAX = 50
 
 /** The graph of a tile, and the room of its legend. */
 const TILE = {width: 330, height: 120, legend: 44}
 
 type Zoom = (startMs: number, endMs: number) => void
-interface Drawn {panel: Panel, variables: Variable[], answered: Answers}
+export interface Drawn {panel: Panel, variables: Variable[], answered: Answers}
 
-interface PanelProps {
+export interface PanelProps {
   panel: Panel
   variables: Variable[]
   range: Range
   onZoom: Zoom
   /** The seconds between two samples, if they are known. */
   spacing?: number
+  /** In seconds, instead of the one that the width gives. */
+  step?: number
+  /** Draws the answers instead of the page's own lines. */
+  Body?: ComponentType<Drawn & PanelProps>
+  /** Why it is not drawn. */
+  obstacle?: string | null
+  /** Stands below the title. */
+  remarks?: ComponentChildren
   marks?: Mark[]
   /** Small, with the newest value beside the title, and placed by its parent. */
   isTile?: boolean
@@ -77,12 +80,11 @@ export function PanelView(props: PanelProps) {
   const {panel, variables, range, isTile} = props
   const box = useRef<HTMLElement>(null)
   const isSeen = useSeen(box)
-  const obstacle = obstacleOf(panel)
+  const obstacle = obstacleOf(panel) ?? props.obstacle
   const {answered, fault} = useAnswers(props, isSeen && panel.kind !== 'text' && !obstacle && panel.queries.length > 0)
   const place = isTile ? undefined : {gridColumn: `${panel.x + 1} / span ${panel.width}`, gridRow: `${panel.y + 1} / span ${panel.height}`}
   const queries = answered?.queries ?? panel.queries.map(({expr}) => filled(expr, variables, intervals(range, 60)))
   const title = named(panel.title, variables)
-  const ignored = panel.transformations.map(({id}) => id).filter(id => panel.kind !== 'table' || !TABLE_TRANSFORMATIONS.includes(id))
   const newest = isTile && answered && !fault ? newestOf(panel, answered) : null
   const doubt = answered && (fault ? `Not up to date: ${fault}` : answered.freshness?.consistency === 'eventual' && 'No majority: the newest samples may be missing.')
   if (props.isReserve && !newest?.tone) return <section class="reserve" ref={box} />
@@ -93,7 +95,7 @@ export function PanelView(props: PanelProps) {
       {doubt && <span class="doubt" title={doubt}><Status state="warning">{fault ? 'old' : 'incomplete'}</Status></span>}
       {newest && <strong>{newest.tone ? <Status state={newest.tone}>{newest.text}<span class="hidden">, {newest.tone}</span></Status> : newest.text}</strong>}
     </h3>}
-    {!obstacle && ignored.length > 0 && <p class="warning">Shown without its transformation “{ignored.join('”, “')}”.</p>}
+    {!obstacle && props.remarks}
     {panel.kind === 'text' ? <p class="prose">{named(panel.text, variables)}</p>
       : obstacle ? <p class="faint">{obstacle}{queries.length > 0 && ' Its title leads to its queries.'}</p>
         : answered ? <Drawing {...props} answered={answered} />
@@ -102,14 +104,11 @@ export function PanelView(props: PanelProps) {
 }
 
 function Drawing(props: Drawn & PanelProps) {
-  const {panel, answered, isTile, spacing} = props
+  const {answered, isTile, spacing, Body} = props
+  if (Body) return <Body {...props} />
   const all = answered.series.flat()
-  if (!all.length) {
-    const isEarly = isTile && !spacing && answered.queries[0].includes('rate(')
-    return <p class="faint">{isEarly ? 'A rate needs two samples.' : panel.kind !== 'graph' && shown(panel.field, null, PLAIN).text || 'No data'}</p>
-  }
-  if (panel.kind === 'graph') return all.every(isUndefined) ? <p class="faint">Nothing happened in this range.</p> : <Lines {...props} />
-  return panel.kind === 'table' ? <Rows {...props} /> : <Values {...props} />
+  if (!all.length) return <p class="faint">{isTile && !spacing && answered.queries[0].includes('rate(') ? 'A rate needs two samples.' : 'No data'}</p>
+  return all.every(isUndefined) ? <p class="faint">Nothing happened in this range.</p> : <Lines {...props} />
 }
 
 /** One line that is named like its panel needs no legend. */
@@ -126,22 +125,22 @@ function newestOf(panel: Panel, {series, queries}: Answers): {text: string, tone
   if (!values.length) return null
   const value = panel.isStacked ? values.reduce((sum, value) => sum + value) : Math.max(...values)
   const {measure, factor} = measureIn(panel.field.unit ?? '') ?? {measure: measureOf(queries[0]), factor: 1}
-  const {tone} = shown(panel.field, value, measure)
+  const tone = toneOf(panel.field, value)
   const rounded = measure.unit === '%' ? Math.round(value * factor * 1e4) / 1e4 : value * factor
-  return {text: valueText(rounded, measure, 3), tone: tone === 'ok' ? undefined : tone}
+  return {text: valueText(rounded, measure, 3), tone}
 }
 
 /** Why a panel cannot be drawn. */
-function obstacleOf({kind, type, reducer}: Panel): string | null {
-  if (kind === null) return `Panels of the kind “${type}” are not drawn.`
-  return ['number', 'bar', 'pie'].includes(kind) && !isKnownReducer(reducer) ? `The calculation “${reducer}” is not known here.` : null
+function obstacleOf({kind, type, raw}: Panel): string | null {
+  if (kind !== null) return null
+  return raw.libraryPanel ? `The library panel “${raw.libraryPanel.name}” is not in this file. Export the dashboard for sharing externally.` : `Panels of the kind “${type}” are not drawn.`
 }
 
 /** Asks while the panel is wanted. When the server cannot answer a refresh, the last answer stays. */
-function useAnswers({panel, variables, range, spacing, isTile}: PanelProps, isWanted: boolean): {answered: Answers | null, fault: string} {
+function useAnswers({panel, variables, range, spacing, step, isTile}: PanelProps, isWanted: boolean): {answered: Answers | null, fault: string} {
   const [state, setState] = useState({answered: null as Answers | null, fault: '', what: '', when: ''})
   const what = JSON.stringify([panel.queries.map(({expr, interval}) => filled(`${expr} ${interval}`, variables)), extraFilters.value])
-  const when = `${range.startMs} ${range.endMs} ${spacing}`
+  const when = `${range.startMs} ${range.endMs} ${spacing} ${step}`
   const running = useRef<{control: AbortController, purpose: string} | null>(null)
   useEffect(() => () => running.current?.control.abort(), [])
   useEffect(() => {
@@ -158,22 +157,11 @@ function useAnswers({panel, variables, range, spacing, isTile}: PanelProps, isWa
       setState(old => ({...next(old), what, when}))
     }
     const isPassing = (error: unknown) => error instanceof Refusal && (error.status === 0 || error.status > 500)
-    answers(panel, variables, range, {width: isTile ? TILE.width : innerWidth * panel.width / 24, spacing}, signal).then(
+    answers(panel, variables, range, {width: isTile ? TILE.width : innerWidth * panel.width / 24, spacing, step}, signal).then(
       answered => hear(() => ({answered, fault: ''})),
       error => hear(old => ({answered: isPassing(error) && old.what === what ? old.answered : null, fault: String(error.message)})))
   }, [what, when, isWanted])
   return state
-}
-
-/** Each series with its name and its settings. */
-function described({panel, variables, answered}: Drawn) {
-  return answered.series.map((all, at) => all.map(series => {
-    const {legend = '', refId = ''} = panel.queries[at] ?? {}
-    const name = legendOf(named(legend, variables), series.metric)
-    const field = fieldOf(panel, name || seriesName(series.metric), refId)
-    const title = field.displayName && !field.displayName.includes('${__') ? named(field.displayName, variables) : name
-    return {...series, title, field, refId, measure: measureOf(answered.queries[at])}
-  }))
 }
 
 function Lines({onZoom, marks, isTile, ...drawn}: Drawn & PanelProps) {
@@ -186,55 +174,13 @@ function Lines({onZoom, marks, isTile, ...drawn}: Drawn & PanelProps) {
     // In a stack, a line of zeros would cover the one below it.
     const isNeeded = ({values}: Series) => values.some(value => value)
     const leavesOut = isTile && panel.isStacked && drawn.answered.series.flat().some(isNeeded)
-    return {answers: described(drawn).map(all => all.filter(series => !leavesOut || isNeeded(series)).map(series => ({...series, values: scaled(series.values)}))), grid, freshness, atMs: Date.now()}
+    const answers = drawn.answered.series.map((all, at) => all.filter(series => !leavesOut || isNeeded(series))
+      .map(series => ({...series, title: legendOf(panel.queries[at]?.legend ?? '', series.metric), values: scaled(series.values)})))
+    return {answers, grid, freshness, atMs: Date.now()}
   }, [drawn.answered])
   const {min, custom, thresholds} = panel.field
   const limit = thresholds?.mode !== 'percentage' && /line|dashed/.test(custom?.thresholdsStyle?.mode ?? '') ? thresholds?.steps?.[1]?.value : null
   return <Graph data={data} measure={measure} kept={kept} queries={queries} isStacked={panel.isStacked} onZoom={onZoom} marks={marks} isTile={isTile}
     fromZero={(min ?? custom?.axisSoftMin) === 0 || null} threshold={typeof limit === 'number' ? limit * factor : null}
     height={isTile ? TILE.height + (isUnnamed(panel, drawn.answered) ? TILE.legend : 0) : Math.max(100, panel.height * ROW_PX - AROUND_PX)} />
-}
-
-function reduced(drawn: Drawn, reducer: string) {
-  return described(drawn).flat().map(series => ({...series, value: reduce(reducer, series.values.filter(value => value !== null))}))
-}
-
-/** A number for each series: large, as bars, or as the parts of a circle. */
-function Values(drawn: Drawn) {
-  const {kind, reducer, hasColour, title: about} = drawn.panel
-  const all = reduced(drawn, reducer)
-  const values = (kind === 'pie' ? all.toSorted((one, other) => (other.value ?? 0) - (one.value ?? 0)) : all).slice(0, VALUES_MAX)
-  const numbers = all.map(({value}) => value !== null && Number.isFinite(value) ? value : 0)
-  const total = numbers.reduce((sum, value) => sum + Math.max(0, value), 0)
-  const shareOf = (value: number | null) => value !== null && value > 0 && Number.isFinite(value) ? value / total : 0
-  const palette = colours(isDark.value)
-  const colourOf = (at: number) => palette.series[at] ?? palette.context
-  let begin = 0
-  return <div class={kind === 'pie' ? 'pie' : 'numbers'}>
-    {kind === 'pie' && <svg viewBox="-2 -2 4 4" aria-hidden="true">{values.map(({value}, at) =>
-      <circle key={at} r="1" fill="none" stroke={colourOf(at)} stroke-width="2" pathLength={1} stroke-dasharray={`${shareOf(value)} 1`} stroke-dashoffset={shareOf(value) - (begin += shareOf(value))} />)}</svg>}
-    <ul class="values" tabIndex={values.length > 1 ? 0 : undefined}>{values.map(({metric, title, value, field, measure}, at) => {
-      const {text, tone} = shown(field, value, measure)
-      const unit = measureIn(field.unit ?? '') ?? {measure, factor: 1}
-      const [least, most] = [field.min ?? 0, field.max ?? (unit.measure.unit === '%' ? 1 / unit.factor : Math.max(...numbers))]
-      return <li key={at}>
-        {(all.length > 1 || kind === 'pie') && <span class="faint">{kind === 'pie' && <span style={{color: colourOf(at)}} aria-hidden="true">● </span>}{title || seriesName(metric)}</span>}
-        <strong class={hasColour && kind !== 'pie' ? tone : undefined}>{text || '–'}{kind === 'pie' && <span class="faint"> {valueText(shareOf(value), {unit: '%', isRate: false}, 3)}</span>}</strong>
-        {kind === 'bar' && most > least && value !== null && Number.isFinite(value) && <meter min={least} max={most} value={value} aria-label={title || about} />}
-      </li>
-    })}{all.length > values.length && <li class="faint">and {all.length - values.length} more</li>}</ul>
-  </div>
-}
-
-function Rows(drawn: Drawn) {
-  const {panel, variables, answered} = drawn
-  const refIds = panel.queries.map(({refId}) => refId)
-  const {columns, rows} = tableOf(reduced(drawn, 'lastNotNull').map(({metric, refId, value}) => ({labels: metric, refId, value})), refIds, panel.transformations)
-  const kept = columns.map(column => ({...column, field: fieldOf(panel, column.title, column.refId ?? '')})).filter(({field}) => !field['custom.hidden'])
-  return <div class="scroll" tabIndex={0} role="region" aria-label="Rows"><table>
-    <thead><tr>{kept.map(({name, title, refId, field}) => <th scope="col" key={name} class={refId && 'number'}>{named(field.displayName || title, variables)}</th>)}</tr></thead>
-    <tbody>{rows.map((row, at) => <tr key={at}>{kept.map(({name, refId, field}) => refId
-      ? <td key={name} class="number">{shown(field, row[name] as number ?? null, measureOf(answered.queries[refIds.indexOf(refId)])).text}</td>
-      : <td key={name} class="mono">{row[name]}</td>)}</tr>)}</tbody>
-  </table></div>
 }

@@ -1,42 +1,48 @@
 // What Grafana exports, as far as this page reads it, and its newer forms as the classic one.
 // Source: the schemas `dashboard` and `dashboardv2` of Grafana's Foundation SDK.
 
-export interface RawTarget {expr?: string, legendFormat?: string, hide?: boolean, refId?: string, instant?: boolean, range?: boolean, interval?: string}
+/** By its name or a variable before Grafana 8.3. */
+export type RawSource = string | null | {type?: string, uid?: string}
 
-export interface RawMapping {
-  type: string | number
-  options?: Record<string, unknown>
-  /** Before Grafana 8. */
-  value?: string
-  from?: string | number
-  to?: string | number
-  text?: string
+export interface RawTarget {
+  expr?: string
+  legendFormat?: string
+  format?: string
+  hide?: boolean
+  refId?: string
+  instant?: boolean
+  range?: boolean
+  interval?: string
+  intervalFactor?: number
+  datasource?: RawSource
+  /** Of the panel whose answers are used. */
+  panelId?: number
+  withTransforms?: boolean
 }
 
-/** How the numbers of a series or column are shown. */
+/** How the numbers of a series or column are shown, as far as the page's own boards say it. */
 export interface RawField {
   unit?: string
-  min?: number
-  max?: number
-  displayName?: string
-  noValue?: string
-  mappings?: RawMapping[]
-  color?: {mode?: string}
+  min?: number | null
   thresholds?: {mode?: string, steps?: {color: string, value?: number | null}[]}
   custom?: {stacking?: {mode?: string}, axisSoftMin?: number, thresholdsStyle?: {mode?: string}}
-  'custom.hidden'?: boolean
 }
 
-export interface RawOverride {matcher?: {id?: string, options?: unknown}, properties?: {id: string, value?: unknown}[]}
 export interface RawTransformation {id: string, disabled?: boolean, options?: Record<string, unknown>}
 
+/** What only Grafana's library and ../grafana read is not listed. */
 export interface RawPanel {
   type: string
+  id?: number
   title?: string
   description?: string
   gridPos?: {x: number, y: number, w: number, h: number}
+  datasource?: RawSource
   targets?: RawTarget[]
   interval?: string
+  maxDataPoints?: number | string
+  timeFrom?: string
+  timeShift?: string
   panels?: RawPanel[]
   collapsed?: boolean
   repeat?: string | null
@@ -44,19 +50,13 @@ export interface RawPanel {
   maxPerRow?: number
   /** Of a copy that an older Grafana has saved. */
   repeatPanelId?: number
-  fieldConfig?: {defaults?: RawField, overrides?: RawOverride[]}
+  libraryPanel?: {uid?: string, name?: string}
+  fieldConfig?: {defaults?: RawField}
   transformations?: RawTransformation[]
-  options?: {content?: string, colorMode?: string, reduceOptions?: {calcs?: string[]}, fieldOptions?: {calcs?: string[]}}
+  options?: {content?: string}
   /** Before Grafana 8. */
   content?: string
   span?: number
-  stack?: boolean
-  yaxes?: {format?: string}[]
-  format?: string
-  valueName?: string
-  valueMaps?: RawMapping[]
-  rangeMaps?: RawMapping[]
-  mappingType?: number
 }
 
 export interface RawVariable {
@@ -67,6 +67,9 @@ export interface RawVariable {
   hide?: number
   query?: string | {query?: string}
   regex?: string
+  /** 1 to 8: by letters, by the first number, ignoring case, naturally; even numbers descend. */
+  sort?: number
+  filters?: {key: string, operator: string, value: string}[]
   multi?: boolean
   includeAll?: boolean
   allValue?: string | null
@@ -74,7 +77,9 @@ export interface RawVariable {
   auto?: boolean
   auto_count?: number
   auto_min?: string
-  current?: {value?: string | string[]}
+  enabledValue?: string
+  disabledValue?: string
+  current?: string | {value?: string | string[]}
 }
 
 export interface RawBoard {
@@ -82,6 +87,8 @@ export interface RawBoard {
   panels?: RawPanel[]
   rows?: {title?: string, height?: number | string, collapse?: boolean, repeat?: string | null, repeatRowId?: number, panels?: RawPanel[]}[]
   templating?: {list?: RawVariable[]}
+  /** The library panels of an export for another Grafana. */
+  __elements?: Record<string, {uid?: string, model?: RawPanel}>
 }
 
 interface Kind<Spec> {kind: string, group?: string, spec: Spec}
@@ -89,12 +96,14 @@ interface Repeat {value: string, direction?: string, maxPerRow?: number}
 
 type Element = Kind<{
   title?: string
+  id?: number
   description?: string
+  libraryPanel?: RawPanel['libraryPanel']
   vizConfig?: Kind<Pick<RawPanel, 'options' | 'fieldConfig'>>
   data?: Kind<{
-    queries?: Kind<{refId?: string, hidden?: boolean, query?: Kind<RawTarget>}>[]
+    queries?: Kind<{refId?: string, hidden?: boolean, datasource?: RawSource, query?: Kind<RawTarget>}>[]
     transformations?: Kind<Partial<RawTransformation>>[]
-    queryOptions?: {interval?: string}
+    queryOptions?: Pick<RawPanel, 'interval' | 'maxDataPoints' | 'timeFrom' | 'timeShift'>
   }>
 }>
 
@@ -110,17 +119,19 @@ interface BoardV2 {
   title?: string
   elements: Record<string, Element>
   layout: Layout
-  variables?: Kind<Omit<RawVariable, 'type' | 'hide' | 'query'> & {hide?: string, query?: string | Kind<Record<string, unknown>>}>[]
+  variables?: Kind<Omit<RawVariable, 'type' | 'hide' | 'query' | 'sort'> & {hide?: string, sort?: string, pluginId?: string, query?: string | Kind<Record<string, unknown>>}>[]
 }
+
+const SORTS = ['alphabetical', 'numerical', 'alphabeticalCaseInsensitive', 'natural'].flatMap(order => [`${order}Asc`, `${order}Desc`])
 
 /** Takes the classic form, an answer of Grafana's API (`dashboard`), a resource (`spec`), and the schema v2. */
 export function classic(json: unknown): RawBoard {
   const outer = (json ?? {}) as {dashboard?: object, spec?: object}
   const board = (outer.dashboard ?? outer.spec ?? outer) as RawBoard & Partial<BoardV2>
   if (!board.elements || !board.layout) return board
-  const variables = (board.variables ?? []).map(({kind, spec: {hide, query, ...rest}}): RawVariable => ({
-    ...rest, type: kind.replace(/Variable$/, '').toLowerCase().replace(/^text$/, 'textbox'), hide: hide === 'hideVariable' ? 2 : 0,
-    query: typeof query === 'object' ? String(query.spec.query ?? query.spec.__legacyStringValue ?? query.spec.expr ?? '') : query,
+  const variables = (board.variables ?? []).map(({kind, spec: {hide, query, sort = '', pluginId, ...rest}}): RawVariable => ({
+    ...rest, type: kind.replace(/Variable$/, '').toLowerCase().replace(/^text$/, 'textbox'), hide: hide === 'hideVariable' ? 2 : 0, sort: SORTS.indexOf(sort) + 1,
+    query: typeof query === 'object' ? String(query.spec.query ?? query.spec.__legacyStringValue ?? query.spec.expr ?? '') : query ?? pluginId,
   }))
   return {title: board.title, templating: {list: variables}, panels: panelsOf(board.layout, board.elements, '')}
 }
@@ -142,10 +153,10 @@ function panelsOf(layout: Layout, elements: BoardV2['elements'], above: string, 
 }
 
 function panelOf(element?: Element): RawPanel {
-  const {title, description, vizConfig, data} = element?.spec ?? {}
+  const {id, title, description, libraryPanel, vizConfig, data} = element?.spec ?? {}
   return {
-    ...vizConfig?.spec, type: vizConfig?.group ?? vizConfig?.kind ?? element?.kind ?? 'missing', title, description, interval: data?.spec.queryOptions?.interval,
-    targets: data?.spec.queries?.map(({spec}) => ({...spec.query?.spec, refId: spec.refId, hide: spec.hidden})),
+    ...vizConfig?.spec, type: vizConfig?.group ?? vizConfig?.kind ?? element?.kind ?? 'missing', id, title, description, libraryPanel, ...data?.spec.queryOptions,
+    targets: data?.spec.queries?.map(({spec}) => ({...spec.query?.spec, refId: spec.refId, hide: spec.hidden, datasource: spec.datasource ?? {type: spec.query?.group ?? spec.query?.kind.replace('DataQuery', '')}})),
     transformations: data?.spec.transformations?.map(({kind, group, spec}) => ({...spec, id: spec.id ?? group ?? kind})),
   }
 }

@@ -1,23 +1,28 @@
 // Dashboards: Grafana's JSON, imported or made for a job, kept by the cluster as it is, and drawn.
+import type {ComponentType} from 'preact'
 import {useEffect, useMemo, useState} from 'preact/hooks'
 
 import {change, go, params, path, to} from '../address.ts'
 import {Refusal, ask} from '../ask.ts'
 import {ALL, type Variable} from '../board/fill.ts'
 import {type Board, readBoard} from '../board/model.ts'
-import {PanelView, useRefresh, zoom} from '../board/panel.tsx'
+import {type PanelProps, PanelView, useRefresh, zoom} from '../board/panel.tsx'
 import {repeated} from '../board/repeats.ts'
 import {resolve} from '../board/variables.ts'
 import {save} from '../graph/export.ts'
 import {whyNoWrite} from '../live.ts'
 import {jobTitle, useJob, useLoaded} from '../overview/job.ts'
 import {jobNames} from '../overview/jobs.ts'
+import {later} from '../parts/later.tsx'
 import {Button, Dialog, Notice} from '../parts/pieces.tsx'
 import {range} from '../parts/settings.ts'
 import type {Range} from '../parts/time.ts'
 import {dashboardOf} from '../programs/boards.ts'
 
 interface Saved {key: string, version: number, value: string}
+
+// Grafana's library is large, and the boards of jobs do without it.
+const GrafanaPanel = later(() => import('../grafana/grafana.tsx').then(module => module.GrafanaPanel))
 
 const REFRESH_MS = 30_000
 /** The server's bound for names. */
@@ -103,15 +108,16 @@ function Shown({name}: {name: string}) {
       {variables?.filter(variable => variable.isShown).map(variable => <Chooser key={variable.name} variable={variable} />)}
       <span class="space" /><Button off={text === null ? 'there is nothing yet' : null} onClick={() => save(`${name}.json`, new Blob([text!], {type: 'application/json'}))}>Export</Button></div>
     {fault && <Notice state="critical">{fault} <a href={to('dashboards')}>All dashboards</a></Notice>}
-    {board && variables && <Sections board={board} variables={variables} range={range.value} />}
+    {variables?.map(({name, title, fault}) => fault && <Notice key={name} state="warning">Variable “{title}”: {fault}</Notice>)}
+    {board && variables && <Sections board={board} variables={variables} range={range.value} View={GrafanaPanel} />}
   </>
 }
 
-function Sections({board, variables, range, spacing}: {board: Board, variables: Variable[], range: Range, spacing?: number}) {
+function Sections({board, variables, range, spacing, View = PanelView}: {board: Board, variables: Variable[], range: Range, spacing?: number, View?: ComponentType<PanelProps>}) {
   return <>{repeated(board.sections, variables).map((section, at) => <details key={`${at} ${section.title}`} class="section" open={section.isOpen}>
     <summary class={section.title ? '' : 'hidden'}>{section.title || 'Panels'}</summary>
     <div class="board">{section.panels.map((shown, at) =>
-      <PanelView key={`${at} ${shown.panel.type} ${shown.panel.title}`} {...shown} range={range} spacing={spacing} onZoom={zoom} />)}</div>
+      <View key={`${at} ${shown.panel.type} ${shown.panel.title}`} {...shown} range={range} spacing={spacing} onZoom={zoom} />)}</div>
   </details>)}</>
 }
 
@@ -151,13 +157,13 @@ function OfJob({name}: {name: string}) {
 function Chooser({variable}: {variable: Variable}) {
   const {name, title, options, chosen, isMulti} = variable
   const choose = (values: string[]) => change({[`v.${name}`]: values.length ? values : null}, 'replace')
-  if (options.length === 1 && options[0] === '') {
+  if (variable.isTyped) {
     return <label>{title} <input class="short" value={chosen[0] ?? ''} onChange={event => choose([event.currentTarget.value])} /></label>
   }
   // Several are chosen one after the other; choosing one of the chosen takes it away.
   const toggle = (value: string) => choose(!isMulti || value === ALL ? [value]
     : chosen.includes(value) ? chosen.filter(other => other !== value) : [...chosen.filter(other => other !== ALL), value])
-  const text = (value: string) => value === ALL ? 'all' : value
+  const text = (value: string) => value === ALL ? 'all' : variable.texts?.get(value) ?? value
   return <label>{title} <select value={isMulti && chosen.length > 1 ? '' : chosen[0]} onChange={event => toggle(event.currentTarget.value)}>
     {isMulti && chosen.length > 1 && <option value="">{chosen.map(text).join(', ')}</option>}
     {[...new Set([...options, ...chosen])].map(option => <option key={option} value={option}>{isMulti && chosen.length > 1 && chosen.includes(option) ? '✓ ' : ''}{text(option)}</option>)}
