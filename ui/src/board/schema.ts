@@ -43,6 +43,7 @@ export interface RawPanel {
   maxDataPoints?: number | string
   timeFrom?: string
   timeShift?: string
+  hideTimeOverride?: boolean
   panels?: RawPanel[]
   collapsed?: boolean
   repeat?: string | null
@@ -103,7 +104,7 @@ type Element = Kind<{
   data?: Kind<{
     queries?: Kind<{refId?: string, hidden?: boolean, datasource?: RawSource, query?: Kind<RawTarget>}>[]
     transformations?: Kind<Partial<RawTransformation>>[]
-    queryOptions?: Pick<RawPanel, 'interval' | 'maxDataPoints' | 'timeFrom' | 'timeShift'>
+    queryOptions?: Pick<RawPanel, 'interval' | 'maxDataPoints' | 'timeFrom' | 'timeShift' | 'hideTimeOverride'>
   }>
 }>
 
@@ -156,7 +157,7 @@ function panelOf(element?: Element): RawPanel {
   const {id, title, description, libraryPanel, vizConfig, data} = element?.spec ?? {}
   return {
     ...vizConfig?.spec, type: vizConfig?.group ?? vizConfig?.kind ?? element?.kind ?? 'missing', id, title, description, libraryPanel, ...data?.spec.queryOptions,
-    targets: data?.spec.queries?.map(({spec}) => ({...spec.query?.spec, refId: spec.refId, hide: spec.hidden, datasource: spec.datasource ?? {type: spec.query?.group ?? spec.query?.kind.replace('DataQuery', '')}})),
+    targets: data?.spec.queries?.map(({spec}) => ({...spec.query?.spec, refId: spec.refId, hide: spec.hidden, datasource: spec.datasource ?? {type: spec.query?.group ?? spec.query?.kind?.replace('DataQuery', '')}})),
     transformations: data?.spec.transformations?.map(({kind, group, spec}) => ({...spec, id: spec.id ?? group ?? kind})),
   }
 }

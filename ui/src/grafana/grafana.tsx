@@ -35,8 +35,9 @@ export function GrafanaPanel(props: PanelProps) {
     const panel = {...panelOf(raw), x, y, width, height}
     if (panel.kind === 'text') return <PanelView {...props} panel={{...panel, text: withoutTags(panel.text)}} />
     const {range, name} = rangeOf(raw, props.range, settingOf(props))
-    const remarks = <>{name && <p class="faint remark">{name}</p>}{omissionsOf(raw).map(text => <p class="warning remark">{text}</p>)}</>
-    return <PanelView {...props} panel={panel} range={range} step={stepOf(raw, range, variables, innerWidth * width / 24)} Body={Body} remarks={remarks} obstacle={obstacleOf(raw)} />
+    const title = name && !raw.hideTimeOverride ? `${panel.title} (${name})`.trim() : panel.title
+    const remarks = omissionsOf(raw).map(text => <p class="warning remark">{text}</p>)
+    return <PanelView {...props} panel={{...panel, title}} range={range} step={stepOf(raw, range, variables, innerWidth * width / 24)} Body={Body} remarks={remarks} obstacle={obstacleOf(raw)} />
   } catch (error) {
     return <PanelView {...props} obstacle={`Not drawn. ${(error as Error).message}`} />
   }
@@ -101,7 +102,7 @@ function Values({kind, values: all, isFilled}: {kind: 'numbers' | 'bars' | 'pie'
     {kind === 'pie' && <svg viewBox="-2 -2 4 4" aria-hidden="true">{values.map(({share = 0, colour}) =>
       <circle r="1" fill="none" stroke={colour} stroke-width="2" pathLength={1} stroke-dasharray={`${share} 1`} stroke-dashoffset={share - (begin += share)} />)}</svg>}
     <ul class="values">{values.map(({name, text, colour, share = 0}) => <li style={{'--colour': colour, '--share': share}}>
-      {name && <span>{kind === 'pie' && <Swatch colour={colour} />} {name}</span>}
+      {name && <span title={name}>{kind === 'pie' && <Swatch colour={colour} />} {name}</span>}
       <strong>{text}{kind === 'pie' && <small> {Number((share * 100).toFixed(1))}%</small>}</strong>
     </li>)}</ul>
     {more(all.length - values.length)}
