@@ -37,8 +37,8 @@ test('options are picked, named and sorted', async () => {
 test('a variable may name a later one, and says when it does not work', async () => {
   read.mockImplementation(async (_, fields) => { throw new Error(fields['match[]']) })
   const [first, , filters] = await resolved(
-    {query: 'label_values(up{job="$job"}, pod)', current: {value: 'saved'}}, {name: 'job', type: 'constant', query: 'api'},
+    {query: 'label_values(up{job="$job"}, pod)', allValue: '$job-.*', current: {value: 'saved'}}, {name: 'job', type: 'constant', query: 'api'},
     {name: 'filters', type: 'adhoc', filters: [{key: 'a', operator: '=', value: 'b'}]})
-  expect(first).toMatchObject({chosen: ['saved'], fault: expect.stringContaining('up{job="api"}')})
+  expect(first).toMatchObject({chosen: ['saved'], all: 'api-.*', fault: expect.stringContaining('up{job="api"}')})
   expect(filters.fault).toBe('its filters are not applied (a="b").')
 })

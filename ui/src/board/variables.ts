@@ -2,7 +2,7 @@
 import {read} from '../ask.ts'
 import {type Labels, quote} from '../parts/labels.ts'
 import {type Range, durationMs} from '../parts/time.ts'
-import {ALL, type Variable, filled, intervals} from './fill.ts'
+import {ALL, type Variable, filled, intervals, plainly} from './fill.ts'
 import type {RawVariable} from './schema.ts'
 
 type Option = [value: string, text: string]
@@ -64,7 +64,7 @@ function inOrder(all: RawVariable[]): RawVariable[] {
   const visit = (raw: RawVariable) => {
     if (begun.has(raw)) return
     begun.add(raw)
-    for (const [, name] of `${queryOf(raw)} ${raw.regex}`.matchAll(/(?:\$\{?|\[\[)(\w+)/g)) all.filter(other => other.name === name).forEach(visit)
+    for (const [, name] of `${queryOf(raw)} ${raw.regex} ${raw.allValue}`.matchAll(/(?:\$\{?|\[\[)(\w+)/g)) all.filter(other => other.name === name).forEach(visit)
     ordered.push(raw)
   }
   all.forEach(visit)
@@ -88,7 +88,7 @@ async function optionsOf(raw: RawVariable, found: Variable[], range: Range): Pro
 export async function resolve(all: RawVariable[], wanted: (name: string) => string[], range: Range): Promise<Variable[]> {
   const found: Variable[] = []
   for (const raw of inOrder(all)) {
-    const common = {name: raw.name, title: raw.label || raw.name, isMulti: !!raw.multi, all: raw.allValue ?? ''}
+    const common = {name: raw.name, title: raw.label || raw.name, isMulti: !!raw.multi, all: plainly(raw.allValue ?? '', found)}
     if (['datasource', 'adhoc', 'groupby'].includes(raw.type)) {
       const filters = raw.filters?.map(({key, operator, value}) => `${key}${operator}${quote(value)}`).join(', ')
       found.push({...common, options: [], chosen: raw.type === 'datasource' ? ['Tern'] : [], isShown: false, fault: filters && `its filters are not applied (${filters}).`})

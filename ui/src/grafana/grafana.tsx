@@ -99,8 +99,8 @@ function Values({kind, values: all, isFilled}: {kind: 'numbers' | 'bars' | 'pie'
   const values = all.slice(0, VALUES_MAX)
   let begin = 0
   return <div class={`figures ${kind}${isFilled ? ' filled' : ''}`} tabIndex={0} role="group" aria-label="Values">
-    {kind === 'pie' && <svg viewBox="-2 -2 4 4" aria-hidden="true">{values.map(({share = 0, colour}) =>
-      <circle r="1" fill="none" stroke={colour} stroke-width="2" pathLength={1} stroke-dasharray={`${share} 1`} stroke-dashoffset={share - (begin += share)} />)}</svg>}
+    {kind === 'pie' && <svg viewBox="-200 -200 400 400" aria-hidden="true">{values.map(({share = 0, colour}) =>
+      <circle r="100" fill="none" stroke={colour} stroke-width="200" pathLength={1} stroke-dasharray={`${share} 1`} stroke-dashoffset={share - (begin += share)} />)}</svg>}
     <ul class="values">{values.map(({name, text, colour, share = 0}) => <li style={{'--colour': colour, '--share': share}}>
       {name && <span title={name}>{kind === 'pie' && <Swatch colour={colour} />} {name}</span>}
       <strong>{text}{kind === 'pie' && <small> {Number((share * 100).toFixed(1))}%</small>}</strong>

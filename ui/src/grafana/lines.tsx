@@ -50,7 +50,11 @@ export function Lines(props: Props) {
     plot.current!.setCursor({left: plot.current!.valToPos(times[at], 'x'), top: 0})
     setPoint(at)
   }
-  const pointed = point === null ? [] : shown.flatMap((line, at) => typeof columns[at][point] === 'number' ? [{line, value: columns[at][point]}] : []).sort((one, other) => other.value - one.value)
+  const pointed = point === null ? [] : shown.flatMap((line, at) => {
+    // A line with a longer step shows its last value.
+    const value = columns[at].findLast((value, index) => index <= point && value !== undefined)
+    return typeof value === 'number' ? [{line, value}] : []
+  }).sort((one, other) => other.value - one.value)
   const listed = lines.filter(({field}) => !field.config.custom?.hideFrom?.legend)
   return <div class="lines">
     <div class="chart" ref={host} tabIndex={0} role="img" aria-label={`${title}. Arrow keys read its points.`} onKeyDown={move} onBlur={() => setPoint(null)} />
@@ -80,7 +84,7 @@ function faded(colour: string, opacity: number): string {
   }
 }
 
-function seriesOf(line: Line, column: Column, isOnAnother: boolean): uPlot.Series {
+function seriesOf(line: Line, column: Column): uPlot.Series {
   const {drawStyle, lineWidth = 1, fillOpacity = 0, lineStyle, lineInterpolation, showPoints, spanNulls} = line.field.config.custom ?? {}
   const paths = drawStyle === 'bars' ? uPlot.paths.bars!({size: [0.6, 100]}) : drawStyle === 'points' ? () => null
     : /^step/.test(lineInterpolation) ? uPlot.paths.stepped!({align: lineInterpolation === 'stepBefore' ? -1 : 1}) : uPlot.paths.linear!()
@@ -88,7 +92,7 @@ function seriesOf(line: Line, column: Column, isOnAnother: boolean): uPlot.Serie
   const alone = drawStyle === 'bars' ? [] : lonePoints(column.map(value => value === undefined ? 0 : value))
   return {
     scale: scaleOf(line), stroke: line.colour, width: lineWidth, dash: /dash|dot/.test(lineStyle?.fill) ? [6, 4] : undefined, paths, spanGaps: spanNulls === true,
-    fill: fillOpacity && !isOnAnother ? faded(line.colour, fillOpacity / 100) : undefined,
+    fill: fillOpacity ? faded(line.colour, fillOpacity / 100) : undefined,
     points: {show: isDotted || alone.length > 0, filter: () => isDotted ? null : alone, size: 4, width: 0, fill: line.colour},
   }
 }
@@ -142,9 +146,8 @@ function optionsOf({lines, range, setting, onZoom}: Props, heights: Column[], be
       incrs: /^(bytes|[kmgt]bytes|binBps|bits)$/.test(line.field.config.unit ?? '') ? Array.from({length: 70}, (_, power) => 2 ** (power - 8)) : undefined,
       size: (_, texts) => 14 + 7 * Math.max(2, ...(texts ?? []).map(text => text.length)),
     }))],
-    series: [{}, ...lines.map((line, at) => seriesOf(line, heights[at], below[at] >= 0))],
-    bands: lines.flatMap(({colour, field}, at): uPlot.Band[] => below[at] < 0 ? []
-      : [{series: [at + 1, below[at] + 1], dir: heights[at].some(height => height! < 0) ? 1 : -1, fill: faded(colour, (field.config.custom?.fillOpacity ?? 0) / 100)}]),
+    series: [{}, ...lines.map((line, at) => seriesOf(line, heights[at]))],
+    bands: below.flatMap((lower, at): uPlot.Band[] => lower < 0 ? [] : [{series: [at + 1, lower + 1], dir: heights[at].some(height => height! < 0) ? 1 : -1}]),
     cursor: {points: {show: false}, y: false, drag: {x: true, y: false, setScale: false, dist: 4}, bind: {dblclick: () => () => null}},
     hooks: {draw: [plot => firsts.forEach(line => drawThresholds(plot, line, setting))], setSelect: [select], setCursor: [plot => onPoint(plot.cursor.idx ?? null)]},
   }
