@@ -43,6 +43,7 @@ test('units and names of lines', () => {
   expect(measureIn('ops')?.measure.isRate).toBe(true)
   expect(measureIn('')).toBe(null)
   expect(legendOf('{{mode}} on {{ instance }}', {mode: 'idle', instance: 'a'})).toBe('idle on a')
+  expect(legendOf('{{größe}}{{ }}', {größe: 'a'})).toBe('a')
   expect(legendOf('__auto', {mode: 'idle'})).toBe('')
 })
 

@@ -147,7 +147,7 @@ export function measureIn(unit: string): {measure: Measure, factor: number} | nu
 
 /** `{{mode}} on {{instance}}`; empty when the file leaves the name open. */
 export function legendOf(format: string, labels: Record<string, string>): string {
-  return /^(__auto)?$/.test(format) ? '' : format.replace(/\{\{\s*([\w.]+)\s*\}\}/g, (_, name: string) => labels[name] ?? '')
+  return /^(__auto)?$/.test(format) ? '' : format.replace(/\{\{\s*(.+?)\s*\}\}/g, (_, name: string) => labels[name] ?? '')
 }
 
 /** Of the page's own boards, whose thresholds are orange and red. */

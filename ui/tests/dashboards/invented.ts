@@ -23,7 +23,9 @@ export function invented(expr: string, hints: string, {start, end, step}: Grid):
     .filter(name => name !== 'le' || !expr.includes('histogram_quantile'))
   const count = random(25) === 0 ? 0 : names.length ? 2 + random(2) : 1
   const size = [0, 0, 1, 1, 100, 100, 1e4, 1e7, 1e10, 1e-3, -100][random(11)]
-  const value = () => [null, NaN][random(30)] ?? (random(20) === 0 ? null : size ? size * random(1000) / 997 : random(3))
+  // The buckets of a histogram are scraped together, so none has a gap of its own.
+  const gap = names.includes('le') ? 0 : null
+  const value = () => random(30) === 1 ? NaN : random(20) === 0 ? gap : size ? size * random(1000) / 997 : random(3)
   return Array.from({length: count}, (_, at) => {
     const values = Array.from({length: Math.round((end - start) / step) + 1}, value)
     const labels = names.map(name => [name, name === 'le' ? ['0.1', '2.5', '+Inf'][at] : name === 'job' ? 'job' : `${name}-${at}`])

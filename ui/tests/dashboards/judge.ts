@@ -82,6 +82,7 @@ export function loaded(raw: Loose, migrated: Loose): {panel: Loose, isOwnMigrati
   }
   const {defaults = {}, overrides = []} = panel.fieldConfig ?? {}
   defaults.thresholds ??= {mode: 'absolute', steps: [{color: 'green'}, {color: 'red', value: 80}]}
+  defaults.thresholds.steps ??= []
   if (!defaults.color?.mode) defaults.color = {mode: ['timeseries', 'piechart'].includes(panel.type) ? 'palette-classic' : 'thresholds'}
   return {panel: {...panel, fieldConfig: {defaults, overrides}}, isOwnMigration: false}
 }
