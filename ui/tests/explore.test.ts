@@ -240,13 +240,13 @@ test('numbers, repeats and windows of a dashboard are those of Grafana', async (
   const panel = (type: string, title: string, expr: string, y: number, more = {}) => ({type, title, gridPos: {x: 0, y, w: 24, h: 4}, targets: [{expr, legendFormat: '{{queue}}'}], ...more})
   const spec = {templating: {list: [{name: 'queue', type: 'query', query: 'label_values(board_total, queue)', includeAll: true, current: {value: '$__all'}}]}, panels: [
     panel('stat', 'longest $queue', 'board_length{queue=~"$queue"}', 0, {repeat: 'queue', options: {reduceOptions: {calcs: ['max']}}}),
-    panel('stat', 'rate', 'sum(rate(board_total[$__rate_interval]))', 4), panel('piechart', 'shares', 'board_length', 8),
+    panel('stat', 'rate', 'sum(rate(board_total[$__rate_interval]))', 4, {fieldConfig: {defaults: {unit: 'reqps', decimals: 1}}}), panel('piechart', 'shares', 'board_length', 8),
   ]}
   await fetch(`http://${cluster.balancer}/api/v1/saved/dashboard/numbers`, {method: 'PUT', body: JSON.stringify({kind: 'Dashboard', spec})})
   await with_(`http://${cluster.balancer}/ui/dashboards/numbers?t=${end - 900}..${end}`, async page => {
     await until('every panel is drawn', 30, async () => await page.locator('.board .values li').count() === 5)
     const texts = (await page.locator('.board-panel').allInnerTexts()).map(text => text.replace(/\s+/g, ' '))
-    expect(texts).toEqual(['longest a 9', 'longest b.c 9', 'rate 2', 'shares a 1 50% b.c 1 50%'])
+    expect(texts).toEqual(['longest a 9', 'longest b.c 9', 'rate 2.0 req/s', 'shares a 1 50% b.c 1 50%'])
     await shot(page, 'dashboard-numbers')
     expect(await accessibility(page)).toEqual([])
   })
