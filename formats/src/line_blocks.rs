@@ -1,6 +1,6 @@
 //! Cuts a body that arrives in pieces into blocks of whole lines, so that a body of any length passes through bounded memory.
 
-use crate::decode_error::DecodeError;
+use crate::decode_error::{DecodeError, excerpt};
 
 /// A block is emitted when it reaches this size.
 const BLOCK_BYTES: usize = 2 << 20;
@@ -28,6 +28,8 @@ pub struct LineBlocks {
     /// How much of it has been searched for line breaks.
     searched: usize,
     is_quoted: bool,
+    /// Whether the rest of a line that is too long is still to come.
+    is_skipping: bool,
     /// The position after the last line break found.
     complete: usize,
     /// The number of line breaks, including quoted ones, for line numbers in errors.
@@ -38,7 +40,17 @@ pub struct LineBlocks {
 
 impl LineBlocks {
     pub fn new(quotes: Quotes) -> LineBlocks {
-        LineBlocks { quotes, pending: Vec::new(), searched: 0, is_quoted: false, complete: 0, breaks_complete: 0, breaks: 0, first_line: 1 }
+        LineBlocks {
+            quotes,
+            pending: Vec::new(),
+            searched: 0,
+            is_quoted: false,
+            is_skipping: false,
+            complete: 0,
+            breaks_complete: 0,
+            breaks: 0,
+            first_line: 1,
+        }
     }
 
     /// Where the next plain bytes are appended.
@@ -46,25 +58,40 @@ impl LineBlocks {
         &mut self.pending
     }
 
-    /// The next block, if enough has come.
+    /// The next block, if enough has come. A line that is too long is an error, after which reading may go on with the next line.
     pub fn next_block(&mut self) -> Result<Option<Block>, DecodeError> {
+        self.skip_rest_of_line();
         if self.pending.len() < BLOCK_BYTES {
             return Ok(None);
         }
         self.search();
-        if self.complete > 0 {
-            return Ok(Some(self.cut(self.complete)));
+        if self.complete == 0 && self.pending.len() > LINE_BYTES_MAX {
+            // No quoted field is that long: the quote was part of a value, as in `5" disk`.
+            self.is_quoted = false;
+            let Some(last) = self.pending.iter().rposition(|&byte| byte == b'\n') else {
+                let reason = format!("the line is longer than {LINE_BYTES_MAX} bytes; split it: {}", excerpt(&self.pending));
+                (self.pending, self.searched, self.is_skipping) = (Vec::new(), 0, true);
+                self.first_line += 1;
+                return Err(DecodeError::Text { line: self.first_line - 1, reason });
+            };
+            (self.complete, self.breaks_complete) = (last + 1, self.breaks);
         }
-        if self.pending.len() > LINE_BYTES_MAX {
-            return Err(DecodeError::TooLarge { what: "line of the body", limit_bytes: LINE_BYTES_MAX });
-        }
-        Ok(None)
+        Ok((self.complete > 0).then(|| self.cut(self.complete)))
     }
 
     /// What is left when the body has ended.
     pub fn last_block(mut self) -> Option<Block> {
+        self.skip_rest_of_line();
         let length = self.pending.len();
         (length > 0).then(|| self.cut(length))
+    }
+
+    fn skip_rest_of_line(&mut self) {
+        if self.is_skipping {
+            let end = self.pending.iter().position(|&byte| byte == b'\n');
+            self.pending.drain(..end.map_or(self.pending.len(), |end| end + 1));
+            self.is_skipping = end.is_none();
+        }
     }
 
     fn search(&mut self) {
@@ -138,7 +165,17 @@ mod tests {
                 break;
             }
         }
-        assert_eq!(refused, Some(DecodeError::TooLarge { what: "line of the body", limit_bytes: LINE_BYTES_MAX }));
+        assert!(matches!(refused, Some(DecodeError::Text { line: 1, .. })), "{refused:?}");
+        lines.pending().extend_from_slice(b"its rest\nnext\n");
+        assert_eq!(lines.last_block(), Some(Block { first_line: 2, bytes: b"next\n".to_vec() }));
+    }
+
+    #[test]
+    fn a_stray_quote_does_not_join_all_later_rows() {
+        let body = [b"5\" disk\n".to_vec(), [b"x".repeat(999), b"\n".to_vec()].concat().repeat(14_000)].concat();
+        let blocks = blocks(&body, 100_000, Quotes::HoldLineBreaks);
+        assert!(blocks.len() > 2 && blocks.iter().all(|block| block.bytes.ends_with(b"\n")));
+        assert_eq!(blocks.iter().map(|block| block.bytes.len()).sum::<usize>(), body.len());
     }
 
     proptest! {

@@ -14,7 +14,7 @@
 
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use storage::histogram::NORMAL_NAN_BITS;
 
 use crate::columns::SampleColumns;
@@ -67,15 +67,12 @@ impl Elements<'_> {
         is_valid
     }
 
-    /// Stages what follows the opening bracket of an array, up to the first JSON syntax error.
+    /// Stages what follows the opening bracket of an array. An element need not be JSON: Python writes a bare `NaN`.
     fn one_by_one(&mut self, mut rest: &[u8]) -> Result<(), DecodeError> {
         let problem = loop {
             rest = rest.trim_ascii_start();
-            let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
-            if !matches!(values.next(), Some(Ok(_))) {
-                break "the array is cut off, or no JSON from here on";
-            }
-            let (element, after) = rest.split_at(values.byte_offset());
+            let Some(length) = element_length(rest) else { break "the array is cut off, or no JSON from here on" };
+            let (element, after) = rest.split_at(length);
             self.one(element)?;
             rest = after.trim_ascii_start();
             match rest {
@@ -101,6 +98,25 @@ impl Elements<'_> {
         self.columns.roll_back(checkpoint);
         self.columns.refuse_malformed(1, || format!("element {element}: {}: {}", excerpt(error.to_string().as_bytes()), excerpt(text)))
     }
+}
+
+/// The length of the first element of `text`: up to the comma or bracket that is outside of its strings, objects and arrays.
+fn element_length(text: &[u8]) -> Option<usize> {
+    let (mut depth, mut is_quoted, mut is_escaped) = (0usize, false, false);
+    for (at, &byte) in text.iter().enumerate() {
+        match byte {
+            _ if std::mem::take(&mut is_escaped) => {}
+            b'\\' if is_quoted => is_escaped = true,
+            b'"' => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            b'{' | b'[' => depth += 1,
+            b',' | b']' | b'}' if depth == 0 => return Some(at).filter(|at| *at > 0),
+            b']' | b'}' if depth == 1 => return Some(at + 1),
+            b']' | b'}' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
 }
 
 struct ArrayVisitor<'e, 'c>(&'e mut Elements<'c>);
@@ -413,6 +429,14 @@ mod tests {
             "{:?}",
             columns.refused
         );
+    }
+
+    #[test]
+    fn an_element_that_is_no_json_is_rejected_alone() {
+        let body = br#"[{"name":"a","value":1}, {"name":"b","labels":{"c":"}\"],"},"value":NaN}, -Infinity, {"name":"d","value":4}]"#;
+        let mut columns = SampleColumns::new();
+        decode(body, NOW, &mut columns).unwrap();
+        assert_eq!((columns.values.as_slice(), columns.refused.len()), (&[1.0, 4.0][..], 2), "{:?}", columns.refused);
     }
 
     proptest! {

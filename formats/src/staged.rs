@@ -78,6 +78,10 @@ pub enum RefusalCause {
     SeriesLimit,
     /// A request or scrape is over a limit on its size.
     TooLarge,
+    /// The request has no valid account, or lacks the role, or names another tenant.
+    Denied,
+    /// The value was stored, and a later one for the same time has replaced it.
+    Replaced,
     /// Older than this series' `storage.retention_by_selector`.
     Expired,
     /// The series already has an aggregate for this hour, which is not changed.

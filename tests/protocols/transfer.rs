@@ -83,7 +83,7 @@ async fn what_cannot_be_imported_is_named_with_its_line() -> TestResult {
     let cases = [
         ("/api/v1/import", format!("{good}{{\"metric\":1}}\n"), "line 2: "),
         ("/api/v1/import", format!("{good}{}", good.replace(":[1]", ":[1,2]")), "line 2: 2 values but 1 timestamps"),
-        ("/api/v1/import", "x".repeat(11 << 20), "line of the body is larger than the limit"),
+        ("/api/v1/import", "x".repeat(11 << 20) + "\n{", "is longer than 10485760 bytes"),
         ("/api/v1/import/csv?format=1:metric:m", "1\nx\n".to_string(), "line 2: column 1: \"x\" is not a number"),
         ("/api/v1/import/csv", "1\n".to_string(), "format: "),
         ("/api/v1/import?extra_label=wrong", good.clone(), "extra_label \"wrong\""),

@@ -470,9 +470,13 @@ impl SampleColumns {
         Ok(())
     }
 
-    /// Appends the metadata of a metric.
+    /// Appends the metadata of a metric, or warns that the request has too much.
     pub fn push_metadata(&mut self, metadata: Metadata) {
-        if self.metadata.len() < SIDE_ENTRIES_MAX && !metadata.metric.is_empty() {
+        if self.metadata.len() >= SIDE_ENTRIES_MAX {
+            self.refuse(RefusalCause::Warning, 0, || {
+                format!("the type and help of {:.200} are not stored: a request may have {SIDE_ENTRIES_MAX} of them", metadata.metric)
+            });
+        } else if !metadata.metric.is_empty() {
             let mut metadata = metadata.shortened();
             [&mut metadata.metric, &mut metadata.help, &mut metadata.unit].into_iter().for_each(String::shrink_to_fit);
             self.side_bytes += size_of::<Metadata>() + metadata.metric.len() + metadata.help.len() + metadata.unit.len();

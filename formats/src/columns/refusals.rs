@@ -55,6 +55,22 @@ impl SampleColumns {
         self.rewind_arena(checkpoint.arena);
     }
 
+    /// Removes the float samples at these ascending positions, all of which belong to the last series.
+    pub(crate) fn remove_floats(&mut self, positions: &[usize]) {
+        let Some(&first) = positions.first() else { return };
+        let mut end = first;
+        for sample in (first..self.values.len()).filter(|sample| positions.binary_search(sample).is_err()) {
+            (self.timestamps[end], self.values[end]) = (self.timestamps[sample], self.values[sample]);
+            end += 1;
+        }
+        self.timestamps.truncate(end);
+        self.values.truncate(end);
+        for staged in self.staged.iter_mut().rev().take_while(|staged| staged.sample as usize > first) {
+            staged.sample -= positions.partition_point(|position| *position < staged.sample as usize) as u32;
+        }
+        self.drop_empty_series();
+    }
+
     /// Removes the series begun last if it has no sample.
     pub fn drop_empty_series(&mut self) {
         let samples = self.timestamps.len();

@@ -7,6 +7,8 @@
 //! `"StaleNaN"`, …, or a native histogram as Tern's export writes it, `"histogram:"` and hexadecimal digits. A series may be split over
 //! several lines.
 //!
+//! A text that is no number, and a histogram that breaks the rules, are rejected individually; any other error costs its line.
+//!
 //! Strings and numbers go straight into the columns; nothing is allocated per sample.
 
 use std::fmt;
@@ -15,7 +17,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use storage::Histogram;
 use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 
-use crate::columns::SampleColumns;
+use crate::columns::{RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, Labels};
 use crate::sample_text::{parse_histogram_text, parse_sample_text};
@@ -29,10 +31,15 @@ pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> R
         }
         let checkpoint = columns.checkpoint();
         let mut json = serde_json::Deserializer::from_slice(line);
-        if let Err(error) = (Line { columns: &mut *columns }).deserialize(&mut json).and_then(|()| json.end()) {
+        let mut bad = BadValues::default();
+        if let Err(error) = (Line { columns: &mut *columns, bad: &mut bad }).deserialize(&mut json).and_then(|()| json.end()) {
             columns.roll_back(checkpoint);
             let problem = || excerpt(error.to_string().as_bytes());
             columns.refuse_malformed(sample_count(line), || format!("line {}: {}: {}", first_line + position, problem(), excerpt(line)))?;
+        } else if let Some(problem) = bad.first {
+            columns.remove_floats(&bad.positions);
+            let reason = || format!("line {}: {problem}: {}", first_line + position, excerpt(line));
+            columns.refuse(RefusalCause::InvalidValue, bad.positions.len(), reason);
         }
     }
     Ok(())
@@ -47,9 +54,17 @@ fn sample_count(line: &[u8]) -> usize {
     serde_json::from_slice::<Counted>(line).map_or(1, |line| line.values.len().max(1))
 }
 
+/// The values of a line that are rejected. Each has a placeholder in the columns until the timestamps are read too.
+#[derive(Default)]
+struct BadValues {
+    positions: Vec<usize>,
+    first: Option<String>,
+}
+
 /// Reads one line and stages it.
 struct Line<'c> {
     columns: &'c mut SampleColumns,
+    bad: &'c mut BadValues,
 }
 
 impl<'de> DeserializeSeed<'de> for Line<'_> {
@@ -68,7 +83,7 @@ impl<'de> Visitor<'de> for Line<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let columns = self.columns;
+        let Line { columns, bad } = self;
         let mark = columns.arena_mark();
         let first_sample = columns.sample_count();
         let mut has_labels = false;
@@ -78,7 +93,7 @@ impl<'de> Visitor<'de> for Line<'_> {
                     has_labels = true;
                     map.next_value_seed(Labels { columns: &mut *columns, null: Absent::Refused, empty_names: Absent::Accepted })?;
                 }
-                "values" => map.next_value_seed(Values { columns: &mut *columns })?,
+                "values" => map.next_value_seed(Values { columns: &mut *columns, bad: &mut *bad })?,
                 "timestamps" => map.next_value_seed(Times { numbers: &mut columns.timestamps })?,
                 other => {
                     map.next_value::<IgnoredAny>()?;
@@ -133,6 +148,7 @@ impl<'de> Visitor<'de> for Times<'_> {
 /// Reads an array of values into the end of their column.
 struct Values<'c> {
     columns: &'c mut SampleColumns,
+    bad: &'c mut BadValues,
 }
 
 impl<'de> DeserializeSeed<'de> for Values<'_> {
@@ -155,6 +171,11 @@ impl<'de> Visitor<'de> for Values<'_> {
             match value {
                 Stored::Float(float) => self.columns.values.push(float),
                 Stored::Histogram(histogram) => self.columns.push_histogram_value(&histogram),
+                Stored::Bad(problem) => {
+                    self.bad.positions.push(self.columns.values.len());
+                    self.bad.first.get_or_insert(problem);
+                    self.columns.values.push(0.0);
+                }
             }
         }
         Ok(())
@@ -192,6 +213,8 @@ impl Visitor<'_> for Timestamp {
 enum Stored {
     Float(f64),
     Histogram(Box<Histogram>),
+    /// With the reason.
+    Bad(String),
 }
 
 #[derive(Clone, Copy)]
@@ -229,13 +252,12 @@ impl Visitor<'_> for Value {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Stored, E> {
-        match parse_histogram_text(text) {
-            Some(histogram) => histogram.map(|histogram| Stored::Histogram(histogram.into())).map_err(E::custom),
-            None => {
-                let value = parse_sample_text(text).ok_or_else(|| E::custom(format_args!("value {text:?} is not a number")))?;
-                Ok(Stored::Float(value))
-            }
-        }
+        let not_a_number = || Stored::Bad(format!("value {:?} is not a number", excerpt(text.as_bytes())));
+        Ok(match parse_histogram_text(text) {
+            Some(Ok(histogram)) => Stored::Histogram(histogram.into()),
+            Some(Err(problem)) => Stored::Bad(problem.to_string()),
+            None => parse_sample_text(text).map_or_else(not_a_number, Stored::Float),
+        })
     }
 }
 
@@ -281,6 +303,14 @@ mod tests {
             let error = staged(&format!("{good}\n{line}\n{good}")).expect_err(line);
             assert!(error.starts_with(expected), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn a_bad_value_is_rejected_alone() {
+        let text = br#"{"metric":{"__name__":"x"},"values":[1,"many",3,"histogram:zz",5],"timestamps":[10,20,30,40,50]}"#;
+        let mut columns = SampleColumns::new();
+        decode(text, 1, &mut columns).unwrap();
+        assert_eq!((staged_text(&columns, text), columns.refused[0].samples), (vec!["__name__=x 1@10 3@30 5@50".to_owned()], 2));
     }
 
     proptest! {

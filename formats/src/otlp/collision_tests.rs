@@ -37,18 +37,15 @@ fn attributes_named_like_the_identity_are_exported() {
 }
 
 #[test]
-fn a_metric_of_two_scopes_gets_their_names() {
-    let one = |name: &str, value: i64| counter(name, &json!([point(value, &json!([]))]));
-    let scopes = json!([
-        {"scope": {"name": "requests"}, "metrics": [one("http.calls", 10), one("own", 1)]},
-        {"scope": {"name": "urllib3", "version": "2"}, "metrics": [one("http_calls", 25)]},
-    ]);
-    let expected = [
-        "http_calls_total{otel_scope_name=requests} 10 @1000",
-        "own_total{} 1 @1000",
-        "http_calls_total{otel_scope_name=urllib3,otel_scope_version=2} 25 @1000",
-    ];
-    assert_eq!(lines(&settings(), &json!({"resourceMetrics": [{"scopeMetrics": scopes}]})), expected);
+fn a_counter_of_two_scopes_keeps_its_labels_and_is_added_up() {
+    let scope = |name: &str, time_ns: &str| json!({"scope": {"name": name}, "metrics": [counter("calls", &json!([{"timeUnixNano": time_ns, "asInt": 10}]))]});
+    let of = |scopes: Value| lines(&settings(), &json!({"resourceMetrics": [{"scopeMetrics": scopes}]}));
+    assert_eq!(of(json!([scope("requests", "1000000000")])), ["calls_total{} 10 @1000"]);
+    // Python reads the clock for each metric.
+    for time_ns in ["1000000000", "1003000000"] {
+        let got = of(json!([scope("requests", "1000000000"), scope("urllib3", time_ns)]));
+        assert!(got.len() == 2 && got[0] == "calls_total{} 20 @1000" && got[1].contains("otlp.promote_scope_metadata"), "{got:?}");
+    }
 }
 
 #[test]
@@ -108,7 +105,7 @@ fn replicas_are_reported_and_restarts_and_retries_are_not() {
         let points = json!([{"startTimeUnixNano": at(start), "timeUnixNano": at(end), "asInt": 1}]);
         let json = request(&json!({"service.name": "shop"}), &json!([counter("c", &points)])).to_string();
         let mut columns = SampleColumns::new();
-        decode(&to_protobuf(json.as_bytes()).unwrap(), &settings(), Duration::ZERO, &start_times, &mut columns).unwrap();
+        decode(&to_protobuf(json.as_bytes()).unwrap(), &settings(), Duration::ZERO, 0..=i64::MAX, &start_times, &mut columns).unwrap();
         assert_eq!(columns.sample_count(), 1);
         shown(&columns).iter().any(|line| line.starts_with("refused 0: c_total{job=\"shop\"}: two processes"))
     };

@@ -1,52 +1,21 @@
 //! Handles points that are distinct in OpenTelemetry but map to the same labels.
 //!
-//! - Two scopes of a resource have the same metric: it gets the labels `otel_scope_…` in both ([`shared_metrics`]).
-//! - Attributes of two points of a sum or histogram become the same labels (`200` and `"200"`, `a.b` and `a_b`): the points are added up,
-//!   as an SDK does when a view drops an attribute. They come from one process, so they also reset together.
+//! The labels of a point never depend on the other points of its request. Otherwise a series would change its identity with the batching.
+//!
+//! - Two points of a sum or histogram differ only in their scope, or in attributes that become the same labels (`200` and `"200"`, `a.b`
+//!   and `a_b`): they are added up, as an SDK does when a view drops an attribute. They come from one process, so they also reset together.
 //! - Any other second point for the same series and millisecond is rejected with advice ([`StagedPoints`]).
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
-use scraping::protobuf::{Cursor, LENGTH, tag};
+use scraping::protobuf::Cursor;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::decode_error::DecodeError;
-use crate::otlp::metric::Metric;
-use crate::otlp::names::MetricNamer;
 
-const SCOPE: u32 = tag(1, LENGTH);
-/// The scopes of a resource, and the metrics of a scope.
-const PARTS: u32 = tag(2, LENGTH);
-
-/// Hashes of the Prometheus names that several different scopes of this `ResourceMetrics` have.
-pub fn shared_metrics(resource: Cursor, namer: &MetricNamer) -> Result<HashSet<u64>, DecodeError> {
-    let (mut scope_of, mut shared, mut scopes) = (HashMap::new(), HashSet::new(), 0);
-    each(resource, PARTS, |_| {
-        scopes += 1;
-        Ok(())
-    })?;
-    if scopes < 2 {
-        return Ok(shared);
-    }
-    each(resource, PARTS, |scope_metrics| {
-        let mut scope = 0;
-        each(scope_metrics, SCOPE, |found| {
-            scope = xxh3_64(found.rest());
-            Ok(())
-        })?;
-        each(scope_metrics, PARTS, |metric| {
-            let metric = Metric::read(metric)?;
-            let Ok(name) = namer.build(metric.name, metric.unit, metric.name_kind()) else { return Ok(()) };
-            let name = xxh3_64(name.as_bytes());
-            if *scope_of.entry(name).or_insert(scope) != scope {
-                shared.insert(name);
-            }
-            Ok(())
-        })
-    })?;
-    Ok(shared)
-}
+/// An SDK reads the clock for each metric, so the points of one collection are up to this far apart.
+const COLLECTION_MS: u64 = 1000;
 
 fn each<'a>(mut message: Cursor<'a>, field: u32, mut visit: impl FnMut(Cursor<'a>) -> Result<(), DecodeError>) -> Result<(), DecodeError> {
     while !message.is_empty() {
@@ -63,6 +32,8 @@ fn each<'a>(mut message: Cursor<'a>, field: u32, mut visit: impl FnMut(Cursor<'a
 pub struct Origin<'a> {
     /// Hash of the resource's message: a collector's batch may repeat one.
     pub resource: u64,
+    /// Hash of the scope's message.
+    pub scope: u64,
     /// Offset of the metric in the request.
     pub metric: usize,
     pub point: Cursor<'a>,
@@ -75,8 +46,9 @@ pub struct Origin<'a> {
 }
 
 impl Origin<'_> {
+    /// A hash of the scope and the attributes as they were sent.
     fn attributes_hash(&self) -> Result<u64, DecodeError> {
-        let mut hash = 0u64;
+        let mut hash = self.scope;
         each(self.point, self.attributes, |pair| {
             hash = hash.wrapping_add(xxh3_64(pair.rest()));
             Ok(())
@@ -88,8 +60,8 @@ impl Origin<'_> {
 /// What to do with a point.
 pub enum Fate {
     Stage,
-    /// Its values are added to the samples from this position on.
-    AddTo(usize),
+    /// Its values are added to the samples from this position on. With a warning.
+    AddTo(usize, &'static str),
     /// With the reason.
     Refuse(&'static str),
 }
@@ -100,6 +72,8 @@ pub struct StagedPoints<'a> {
     first: HashMap<(u64, i64), First<'a>>,
     /// Series, time and attributes of the points that were added to a first one.
     added: HashSet<(u64, i64, u64)>,
+    /// Resource, scope and time of the point that began the last collection of each series.
+    collections: HashMap<u64, (u64, u64, i64)>,
 }
 
 struct First<'a> {
@@ -112,6 +86,7 @@ struct First<'a> {
 impl<'a> StagedPoints<'a> {
     /// `series` is the hash of name and labels.
     pub fn admit(&mut self, series: u64, timestamp_ms: i64, origin: Origin<'a>) -> Result<Fate, DecodeError> {
+        let timestamp_ms = self.collection_time(series, timestamp_ms, &origin);
         let slot = match self.first.entry((series, timestamp_ms)) {
             Entry::Occupied(first) => first.into_mut(),
             Entry::Vacant(free) => {
@@ -122,7 +97,9 @@ impl<'a> StagedPoints<'a> {
         let (first, own_hash) = (slot.origin, origin.attributes_hash()?);
         let first_hash = slot.attributes_hash.map_or_else(|| first.attributes_hash(), Ok)?;
         slot.attributes_hash = Some(first_hash);
-        Ok(if first.point.rest() == origin.point.rest() && !slot.is_added_to {
+        let has_other_scope = first.scope != origin.scope;
+        let is_copy = first.resource == origin.resource && !has_other_scope && first.point.rest() == origin.point.rest();
+        Ok(if is_copy && !slot.is_added_to {
             // Sent twice: the store counts it as a duplicate.
             Fate::Stage
         } else if first.resource != origin.resource {
@@ -130,21 +107,36 @@ impl<'a> StagedPoints<'a> {
                 "two resources write this series at one time; give each its own service.instance.id, \
                  or list an attribute in which they differ in otlp.promote_resource_attributes",
             )
-        } else if first.metric != origin.metric {
-            Fate::Refuse(
-                "two metrics write this series at one time; rename one of them, or set otlp.promote_scope_metadata if their scopes differ",
-            )
+        } else if first.metric != origin.metric && !has_other_scope {
+            Fate::Refuse("two metrics write this series at one time; rename one of them")
         } else if first_hash == own_hash || self.added.contains(&(series, timestamp_ms, own_hash)) {
             Fate::Refuse("two points of this series fall into one millisecond; aggregate them before sending")
         } else if first.layout.is_some() && first.layout == origin.layout {
             slot.is_added_to = true;
             self.added.insert((series, timestamp_ms, own_hash));
-            Fate::AddTo(first.first_sample)
+            let warning = match has_other_scope {
+                true => "the points of two scopes (libraries) were added up; set otlp.promote_scope_metadata to keep them apart",
+                false => "points whose attributes become the same labels were added up",
+            };
+            Fate::AddTo(first.first_sample, warning)
+        } else if has_other_scope {
+            Fate::Refuse("two scopes (libraries) write this series at one time; set otlp.promote_scope_metadata to keep them apart")
         } else {
             Fate::Refuse(
                 "the attributes of two points become the same labels, as 200 and \"200\" or a.b and a_b do; \
                  give each attribute one name and one type",
             )
         })
+    }
+
+    /// The time of another scope's point of the same series and collection, if there is one; else the point's own.
+    fn collection_time(&mut self, series: u64, timestamp_ms: i64, origin: &Origin) -> i64 {
+        let own = (origin.resource, origin.scope, timestamp_ms);
+        let first = self.collections.entry(series).or_insert(own);
+        let is_same_collection = first.0 == origin.resource && first.1 != origin.scope && first.2.abs_diff(timestamp_ms) < COLLECTION_MS;
+        if !is_same_collection {
+            *first = own;
+        }
+        first.2
     }
 }

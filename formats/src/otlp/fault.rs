@@ -19,6 +19,14 @@ impl Fault {
         Fault::Refused(RefusalCause::InvalidLabels, reason)
     }
 
+    /// A point has its own length, so the rest of the request can be read even if the point cannot.
+    pub fn of_point(self) -> Fault {
+        match self {
+            Fault::Broken(error) => Fault::Refused(RefusalCause::Malformed, error.to_string()),
+            refused @ Fault::Refused(..) => refused,
+        }
+    }
+
     pub fn value(reason: String) -> Fault {
         Fault::Refused(RefusalCause::InvalidValue, reason)
     }

@@ -4,13 +4,16 @@
 //! trace and span ids are hexadecimal; enums may be names or numbers; 64-bit integers may be strings or numbers; field names camelCase or
 //! snake_case; unknown fields are ignored; `null` is an absent field. The bytes are read once, in any order of keys, and what is written is
 //! at most a few times as long as what was read.
+//!
+//! A wrong number, text or boolean inside a data point or an exemplar does not fail the request: that message is left with only the
+//! field [`PROBLEM`]. Text that is not Unicode is repaired, as by Go's decoder.
 
 use std::fmt;
 
 use scraping::protobuf::{FIXED64, LENGTH, VARINT, tag};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use crate::decode_error::DecodeError;
+use crate::decode_error::{DecodeError, excerpt};
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
@@ -18,9 +21,41 @@ use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
 /// A message's length is written after its content, so it always takes this many bytes; a padded varint is still valid.
 const LENGTH_BYTES: usize = 5;
 
+/// A field that OTLP does not have. It says what was wrong with a data point.
+pub(super) const PROBLEM: u32 = tag(2047, LENGTH);
+/// Further wrong points of a request get no text, which bounds the output.
+const PROBLEMS_MAX: usize = 64;
+
 /// An `ExportMetricsServiceRequest` as protobuf.
 pub fn to_protobuf(body: &[u8]) -> Result<Vec<u8>, DecodeError> {
-    to_protobuf_as(&METRICS_REQUEST, body)
+    to_protobuf_as(&METRICS_REQUEST, body).or_else(|error| match as_unicode(body) {
+        repaired if repaired == body => Err(error),
+        repaired => to_protobuf_as(&METRICS_REQUEST, &repaired),
+    })
+}
+
+/// Replaces invalid UTF-8 by `?`, and the escapes of lone surrogates, which JavaScript writes for an emoji that was cut in half.
+fn as_unicode(body: &[u8]) -> Vec<u8> {
+    let mut text = Vec::with_capacity(body.len());
+    for chunk in body.utf8_chunks() {
+        text.extend(chunk.valid().bytes().chain(chunk.invalid().first().map(|_| b'?')));
+    }
+    let unit = |text: &[u8], at: usize| {
+        let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
+        u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
+    };
+    let mut at = 0;
+    while at < text.len() {
+        at += match (unit(&text, at), unit(&text, at + 6)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => 12,
+            (Some(0xd800..0xe000), _) => {
+                text[at + 2..at + 6].copy_from_slice(b"fffd");
+                6
+            }
+            _ => 1 + usize::from(text[at] == b'\\'),
+        };
+    }
+    text
 }
 
 /// Any message of the schema as protobuf.
@@ -29,17 +64,45 @@ pub fn to_protobuf_as(message: &'static Message, body: &[u8]) -> Result<Vec<u8>,
         return Err(DecodeError::TooLarge { what: "OTLP request", limit_bytes: u32::MAX as usize });
     }
     let refuse = |error: serde_json::Error| DecodeError::OtlpJson { reason: error.to_string() };
-    let mut out = Vec::with_capacity(body.len() / 2);
+    let mut out = Output { bytes: Vec::with_capacity(body.len() / 2), ..Output::default() };
     let mut input = serde_json::Deserializer::from_slice(body);
     Content { message, out: &mut out }.deserialize(&mut input).map_err(refuse)?;
     input.end().map_err(refuse)?;
-    Ok(out)
+    Ok(out.bytes)
+}
+
+#[derive(Default)]
+struct Output {
+    bytes: Vec<u8>,
+    is_in_point: bool,
+    /// The first wrong value of the current point or exemplar.
+    problem: Option<String>,
+    problems: usize,
 }
 
 /// The fields of one message, appended to `out`.
 struct Content<'o> {
     message: &'static Message,
-    out: &'o mut Vec<u8>,
+    out: &'o mut Output,
+}
+
+impl Content<'_> {
+    /// Reads a data point or an exemplar, whose wrong values affect nothing else.
+    fn read_alone<'de, A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
+        let Content { message, out } = self;
+        let (start, was_in_point, outer) = (out.bytes.len(), std::mem::replace(&mut out.is_in_point, true), out.problem.take());
+        Content { message, out: &mut *out }.visit_map(map)?;
+        out.is_in_point = was_in_point;
+        if let Some(problem) = std::mem::replace(&mut out.problem, outer) {
+            out.problems += 1;
+            let text = if out.problems <= PROBLEMS_MAX { problem.as_bytes() } else { b"" };
+            out.bytes.truncate(start);
+            push_varint(&mut out.bytes, u64::from(PROBLEM));
+            push_varint(&mut out.bytes, text.len() as u64);
+            out.bytes.extend_from_slice(text);
+        }
+        Ok(())
+    }
 }
 
 impl<'de> DeserializeSeed<'de> for Content<'_> {
@@ -111,7 +174,7 @@ fn is_name_of(field: &Field, key: &str) -> bool {
 /// The value of one field, or one item of a list of them.
 struct FieldValue<'o> {
     field: &'static Field,
-    out: &'o mut Vec<u8>,
+    out: &'o mut Output,
     in_list: bool,
 }
 
@@ -119,7 +182,64 @@ impl<'de> DeserializeSeed<'de> for FieldValue<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<(), D::Error> {
-        input.deserialize_any(self)
+        if self.out.is_in_point { input.deserialize_any(InPoint(self)) } else { input.deserialize_any(self) }
+    }
+}
+
+/// A value inside a data point. If it is wrong, that is noted in [`Output::problem`].
+struct InPoint<'o>(FieldValue<'o>);
+
+impl InPoint<'_> {
+    fn note(self, visit: impl FnOnce(FieldValue<'_>) -> Result<(), serde::de::value::Error>) {
+        let FieldValue { field, out, in_list } = self.0;
+        if let Err(error) = visit(FieldValue { field, out: &mut *out, in_list }) {
+            out.problem.get_or_insert_with(|| excerpt(error.to_string().as_bytes()));
+        }
+    }
+}
+
+impl<'de> Visitor<'de> for InPoint<'_> {
+    type Value = ();
+
+    fn expecting(&self, out: &mut fmt::Formatter) -> fmt::Result {
+        self.0.expecting(out)
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<(), A::Error> {
+        self.0.visit_seq(list)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
+        self.0.visit_map(map)
+    }
+
+    fn visit_bool<E: Error>(self, truth: bool) -> Result<(), E> {
+        self.note(|value| value.visit_bool(truth));
+        Ok(())
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<(), E> {
+        self.note(|value| value.visit_u64(number));
+        Ok(())
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<(), E> {
+        self.note(|value| value.visit_i64(number));
+        Ok(())
+    }
+
+    fn visit_f64<E: Error>(self, number: f64) -> Result<(), E> {
+        self.note(|value| value.visit_f64(number));
+        Ok(())
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        self.note(|value| value.visit_str(text));
+        Ok(())
     }
 }
 
@@ -148,14 +268,17 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
             return Err(A::Error::invalid_type(serde::de::Unexpected::Map, &self));
         };
         self.check_place()?;
-        push_varint(self.out, u64::from(tag(self.field.number, LENGTH)));
-        let start = self.out.len() + LENGTH_BYTES;
-        self.out.resize(start, 0);
-        Content { message, out: &mut *self.out }.visit_map(map)?;
-        let length = self.out.len() - start;
+        push_varint(&mut self.out.bytes, u64::from(tag(self.field.number, LENGTH)));
+        let start = self.out.bytes.len() + LENGTH_BYTES;
+        self.out.bytes.resize(start, 0);
+        match self.field.name {
+            "dataPoints" | "exemplars" => Content { message, out: &mut *self.out }.read_alone(map)?,
+            _ => Content { message, out: &mut *self.out }.visit_map(map)?,
+        }
+        let length = self.out.bytes.len() - start;
         for place in 0..LENGTH_BYTES {
             let more = if place + 1 < LENGTH_BYTES { 0x80 } else { 0 };
-            self.out[start - LENGTH_BYTES + place] = (length >> (7 * place)) as u8 & 0x7f | more;
+            self.out.bytes[start - LENGTH_BYTES + place] = (length >> (7 * place)) as u8 & 0x7f | more;
         }
         Ok(())
     }
@@ -243,23 +366,23 @@ impl FieldValue<'_> {
 
     fn varint<E: Error>(self, bits: u64) -> Result<(), E> {
         self.check_place()?;
-        push_varint(self.out, u64::from(tag(self.field.number, VARINT)));
-        push_varint(self.out, bits);
+        push_varint(&mut self.out.bytes, u64::from(tag(self.field.number, VARINT)));
+        push_varint(&mut self.out.bytes, bits);
         Ok(())
     }
 
     fn fixed<E: Error>(self, bits: u64) -> Result<(), E> {
         self.check_place()?;
-        push_varint(self.out, u64::from(tag(self.field.number, FIXED64)));
-        self.out.extend_from_slice(&bits.to_le_bytes());
+        push_varint(&mut self.out.bytes, u64::from(tag(self.field.number, FIXED64)));
+        self.out.bytes.extend_from_slice(&bits.to_le_bytes());
         Ok(())
     }
 
     fn bytes<E: Error>(self, bytes: &[u8]) -> Result<(), E> {
         self.check_place()?;
-        push_varint(self.out, u64::from(tag(self.field.number, LENGTH)));
-        push_varint(self.out, bytes.len() as u64);
-        self.out.extend_from_slice(bytes);
+        push_varint(&mut self.out.bytes, u64::from(tag(self.field.number, LENGTH)));
+        push_varint(&mut self.out.bytes, bytes.len() as u64);
+        self.out.bytes.extend_from_slice(bytes);
         Ok(())
     }
 }
@@ -358,7 +481,9 @@ mod tests {
             (r#"[[]]"#, "invalid type: sequence, expected an object for dataPoints"),
             (r#"[{"attributes":[{"value":{"bytesValue":"*"}}]}]"#, "expected base64 for bytesValue"),
         ] {
-            let error = refused(&with_points(points));
+            let error = to_protobuf(with_points(points).as_bytes()).map(|wire| String::from_utf8_lossy(&wire).into_owned());
+            assert_eq!(error.is_err(), points == "[[]]", "only the point is rejected: {points}");
+            let error = error.unwrap_or_else(|error| error.to_string());
             assert!(error.contains(expected), "{points}: {error}");
         }
         let nested = format!("{}null{}", r#"{"arrayValue":{"values":["#.repeat(1000), "]}}".repeat(1000));

@@ -4,9 +4,7 @@ use scraping::protobuf::{Cursor, LENGTH, VARINT, tag};
 use storage::MetricType;
 
 use crate::decode_error::DecodeError;
-use crate::otlp::any_value::utf8;
 use crate::otlp::names::NameKind;
-use crate::otlp::points;
 
 /// The field that holds the points, for every kind of data.
 pub const POINT: u32 = tag(1, LENGTH);
@@ -49,16 +47,11 @@ impl DataKind {
     }
 }
 
-/// The first and the last time of a resource's points.
-#[derive(Clone, Copy)]
-pub struct Range {
-    pub first_ns: u64,
-    pub last_ns: u64,
-}
-
 /// A metric whose points are not yet decoded.
 pub struct Metric<'a> {
     pub name: &'a str,
+    /// False if the name or the unit is not UTF-8. All three texts end before their first invalid byte.
+    pub is_named: bool,
     pub description: &'a str,
     pub unit: &'a str,
     pub kind: DataKind,
@@ -79,21 +72,21 @@ impl<'a> Metric<'a> {
         const HISTOGRAM: u32 = tag(9, LENGTH);
         const EXPONENTIAL: u32 = tag(10, LENGTH);
         const SUMMARY: u32 = tag(11, LENGTH);
-        let (mut name, mut description, mut unit) = ("", "", "");
+        let [mut name, mut description, mut unit]: [&[u8]; 3] = [b""; 3];
         let (mut kind, mut data) = (DataKind::None, Cursor::new(&[]));
         while !metric.is_empty() {
             let found = metric.tag()?;
             kind = match found {
                 NAME => {
-                    name = utf8(&mut metric)?;
+                    name = metric.bytes()?;
                     continue;
                 }
                 DESCRIPTION => {
-                    description = utf8(&mut metric)?;
+                    description = metric.bytes()?;
                     continue;
                 }
                 UNIT => {
-                    unit = utf8(&mut metric)?;
+                    unit = metric.bytes()?;
                     continue;
                 }
                 GAUGE => DataKind::Gauge,
@@ -108,7 +101,10 @@ impl<'a> Metric<'a> {
             };
             data = metric.message()?;
         }
-        let mut read = Metric { name, description, unit, kind, data, temporality: 0, is_monotonic: false };
+        let text = |bytes: &'a [u8]| bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let is_named = text(name).len() == name.len() && text(unit).len() == unit.len();
+        let (name, description, unit) = (text(name), text(description), text(unit));
+        let mut read = Metric { name, is_named, description, unit, kind, data, temporality: 0, is_monotonic: false };
         read.read_aggregation()?;
         Ok(read)
     }
@@ -128,32 +124,13 @@ impl<'a> Metric<'a> {
     }
 
     pub fn point_count(&self) -> Result<usize, DecodeError> {
-        let mut count = 0;
-        self.each_point(|_| {
-            count += 1;
-            Ok(())
-        })?;
-        Ok(count)
-    }
-
-    /// Extends the range by the times of all points, including those that cannot be stored.
-    pub fn widen(&self, range: &mut Range) -> Result<(), DecodeError> {
-        self.each_point(|point| {
-            let time = points::period(point)?.end_ns;
-            *range = Range { first_ns: range.first_ns.min(time), last_ns: range.last_ns.max(time) };
-            Ok(())
-        })
-    }
-
-    fn each_point(&self, mut visit: impl FnMut(Cursor<'a>) -> Result<(), DecodeError>) -> Result<(), DecodeError> {
-        let mut data = self.data;
+        let (mut data, mut count) = (self.data, 0);
         while !data.is_empty() {
-            match data.tag()? {
-                POINT => visit(data.message()?)?,
-                other => data.skip(other)?,
-            }
+            let found = data.tag()?;
+            count += usize::from(found == POINT);
+            data.skip(found)?;
         }
-        Ok(())
+        Ok(count)
     }
 
     pub fn name_kind(&self) -> NameKind {

@@ -52,7 +52,7 @@ pub fn shown(columns: &SampleColumns) -> Vec<String> {
 fn translated(settings: &OtlpSettings, request: &Value) -> SampleColumns {
     let mut columns = SampleColumns::new();
     let wire = to_protobuf(request.to_string().as_bytes()).expect("JSON of OTLP");
-    decode(&wire, settings, LOOKBACK, &StartTimes::default(), &mut columns).expect("OTLP");
+    decode(&wire, settings, LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut columns).expect("OTLP");
     columns
 }
 
@@ -346,6 +346,42 @@ fn target_info_is_bounded() {
     assert_eq!(columns.sample_count(), 2 + (1 << 16) + 1);
 }
 
+#[test]
+fn target_info_spans_only_the_points_that_can_be_stored() {
+    let points: Value = [0, 1000, 9000].iter().map(|seconds| json!({"timeUnixNano": at(*seconds), "asInt": 1})).collect();
+    let json = request(&json!({"service.name": "s", "x": "y"}), &json!([gauge("m", &points)])).to_string();
+    let mut columns = SampleColumns::new();
+    decode(&to_protobuf(json.as_bytes()).unwrap(), &settings(), LOOKBACK, 500_000..=2_000_000, &Default::default(), &mut columns).unwrap();
+    assert_eq!(shown(&columns)[3..], ["target_info{job=s,x=y} 1 @1000000"]);
+}
+
+#[test]
+fn wrong_json_in_a_point_or_exemplar_affects_nothing_else() {
+    let points = json!([
+        {"timeUnixNano": at(1), "asInt": 1.5},
+        {"timeUnixNano": at(2), "asInt": 2, "exemplars": [{"asInt": "x"}], "attributes": attributes(&json!({"a": "HALF PAIR"}))},
+        {"timeUnixNano": at(3), "asInt": 3, "attributes": [{"key": "a", "value": {"intValue": "x"}}]},
+    ]);
+    let json = request(&json!({}), &json!([{"name": "c", "sum": {"aggregationTemporality": 2, "dataPoints": points}}])).to_string();
+    let wire = to_protobuf(json.replace("HALF", r"\ud83d").replace("PAIR", r"\ud83d\ude00").as_bytes()).unwrap();
+    let mut columns = SampleColumns::new();
+    decode(&wire, &settings(), LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut columns).unwrap();
+    let got = shown(&columns);
+    assert_eq!((got[0].as_str(), got.len(), columns.exemplars_refused), ("c{a=\u{fffd} \u{1f600}} 2 @2000", 3, 1), "{got:?}");
+    assert!(got[1].starts_with("refused 1: metric \"c\": ") && got[1].contains("1.5") && got[2].contains("intValue"), "{got:?}");
+}
+
+#[test]
+fn a_name_that_is_not_utf8_affects_only_its_metric() {
+    let mut wire = example().encode_to_vec();
+    let name = wire.windows(3).position(|field| field == b"\x0a\x01g").expect("the gauge") + 2;
+    wire[name] = 0xff;
+    let mut columns = SampleColumns::new();
+    decode(&wire, &settings(), LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut columns).expect("OTLP");
+    let got = shown(&columns);
+    assert!(got[0] == "h_sum{job=s} 2 @1000" && got[6].starts_with("refused 2: the name or unit"), "{got:?}");
+}
+
 /// Few bytes of points, each with all labels of their resource.
 #[test]
 fn what_is_spelled_out_is_bounded() {
@@ -354,7 +390,7 @@ fn what_is_spelled_out_is_bounded() {
     let all = OtlpSettings { promoted: PromotedAttributes::AllExcept(BTreeSet::new()), ..settings() };
     let wire = to_protobuf(request(&resource.into(), &json!([gauge("m", &points)])).to_string().as_bytes()).expect("JSON");
     let mut columns = SampleColumns::new();
-    let error = decode(&wire, &all, LOOKBACK, &StartTimes::default(), &mut columns).unwrap_err();
+    let error = decode(&wire, &all, LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut columns).unwrap_err();
     assert!(error.to_string().contains("spelled out"), "{error}");
     assert!(columns.capacity_bytes() < 128 << 20, "{} bytes", columns.capacity_bytes());
 }
@@ -398,7 +434,7 @@ fn protobuf_and_json_say_the_same() {
         "resource": {"attributes": [text("service.name", "s"), text("host", "h")]},
     }]});
     let mut columns = SampleColumns::new();
-    decode(&example().encode_to_vec(), &settings(), LOOKBACK, &StartTimes::default(), &mut columns).expect("OTLP");
+    decode(&example().encode_to_vec(), &settings(), LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut columns).expect("OTLP");
     let got = shown(&columns);
     assert_eq!(got, lines(&settings(), &json));
     assert_eq!(
@@ -432,13 +468,13 @@ proptest! {
             body.truncate(cut.index(body.len()));
         }
         let mut columns = SampleColumns::new();
-        let _ = decode(&body, &settings(), LOOKBACK, &StartTimes::default(), &mut columns);
+        let _ = decode(&body, &settings(), LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut columns);
         prop_assert!(columns.capacity_bytes() < 16 << 20);
         shown(&columns);
     }
 
     #[test]
     fn any_bytes_are_no_panic(body: Vec<u8>) {
-        let _ = decode(&body, &settings(), LOOKBACK, &StartTimes::default(), &mut SampleColumns::new());
+        let _ = decode(&body, &settings(), LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut SampleColumns::new());
     }
 }

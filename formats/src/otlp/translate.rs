@@ -15,7 +15,7 @@
 //!
 //! Fields of a message may come in any order, so what the parts have in common is read first, in a pass that skips them.
 
-use std::collections::HashSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use scraping::protobuf::{Cursor, LENGTH, tag};
@@ -24,12 +24,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::columns::{RefusalCause, SERIES_MAX, SampleColumns};
 use crate::decode_error::DecodeError;
-use crate::otlp::any_value::utf8;
-use crate::otlp::collisions::{self, Fate, Origin, StagedPoints};
+use crate::otlp::collisions::{Fate, Origin, StagedPoints};
 use crate::otlp::exemplars::Exemplars;
 use crate::otlp::fault::Fault;
+use crate::otlp::json::PROBLEM;
 use crate::otlp::labels::{LabelSet, Labeller, Resource, attributes};
-use crate::otlp::metric::{CUMULATIVE, DELTA, DataKind, Metric, POINT, Range};
+use crate::otlp::metric::{CUMULATIVE, DELTA, DataKind, Metric, POINT};
 use crate::otlp::names::{MetricNamer, unit_name};
 use crate::otlp::points;
 use crate::otlp::replicas::StartTimes;
@@ -62,18 +62,20 @@ fn arena_bytes_max(body_bytes: usize) -> usize {
 }
 
 /// Stages a whole request. Points that cannot be stored are listed in `columns.refused`; entries without samples there are warnings about
-/// points that are stored. `lookback` is that of queries: `target_info` has samples close enough for it.
+/// points that are stored. `lookback` is that of queries: `target_info` has samples close enough for it, at the times
+/// in `accepted_ms`.
 pub fn decode(
     body: &[u8],
     settings: &OtlpSettings,
     lookback: Duration,
+    accepted_ms: RangeInclusive<i64>,
     start_times: &StartTimes,
     columns: &mut SampleColumns,
 ) -> Result<(), DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "OTLP request", limit_bytes: u32::MAX as usize });
     }
-    let interval_ns = u64::try_from(lookback.as_nanos() / 2).unwrap_or(u64::MAX).max(1);
+    let interval_ms = i64::try_from(lookback.as_millis() / 2).unwrap_or(i64::MAX).max(1);
     let mut translation = Translation {
         settings,
         namer: MetricNamer { escape: settings.strategy.escapes(), suffixes: settings.strategy.adds_suffixes() },
@@ -84,7 +86,8 @@ pub fn decode(
         start_times_left: 0,
         first_of_replicas: None,
         first_added: None,
-        interval_ns,
+        interval_ms,
+        accepted_ms,
         info_samples: 0,
         points: 0,
     };
@@ -116,7 +119,9 @@ struct Translation<'t, 'a> {
     /// A description of the first series whose points were added up.
     first_added: Option<String>,
     /// Between two samples of `target_info`.
-    interval_ns: u64,
+    interval_ms: i64,
+    /// The timestamps that the writer accepts.
+    accepted_ms: RangeInclusive<i64>,
     info_samples: usize,
     /// Points seen so far, rejected ones too.
     points: usize,
@@ -127,14 +132,20 @@ struct Source<'a> {
     resource: Resource<'a>,
     /// The hash of its message.
     hash: u64,
-    /// See [`collisions::shared_metrics`].
-    shared_metrics: HashSet<u64>,
+}
+
+/// What the metrics of a scope share.
+struct Scope<'a> {
+    /// Empty without `otlp.promote_scope_metadata`.
+    labels: LabelSet<'a>,
+    /// The hash of its message.
+    hash: u64,
 }
 
 /// What the points of a metric share.
 struct Context<'c, 'a> {
     source: &'c Source<'a>,
-    scope: &'c LabelSet<'a>,
+    scope: &'c Scope<'a>,
     metric: &'c Metric<'a>,
     /// The metric's Prometheus name.
     name: &'c str,
@@ -160,45 +171,44 @@ impl<'a> Translation<'_, 'a> {
             Err(Fault::Broken(error)) => return Err(error),
             Err(Fault::Refused(_, reason)) => return self.refuse_parts(whole, PARTS, PARTS, &reason),
         };
-        let source = Source { resource, hash, shared_metrics: collisions::shared_metrics(whole, &self.namer)? };
+        let source = Source { resource, hash };
         let samples_before = self.writer.columns.sample_count();
         self.start_times_left = START_TIMES_MAX;
-        let mut range = Range { first_ns: u64::MAX, last_ns: 0 };
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {
-                PARTS => self.scope_metrics(parts.message()?, &source, &mut range)?,
+                PARTS => self.scope_metrics(parts.message()?, &source)?,
                 other => parts.skip(other)?,
             }
         }
-        // Without this a request whose points are all rejected would count as partly stored, which exporters do not log.
-        if self.writer.columns.sample_count() == samples_before {
-            return Ok(());
-        }
+        // Only points that can be stored have a `target_info`. Otherwise its samples would be rejected with them, or a request whose
+        // points are all rejected would count as partly stored, which exporters do not log.
+        let times = self.writer.columns.timestamps[samples_before..].iter().copied().filter(|time| self.accepted_ms.contains(time));
+        let Some(range) = times.clone().min().zip(times.max()) else { return Ok(()) };
         self.tolerate(0, TARGET_INFO, |this| this.target_info(&source.resource, range))
     }
 
-    fn scope_metrics(&mut self, whole: Cursor<'a>, source: &Source<'a>, range: &mut Range) -> Result<(), DecodeError> {
+    fn scope_metrics(&mut self, whole: Cursor<'a>, source: &Source<'a>) -> Result<(), DecodeError> {
         const SCHEMA_URL: u32 = tag(3, LENGTH);
         let (mut scope, mut schema_url) = (Cursor::new(&[]), "");
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {
                 PART => scope = parts.message()?,
-                SCHEMA_URL => schema_url = utf8(&mut parts)?,
+                SCHEMA_URL => schema_url = std::str::from_utf8(parts.bytes()?).unwrap_or_default(),
                 other => parts.skip(other)?,
             }
         }
-        let is_needed = self.settings.promote_scope_metadata || !source.shared_metrics.is_empty();
-        let labels = match self.labeller.scope(if is_needed { scope } else { Cursor::new(&[]) }, schema_url) {
-            Ok(labels) => labels,
-            Err(Fault::Broken(error)) => return Err(error),
+        let promoted = if self.settings.promote_scope_metadata { scope } else { Cursor::new(&[]) };
+        let scope = match self.labeller.scope(promoted, schema_url) {
+            Ok(labels) => Scope { labels, hash: xxh3_64(scope.rest()) },
+            Err(Fault::Broken(error)) => return self.refuse_parts(whole, PARTS, 0, &error.to_string()),
             Err(Fault::Refused(_, reason)) => return self.refuse_parts(whole, PARTS, 0, &reason),
         };
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {
-                PARTS => self.metric(parts.message()?, source, &labels, range)?,
+                PARTS => self.metric(parts.message()?, source, &scope)?,
                 other => parts.skip(other)?,
             }
         }
@@ -230,10 +240,9 @@ impl<'a> Translation<'_, 'a> {
         Ok(())
     }
 
-    fn metric(&mut self, whole: Cursor<'a>, source: &Source<'a>, scope: &LabelSet<'a>, range: &mut Range) -> Result<(), DecodeError> {
+    fn metric(&mut self, whole: Cursor<'a>, source: &Source<'a>, scope: &Scope<'a>) -> Result<(), DecodeError> {
         let metric = Metric::read(whole)?;
         let count = metric.point_count()?;
-        metric.widen(range)?;
         let name = match self.check(&metric) {
             Ok(name) => name,
             Err((cause, reason)) => {
@@ -251,9 +260,7 @@ impl<'a> Translation<'_, 'a> {
             help: metric.description.to_string(),
             unit: unit_name(metric.unit),
         });
-        let no_scope = LabelSet::default();
-        let has_scope = self.settings.promote_scope_metadata || source.shared_metrics.contains(&xxh3_64(name.as_bytes()));
-        let context = Context { source, scope: if has_scope { scope } else { &no_scope }, metric: &metric, name: &name };
+        let context = Context { source, scope, metric: &metric, name: &name };
         let mut data = metric.data;
         while !data.is_empty() {
             match data.tag()? {
@@ -281,6 +288,9 @@ impl<'a> Translation<'_, 'a> {
             return unsupported(format!("could not get aggregation temporality for {name} as it has unsupported metric type Empty"));
         }
         let name = metric.name;
+        if !metric.is_named {
+            return Err((RefusalCause::InvalidLabels, format!("the name or unit of the metric that begins with {name:?} is not UTF-8")));
+        }
         match metric.temporality {
             _ if !metric.kind.has_temporality() => {}
             CUMULATIVE => {}
@@ -291,7 +301,7 @@ impl<'a> Translation<'_, 'a> {
         self.namer.build(name, metric.unit, metric.name_kind()).map_err(|reason| (RefusalCause::InvalidLabels, reason))
     }
 
-    /// Runs `stage`. A rejection is recorded; a malformed message fails the request.
+    /// Runs `stage`. A rejection is recorded; any other error fails the request.
     fn tolerate(&mut self, points: usize, metric: &str, stage: impl FnOnce(&mut Self) -> Result<(), Fault>) -> Result<(), DecodeError> {
         match stage(self) {
             Ok(()) => Ok(()),
@@ -311,14 +321,17 @@ impl<'a> Translation<'_, 'a> {
     fn point(&mut self, point: Cursor<'a>, context: &Context<'_, 'a>) -> Result<(), Fault> {
         let Context { source, scope, metric, name } = *context;
         self.labeller.spelled_bytes += name.len();
-        let mut labels = self.labeller.point(attributes(point, metric.kind.attributes())?, &source.resource, scope)?;
-        let values = Values::read(metric, point, self.settings)?;
+        check_json(point)?;
+        let found = attributes(point, metric.kind.attributes()).map_err(Fault::of_point)?;
+        let mut labels = self.labeller.point(found, &source.resource, &scope.labels)?;
+        let values = Values::read(metric, point, self.settings).map_err(Fault::of_point)?;
         if let Some(label) = values.own_label() {
             labels.export(label);
         }
         let (series, timestamp_ms) = (labels.hash(name), values.moment().timestamp_ms);
         let origin = Origin {
             resource: source.hash,
+            scope: scope.hash,
             metric: metric.data.at(),
             point,
             attributes: metric.kind.attributes(),
@@ -328,10 +341,8 @@ impl<'a> Translation<'_, 'a> {
         // A classic histogram or summary has no series in common with a number of the same name.
         let adding_to = match self.staged.admit(series ^ u64::from(values.own_label().is_some()), timestamp_ms, origin)? {
             Fate::Stage => None,
-            Fate::AddTo(position) => {
-                self.first_added.get_or_insert_with(|| {
-                    format!("{}: points whose attributes become the same labels were added up", labels.series_text(name))
-                });
+            Fate::AddTo(position, warning) => {
+                self.first_added.get_or_insert_with(|| format!("{}: {warning}", labels.series_text(name)));
                 Some(position)
             }
             Fate::Refuse(_) if !self.writer.columns.wants_reason(RefusalCause::Conflict) => {
@@ -354,7 +365,7 @@ impl<'a> Translation<'_, 'a> {
     }
 
     /// One sample for each half lookback from the first point on, and one at the last.
-    fn target_info(&mut self, resource: &Resource<'a>, range: Range) -> Result<(), Fault> {
+    fn target_info(&mut self, resource: &Resource<'a>, (first_ms, last_ms): (i64, i64)) -> Result<(), Fault> {
         let Some(labels) = self.labeller.target_info(resource)? else { return Ok(()) };
         self.writer.columns.push_metadata(Metadata {
             metric: TARGET_INFO.to_string(),
@@ -363,13 +374,21 @@ impl<'a> Translation<'_, 'a> {
             unit: String::new(),
         });
         self.writer.begin(TARGET_INFO, "", &labels, None)?;
-        let mut at = range.first_ns;
-        while at < range.last_ns && self.info_samples < TARGET_INFO_SAMPLES_MAX {
-            self.writer.columns.push_sample(points::milliseconds(at), 1.0);
+        let mut at_ms = first_ms;
+        while at_ms < last_ms && self.info_samples < TARGET_INFO_SAMPLES_MAX {
+            self.writer.columns.push_sample(at_ms, 1.0);
             self.info_samples += 1;
-            at = at.saturating_add(self.interval_ns);
+            at_ms = at_ms.saturating_add(self.interval_ms);
         }
-        self.writer.columns.push_sample(points::milliseconds(range.last_ns), 1.0);
+        self.writer.columns.push_sample(last_ms, 1.0);
         Ok(())
+    }
+}
+
+/// Rejects a point whose JSON had a wrong value.
+fn check_json(mut point: Cursor) -> Result<(), Fault> {
+    match point.tag().is_ok_and(|first| first == PROBLEM).then(|| point.bytes()) {
+        Some(Ok(problem)) => Err(Fault::value(String::from_utf8_lossy(problem).into_owned())),
+        _ => Ok(()),
     }
 }

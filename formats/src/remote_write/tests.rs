@@ -208,13 +208,8 @@ fn exemplar_of_v2(sent: &ExemplarV2, symbols: &[String]) -> Option<Exemplar> {
 /// The rules of remote write 2.0 that do not look into the labels.
 fn is_good(series: &TimeSeriesV2, symbols: usize) -> bool {
     let known = |reference: &u32| (*reference as usize) < symbols;
-    let metadata_known = |metadata: &MetadataV2| {
-        // Zero is the default, which the encoder leaves out.
-        [metadata.help_ref, metadata.unit_ref].iter().all(|reference| *reference == 0 || known(reference))
-    };
     series.labels_refs.len().is_multiple_of(2)
         && series.labels_refs.iter().all(known)
-        && series.metadata.as_ref().is_none_or(metadata_known)
         && (series.samples.len() + valid_count(&series.histograms) > 0 || series.histograms.is_empty() && !series.exemplars.is_empty())
 }
 

@@ -104,7 +104,7 @@ fn parse_series(
 ) -> Result<(), DecodeError> {
     let first_sample = columns.sample_count();
     let mut attached = Attached::default();
-    let (mut problem, mut invalid_histograms) = (None, None);
+    let (mut invalid_metadata, mut invalid_histograms) = (None, None);
     columns.references.clear();
     while !series.is_empty() {
         check_decoded_bytes(columns.bytes())?;
@@ -127,7 +127,7 @@ fn parse_series(
             METADATA => {
                 let metadata = series.message()?;
                 attached.metadata = Some(metadata);
-                problem = problem.or(check_metadata(metadata, columns.symbols.len())?);
+                invalid_metadata = check_metadata(metadata, columns.symbols.len())?;
             }
             other => series.skip(other)?,
         }
@@ -140,7 +140,7 @@ fn parse_series(
     }
     // Prometheus sends each exemplar as a series without samples.
     let has_none = columns.sample_count() == first_sample && attached.exemplars.is_empty();
-    let problem = check_labels(columns).or(problem).or_else(|| has_none.then(no_samples));
+    let problem = check_labels(columns).or_else(|| has_none.then(no_samples));
     match problem {
         None => {
             let mark = columns.arena_mark();
@@ -159,6 +159,10 @@ fn parse_series(
             Some(exemplar) => columns.push_exemplar(&exemplar),
             None => columns.exemplars_refused += 1,
         }
+    }
+    if let Some(reason) = invalid_metadata {
+        refuse(body, columns, RefusalCause::Malformed, 0, position, &format!("{reason}; its samples are stored"));
+        return Ok(());
     }
     attached.metadata.map_or(Ok(()), |metadata| stage_metadata(body, metadata, staged, columns))
 }

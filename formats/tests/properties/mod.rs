@@ -104,7 +104,7 @@ pub fn otlp_json(bytes: &[u8]) {
 
 fn translate(way: usize, body: &[u8]) {
     let settings = &TRANSLATIONS[way % TRANSLATIONS.len()];
-    stage(body, |body, columns| otlp::translate::decode(body, settings, LOOKBACK, &Default::default(), columns));
+    stage(body, |body, columns| otlp::translate::decode(body, settings, LOOKBACK, 0..=i64::MAX, &Default::default(), columns));
 }
 
 pub fn native_json(bytes: &[u8]) {

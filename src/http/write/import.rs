@@ -28,6 +28,7 @@ use crate::http::write::extra_labels::{Labels, extra_labels};
 use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding};
 use crate::ingest::origin::Origin;
+use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteReport;
 
 const JSON_HINT: &str = "send lines of {\"metric\":{\"__name__\":\"up\"},\"values\":[1],\"timestamps\":[1700000000000]}";
@@ -78,8 +79,14 @@ struct Format {
 
 /// Imports a body block by block. If the client disconnects, this future is dropped.
 async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Format) -> Result<Response, NativeFailure> {
-    let failed = |error: DecodeError| NativeFailure::of_write(error.into(), format.hint);
-    let interrupted = |error: BodyError| NativeFailure::of_write(error.into(), "what came before is written; send all again");
+    let origin = Arc::clone(&upload.origin);
+    let abort = |failure: Failure, hint: &'static str| {
+        // Otherwise the rejections of earlier blocks would be taken for the record of this failure.
+        origin.forget_refusal();
+        NativeFailure::of_write(failure, hint)
+    };
+    let failed = |error: DecodeError| abort(error.into(), format.hint);
+    let interrupted = |error: BodyError| abort(error.into(), "what came before is written; send all again");
     let encoding = Encoding::from_header(content_encoding(headers)).map_err(failed)?;
     let working_bytes = if encoding == Encoding::Identity { 0 } else { DECOMPRESSOR_BYTES };
     upload.hold(working_bytes).map_err(interrupted)?;
@@ -92,15 +99,21 @@ async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Form
             upload.hold(working_bytes + 2 * (lines.pending().len() + piece.len())).map_err(interrupted)?;
             let taken = decompressor.step(rest, lines.pending()).map_err(failed)?;
             rest = &rest[taken..];
-            while let Some(block) = lines.next_block().map_err(failed)? {
-                report.extend(write_block(app, &upload.origin, block, &format).await?);
+            while let Some(block) = lines.next_block().transpose() {
+                match block {
+                    Ok(block) => report.extend(write_block(app, &origin, block, &format).await?),
+                    Err(long_line) => {
+                        app.writer.refusals().record_samples(&origin, RefusalCause::TooLarge, 1, &long_line.to_string());
+                        report.refusals.add(RefusalCause::TooLarge, 0, 1, || long_line.to_string());
+                    }
+                }
             }
             tokio::task::yield_now().await;
         }
     }
     decompressor.finish(lines.pending()).map_err(failed)?;
     if let Some(block) = lines.last_block() {
-        report.extend(write_block(app, &upload.origin, block, &format).await?);
+        report.extend(write_block(app, &origin, block, &format).await?);
     }
     Ok(log_entries::answer(&report, format.hint))
 }

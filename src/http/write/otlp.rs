@@ -127,13 +127,14 @@ pub async fn export(State(app): State<Arc<App>>, headers: HeaderMap, mut body: U
 async fn try_write(app: &App, form: Form, encoding: &str, body: Upload) -> Result<WriteReport, Failure> {
     let translation = app.settings.otlp.clone();
     let lookback = app.settings.query.lookback;
+    let bounds = app.writer.bounds();
     let start_times = Arc::clone(&app.otlp_start_times);
     let written = write(app, encoding, body, FIRST_WINS, move |body, columns| {
         let body = match form {
             Form::Protobuf => body,
             Form::Json => Bytes::from(otlp::json::to_protobuf(&body)?),
         };
-        otlp::translate::decode(&body, &translation, lookback, &start_times, columns)?;
+        otlp::translate::decode(&body, &translation, lookback, bounds.oldest_ms..=bounds.newest_ms, &start_times, columns)?;
         // The columns hold copies of the labels; nothing points into the body.
         Ok(Bytes::new())
     });
