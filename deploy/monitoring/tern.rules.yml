@@ -52,6 +52,7 @@ groups:
           summary: "Node {{ $labels.instance }} answers writes 503. Senders keep their samples and send them again."
       - alert: TernSamplesRefused
         expr: sum by (instance) (rate(tern_ingest_samples_total{outcome!~"accepted|duplicate"}[10m])) + sum by (instance) (rate(tern_ingest_refused_requests_total[10m])) > 0
+          or sum by (instance) (rate(tern_ingest_refused_samples_total{cause="replaced"}[10m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

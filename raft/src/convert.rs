@@ -266,6 +266,10 @@ pub fn outcome_to_proto(outcome: PartOutcome) -> wire::WriteOutcome {
         first_problem: outcome.first_problem,
         exemplars: outcome.exemplars,
         exemplars_out_of_order: outcome.exemplars_out_of_order,
+        first_out_of_order: outcome.first_out_of_order,
+        replaced: outcome.replaced,
+        first_replacing: outcome.first_replacing.map(Into::into),
+        metadata_without_room: outcome.metadata_without_room.map(Into::into),
     }
 }
 
@@ -301,5 +305,9 @@ pub fn outcome_from_proto(outcome: wire::WriteOutcome) -> PartOutcome {
         first_problem: outcome.first_problem,
         exemplars: outcome.exemplars,
         exemplars_out_of_order: outcome.exemplars_out_of_order,
+        first_out_of_order: outcome.first_out_of_order,
+        replaced: outcome.replaced,
+        first_replacing: outcome.first_replacing.map(Into::into),
+        metadata_without_room: outcome.metadata_without_room.map(Into::into),
     }
 }

@@ -55,7 +55,7 @@ const PAGE: &str = "the web page is at /ui/";
 const CLUSTER: &str = "use /api/v1/status/cluster, or tern admin status";
 
 /// Hints for paths that are not served. Each path includes its subpaths, also under the prefixes above.
-const ADVICE: [(&[&str], &str); 17] = [
+const ADVICE: [(&[&str], &str); 18] = [
     (
         &["/api/v1/receive", "/receive", "/api/v1/prom/write", "/api/v1/push", "/push", "/api/prom/push"],
         "send remote write to /api/v1/write",
@@ -64,6 +64,10 @@ const ADVICE: [(&[&str], &str); 17] = [
     (&["/api/v3/write_lp"], "send InfluxDB lines to /api/v2/write or /write"),
     (&["/api/put", "/opentsdb", "/datadog", "/newrelic", "/zabbixconnector", "/api/v1/json/write"], SEND_OTHERWISE),
     (&["/v1/logs", "/v1/traces", "/otlp/v1/logs", "/otlp/v1/traces", "/opentelemetry/v1/logs", "/loki"], NO_LOGS_OR_TRACES),
+    (
+        &["/otlp", "/api/v1/otlp", "/opentelemetry", "/v1/metrics"],
+        "send OTLP to /v1/metrics; an exporter adds that path to OTEL_EXPORTER_OTLP_ENDPOINT by itself",
+    ),
     (&["/graphite", "/render", "/metrics/find", "/tags"], "Tern answers PromQL, at /api/v1/query and /api/v1/query_range"),
     (
         &["/api/v1/metrics", "/api/v1/admin/wipe"],
@@ -111,11 +115,12 @@ pub fn advice(path: &str) -> Option<&'static str> {
     let rest = below(rest, "/prometheus").or_else(|| below(rest, "/api/prom")).unwrap_or(rest);
     let known = ADVICE.iter().find(|(paths, _)| is_below_any(rest, paths)).map(|(_, advice)| *advice);
     let prefixed = "below this prefix Tern serves only some calls; try the path without it, as listed in /api/v1/openapi.yaml";
-    known.or((rest != path).then_some(prefixed))
+    let has_stray_slash = path.contains("//") || path.ends_with('/');
+    known.or(has_stray_slash.then_some("look for a slash too many in the address")).or((rest != path).then_some(prefixed))
 }
 
 /// Maps another system's path to Tern's.
-fn own_path(method: &Method, path: &str) -> Option<String> {
+pub fn own_path(method: &Method, path: &str) -> Option<String> {
     let is_read = |path: &str| is_below_any(path, &READS) || path == "/api/v1/rules";
     let own = match split_tenant(path) {
         Some(("insert", _, rest)) => match rest {

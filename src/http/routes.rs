@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::Request;
-use axum::middleware::{Next, from_fn};
-use axum::routing::{MethodRouter, delete, get, post, put};
+use axum::middleware::{from_fn, from_fn_with_state};
+use axum::routing::{delete, get, post, put};
 
 use super::admin::{cluster, health, kv, refused_samples, self_metrics, tsdb};
 use super::alertmanager::{api_v2, configuration, history};
@@ -23,8 +22,6 @@ use crate::http::access::Need;
 use crate::http::admission::Lane;
 use crate::http::enforced_matchers::refuse_enforced;
 use crate::http::gate::{Gate, Routes};
-use crate::ingest::origin::Protocol;
-use crate::ingest::refusal_log::RefusalLog;
 
 const READ: Need = Need::Role(Role::Read);
 const WRITE: Need = Need::Role(Role::Write);
@@ -34,7 +31,8 @@ const ADMIN: Need = Need::Role(Role::Admin);
 pub fn router(app: Arc<App>) -> Router {
     let of_all_series = |routes: Routes| routes.layer(from_fn(refuse_enforced));
     let lists = rules_of_all().merge(rule_configuration()).merge(targets_of_all()).merge(queries_of_all());
-    let writes = writes(app.writer.refusals());
+    let writes = writes().route_layer(from_fn_with_state(Arc::clone(&app), origin::track));
+    let denied_writes = from_fn_with_state(Arc::clone(&app), origin::track_denied);
     Gate::new(app)
         .add_with_cors(READ, Lane::Query, queries())
         .add_with_cors(READ, Lane::Metadata, metadata())
@@ -47,6 +45,7 @@ pub fn router(app: Arc<App>) -> Router {
         .add(WRITE, Lane::Change, alert_writes().merge(saved_changes()))
         .add(ADMIN, Lane::Change, admin_routes().merge(lifecycle()).merge(rule_changes()))
         .finish()
+        .layer(denied_writes)
 }
 
 /// The routes that are served before the node has joined the cluster.
@@ -67,33 +66,29 @@ pub fn below(prefix: &str, routes: Router) -> Router {
     Router::new().nest_service(prefix, routes.clone()).fallback_service(routes)
 }
 
-/// Sample writes. Each route names the protocol under which its rejected samples are recorded.
-fn writes(refusals: &Arc<RefusalLog>) -> Routes {
-    let of = |protocol, route: MethodRouter<Arc<App>>| {
-        let refusals = Arc::clone(refusals);
-        route.route_layer(from_fn(move |request: Request, next: Next| origin::track(Arc::clone(&refusals), protocol, request, next)))
-    };
-    let pushes = || of(Protocol::Push, post(push::change).put(push::change).delete(push::change));
+/// Sample writes. `origin` names the protocol of each path, under which its rejected samples are recorded.
+fn writes() -> Routes {
+    let pushes = || post(push::change).put(push::change).delete(push::change);
     Router::new()
-        .route("/ingest/metrics", of(Protocol::Native, post(native::metrics)))
-        .route("/api/v1/import", of(Protocol::JsonLines, post(import::json)))
-        .route("/api/v1/import/csv", of(Protocol::Csv, post(import::csv)))
-        .route("/api/v1/import/prometheus", of(Protocol::Text, post(text::prometheus)))
+        .route("/ingest/metrics", post(native::metrics))
+        .route("/api/v1/import", post(import::json))
+        .route("/api/v1/import/csv", post(import::csv))
+        .route("/api/v1/import/prometheus", post(text::prometheus))
         .route("/api/v1/import/prometheus/{*path}", pushes())
         .route("/metrics/job/{*path}", pushes())
         .route("/metrics/job@base64/{*path}", pushes())
-        .route("/api/v1/write", of(Protocol::RemoteWrite, post(remote_write::handle)))
+        .route("/api/v1/write", post(remote_write::handle))
         // Prometheus', Mimir's and VictoriaMetrics' paths.
-        .route("/api/v1/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
-        .route("/otlp/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
-        .route("/opentelemetry/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
+        .route("/api/v1/otlp/v1/metrics", post(otlp::metrics))
+        .route("/otlp/v1/metrics", post(otlp::metrics))
+        .route("/opentelemetry/v1/metrics", post(otlp::metrics))
         // OTLP's own paths, which exporters append to OTEL_EXPORTER_OTLP_ENDPOINT.
-        .route("/v1/metrics", of(Protocol::Otlp, post(otlp::metrics)))
-        .route("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", of(Protocol::Otlp, post(otlp::export)))
-        .route("/write", of(Protocol::Influx, post(influx::write_v1)))
-        .route("/api/v2/write", of(Protocol::Influx, post(influx::write_v2)))
-        .route("/influx/write", of(Protocol::Influx, post(influx::write_v1)))
-        .route("/influx/api/v2/write", of(Protocol::Influx, post(influx::write_v2)))
+        .route("/v1/metrics", post(otlp::metrics))
+        .route("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", post(otlp::export))
+        .route("/write", post(influx::write_v1))
+        .route("/api/v2/write", post(influx::write_v2))
+        .route("/influx/write", post(influx::write_v1))
+        .route("/influx/api/v2/write", post(influx::write_v2))
 }
 
 /// Whole series, streamed.

@@ -35,7 +35,7 @@ const LOG_LINES_MAX: u32 = 30;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each cause with its name in metrics and responses, and how to fix it.
-const CAUSES: [(RefusalCause, &str, &str); 13] = [
+const CAUSES: [(RefusalCause, &str, &str); 15] = [
     (RefusalCause::Malformed, "malformed", "Correct what the example quotes."),
     (RefusalCause::InvalidLabels, "invalid_labels", "Rename or drop the label at the sender."),
     (RefusalCause::InvalidValue, "invalid_value", "Correct the value at the sender, or stop sending this metric."),
@@ -45,6 +45,8 @@ const CAUSES: [(RefusalCause, &str, &str); 13] = [
     (RefusalCause::TooFarInFuture, "too_far_in_future", "Check the clock of the sender and the unit of its timestamps."),
     (RefusalCause::SeriesLimit, "series_limit", "Drop the label that has too many values (see `tern top`), or raise the limit."),
     (RefusalCause::TooLarge, "too_large", "Send or expose less at a time, or raise the limit that the example names."),
+    (RefusalCause::Denied, "denied", "Give the sender an account with the role write, or change what the example names."),
+    (RefusalCause::Replaced, "replaced", "Unless this corrects a value, tell the points apart by a label, or add them up before sending."),
     (RefusalCause::Expired, "expired", "Keep these series longer (storage.retention_by_selector), or stop sending their past."),
     (RefusalCause::Downsampled, "already_downsampled", "To replace the aggregates, delete the time range first."),
     (RefusalCause::InvalidExemplar, "invalid_exemplar", "Correct the exemplars at the sender; their samples are stored."),
@@ -59,7 +61,8 @@ pub struct RefusalLog {
 
 #[derive(Default)]
 struct State {
-    entries: HashMap<Client, HashMap<(Protocol, String, RefusalCause), Entry>>,
+    /// Denied requests share the key `None`, so that strangers with many addresses cannot push out the entries of others.
+    entries: HashMap<Option<Client>, HashMap<(Protocol, String, RefusalCause), Entry>>,
     /// The numbers of samples and of requests.
     totals: BTreeMap<(Protocol, RefusalCause), (u64, u64)>,
     /// The current minute since the Unix epoch, and the number of lines logged in it.
@@ -94,19 +97,6 @@ impl RefusalLog {
         }
     }
 
-    /// Records the exemplars that a write carried and no shard has stored. Not those of scrapes: a target exposes an exemplar until it
-    /// has a newer one, so most are older than the newest of their series.
-    pub fn record_missing_exemplars(&self, origins: &[Arc<Origin>], sent: usize, stored: u64) {
-        if let ([origin], missing @ 1..) = (origins, (sent as u64).saturating_sub(stored))
-            && origin.protocol != Protocol::Scrape
-        {
-            let example = format!(
-                "{missing} exemplars are older than the newest of their series, outside the retention, or of a series without samples"
-            );
-            self.record_samples(origin, RefusalCause::InvalidExemplar, missing, &example);
-        }
-    }
-
     /// `example` names one of them, with its series and value where these are known.
     pub fn record_samples(&self, origin: &Origin, cause: RefusalCause, samples: u64, example: &str) {
         let ingest = &self.metrics.ingest;
@@ -115,7 +105,8 @@ impl RefusalLog {
             RefusalCause::TooOld | RefusalCause::TooFarInFuture | RefusalCause::Expired => ingest.samples_out_of_bounds.add(samples),
             RefusalCause::SeriesLimit | RefusalCause::TooLarge => ingest.samples_over_limit.add(samples),
             RefusalCause::Downsampled => ingest.samples_downsampled.add(samples),
-            RefusalCause::InvalidExemplar => {}
+            // Replaced samples were counted as accepted.
+            RefusalCause::InvalidExemplar | RefusalCause::Replaced => {}
             _ => ingest.samples_invalid.add(samples),
         }
         let counted = if cause == RefusalCause::InvalidExemplar { 0 } else { samples };
@@ -135,7 +126,8 @@ impl RefusalLog {
         let State { entries, totals, logged } = &mut *state;
         let total = totals.entry((origin.protocol, cause)).or_default();
         *total = (total.0 + samples, total.1 + requests);
-        let entry = entries.entry(origin.client.clone()).or_default().entry((origin.protocol, sender.clone(), cause)).or_default();
+        let client = (cause != RefusalCause::Denied).then(|| origin.client.clone());
+        let entry = entries.entry(client).or_default().entry((origin.protocol, sender.clone(), cause)).or_default();
         let is_new = now_ms - entry.last_ms > KEPT_MS;
         if is_new {
             *entry = Entry { first_ms: now_ms, ..Entry::default() };
@@ -201,7 +193,7 @@ impl RefusalLog {
             page.sample(name, &format!("protocol=\"{}\",cause=\"{}\"", protocol.name(), name_and_advice(*cause).0), *samples as f64);
         }
         let name = "tern_ingest_refused_requests_total";
-        page.family(name, "counter", "Requests and scrapes of which nothing was stored, because they were malformed or too large.");
+        page.family(name, "counter", "Requests and scrapes of which nothing was stored, because they were denied, malformed or too large.");
         for protocol in Protocol::ALL {
             let requests: u64 = totals.iter().filter(|((own, _), _)| *own == protocol).map(|(_, (_, requests))| requests).sum();
             page.sample(name, &format!("protocol=\"{}\"", protocol.name()), requests as f64);
@@ -298,6 +290,14 @@ mod tests {
         let entries = joined(log.entries(NOW_MS).into_iter());
         assert_eq!((entries.len(), entries[0].sender.as_str(), entries[0].samples), (ENTRIES_MAX, "127.0.0.1 (honest)", 5));
         assert_eq!(log.state.lock().totals[&(Protocol::Otlp, RefusalCause::Malformed)], (3000, 0), "totals stay exact");
+    }
+
+    #[test]
+    fn denied_requests_from_many_addresses_push_out_only_each_other() {
+        let log = RefusalLog::new(Arc::default());
+        (0..20).for_each(|name| log.enter(&origin(1, name), RefusalCause::TooOld, (5, 0), "old", NOW_MS));
+        (0..3000).for_each(|at| log.enter(&origin(at as u8, at), RefusalCause::Denied, (0, 1), "401", NOW_MS + at));
+        assert_eq!(log.entries(NOW_MS).iter().filter(|entry| entry.cause == "too_old").count(), 20);
     }
 
     #[test]

@@ -27,9 +27,10 @@ pub struct RefusalGroup {
     offered: usize,
 }
 
-/// Whether the sender gets an error. The other causes are warnings: they lose nothing that the cluster was meant to keep.
+/// Whether the sender gets an error. The other causes are warnings: the request did what the protocol or the settings say.
 pub fn is_error(cause: RefusalCause) -> bool {
-    !matches!(cause, RefusalCause::Expired | RefusalCause::Downsampled | RefusalCause::InvalidExemplar | RefusalCause::Warning)
+    use RefusalCause::*;
+    !matches!(cause, Replaced | Expired | Downsampled | InvalidExemplar | Warning)
 }
 
 impl Refusals {
@@ -61,6 +62,11 @@ impl Refusals {
     /// All groups, with the index of their part.
     pub fn groups(&self) -> impl Iterator<Item = (usize, RefusalCause, &RefusalGroup)> {
         self.groups.iter().map(|((part, cause), group)| (*part, *cause, group))
+    }
+
+    /// Whether the write combines several senders.
+    pub fn has_parts(&self) -> bool {
+        !self.part_starts.is_empty()
     }
 
     pub fn has(&self, cause: RefusalCause) -> bool {

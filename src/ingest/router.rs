@@ -7,6 +7,7 @@
 //! 3. *append*: samples into one [`ShardEncoder`] per shard, each batch encoded once.
 
 mod exemplars;
+mod outcomes;
 
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 //! Almost all series appear in the body in a form that the write path accepts directly, so their labels are not parsed here.
 
 use formats::columns::{KeyForm, SERIES_MAX, SampleColumns};
-use formats::decode_error::{DecodeError, excerpt};
-use scraping::exposition::{Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, read};
+use formats::decode_error::DecodeError;
+use scraping::exposition::{Format, HistogramOptions, ReadError, Sample, SeriesMemory, Sink, Value, read};
 use scraping::labels::Labels;
 use storage::{Metadata, MetricType};
 
@@ -39,7 +39,7 @@ impl Sink for Import<'_> {
     /// Not needed: each sample directly follows its series.
     type Handle = ();
     const SEES_TEXTS: bool = true;
-    const SKIPS_LINES: bool = true;
+    const IS_SCRAPE: bool = false;
 
     fn see_text(&mut self, text: &[u8], is_plain: bool) -> Result<Option<()>, String> {
         // The text is a part of the body.
@@ -81,9 +81,9 @@ impl Sink for Import<'_> {
         Ok(())
     }
 
-    fn skip_line(&mut self, number: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
+    fn skip_malformed(&mut self, error: &dyn Fn() -> ReadError) -> bool {
         self.columns.drop_empty_series();
-        self.is_full = self.columns.refuse_malformed(1, || format!("line {number}: {problem}: {}", excerpt(line))).is_err();
+        self.is_full = self.columns.refuse_malformed(1, || error().to_string()).is_err();
         !self.is_full
     }
 
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!((columns.series_count(), columns.values.as_slice(), columns.metadata.len()), (2, &[1.0, 5.0][..], 1));
         assert_eq!(columns.line(body, 1), Some(6));
         let reasons: Vec<&str> = columns.refused.iter().map(|refused| refused.reason.as_str()).collect();
-        assert!(reasons.len() == 3 && reasons[1].starts_with("line 4: ") && reasons[1].ends_with("c{d=\"open 3"), "{reasons:?}");
+        assert!(reasons.len() == 3 && reasons[1].starts_with("line 4: ") && reasons[1].ends_with("`c{d=\"open 3`"), "{reasons:?}");
     }
 
     /// Every sample as a line that a person can compare.

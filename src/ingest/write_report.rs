@@ -103,9 +103,11 @@ pub fn merge(into: &mut PartOutcome, outcome: PartOutcome) {
     into.new_series += outcome.new_series;
     into.exemplars += outcome.exemplars;
     into.exemplars_out_of_order += outcome.exemplars_out_of_order;
-    if into.first_problem.is_none() {
-        into.first_problem = outcome.first_problem;
-    }
+    into.replaced += outcome.replaced;
+    into.first_out_of_order = into.first_out_of_order.or(outcome.first_out_of_order);
+    into.first_replacing = into.first_replacing.take().or(outcome.first_replacing);
+    into.metadata_without_room = into.metadata_without_room.take().or(outcome.metadata_without_room);
+    into.first_problem = into.first_problem.take().or(outcome.first_problem);
 }
 
 /// Whether the shard accounted for every sample. This is the last check that nothing is acknowledged which the replicas did not apply.

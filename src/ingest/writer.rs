@@ -23,7 +23,6 @@ use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::{ByteBudget, Reservation};
 use crate::ingest::origin::Origins;
 use crate::ingest::refusal_log::RefusalLog;
-use crate::ingest::refusals::RefusalCause;
 use crate::ingest::router::{Bounds, Routed, ShardLookup, Topology};
 use crate::ingest::sent_metadata::SentMetadata;
 use crate::ingest::series_cache::SeriesCache;
@@ -49,14 +48,13 @@ const ROUTING_BYTES: usize = 64;
 /// If a request has more new series than this, their ids are left for the next request to look up on a blocking thread.
 const REMEMBERED_MAX: usize = 4096;
 
-const DOWNSAMPLED: &str = "they fall into hours of which their series have aggregates already: these stay as they are; to replace them, delete the time range first";
 const DISK_FULL: &str = "the disk of this node is nearly full (storage.free_bytes_min); try again, or another node";
 
 /// How a protocol's writes are handled. Under all rules, valid samples are stored even if others are rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteRules {
     pub conflicts: ConflictPolicy,
-    /// Whether a conflict with a different value counts as a lost sample. It does not where two nodes may have scraped the same timestamp.
+    /// Whether a second value for one timestamp counts as a lost sample. It does not where a scrape or an evaluation may be repeated.
     pub reports_conflicts: bool,
     /// Whether the sender may be one of an HA pair (`ingest.dedup_interval`).
     pub has_pairs: bool,
@@ -200,12 +198,12 @@ impl Writer {
         }
         let start = Instant::now();
         routed.refuse_out_of_bounds();
+        let exemplars = routed.refuse_exemplars(topology);
         let rules = if routed.columns().must_not_replace { WriteRules { conflicts: ConflictPolicy::Reject, ..rules } } else { rules };
         let batches = routed.encode(rules.conflicts, topology, |metadata| !self.sent_metadata.knows(metadata));
         self.metrics.ingest.route.observe_since(start);
-        let report = self.commit(&routed, batches, rules, deadline).await;
+        let report = self.commit(&routed, batches, &exemplars, rules, deadline).await;
         if let Ok(report) = &report {
-            self.refusals.record_missing_exemplars(origins.all(), routed.columns().exemplars.len(), report.outcome.exemplars);
             self.sent_metadata.remember(&routed.columns().metadata);
             if routed.cache_misses() <= REMEMBERED_MAX {
                 routed.remember_new(&self.cache, |shard, hashes, ids| {
@@ -333,10 +331,12 @@ impl Writer {
         silent
     }
 
+    /// `exemplars` has the number that is sent to each shard.
     async fn commit(
         &self,
         routed: &Routed,
         batches: Vec<ShardBatch>,
+        exemplars: &[u64],
         rules: WriteRules,
         deadline: Instant,
     ) -> Result<WriteReport, WriteFailure> {
@@ -349,7 +349,14 @@ impl Writer {
         let mut failure: Option<WriteFailure> = None;
         for outcome in outcomes {
             match outcome {
-                Ok((outcome, entry)) => {
+                Ok((mut outcome, entry)) => {
+                    if !rules.reports_conflicts {
+                        outcome.duplicates += std::mem::take(&mut outcome.conflicts);
+                        outcome.first_replacing = None;
+                    }
+                    if let Some(ShardEntry { shard, .. }) = entry {
+                        routed.explain(shard, &outcome, exemplars[shard as usize], &mut report.refusals);
+                    }
                     merge(&mut report.outcome, outcome);
                     report.entries.extend(entry);
                 }
@@ -361,7 +368,7 @@ impl Writer {
                 }
             }
         }
-        self.count(&mut report, rules);
+        self.count(&report.outcome);
         failure.map_or(Ok(report), Err)
     }
 
@@ -428,23 +435,12 @@ impl Writer {
         }
     }
 
-    /// Counts the stored samples in the metrics, and adds those that the shards rejected to the report.
-    fn count(&self, report: &mut WriteReport, rules: WriteRules) {
-        let WriteReport { outcome, refusals, .. } = report;
-        if !rules.reports_conflicts {
-            outcome.duplicates += std::mem::take(&mut outcome.conflicts);
-        }
+    /// Counts the stored samples in the metrics.
+    fn count(&self, outcome: &PartOutcome) {
         let metrics = &self.metrics.ingest;
         metrics.samples_accepted.add(outcome.accepted);
         metrics.samples_duplicate.add(outcome.duplicates);
         metrics.series_created.add(outcome.new_series);
-        if outcome.conflicts > 0 {
-            let reason = || outcome.first_problem.clone().unwrap_or_else(|| "duplicate sample for timestamp".to_owned());
-            refusals.add(RefusalCause::Conflict, 0, outcome.conflicts, reason);
-        }
-        if outcome.downsampled > 0 {
-            refusals.add(RefusalCause::Downsampled, 0, outcome.downsampled, || DOWNSAMPLED.to_owned());
-        }
     }
 
     fn topology(&self) -> Result<Topology, WriteFailure> {
@@ -455,7 +451,8 @@ impl Writer {
         Ok(Topology { hash_key: HashKey(self.node.meta().hash_key), shards: map.shard_count() })
     }
 
-    fn bounds(&self) -> Bounds {
+    /// The timestamps that are accepted now.
+    pub fn bounds(&self) -> Bounds {
         let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         Bounds {
             oldest_ms: clock::earliest_now_ms().saturating_sub(ms(self.retention.longest)),

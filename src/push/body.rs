@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use formats::columns::{RefusalCause, SampleColumns, describe_labels};
 use formats::compression;
-use formats::decode_error::excerpt;
-use scraping::exposition::{Exemplar, Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, read};
+use scraping::exposition::{Exemplar, Format, HistogramOptions, ReadError, Sample, SeriesMemory, Sink, Value, read};
 use scraping::labels::{Labels, METRIC_NAME};
 use storage::{Metadata, MetricType};
 
@@ -36,6 +35,7 @@ pub struct Pushed {
     pub series: BTreeMap<SeriesKey, Series>,
     /// Exemplars and metadata are written with the push, and not stored in the group.
     pub exemplars: HashMap<SeriesKey, Vec<Exemplar>>,
+    pub exemplars_refused: usize,
     pub metadata: Vec<Metadata>,
     /// The size of all series, including rejected ones, by [`Series::bytes`].
     pub bytes: usize,
@@ -59,6 +59,7 @@ impl Pushed {
 
     /// Reports the rejected samples to the writer.
     pub fn stage_refusal(&self, columns: &mut SampleColumns) {
+        columns.exemplars_refused += self.exemplars_refused;
         if let Some(failure) = self.failure.as_ref().filter(|_| self.refused > 0) {
             let cause = if let PushFailure::Decode(error) = failure { error.cause() } else { RefusalCause::Malformed };
             columns.refuse(cause, self.refused, || failure.to_string());
@@ -138,7 +139,7 @@ impl Reader<'_> {
 impl Sink for Reader<'_> {
     /// An index into `met`.
     type Handle = usize;
-    const SKIPS_LINES: bool = true;
+    const IS_SCRAPE: bool = false;
 
     fn meet(&mut self, labels: &Labels) -> Result<usize, String> {
         let name = labels.get(METRIC_NAME);
@@ -166,11 +167,15 @@ impl Sink for Reader<'_> {
         Ok(())
     }
 
-    fn skip_line(&mut self, number: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
+    fn skip_malformed(&mut self, error: &dyn Fn() -> ReadError) -> bool {
         self.pushed.refused += 1;
-        self.pushed.failure.get_or_insert_with(|| PushFailure::Invalid(format!("line {number}: {problem}: {}", excerpt(line))));
+        self.pushed.failure.get_or_insert_with(|| PushFailure::Invalid(error().to_string()));
         // Counted too, so that their number is bounded.
         self.count(Series::default().bytes(&[])).is_ok()
+    }
+
+    fn skip_exemplar(&mut self) {
+        self.pushed.exemplars_refused += 1;
     }
 
     /// Called last. Assigns the series to their families.
@@ -207,7 +212,7 @@ fn family_of<'a>(name: &'a str, types: &HashMap<&str, MetricType>) -> &'a str {
 }
 
 /// `name{a="b"}`, shortened.
-fn shown(key: &[u8]) -> String {
+pub fn shown(key: &[u8]) -> String {
     let mut pairs = Vec::new();
     let is_whole = formats::label_forms::pair_labels(key, &mut pairs).is_ok();
     describe_labels(pairs, is_whole)

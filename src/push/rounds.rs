@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use formats::columns::SampleColumns;
+use formats::columns::{RefusalCause, SampleColumns};
 use futures::StreamExt;
 use raft::RateLimitedLog;
 use raft::meta::kv::{Kv, KvChange, KvEntry};
@@ -12,6 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::body::shown;
 use super::failure::PushFailure;
 use super::gateway::{Gateway, HEAD_BYTES, work};
 use super::group::{Group, Head};
@@ -99,11 +100,11 @@ async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure>
 /// What is left to write at one timestamp.
 struct Round {
     at_ms: i64,
-    /// With their keys, sorted by the time of their last change.
+    /// With their keys, the expired ones first, then by the time of their last change. They are written from the last on.
     groups: Vec<(String, Arc<KvEntry>)>,
     /// The size of all groups of the round.
     bytes: usize,
-    /// Hashes of the series so far. Where two groups have the same series, the later push counts.
+    /// Hashes of the series so far. Where two groups have the same series, the later push counts, and the other is recorded.
     written: HashSet<u128>,
 }
 
@@ -120,7 +121,7 @@ impl Round {
     fn new(kv: &Kv, scope: Scope, at_ms: i64) -> Round {
         let heads = kv.list(keys::GROUPS).map(|(key, entry)| (Head::of(&entry.value), key, entry));
         let mut due: Vec<_> = heads.filter(|(head, ..)| scope.covers(head, at_ms)).collect();
-        due.sort_by_key(|(head, ..)| head.changed_ms);
+        due.sort_by_key(|(head, ..)| (!head.is_expired(at_ms), head.changed_ms));
         let bytes = due.iter().map(|(head, ..)| head.bytes as usize).sum();
         let groups = due.into_iter().map(|(_, key, entry)| (key.to_owned(), Arc::clone(entry))).collect();
         Round { at_ms, groups, bytes, written: HashSet::new() }
@@ -150,8 +151,14 @@ impl Round {
         if group.head.is_expired(self.at_ms) {
             group.end_all();
         }
-        for (labels, series) in group.series.iter().filter(|(labels, _)| self.written.insert(xxh3_128(labels))) {
-            series.stage(labels, self.at_ms, columns)?;
+        for (labels, series) in &group.series {
+            if self.written.insert(xxh3_128(labels)) {
+                series.stage(labels, self.at_ms, columns)?;
+            } else if !series.has_ended {
+                columns.refuse(RefusalCause::Conflict, 1, || {
+                    format!("two groups have {}, and only the later push counts; delete one, or give them different labels", shown(labels))
+                });
+            }
         }
         if group.is_gone() {
             return Ok(Some(KvChange::Delete { key }));

@@ -1,5 +1,6 @@
 //! Writes the samples of rules through the normal write path.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,17 +14,19 @@ use promql::sample::SampleValue;
 use promql::value::Sample;
 use storage::Histogram;
 use storage::batch::ConflictPolicy;
+use storage::chunk::STALE_MARKER_BITS;
 use storage::histogram::{Counts, ResetHint, Span as DiskSpan};
 
 use super::native_rule::NOTIFY_LABEL;
 use crate::coordination::batcher::Batcher;
-use crate::ingest::origin::Origins;
+use crate::fairness::Client;
+use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{WriteRules, Writer};
 
 /// Evaluating a slot again gives the same samples, or better ones because more data has arrived.
-const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: true, has_pairs: false };
+const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: false, has_pairs: false };
 /// The size of a staged sample without its labels and buckets.
 const SAMPLE_BYTES: usize = 32;
 
@@ -111,12 +114,28 @@ async fn write_together(writer: Arc<Writer>, parts: Vec<Part>) -> Vec<Written> {
 
 async fn write(writer: &Arc<Writer>, origins: Origins, parts: Vec<Part>) -> Written {
     let bytes = parts.iter().map(|part| part.bytes).sum();
+    let staged = parts.clone();
     let stage = move |body: Bytes, columns: &mut SampleColumns| {
-        parts.iter().flat_map(Part::samples).try_for_each(|sample| stage(sample, columns))?;
+        staged.iter().flat_map(Part::samples).try_for_each(|sample| stage(sample, columns))?;
         Ok(body)
     };
     let report = writer.write(origins, Bytes::new(), Some(bytes), RULES, stage).await?;
+    if report.outcome.replaced > 0 {
+        record_duplicates(writer, &parts);
+    }
     Ok(report.refusals.errors().map(|errors| errors.to_string()))
+}
+
+/// Records the values that another rule of the same write has replaced. What a repeated evaluation replaces is not a loss.
+fn record_duplicates(writer: &Writer, parts: &[Part]) {
+    let is_marker = |sample: &Sample| matches!(sample.value, SampleValue::Float(value) if value.to_bits() == STALE_MARKER_BITS);
+    let (mut last, samples) = (HashMap::new(), parts.iter().flat_map(Part::samples).filter(|sample| !is_marker(sample)));
+    let mut replaced = samples.filter_map(|sample| last.insert((&sample.labels, sample.time_ms), sample));
+    if let Some(first) = replaced.next() {
+        let origin = Origin::new(Protocol::Rule, Client::Node, format!("rule {}", first.labels.metric_name()));
+        let example = format!("two rules write {} at one time, and the later one counts", first.labels);
+        writer.refusals().record_samples(&origin, RefusalCause::Replaced, 1 + replaced.count() as u64, &example);
+    }
 }
 
 /// Converts a histogram for storage. The difference of two histograms can have negative counts, which cannot be stored.

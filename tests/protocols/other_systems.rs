@@ -51,6 +51,8 @@ async fn other_tenants_and_other_calls_are_refused_in_words() -> TestResult {
         ("POST", "/delete/0/prometheus/api/v1/admin/tsdb/delete_series", "", 404, "without a prefix"),
         ("POST", "/insert/0/prometheus/api/v1/import/native", "", 404, "JSON lines"),
         ("POST", "/api/v1/receive", "", 404, "/api/v1/write"),
+        ("POST", "/api/v1/write/", "", 404, "a slash too many"),
+        ("POST", "/v1/metrics/v1/metrics", "", 404, "OTEL_EXPORTER_OTLP_ENDPOINT"),
         ("POST", "/v1/traces", "", 404, "metrics only"),
         ("GET", "/select/0/vmui/", "", 404, "/ui/"),
     ] {

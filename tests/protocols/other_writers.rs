@@ -94,11 +94,12 @@ async fn what_opentelemetry_cannot_have_stored_is_told() -> TestResult {
 }
 
 /// One gRPC call of an `Export`, with a body as it is given. Answers with `grpc-status`, `grpc-message` and the answer's bytes.
-async fn export(address: &str, service: &str, body: Vec<u8>) -> anyhow::Result<(String, String, Bytes)> {
+pub async fn export(address: &str, service: &str, body: Vec<u8>) -> anyhow::Result<(String, String, Bytes)> {
     let client = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).http2_only(true).build_http();
     let request = hyper::Request::post(format!("http://{address}/opentelemetry.proto.collector.{service}/Export"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
+        .header("user-agent", "grpc")
         .header("grpc-encoding", "gzip");
     let (head, body) = client.request(request.body(Full::new(Bytes::from(body)))?).await?.into_parts();
     assert_eq!(head.status, 200);
@@ -108,7 +109,7 @@ async fn export(address: &str, service: &str, body: Vec<u8>) -> anyhow::Result<(
     Ok((text("grpc-status"), text("grpc-message"), body.to_bytes()))
 }
 
-fn framed(compressed: u8, message: &[u8]) -> Vec<u8> {
+pub fn framed(compressed: u8, message: &[u8]) -> Vec<u8> {
     [&[compressed][..], &(message.len() as u32).to_be_bytes(), message].concat()
 }
 

@@ -204,3 +204,21 @@ async fn one_client_cannot_fill_the_store() -> TestResult {
     cluster.finish()?;
     Ok(())
 }
+
+#[tokio::test]
+async fn a_series_of_two_groups_has_the_later_value_and_is_reported() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--push-interval", "100ms"]).await?;
+    let client = cluster.client(1);
+    expect_status(&push(&client, "PUT", "/two", "shared{a=\"1\"} 1\n").await?, 200);
+    wait_for_round(&client, "shared").await?;
+    expect_status(&push(&client, "PUT", "/two/a/1", "shared 2\n").await?, 200);
+    wait::until("the series to be named", PATIENCE, || async {
+        let text = client.get("/api/v1/status/refused_samples", &[]).await.map_err(|error| error.to_string())?.text();
+        if text.contains("two groups have shared{") { Ok(()) } else { Err(text) }
+    })
+    .await?;
+    wait_for(&client, "shared", &["shared 2"]).await?;
+    expect_status(&push(&client, "DELETE", "/two/a/1", "").await?, 202);
+    wait_for(&client, "shared", &["shared 1"]).await?;
+    cluster.finish()
+}

@@ -2,109 +2,170 @@
 
 use std::collections::BTreeMap;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tern_jepsen::client::{Answer, Client, RemoteWriteVersion};
 use tern_jepsen::cluster::Cluster;
-use tern_jepsen::remote_write::{TimeSeries, encode_v1, encode_v2};
+use tern_jepsen::remote_write::{CONTENT_TYPE_V1, CONTENT_TYPE_V2, TimeSeries, encode_v1, encode_v2};
+use tern_jepsen::wait;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
 
+use super::other_writers::{export, framed};
 use crate::support::*;
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A sample of the metric that a protocol writes: the label `kind`, seconds since 1970, the value.
 type Point = (&'static str, i64, f64);
 
-/// Two that are stored, the first and the last, and one for each cause that all protocols share.
-fn points(at: i64) -> [Point; 7] {
-    let (day, long) = (86_400, &*"x".repeat(20_000).leak());
+/// Numbers of samples by cause.
+type Counts = BTreeMap<String, u64>;
+
+fn long_value() -> &'static str {
+    "x".repeat(20_000).leak()
+}
+
+/// Two that are stored, `first` and `last`; one for each of [`SHARED_CAUSES`]; and a second value for `first`.
+fn points(at: i64) -> [Point; 8] {
+    let day = 86_400;
     [
         ("first", at, 1.0),
         ("old", at - 4000 * day, 2.0),
         ("ahead", at + day, 3.0),
         ("limited", at, 4.0),
-        (long, at, 5.0),
+        (long_value(), at, 5.0),
         ("expired", at - 5 * day, 6.0),
+        ("first", at, 8.0),
         ("last", at, 7.0),
     ]
 }
 
 const SHARED_CAUSES: [&str; 5] = ["too_old", "too_far_in_future", "series_limit", "invalid_labels", "expired"];
 
-/// The points as lines, with one that cannot be read before the last.
-fn lines(at: i64, line: impl Fn(Point) -> String, broken: &str) -> String {
+/// Each protocol with the cause of the second value for `first`, and then those of the points that are wrong in its own ways.
+const PROTOCOLS: [(&str, &[&str]); 10] = [
+    ("native", &["replaced", "invalid_labels", "malformed", "malformed"]),
+    ("text", &["replaced", "invalid_labels", "malformed", "malformed"]),
+    ("json_lines", &["replaced", "invalid_labels", "invalid_value", "malformed"]),
+    ("csv", &["replaced", "malformed", "malformed"]),
+    ("influx", &["replaced", "invalid_labels", "invalid_value", "malformed"]),
+    ("otlp_json", &["duplicate_timestamp", "invalid_labels", "invalid_value", "invalid_value", "unsupported"]),
+    ("otlp_protobuf", &["duplicate_timestamp", "invalid_labels", "invalid_value", "invalid_value", "unsupported"]),
+    ("grpc", &["duplicate_timestamp", "invalid_labels", "invalid_value", "invalid_value", "unsupported"]),
+    ("remote_write_1", &["duplicate_timestamp", "invalid_labels", "invalid_labels"]),
+    ("remote_write_2", &["duplicate_timestamp", "invalid_labels", "invalid_labels"]),
+];
+
+/// The points as lines, with the `wrong` ones before the last.
+fn lines(at: i64, line: impl Fn(Point) -> String, wrong: &[&str]) -> Vec<String> {
     let mut lines = points(at).map(line).to_vec();
-    lines.insert(lines.len() - 1, broken.to_owned());
-    lines.join("\n") + "\n"
+    lines.splice(7..7, wrong.iter().map(|line| (*line).to_owned()));
+    lines
 }
 
-/// Sends the points as the metric `name`, and one more that is wrong in the protocol's own way; answers its cause.
-async fn send(client: &Client, name: &str, at: i64) -> anyhow::Result<(Answer, &'static str)> {
-    let (path, body) = match name {
+/// The text format, with a label twice, a value that is no number, and an open quote.
+fn exposition(name: &str, at: i64, has_time: impl Fn(i64) -> bool) -> String {
+    let time = |time| if has_time(time) { format!(" {time}000") } else { String::new() };
+    let line = |(kind, at, value): Point| format!("{name}{{kind=\"{kind}\"}} {value}{}", time(at));
+    lines(at, line, &["x{a=\"1\",a=\"2\"} 1", "x many", "x{kind=\"open 1"]).join("\n") + "\n"
+}
+
+/// Sends the points as the metric `name`, with the wrong ones that [`PROTOCOLS`] lists. Returns the status and the body of the response.
+async fn send(cluster: &Cluster, node: u64, name: &str, at: i64) -> anyhow::Result<(u16, String)> {
+    let (path, content_type, body): (&str, &str, Vec<u8>) = match name {
         "native" => {
             let line = |(kind, time, value): Point| element(name, &[("kind", kind)], time, value).to_string();
-            ("/ingest/metrics".to_owned(), format!("[{}]", lines(at, line, r#"{"name":"x"}"#).trim().replace('\n', ",")))
+            let wrong = [r#"{"name":"x","labels":{"a":"1","a":"2"},"value":1}"#, r#"{"name":"x","value":NaN}"#, r#"{"name":"x"}"#];
+            ("/ingest/metrics", "application/json", format!("[{}]", lines(at, line, &wrong).join(",")).into())
         }
-        "text" => {
-            let line = |(kind, time, value): Point| format!("text{{kind=\"{kind}\"}} {value} {time}000");
-            ("/api/v1/import/prometheus".to_owned(), lines(at, line, "text{kind=\"open 1"))
-        }
+        "text" => ("/api/v1/import/prometheus", "text/plain", exposition(name, at, |_| true).into()),
         "json_lines" => {
             let line = |(kind, time, value): Point| {
                 json!({"metric": {"__name__": name, "kind": kind}, "values": [value], "timestamps": [time * 1000]}).to_string()
             };
-            ("/api/v1/import".to_owned(), lines(at, line, r#"{"metric":{"__name__":"x"},"values":["many"],"timestamps":[1]}"#))
+            let nameless = r#"{"metric":{"a":"1"},"values":[1],"timestamps":[1]}"#;
+            let wrong = [nameless, r#"{"metric":{"__name__":"x"},"values":["many"],"timestamps":[1]}"#, "{"];
+            ("/api/v1/import", "text/plain", lines(at, line, &wrong).join("\n").into())
         }
         "csv" => {
-            let path = "/api/v1/import/csv?format=1:label:kind,2:metric:csv,3:time:unix_s".to_owned();
-            (path, lines(at, |(kind, time, value)| format!("{kind},{value},{time}"), "kind,value,time"))
+            let rows = lines(at, |(kind, time, value)| format!("{kind},{value},{time}"), &["kind,value,time", "x,many,"]);
+            ("/api/v1/import/csv?format=1:label:kind,2:metric:csv,3:time:unix_s", "text/csv", rows.join("\n").into())
         }
         "influx" => {
             let line = |(kind, time, value): Point| format!("influx,kind={kind} value={value} {time}");
-            ("/write?precision=s".to_owned(), lines(at, line, "influx,kind"))
+            ("/write?precision=s", "text/plain", lines(at, line, &["x,a=1,a=2 value=1", "x value=nan", "x,kind"]).join("\n").into())
         }
-        "otlp" => return Ok((send_otlp(client, at).await?, "duplicate_timestamp")),
-        _ => return Ok((send_remote_write(client, name, at).await?, "duplicate_timestamp")),
+        "otlp_json" => ("/v1/metrics", "application/json", otlp(name, at)),
+        "otlp_protobuf" => ("/v1/metrics", "application/x-protobuf", formats::otlp::json::to_protobuf(&otlp(name, at))?),
+        "grpc" => {
+            let message = framed(0, &formats::otlp::json::to_protobuf(&otlp(name, at))?);
+            let (status, _, body) = export(&cluster.node(node)?.http.address(), "metrics.v1.MetricsService", message).await?;
+            return Ok((status.parse()?, String::from_utf8_lossy(&body).into_owned()));
+        }
+        "remote_write_1" => ("/api/v1/write", CONTENT_TYPE_V1, remote_write(name, at)),
+        _ => ("/api/v1/write", CONTENT_TYPE_V2, remote_write(name, at)),
     };
-    Ok((client.post(&path, &[("user-agent", name)], body).await?, "malformed"))
+    let answer = cluster.client(node).post(path, &[("user-agent", name), ("content-type", content_type)], body).await?;
+    Ok((answer.status, answer.text()))
 }
 
-/// The points, and another value for the first one.
-fn with_conflict(at: i64) -> impl Iterator<Item = Point> {
-    points(at).into_iter().chain([("first", at, 8.0)])
-}
-
-async fn send_otlp(client: &Client, at: i64) -> anyhow::Result<Answer> {
-    let point = |(kind, time, value): Point| {
-        let attributes = json!([{"key": "kind", "value": {"stringValue": kind}}]);
+/// With an empty attribute name, a number without a value, a histogram that cannot be converted, and a delta counter.
+fn otlp(name: &str, at: i64) -> Vec<u8> {
+    let point = |key: &str, (kind, time, value): Point| {
+        let attributes = json!([{"key": key, "value": {"stringValue": kind}}]);
         json!({"timeUnixNano": format!("{time}000000000"), "asDouble": value, "attributes": attributes})
     };
-    let metric = json!({"name": "otlp", "gauge": {"dataPoints": with_conflict(at).map(point).collect::<Value>()}});
-    let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}).to_string();
-    Ok(client.post("/api/v1/otlp/v1/metrics", &[("content-type", "application/json"), ("user-agent", "otlp")], body).await?)
+    let wrong = [point("", ("x", at, 1.0)), json!({"timeUnixNano": format!("{at}000000000")})];
+    let metrics = json!([
+        {"name": "x", "exponentialHistogram": {"aggregationTemporality": 2, "dataPoints": [{"scale": -9}]}},
+        {"name": "y", "sum": {"aggregationTemporality": 1, "dataPoints": [point("kind", ("delta", at, 1.0))]}},
+        {"name": name, "gauge": {"dataPoints": wrong.into_iter().chain(points(at).map(|one| point("kind", one))).collect::<Value>()}},
+    ]);
+    // The resource has a `target_info`, which must add nothing to the counts.
+    let attributes = ["service.name", "host"].map(|key| json!({"key": key, "value": {"stringValue": name}}));
+    json!({"resourceMetrics": [{"resource": {"attributes": attributes}, "scopeMetrics": [{"metrics": metrics}]}]}).to_string().into()
 }
 
-async fn send_remote_write(client: &Client, name: &str, at: i64) -> anyhow::Result<Answer> {
+/// With a label twice, and a series without a name.
+fn remote_write(name: &str, at: i64) -> Vec<u8> {
     let staged = |(kind, time, value): Point| (labels(&[("__name__", name), ("kind", kind)]), [(time * 1000, value)]);
-    let staged: Vec<_> = with_conflict(at).map(staged).collect();
+    let wrong = [labels(&[("__name__", "x"), ("a", "1"), ("a", "2")]), labels(&[("a", "1")])].map(|labels| (labels, [(at * 1000, 1.0)]));
+    let staged: Vec<_> = wrong.into_iter().chain(points(at).map(staged)).collect();
     let series = staged.iter().map(|(labels, samples)| TimeSeries { labels, samples });
-    let (content_type, body) = match name {
-        "remote_write_1" => (tern_jepsen::remote_write::CONTENT_TYPE_V1, encode_v1(series)),
-        _ => (tern_jepsen::remote_write::CONTENT_TYPE_V2, encode_v2(series)),
-    };
-    Ok(client.post("/api/v1/write", &[("content-type", content_type), ("user-agent", name)], body).await?)
+    if name == "remote_write_1" { encode_v1(series) } else { encode_v2(series) }
 }
 
-/// The entries of a user agent, by cause.
-async fn refusals_of(client: &Client, user_agent: &str) -> anyhow::Result<BTreeMap<String, Value>> {
-    let data = client.get("/api/v1/status/refused_samples", &[]).await?.data()?;
-    assert_eq!(data["silentNodes"], json!([]));
-    let own = data["refusals"].as_array().into_iter().flatten().filter(|entry| entry["sender"] == format!("127.0.0.1 ({user_agent})"));
+/// The entries of the senders whose names end so, by cause.
+async fn refusals_of(client: &Client, sender: &str) -> anyhow::Result<BTreeMap<String, Value>> {
+    let refusals = wait::until("all nodes to list their refusals", PATIENCE, || async {
+        let answer = client.get("/api/v1/status/refused_samples", &[]).await.map_err(|error| error.to_string())?;
+        let data = answer.data().map_err(|error| error.to_string())?;
+        if data["silentNodes"] == json!([]) { Ok(data["refusals"].clone()) } else { Err(data.to_string()) }
+    })
+    .await?;
+    let own = refusals.as_array().into_iter().flatten().filter(|entry| entry["sender"].as_str().is_some_and(|own| own.ends_with(sender)));
     Ok(own.map(|entry| (entry["cause"].as_str().unwrap_or_default().to_owned(), entry.clone())).collect())
 }
 
-/// Three nodes on which the kind `limited` has no room, and `expired` is kept for a day.
-async fn limited_cluster(at: i64) -> anyhow::Result<Cluster> {
+fn counts(refusals: &BTreeMap<String, Value>) -> Counts {
+    refusals.iter().map(|(cause, entry)| (cause.clone(), entry["samples"].as_u64().unwrap_or_default())).collect()
+}
+
+/// The counts after `times` requests, each with one sample for each of `causes`.
+fn expected<'a>(causes: impl IntoIterator<Item = &'a &'a str>, times: u64) -> Counts {
+    let mut counts = Counts::new();
+    causes.into_iter().for_each(|cause| *counts.entry((*cause).to_owned()).or_default() += times);
+    counts
+}
+
+/// Nodes on which the kind `limited` has no room, and `expired` is kept for a day.
+async fn limited_cluster(size: u64, at: i64, more: &[&str]) -> anyhow::Result<Cluster> {
     let limits = ["--ingest-series-max-by-selector", "{kind=\"limited\"} 1", "--storage-retention-by-selector", "{kind=\"expired\"} 1d"];
-    let cluster = Cluster::start_with(TERN, 3, &limits).await?;
+    let cluster = Cluster::start_with(TERN, size, &[&limits[..], more].concat()).await?;
     // Each shard takes one.
     let filling: Value = (0..500).map(|number| element(&format!("filling_{number}"), &[("kind", "limited")], at, 1)).collect();
     expect_status(&cluster.client(1).ingest(&filling).await?, 400);
@@ -117,23 +178,26 @@ async fn limited_cluster(at: i64) -> anyhow::Result<Cluster> {
 #[tokio::test]
 async fn what_is_sent_is_stored_or_named() -> TestResult {
     let at = recent_second();
-    let cluster = limited_cluster(at).await?;
-    let protocols = ["native", "text", "json_lines", "csv", "influx", "otlp", "remote_write_1", "remote_write_2"];
-    for (turn, name) in (0..).zip(protocols) {
-        let (writer, reader) = (cluster.client(turn % 3 + 1), cluster.client((turn + 1) % 3 + 1));
-        let (answer, own_cause) = send(&writer, name, at).await?;
-        expect_status(&answer, if name == "otlp" { 200 } else { 400 });
-        assert!(answer.text().contains("too far in the future"), "{name}: {}", answer.text());
-        let stored = format!("sum({{__name__=~\"{name}(_value)?\"}})");
-        assert_eq!(reader.number(&stored, at as f64).await?, Some(1.0 + 7.0), "{name}: {}", answer.text());
-        let refusals = refusals_of(&reader, name).await?;
-        let counts: BTreeMap<&str, &Value> = refusals.iter().map(|(cause, entry)| (cause.as_str(), &entry["samples"])).collect();
-        let one = json!(1);
-        assert_eq!(counts, SHARED_CAUSES.into_iter().chain([own_cause]).map(|cause| (cause, &one)).collect(), "{name}");
-        let example = refusals["too_far_in_future"]["example"].as_str().unwrap_or_default();
-        assert!(example.contains(name) && example.contains(r#"{kind="ahead"} 3 at "#), "{example}");
-        if let Some(conflict) = refusals.get("duplicate_timestamp").and_then(|entry| entry["example"].as_str()) {
-            assert!(conflict.contains(&format!(r#"{name}{{kind="first"}}"#)), "{conflict}");
+    let cluster = limited_cluster(3, at, &[]).await?;
+    for (turn, (name, own_causes)) in (0..).zip(PROTOCOLS) {
+        let reader = cluster.client((turn + 1) % 3 + 1);
+        let (status, text) = send(&cluster, turn % 3 + 1, name, at).await?;
+        let expected_status = if name == "grpc" {
+            0
+        } else if name.starts_with("otlp") {
+            200
+        } else {
+            400
+        };
+        assert!(status == expected_status && text.contains("too far in the future"), "{name}: {status} {text}");
+        let first = if own_causes[0] == "replaced" { 8.0 } else { 1.0 };
+        let stored = format!("sum({{__name__=~\"{name}(_value)?|[xy].*\"}})");
+        assert_eq!(reader.number(&stored, at as f64).await?, Some(first + 7.0), "{name}: {text}");
+        let refusals = refusals_of(&reader, &format!("({name})")).await?;
+        assert_eq!(counts(&refusals), expected(SHARED_CAUSES.iter().chain(own_causes), 1), "{name}: {refusals:?}");
+        for (cause, quoted) in [("too_far_in_future", r#"kind="ahead"} 3 at "#), (own_causes[0], r#"kind="first"}"#)] {
+            let example = refusals[cause]["example"].as_str().unwrap_or_default().replace(&format!(", job=\"{name}\""), "");
+            assert!(example.contains(name) && example.contains(quoted), "{example}");
         }
     }
     let metrics = cluster.client(1).get("/metrics", &[]).await?.text();
@@ -141,7 +205,91 @@ async fn what_is_sent_is_stored_or_named() -> TestResult {
     assert!(!cluster.log_lines("127.0.0.1 (native)")?.is_empty(), "the log names the sender");
     let status = Command::new(TERN).args(["admin", "--http", &cluster.node(2)?.http.address(), "status"]).output()?;
     let said = String::from_utf8_lossy(&status.stdout);
-    assert!(!status.status.success() && said.contains("9 senders lose samples, worst: ") && said.contains("filling_"), "{said}");
+    assert!(!status.status.success() && said.contains("11 senders lose samples, worst: ") && said.contains("filling_"), "{said}");
+    cluster.finish()
+}
+
+/// Responds with `page` while `is_open`, and else with 503.
+async fn serve(listener: TcpListener, page: String, is_open: Arc<AtomicBool>) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let (mut stream, mut line) = (BufReader::new(stream), String::new());
+        while stream.read_line(&mut line).await.is_ok_and(|length| length > 2) {}
+        let (status, length) = (if is_open.load(Ordering::Relaxed) { 200 } else { 503 }, page.len());
+        let head = format!("HTTP/1.1 {status} -\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n");
+        let _ = stream.write_all((head + &page).as_bytes()).await;
+    }
+}
+
+/// Waits until a sender's counts are `causes`, once for each sample of `series`.
+async fn wait_for_counts(client: &Client, sender: &str, series: &str, causes: &[&str]) -> TestResult {
+    let stored = format!("count_over_time({series}[1h])");
+    wait::until(&format!("the counts of {sender}"), PATIENCE, || async {
+        let times = client.number(&stored, now_ms() as f64 / 1000.0).await.map_err(|error| error.to_string())?.unwrap_or_default();
+        let refusals = refusals_of(client, sender).await.map_err(|error| error.to_string())?;
+        if counts(&refusals) == expected(causes, times as u64) { Ok(()) } else { Err(format!("{times} stored, {refusals:?}")) }
+    })
+    .await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn what_is_scraped_pushed_or_recorded_is_stored_or_named() -> TestResult {
+    let (at, listener, is_open) = (recent_second(), TcpListener::bind("127.0.0.1:0").await?, Arc::new(AtomicBool::new(false)));
+    let (folder, address) = (tempfile::tempdir()?, listener.local_addr()?);
+    let file = folder.path().join("prometheus.yml");
+    std::fs::write(
+        &file,
+        format!("scrape_configs: [{{job_name: wrong, scrape_interval: 1s, static_configs: [{{targets: ['{address}']}}]}}]"),
+    )?;
+    let target = tokio::spawn(serve(listener, exposition("scraped", at, |time| time != at), Arc::clone(&is_open)));
+    let cluster = limited_cluster(1, at, &["--prometheus-config", &file.display().to_string()]).await?;
+    let client = cluster.client(1);
+    let is_stored = async |query: &str, value: f64| {
+        let found = client.number(query, now_ms() as f64 / 1000.0).await.map_err(|error| error.to_string())?;
+        if found == Some(value) { Ok(()) } else { Err(format!("{query} is {found:?}")) }
+    };
+
+    is_open.store(true, Ordering::Relaxed);
+    wait::until("a scrape", PATIENCE, || is_stored("sum(last_over_time(scraped[1h]))", 1.0 + 7.0)).await?;
+    is_open.store(false, Ordering::Relaxed);
+    let causes = [&SHARED_CAUSES[..], &["duplicate_timestamp"], &["malformed"; 3]].concat();
+    wait_for_counts(&client, "of job wrong", "scraped{kind=\"last\"}", &causes).await?;
+    assert_eq!(is_stored("max_over_time(up[1h])", 0.0).await, Ok(()), "a malformed line fails the scrape");
+
+    // A push must have no timestamps, and counts all that it cannot take as malformed.
+    let answer = client.post("/metrics/job/wrong", &[("user-agent", "push")], exposition("pushed", at, |time| time != at)).await?;
+    expect_status(&answer, 400);
+    wait::until("the push", PATIENCE, || is_stored("sum(pushed)", 1.0 + 7.0)).await?;
+    assert_eq!(counts(&refusals_of(&client, "(push)").await?), expected(["malformed"; 8].iter().chain(&["series_limit"]), 1));
+
+    let rule = |kind: &str, expr: &str| json!({"record": "recorded", "expr": expr, "labels": {"kind": kind}});
+    let rules = [("first", 1), ("limited", 4), (long_value(), 5), ("first", 8), ("last", 7)];
+    let group = json!({"name": "wrong", "interval": "1s", "rules": rules.map(|(kind, value)| rule(kind, &format!("vector({value})")))});
+    expect_status(&client.post("/config/v1/rules/wrong", &[], group.to_string()).await?, 202);
+    wait::until("the rules", PATIENCE, || is_stored("sum(recorded)", 8.0 + 7.0)).await?;
+    // An evaluation may be repeated for the same time, so only the causes are certain.
+    wait::until("the losses of the rules", PATIENCE, || async {
+        let refusals = refusals_of(&client, "rule recorded").await.map_err(|error| error.to_string())?;
+        if refusals.keys().eq(["invalid_labels", "replaced", "series_limit"]) { Ok(()) } else { Err(format!("{refusals:?}")) }
+    })
+    .await?;
+    target.abort();
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn metadata_without_room_is_named() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    // Three shards have room for 100 000 metrics each.
+    let mut answer: Option<Answer> = None;
+    for request in 0..4 {
+        let body: String = (0..80_000).map(|number| format!("# TYPE m{request}_{number} gauge\n")).collect();
+        answer = Some(client.post("/api/v1/import/prometheus", &[("user-agent", "many")], body).await?);
+    }
+    let warning = answer.as_ref().and_then(|answer| answer.header("x-tern-warning"));
+    assert!(warning.is_some_and(|text| text.contains("the type and help of m3_")), "{warning:?}");
+    assert!(refusals_of(&client, "(many)").await?.contains_key("warning"));
     cluster.finish()
 }
 
@@ -158,7 +306,7 @@ async fn requests_that_are_refused_whole_are_recorded_once() -> TestResult {
     ] {
         let answer = client.post(path, &[("user-agent", user_agent), ("content-type", content_type)], body.to_owned()).await?;
         assert!((400..500).contains(&answer.status) && answer.text().contains(quoted), "{user_agent}: {}", answer.text());
-        let refusals = refusals_of(&client, user_agent).await?;
+        let refusals = refusals_of(&client, &format!("({user_agent})")).await?;
         assert!(refusals.len() == 1 && refusals[cause]["requests"] == 1, "{user_agent}: {refusals:?}");
         assert!(refusals[cause]["example"].as_str().is_some_and(|example| example.contains(quoted)), "{refusals:?}");
     }

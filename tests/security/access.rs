@@ -196,6 +196,27 @@ async fn each_role_reaches_its_own_paths_and_nobody_else_does() -> TestResult {
     guarded.finish()
 }
 
+#[tokio::test]
+async fn denied_writes_are_recorded_without_their_credentials() -> TestResult {
+    let guarded = Guarded::start(&[]).await?;
+    let reader = accounts::all().into_iter().find(|account| may(account, Need::Role("read")) && !may(account, Need::Role("write")));
+    let reader = guarded.client(reader.map(|account| account.authorization()).as_deref())?;
+    let anyone = guarded.client(None)?;
+    for (client, path, protocol, reason) in [
+        (&anyone, "/api/v1/push", "remote_write", "401"),
+        (&anyone, "/write?u=me&p=hunter2", "influx", "401"),
+        (&reader, "/metrics/job/backup", "push", "needs the role write"),
+        (&reader, "/insert/7/opentelemetry/v1/metrics", "otlp", "web.tenant"),
+    ] {
+        assert!([401, 403].contains(&send(client, "POST", path).await?.status), "{path}");
+        let all = reader.get("/api/v1/status/refused_samples", &[]).await?.data()?;
+        let entry = all["refusals"].as_array().into_iter().flatten().find(|entry| entry["protocol"] == protocol);
+        let entry = entry.filter(|entry| entry["cause"] == "denied" && entry["requests"] == 1);
+        assert!(entry.is_some_and(|entry| entry["example"].to_string().contains(reason)) && !all.to_string().contains("hunter2"), "{all}");
+    }
+    guarded.finish()
+}
+
 fn may(account: &Account, need: Need) -> bool {
     match need {
         Need::Nothing | Need::Account => true,

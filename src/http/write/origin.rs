@@ -3,33 +3,89 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::Request;
-use axum::http::{StatusCode, header};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use formats::decode_error::excerpt;
 
 use crate::fairness::Client;
 use crate::http::transport::answer::with_body;
+use crate::http::transport::client::PeerAddress;
+use crate::http::{App, other_systems};
 use crate::ingest::origin::{Origin, Protocol};
-use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
 
+/// Marks the response to a request that has passed the gate.
+#[derive(Clone)]
+struct Admitted;
+
 /// Middleware, inside the gate, for every handler that takes an `Upload`.
-pub async fn track(log: Arc<RefusalLog>, protocol: Protocol, mut request: Request, next: Next) -> Response {
-    let Some(client) = request.extensions().get::<Client>().cloned() else { return next.run(request).await };
-    let user_agent = request.headers().get(header::USER_AGENT).map_or_else(String::new, |value| excerpt(value.as_bytes()));
-    let origin = Arc::new(Origin::new(protocol, client, user_agent));
+pub async fn track(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
+    let protocol = protocol_of(request.uri().path()).filter(|_| !request.method().is_safe());
+    let (Some(protocol), Some(client)) = (protocol, request.extensions().get::<Client>()) else { return next.run(request).await };
+    let origin = Arc::new(Origin::new(protocol, client.clone(), user_agent(request.headers())));
     request.extensions_mut().insert(Arc::clone(&origin));
-    let response = next.run(request).await;
-    let status = response.status();
-    // Senders retry after 408 and 429.
-    let is_final = status.is_client_error() && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status);
-    if !is_final || origin.last_refusal(Duration::MAX).is_some() {
+    let mut response = next.run(request).await;
+    response.extensions_mut().insert(Admitted);
+    if !is_final(response.status()) || origin.last_refusal(Duration::MAX).is_some() {
         return response;
     }
+    record(&app, &origin, response).await
+}
+
+/// Middleware around all routes: records the writes that do not pass the gate, as for lack of an account or for another tenant.
+pub async fn track_denied(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+    let (method, path) = (request.method(), request.uri().path());
+    let protocol = match method.is_safe() {
+        true => None,
+        false => protocol_of(other_systems::own_path(method, path).as_deref().unwrap_or(path)),
+    };
+    let (Some(protocol), Some(peer)) = (protocol, request.extensions().get::<PeerAddress>()) else { return next.run(request).await };
+    let address = peer.client(request.headers(), &app.settings.web.trusted_proxies);
+    let origin = Origin::new(protocol, Client::Remote { address, account: None }, user_agent(request.headers()));
+    let response = next.run(request).await;
+    if !is_final(response.status()) || response.extensions().get::<Admitted>().is_some() {
+        return response;
+    }
+    record(&app, &origin, response).await
+}
+
+/// The protocol of each route that takes samples.
+fn protocol_of(path: &str) -> Option<Protocol> {
+    const PUSHES: [&str; 3] = ["/metrics/job/", "/metrics/job@base64/", "/api/v1/import/prometheus/"];
+    Some(match path {
+        "/ingest/metrics" => Protocol::Native,
+        "/api/v1/import" => Protocol::JsonLines,
+        "/api/v1/import/csv" => Protocol::Csv,
+        "/api/v1/import/prometheus" => Protocol::Text,
+        "/api/v1/write" => Protocol::RemoteWrite,
+        "/api/v1/otlp/v1/metrics" | "/otlp/v1/metrics" | "/opentelemetry/v1/metrics" | "/v1/metrics" => Protocol::Otlp,
+        "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export" => Protocol::Otlp,
+        "/write" | "/api/v2/write" | "/influx/write" | "/influx/api/v2/write" => Protocol::Influx,
+        _ if PUSHES.iter().any(|start| path.starts_with(start)) => Protocol::Push,
+        _ => return None,
+    })
+}
+
+fn user_agent(headers: &HeaderMap) -> String {
+    headers.get(header::USER_AGENT).map_or_else(String::new, |value| excerpt(value.as_bytes()))
+}
+
+/// Senders retry after 408, 429 and 5xx.
+fn is_final(status: StatusCode) -> bool {
+    status.is_client_error() && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
+}
+
+/// Records a request with the text of its response as the example.
+async fn record(app: &App, origin: &Origin, response: Response) -> Response {
+    let status = response.status();
     let (response, body) = with_body(response).await;
-    let cause = if status == StatusCode::PAYLOAD_TOO_LARGE { RefusalCause::TooLarge } else { RefusalCause::Malformed };
-    log.record_request(&origin, cause, &format!("{status}: {}", String::from_utf8_lossy(&body).trim()));
+    let cause = match status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RefusalCause::Denied,
+        StatusCode::PAYLOAD_TOO_LARGE => RefusalCause::TooLarge,
+        _ => RefusalCause::Malformed,
+    };
+    app.writer.refusals().record_request(origin, cause, &format!("{status}: {}", String::from_utf8_lossy(&body).trim()));
     response
 }

@@ -8,7 +8,32 @@ use std::collections::HashSet;
 use storage::labels::SeriesHash;
 use storage::{Exemplar, UNKNOWN_SERIES};
 
-use super::Routed;
+use super::{Routed, Topology};
+use crate::ingest::refusals::RefusalCause;
+
+impl Routed {
+    /// Rejects the exemplars that are not sent to a shard, and returns how many are sent to each.
+    pub fn refuse_exemplars(&mut self, topology: Topology) -> Vec<u64> {
+        let (mut sent, mut refusals) = (vec![0; topology.shards as usize], std::mem::take(&mut self.refusals));
+        let exemplars = Exemplars::new(self);
+        for all in self.columns.exemplars.chunk_by(|one, other| one.0 == other.0) {
+            let (series, mut kept) = (all[0].0 as usize, 0);
+            // A rejected series has a shard number beyond the last.
+            if let Some(sent) = sent.get_mut(self.locations[series].shard as usize) {
+                kept = all.iter().filter(|(_, exemplar)| exemplars.is_sent(series, exemplar)).count();
+                *sent += kept as u64;
+            }
+            if kept < all.len() {
+                refusals.add(RefusalCause::InvalidExemplar, series, (all.len() - kept) as u64, || {
+                    let name = self.columns.describe_series(&self.body, series);
+                    format!("an exemplar of {name} is left out: its timestamp is out of bounds, or the series has no stored sample")
+                });
+            }
+        }
+        self.refusals = refusals;
+        sent
+    }
+}
 
 /// The exemplars of one request.
 pub(super) struct Exemplars<'a> {
@@ -36,12 +61,15 @@ impl<'a> Exemplars<'a> {
         let all = &self.routed.columns.exemplars;
         let start = all.partition_point(|(owner, _)| (*owner as usize) < series);
         let own = all[start..].iter().take_while(|(owner, _)| *owner as usize == series).map(|(_, exemplar)| exemplar);
-        let mut kept: Vec<&Exemplar> =
-            own.filter(|exemplar| self.routed.bounds_of(series).contain(exemplar.timestamp_ms) && self.exists(series)).collect();
+        let mut kept: Vec<&Exemplar> = own.filter(|exemplar| self.is_sent(series, exemplar)).collect();
         kept.sort_by(|one, other| {
             one.timestamp_ms.cmp(&other.timestamp_ms).then(one.value.total_cmp(&other.value)).then_with(|| one.labels.cmp(&other.labels))
         });
         kept.into_iter()
+    }
+
+    fn is_sent(&self, series: usize, exemplar: &Exemplar) -> bool {
+        self.routed.bounds_of(series).contain(exemplar.timestamp_ms) && self.exists(series)
     }
 
     fn exists(&self, series: usize) -> bool {

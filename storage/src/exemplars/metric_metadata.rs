@@ -1,6 +1,6 @@
 //! The metadata of a shard's metrics: for each metric its distinct entries, the latest first.
 //!
-//! Targets may report different metadata for one metric; a few variants are kept. Metrics beyond the limit are ignored, on every replica
+//! Targets may report different metadata for one metric; a few variants are kept. Entries beyond the limits are refused, on every replica
 //! alike.
 
 use std::collections::BTreeMap;
@@ -25,13 +25,15 @@ pub(crate) struct MetricMetadata {
 }
 
 impl MetricMetadata {
+    /// Whether the entry is there already, or fits within the limits.
+    pub fn has_room_for(&self, metadata: &Metadata) -> bool {
+        let fits = self.bytes + text_bytes(metadata) <= BYTES_MAX;
+        self.metrics.get(&metadata.metric).map_or(fits && self.metrics.len() < METRICS_MAX, |entries| fits || entries.contains(metadata))
+    }
+
     /// Adds one entry; returns whether anything changed.
     pub fn push(&mut self, metadata: &Metadata) -> bool {
-        if !self.metrics.contains_key(&metadata.metric) && self.metrics.len() >= METRICS_MAX {
-            return false;
-        }
-        let is_known = self.metrics.get(&metadata.metric).is_some_and(|entries| entries.contains(metadata));
-        if !is_known && self.bytes + text_bytes(metadata) > BYTES_MAX {
+        if !self.has_room_for(metadata) {
             return false;
         }
         let entries = self.metrics.entry(metadata.metric.clone()).or_default();

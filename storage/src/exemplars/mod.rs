@@ -39,11 +39,15 @@ pub(crate) struct ExemplarBatch<'a> {
     pub exemplars_max: usize,
 }
 
-/// The outcome of a batch's exemplars.
+/// The outcome of a batch's exemplars and metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExemplarTally {
     pub kept: u64,
     pub out_of_order: u64,
+    /// The series of the first exemplar that is out of order.
+    pub first_out_of_order: Option<SeriesId>,
+    /// The position of the first metadata entry for which there is no room.
+    pub first_without_room: Option<usize>,
 }
 
 impl ExemplarsAndMetadata {
@@ -61,10 +65,16 @@ impl ExemplarsAndMetadata {
                     tally.kept += 1;
                 }
                 ExemplarFate::Duplicate => tally.kept += 1,
-                ExemplarFate::OutOfOrder => tally.out_of_order += 1,
+                ExemplarFate::OutOfOrder => {
+                    tally.out_of_order += 1;
+                    tally.first_out_of_order.get_or_insert(series);
+                }
             }
         }
-        for metadata in batch.metadata {
+        for (position, metadata) in batch.metadata.iter().enumerate() {
+            if !self.metadata.has_room_for(metadata) {
+                tally.first_without_room.get_or_insert(position);
+            }
             changed |= self.metadata.push(metadata);
         }
         for (series, start_ms, end_ms) in batch.deleted {

@@ -71,6 +71,9 @@ pub(crate) struct Tally {
     pub unknown_series: u64,
     /// The first sample refused because of a conflict: (series, time, bits of the value).
     pub first_conflict: Option<(SeriesId, i64, u64)>,
+    /// Accepted samples that replaced another value, and the first of them.
+    pub replaced: u64,
+    pub first_replacing: Option<(SeriesId, i64, u64)>,
     /// The first series that does not exist.
     pub first_unknown: Option<SeriesId>,
     /// Positions of the samples that were not accepted.
@@ -389,14 +392,18 @@ fn append_run(
         if fate == Fate::Unknown {
             return false;
         }
-        if fate != Fate::Accepted {
+        if !matches!(fate, Fate::Accepted | Fate::Replaced) {
             tally.skipped.push(*next);
         }
         *next += 1;
         let encoded = if histogram::is_marker(bits) { histograms.next() } else { None };
         match fate {
-            Fate::Accepted => {
+            Fate::Accepted | Fate::Replaced => {
                 tally.accepted += 1;
+                if fate == Fate::Replaced {
+                    tally.replaced += 1;
+                    tally.first_replacing.get_or_insert((target, timestamp_ms, bits));
+                }
                 if let Some(encoded) = encoded {
                     stripe.keep_histogram(target - series.start, timestamp_ms, encoded.clone());
                 }

@@ -24,8 +24,10 @@ const HISTOGRAM_ENTRY_BYTES: usize = 64;
 /// The outcome of appending one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It is there now and was not before, or it replaced another value.
+    /// It is there now and was not before.
     Accepted,
+    /// It is there now, in the place of another value.
+    Replaced,
     /// The same value was there already.
     Duplicate,
     /// Another value was there already and stays.
@@ -181,7 +183,7 @@ impl Stripe {
         }
         if let Some(found) = self.open.arena.find(chain, timestamp_ms) {
             let fate = judge(found.bits, bits, policy);
-            if fate == Fate::Accepted {
+            if fate == Fate::Replaced {
                 self.open.arena.replace(found, bits);
             }
             return fate;
@@ -195,7 +197,7 @@ impl Stripe {
             },
         };
         let fate = older.map_or(Fate::Accepted, |older| judge(older, bits, policy));
-        if fate == Fate::Accepted {
+        if matches!(fate, Fate::Accepted | Fate::Replaced) {
             self.open.samples += u64::from(self.open.side.insert((place, timestamp_ms), bits).is_none());
         }
         if fate != Fate::Conflict {
@@ -441,7 +443,7 @@ pub(crate) struct AppendContext<'a> {
 fn judge(older: u64, newer: u64, policy: ConflictPolicy) -> Fate {
     match policy {
         _ if older == newer => Fate::Duplicate,
-        ConflictPolicy::LastWriteWins => Fate::Accepted,
+        ConflictPolicy::LastWriteWins => Fate::Replaced,
         ConflictPolicy::Reject | ConflictPolicy::OnlyNewest => Fate::Conflict,
     }
 }

@@ -40,6 +40,14 @@ pub struct PartOutcome {
     pub exemplars: u64,
     /// Exemplars refused because their series has a newer one.
     pub exemplars_out_of_order: u64,
+    /// The series of the first of them.
+    pub first_out_of_order: Option<SeriesId>,
+    /// Accepted samples that replaced another value.
+    pub replaced: u64,
+    /// The first of them, with its series, value and time.
+    pub first_replacing: Option<Box<str>>,
+    /// The first metric whose metadata was refused because the shard has no room for it.
+    pub metadata_without_room: Option<Box<str>>,
     /// A description of the first problem.
     pub first_problem: Option<String>,
 }
@@ -153,6 +161,7 @@ impl ShardState {
         let tally = self.append(&reader, applied, scratch)?;
         let mut outcome = outcome(&tally, new_series);
         outcome.first_problem = outcome.first_problem.or_else(|| tally.first_conflict.map(|first| self.describe_conflict(first)));
+        outcome.first_replacing = tally.first_replacing.map(|first| format!("{} at timestamp {}", self.describe(first), first.1).into());
         if let Some(first_ms) = first_ms {
             outcome.downsampled = self.count_downsampled(&scratch.columns, first_ms)?;
             if outcome.accepted > 0 {
@@ -169,7 +178,12 @@ impl ShardState {
     }
 
     /// Names a sample that was refused because its series has another value at its time.
-    fn describe_conflict(&self, (series, time_ms, value_bits): (SeriesId, i64, u64)) -> String {
+    fn describe_conflict(&self, sample: (SeriesId, i64, u64)) -> String {
+        format!("duplicate sample for timestamp {}: {} is refused, the series has another value there", sample.1, self.describe(sample))
+    }
+
+    /// `name{label="value"} 17.0`
+    fn describe(&self, (series, _, value_bits): (SeriesId, i64, u64)) -> String {
         let (mut metric, mut labels) = (String::new(), String::new());
         for (name, value) in self.series.index().labels_iter(series).into_iter().flatten() {
             match &**name {
@@ -180,7 +194,7 @@ impl ShardState {
         }
         let value =
             if histogram::is_marker(value_bits) { "(a histogram)".to_string() } else { format!("{:?}", f64::from_bits(value_bits)) };
-        format!("duplicate sample for timestamp {time_ms}: {metric}{{{labels}}} {value} is refused, the series has another value there")
+        format!("{metric}{{{labels}}} {value}")
     }
 
     /// Stores the decoded samples, and notes which of them were skipped.
@@ -248,6 +262,8 @@ impl ShardState {
         );
         outcome.exemplars = tally.kept;
         outcome.exemplars_out_of_order = tally.out_of_order;
+        outcome.first_out_of_order = tally.first_out_of_order;
+        outcome.metadata_without_room = tally.first_without_room.map(|at| format!("{:.200}", reader.metadata()[at].metric).into());
     }
 }
 
@@ -275,10 +291,9 @@ fn outcome(tally: &Tally, new_series: u64) -> PartOutcome {
         duplicates: tally.duplicates,
         conflicts: tally.conflicts,
         unknown_series: tally.unknown_series,
-        downsampled: 0,
+        replaced: tally.replaced,
         new_series,
-        exemplars: 0,
-        exemplars_out_of_order: 0,
         first_problem: unknown,
+        ..PartOutcome::default()
     }
 }

@@ -1,0 +1,47 @@
+//! Turns what a shard did not keep into rejections, each attributed to the part of the write that it came from.
+
+use storage::PartOutcome;
+use storage::labels::ShardId;
+
+use super::Routed;
+use crate::ingest::refusals::{RefusalCause, Refusals};
+
+const DOWNSAMPLED: &str = "they fall into hours of which their series have aggregates already: these stay as they are; to replace them, \
+    delete the time range first";
+
+impl Routed {
+    /// Adds the losses in the outcome of a shard, to which `exemplars` were sent. Only writes of one sender report lost samples here.
+    pub fn explain(&self, shard: ShardId, outcome: &PartOutcome, exemplars: u64, refusals: &mut Refusals) {
+        if outcome.conflicts > 0 {
+            let reason = || outcome.first_problem.clone().unwrap_or_else(|| "duplicate sample for timestamp".to_owned());
+            refusals.add(RefusalCause::Conflict, 0, outcome.conflicts, reason);
+        }
+        if let Some(first) = &outcome.first_replacing {
+            refusals.add(RefusalCause::Replaced, 0, outcome.replaced, || format!("{first} has replaced another value of that millisecond"));
+        }
+        if outcome.downsampled > 0 {
+            refusals.add(RefusalCause::Downsampled, 0, outcome.downsampled, || DOWNSAMPLED.to_owned());
+        }
+        if let missing @ 1.. = exemplars.saturating_sub(outcome.exemplars) {
+            let is_first = |series: &usize| {
+                self.locations[*series].shard == shard && Some(self.locations[*series].series) == outcome.first_out_of_order
+            };
+            let series = self.columns.exemplars.iter().map(|(series, _)| *series as usize).find(is_first);
+            refusals.add(RefusalCause::InvalidExemplar, series.unwrap_or(0), missing, || {
+                let name = series.map_or_else(|| "a series".to_owned(), |series| self.columns.describe_series(&self.body, series));
+                format!("an exemplar of {name} is left out: the series has a newer one, or has been removed")
+            });
+        }
+        if let Some(metric) = &outcome.metadata_without_room {
+            // Metadata belongs to no series. In a combined write, a series of the metric shows which target has sent it.
+            let is_of_metric = |series: &usize| self.columns.describe_series(&self.body, *series).starts_with(&**metric);
+            let series = refusals.has_parts().then(|| (0..self.columns.series_count()).find(is_of_metric)).flatten();
+            refusals.add(RefusalCause::Warning, series.unwrap_or(0), 0, || {
+                format!(
+                    "the type and help of {metric} and later metrics are not stored: shard {shard} has the metadata of 100 000 metrics, \
+                     or 32 MiB of it; send fewer metric names or shorter help texts"
+                )
+            });
+        }
+    }
+}
