@@ -424,13 +424,14 @@ async fn refusal_of(client: &Client, sender: &str, cause: &str) -> anyhow::Resul
 
 #[tokio::test]
 async fn samples_that_a_target_loses_are_recorded_under_its_name() -> TestResult {
-    let behaviours: [(&str, Behaviour, &str, &str); 7] = [
+    let behaviours: [(&str, Behaviour, &str, &str); 8] = [
         ("down", broken, "", ""),
         ("ahead", |_, _| text(&format!("load 3 {}\n", now_ms() + 3_600_000)), "too_far_in_future", "load{"),
         ("old", |_, _| text("ancient 4 1000\n"), "too_old", "ancient{"),
         ("twice", |_, _| text("jobs 1\njobs 2\n"), "duplicate_timestamp", "job=\"twice\"} 2 at "),
         ("stuck", |number, _| text(&format!("stuck {number} {}\n", now_ms() / 3_600_000 * 3_600_000)), "duplicate_timestamp", "stuck{"),
         ("unreadable", |_, _| text("a many\n"), "malformed", "many"),
+        ("traced", |number, _| text(&format!("calls 1 # {{a=\"b\"}} 1 {}\n", now() as u64 - 9 * number)), "invalid_exemplar", "calls{"),
         ("healthy", good, "", ""),
     ];
     let (mut jobs, mut targets) = (String::new(), Vec::new());
@@ -453,7 +454,7 @@ async fn samples_that_a_target_loses_are_recorded_under_its_name() -> TestResult
         let targets = active_targets(&client).await.map_err(|error| error.to_string())?;
         let warned = targets.iter().filter(|target| target["health"] == "up" && target["lastError"] != "");
         let jobs: BTreeSet<&str> = warned.filter_map(|target| target["scrapePool"].as_str()).collect();
-        if jobs == BTreeSet::from(["ahead", "old", "stuck", "twice"]) { Ok(()) } else { Err(format!("{jobs:?}")) }
+        if jobs == BTreeSet::from(["ahead", "old", "stuck", "traced", "twice"]) { Ok(()) } else { Err(format!("{jobs:?}")) }
     })
     .await?;
     cluster.finish()

@@ -244,7 +244,9 @@ async fn speak_http2(stream: impl Stream + 'static) -> hyper::Result<Sender> {
 
 /// Connects to an allowed address of a server, and returns that address too.
 async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Result<(TcpStream, IpAddr), Failure> {
-    let host = server.zone.as_ref().map_or_else(|| server.host.clone(), |zone| format!("{}%{zone}", server.host));
+    // A zone means something only for a link-local address. Go ignores it elsewhere, and the C library refuses it.
+    let is_link_local = matches!(server.literal(), Some(IpAddr::V6(address)) if address.is_unicast_link_local());
+    let host = server.zone.as_ref().filter(|_| is_link_local).map_or_else(|| server.host.clone(), |zone| format!("{}%{zone}", server.host));
     let dialing = async {
         let addresses = destinations.resolve(&host, server.port()).await?;
         let connected = first_to_answer(addresses).await.and_then(|stream| {

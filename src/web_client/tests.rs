@@ -71,6 +71,13 @@ async fn answered_with(text: &str) -> Result<String, String> {
 }
 
 #[tokio::test]
+async fn a_zone_is_ignored_unless_the_address_is_link_local() {
+    // Nothing listens there, and the machine may have no IPv6: it is enough that a connection is tried.
+    let error = get(&client("{}"), "http://[::1%25lo]:1/").await.expect_err("no server");
+    assert!(error.contains("connect: "), "{error}");
+}
+
+#[tokio::test]
 async fn heads_are_read_as_devices_write_them() {
     let many = format!("HTTP/1.1 200 OK\r\n{}\r\n", "A: b\r\n".repeat(300));
     for head in [

@@ -14,7 +14,17 @@ struct Rule {
     applies: fn(&Difference) -> bool,
 }
 
-const RULES: [Rule; 6] = [
+const RULES: [Rule; 7] = [
+    Rule {
+        name: "samples beside a malformed line",
+        reason: "both write up 0; Prometheus drops all samples of the body, Tern only the malformed line",
+        applies: |difference| {
+            let is_partial = |turn| difference.says(turn, "up", 0.0) && !difference.says(turn, "scrape_samples_scraped", 0.0);
+            let is_exposed = difference.name() != "up" && !difference.name().starts_with("scrape_");
+            let is_stored = matches!(difference.tern, Some(Written::Value(_)));
+            difference.target.starts_with("broken") && is_partial(difference.turn) && is_exposed && is_stored
+        },
+    },
     Rule {
         name: "late samples",
         reason: "Prometheus drops what is older than the newest sample of its series; Tern keeps it",

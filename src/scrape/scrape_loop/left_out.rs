@@ -8,17 +8,24 @@ use crate::ingest::origin::Origin;
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
 
-/// An unreachable target loses no samples. A rejected response loses all of them.
+/// An unreachable target loses no samples. A rejected response loses all of them, and one with malformed lines only those.
 pub fn record(log: &RefusalLog, origin: &Origin, report: &Report, batch: &Batch<u32>, keys: &SeriesKeys) {
     if let Some(failure) = &report.failure {
         let reason = failure.to_string();
         let cause = if let Failure::Quoting { failure, .. } = failure { failure } else { failure };
-        return match cause {
+        match cause {
+            _ if report.malformed > 0 => log.record_samples(origin, RefusalCause::Malformed, report.malformed as u64, &reason),
             Failure::Request(_) | Failure::Status(_) | Failure::TargetLimit { .. } => {}
             Failure::SampleLimit { samples, .. } => log.record_samples(origin, RefusalCause::TooLarge, *samples as u64, &reason),
             Failure::BodyTooLarge { .. } | Failure::Refused(_) => log.record_request(origin, RefusalCause::TooLarge, &reason),
             _ => log.record_request(origin, RefusalCause::Malformed, &reason),
-        };
+        }
+        if report.malformed == 0 {
+            return;
+        }
+    }
+    if let Some((count, reason)) = &report.left_out {
+        log.record_samples(origin, RefusalCause::InvalidValue, *count as u64, reason);
     }
     if let count @ 1.. = report.exemplars_refused {
         let reason = format!("{count} exemplars are left out: their labels are too long or invalid, or they lack a timestamp");

@@ -1,6 +1,6 @@
 //! Converts the result of a scrape to the columns of the write path.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
@@ -8,6 +8,7 @@ use scraping::exposition::Exemplar;
 use scraping::scrape_target::Batch;
 use storage::chunk::STALE_MARKER_BITS;
 use storage::{Histogram, Metadata};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::keys::SeriesKeys;
 
@@ -45,6 +46,18 @@ impl Writes {
         self.close();
         self.full
     }
+}
+
+/// Removes the exemplars that the previous scrape had too, whose hashes are `known`. A target exposes an exemplar until it has a newer one;
+/// sent again, it could be rejected as out of order although it was stored.
+pub fn keep_new_exemplars(batch: &mut Batch<u32>, known: &mut HashSet<u64>) {
+    let before = std::mem::take(known);
+    batch.exemplars.retain(|(series, exemplar)| {
+        let numbers = [u64::from(*series), exemplar.timestamp_ms.unwrap_or(0) as u64, exemplar.value.to_bits()].map(u64::to_le_bytes);
+        let hash = xxh3_64_with_seed(numbers.as_flattened(), exemplar.labels.stable_hash());
+        known.insert(hash);
+        !before.contains(&hash)
+    });
 }
 
 /// Stages samples, exemplars and metadata. The generated series come first, in their own write, so that `up` is written even if the rest is
@@ -129,6 +142,18 @@ mod tests {
         let markers = stale_markers(&batch, &keys).expect("few").remove(0);
         assert_eq!((markers.timestamps.as_slice(), markers.histogram_count()), (&[7, 7][..], 1));
         assert_eq!(markers.values[1].to_bits(), STALE_MARKER_BITS);
+    }
+
+    #[test]
+    fn an_exemplar_is_sent_once() {
+        let mut known = HashSet::new();
+        let mut sent = |times: &[i64]| {
+            let exemplars = times.iter().map(|time| (0, Exemplar { timestamp_ms: Some(*time), ..Exemplar::default() })).collect();
+            let mut batch = Batch { exemplars, ..Batch::default() };
+            keep_new_exemplars(&mut batch, &mut known);
+            batch.exemplars.len()
+        };
+        assert_eq!([sent(&[1, 2]), sent(&[1, 2]), sent(&[2, 3])], [2, 0, 1]);
     }
 
     #[test]

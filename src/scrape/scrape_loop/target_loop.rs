@@ -1,5 +1,6 @@
 //! Scrapes one target on its schedule, for as long as this node owns it.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use super::left_out;
 use super::outbox::{Outbox, PendingScrape};
 use super::reachability::{Reachability, is_unreachable};
 use super::request::{Job, RawResponse, ScrapeError};
+use super::restart::restart_after_panics;
 use super::staging;
 use crate::clock;
 use crate::coordination::contact::Contact;
@@ -92,6 +94,15 @@ struct ScrapeCache {
     job: Arc<Job>,
     metadata_sent: u64,
     scrapes_since: u32,
+    /// See [`staging::keep_new_exemplars`].
+    exemplars: HashSet<u64>,
+}
+
+impl ScrapeCache {
+    fn new(Assignment { job, target, .. }: &Assignment) -> ScrapeCache {
+        let (state, keys) = (ScrapeState::new(rand::random()), SeriesKeys::new(&target.labels));
+        ScrapeCache { state, keys, job: Arc::clone(job), metadata_sent: 0, scrapes_since: 0, exemplars: HashSet::new() }
+    }
 }
 
 /// A parsed scrape.
@@ -104,13 +115,6 @@ struct ParsedScrape {
 
 impl TargetLoop {
     pub fn new(context: Arc<LoopContext>, first: &Assignment) -> TargetLoop {
-        let cache = ScrapeCache {
-            state: ScrapeState::new(rand::random()),
-            keys: SeriesKeys::new(&first.target.labels),
-            job: Arc::clone(&first.job),
-            metadata_sent: 0,
-            scrapes_since: 0,
-        };
         let name = format!("{} of job {}", first.target.url, first.job.config.job_name);
         TargetLoop {
             origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
@@ -118,7 +122,7 @@ impl TargetLoop {
             share: context.outbox.budget().share(),
             context,
             outcome: Mutex::default(),
-            cache: Mutex::new(cache),
+            cache: Mutex::new(ScrapeCache::new(first)),
             withheld: Mutex::default(),
             markers_written: Mutex::default(),
         }
@@ -135,7 +139,25 @@ impl TargetLoop {
     }
 
     /// Runs until the target has moved, or has been gone for a while.
-    pub async fn run(self: Arc<Self>, mut commands: watch::Receiver<Command>) {
+    pub async fn run(self: Arc<Self>, commands: watch::Receiver<Command>) {
+        let recover = || {
+            let command = commands.borrow().clone();
+            if let Command::Scrape(assignment) = command {
+                self.recover(&assignment, "the scrape loop has panicked");
+            }
+        };
+        restart_after_panics(|| Arc::clone(&self).follow(commands.clone()), recover).await;
+    }
+
+    /// Reports an internal error, and drops the cache, which it may have left inconsistent.
+    fn recover(&self, assignment: &Assignment, cause: &str) {
+        *self.cache.lock() = ScrapeCache::new(assignment);
+        let failure = format!("an internal error has ended the scrape, please report it with the node's log: {cause}");
+        self.context.outbox.lose(&self.origin, 0, &failure);
+        *self.outcome.lock() = Some(Outcome { failure: Some(failure), warning: None, began_ms: clock::now_ms(), duration: Duration::ZERO });
+    }
+
+    async fn follow(self: Arc<Self>, mut commands: watch::Receiver<Command>) {
         let mut last: Option<(i64, Instant)> = None;
         let mut target: Option<Arc<Target>> = None;
         loop {
@@ -201,14 +223,15 @@ impl TargetLoop {
         let had_no_response = is_unreachable(&answer);
         let mut parsed = match self.parse_off_thread_if_large(assignment, time_ms, began, answer, held).await {
             Ok(parsed) => parsed,
-            Err(cause) => return outbox.lose(&self.origin, 0, &cause),
+            Err(cause) => return self.recover(assignment, &cause),
         };
         let failure = parsed.report.failure.as_ref().map(ToString::to_string);
         metrics.scraped(&parsed.report);
         if let Some(failure) = &failure {
             failure_log::write(&assignment.job.config, &assignment.target.url, failure, began_ms);
         }
-        let has_failed = failure.is_some();
+        // A page with malformed lines has samples to write, and any other node would see the same.
+        let has_failed = failure.is_some() && parsed.report.malformed == 0;
         *self.outcome.lock() = Some(Outcome { failure, warning: None, began_ms, duration: began.elapsed() });
         self.keep_order(&mut parsed.pending, has_failed, assignment.target.interval).await;
         if let Some(no_room) = parsed.no_room {
@@ -297,7 +320,7 @@ impl TargetLoop {
             Err(ScrapeError::NoRoom(refusal)) => Err(Failure::Refused(too_large(refusal))),
         };
         let mut cache = self.cache.lock();
-        let ScrapeCache { state, keys, job: known_job, metadata_sent, scrapes_since } = &mut *cache;
+        let ScrapeCache { state, keys, job: known_job, metadata_sent, scrapes_since, exemplars } = &mut *cache;
         if !Arc::ptr_eq(known_job, job) {
             state.rules_changed();
             *known_job = Arc::clone(job);
@@ -318,6 +341,7 @@ impl TargetLoop {
         *scrapes_since += 1;
         let is_metadata_current = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
         let metadata = if is_metadata_current { &[][..] } else { state.metadata() };
+        staging::keep_new_exemplars(&mut batch, exemplars);
         let samples = staging::samples(&batch, keys, metadata).map_err(|error| error.to_string())?;
         let markers = staging::stale_markers(&batch, keys).map_err(|error| error.to_string())?;
         if !is_metadata_current {

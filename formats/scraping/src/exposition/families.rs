@@ -35,7 +35,7 @@ pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) 
     while !rest.is_empty() {
         number += 1;
         let (mut header, bytes) = (Header::default(), rest.rest());
-        reader.family(&mut rest, &mut header).map_err(|problem| ReadError::in_family(number, header.name, bytes, problem))?;
+        reader.family(number, &mut rest, &mut header).map_err(|problem| ReadError::in_family(number, header.name, bytes, problem))?;
         headers_hash = headers_hash.rotate_left(7) ^ header.hash();
         if headers.len() < FAMILIES_MAX {
             headers.push(header);
@@ -81,7 +81,7 @@ struct Part<'p> {
 const WHOLE: Part<'static> = Part { suffix: "", bound: None };
 
 impl<S: Sink> Families<'_, S> {
-    fn family<'a>(&mut self, rest: &mut Cursor<'a>, header: &mut Header<'a>) -> Result<(), Problem> {
+    fn family<'a>(&mut self, place: usize, rest: &mut Cursor<'a>, header: &mut Header<'a>) -> Result<(), Problem> {
         let family = Cursor::new(rest.bytes()?);
         let mut fields = family;
         while let Some((number, field)) = fields.field()? {
@@ -97,7 +97,10 @@ impl<S: Sink> Families<'_, S> {
         let mut fields = family;
         while let Some((number, field)) = fields.field()? {
             if number == 4 {
-                self.metric(header, &Metric::read(check_entry(field.bytes())?, header.metric_type)?)?;
+                let metric = check_entry(field.bytes()).and_then(|bytes| Metric::read(bytes, header.metric_type));
+                if let Err(problem) = metric.and_then(|metric| self.metric(header, &metric)) {
+                    self.feed.skip_malformed(problem, |problem| ReadError::in_family(place, header.name, field.bytes(), problem))?;
+                }
             }
         }
         Ok(())
@@ -128,8 +131,9 @@ impl<S: Sink> Families<'_, S> {
                 return Ok(());
             }
         } else if self.options.classic_to_custom_buckets {
-            if let Some(converted) = histogram.classic.to_custom_buckets() {
-                self.part(header, metric, WHOLE, &metric.attached.sample(Value::Histogram(&converted)))?;
+            match histogram.classic.to_custom_buckets() {
+                Some(converted) => self.part(header, metric, WHOLE, &metric.attached.sample(Value::Histogram(&converted)))?,
+                None => self.feed.leave_out_histogram(header.name),
             }
             if !self.options.classic_too {
                 return Ok(());

@@ -4,7 +4,7 @@ use storage::Metadata;
 
 use crate::labels::Labels;
 
-use super::problem::Problem;
+use super::problem::{Problem, ReadError};
 use super::sample::{Exemplar, Sample, Sink};
 use super::series_memory::{Context, Recall, SeriesMemory};
 
@@ -84,9 +84,22 @@ impl<'f, S: Sink> Feed<'f, S> {
         self.sink.sample(handle, sample).map_err(Problem::Refused)
     }
 
-    /// See [`Sink::skip_line`].
-    pub fn skip_line(&mut self, number: usize, line: &[u8], problem: &Problem) -> bool {
-        !matches!(problem, Problem::Refused(_) | Problem::LabelsTooLarge) && self.sink.skip_line(number, line, problem)
+    /// See [`Sink::skip_malformed`]. Exceeded limits are never skipped.
+    pub fn skip_malformed(&mut self, problem: Problem, error: impl Fn(Problem) -> ReadError) -> Result<(), Problem> {
+        let is_limit = matches!(problem, Problem::Refused(_) | Problem::LabelsTooLarge);
+        if !is_limit && self.sink.skip_malformed(&|| error(problem.clone())) { Ok(()) } else { Err(problem) }
+    }
+
+    /// See [`Sink::leave_out`].
+    pub fn leave_out(&mut self, reason: impl Fn() -> String) {
+        self.sink.leave_out(&reason);
+    }
+
+    /// Reports a classic histogram that has no form with custom buckets.
+    pub fn leave_out_histogram(&mut self, name: &str) {
+        self.leave_out(|| {
+            format!("the histogram {name:.200} cannot be converted to custom buckets: its counts fall, or its last bucket is not its count")
+        });
     }
 
     /// The body was read to its end.

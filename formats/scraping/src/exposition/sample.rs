@@ -4,6 +4,8 @@ use storage::{Histogram, Metadata};
 
 use crate::labels::Labels;
 
+use super::problem::ReadError;
+
 /// The value of a sample.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value<'a> {
@@ -64,8 +66,8 @@ pub trait Sink {
     /// Whether the sink wants to see the texts of series ([`Self::see_text`]).
     const SEES_TEXTS: bool = false;
 
-    /// Whether the sink can continue after malformed lines ([`Self::skip_line`]). Labels then cannot span lines.
-    const SKIPS_LINES: bool = false;
+    /// Whether text is read as Prometheus reads a target's: labels may span lines until a line is malformed, and a NUL byte ends it.
+    const IS_SCRAPE: bool = true;
 
     /// Offers the raw text of a series that is not cached. If it is plain, parsing would not change it, and the sink may accept it as it
     /// is. On `None` its labels are parsed and passed to [`Self::meet`].
@@ -80,11 +82,14 @@ pub trait Sink {
     /// Called for every sample in the body, in order. An error stops parsing.
     fn sample(&mut self, series: Self::Handle, sample: &Sample<'_>) -> Result<(), String>;
 
-    /// Reports a malformed line of a text format, with its number from 1. Its series may already be registered. Returns whether to continue
-    /// with the next line; otherwise parsing stops with this error.
-    fn skip_line(&mut self, _number: usize, _line: &[u8], _problem: &dyn std::fmt::Display) -> bool {
+    /// Reports a malformed line or protobuf metric. Its series may already be registered. Returns whether to continue with the next one;
+    /// otherwise parsing stops with this error. `error` is costly, and should be called for the first few only.
+    fn skip_malformed(&mut self, _error: &dyn Fn() -> ReadError) -> bool {
         false
     }
+
+    /// Reports a sample that is left out although the body is valid.
+    fn leave_out(&mut self, _reason: &dyn Fn() -> String) {}
 
     /// Called at the end of the body with all its metadata, or with `None` if that is the same as in the previous body.
     fn metadata(&mut self, _families: Option<Vec<Metadata>>) {}

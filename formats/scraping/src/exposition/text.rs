@@ -37,8 +37,7 @@ pub struct Text<'b, 'f, S: Sink> {
     comments: Vec<(u32, u32)>,
     comments_hash: u64,
     attached: Attached,
-    /// The beginning of the last line that was skipped, and its number.
-    counted: (usize, usize),
+    labels_span_lines: bool,
 }
 
 impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
@@ -54,7 +53,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             comments: Vec::new(),
             comments_hash: 0,
             attached: Attached::default(),
-            counted: (0, 1),
+            labels_span_lines: S::IS_SCRAPE,
         }
     }
 
@@ -79,7 +78,11 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
                 Some(b'\n') => self.at += 1,
                 Some(_) if has_end => return Err(Problem::AfterEnd),
                 Some(b'#') => has_end = self.comment()?,
-                Some(0) if !self.is_openmetrics => break,
+                Some(0) if !self.is_openmetrics && S::IS_SCRAPE => {
+                    self.end_at_nul();
+                    break;
+                }
+                Some(0) if !self.is_openmetrics => self.at += 1,
                 Some(_) => {
                     let start = self.at;
                     self.sample().or_else(|problem| self.skip_line(start, problem))?
@@ -93,13 +96,11 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     /// Steps over the line that begins at `start`, if the sink wants that.
     #[cold]
     fn skip_line(&mut self, start: usize, problem: Problem) -> Result<(), Problem> {
-        let end = memchr(b'\n', &self.body[start..]).map_or(self.body.len(), |length| start + length);
-        let (from, number) = self.counted;
-        self.counted = (start, number + memchr::memchr_iter(b'\n', &self.body[from..start]).count());
-        if !S::SKIPS_LINES || !self.feed.skip_line(self.counted.1, &self.body[start..end], &problem) {
-            return Err(problem);
-        }
-        self.at = end;
+        let body = self.body;
+        self.feed.skip_malformed(problem, |problem| ReadError::at(body, start, problem))?;
+        self.at = memchr(b'\n', &body[start..]).map_or(body.len(), |length| start + length);
+        // Otherwise each further bad line could be searched for its end to the end of the body.
+        self.labels_span_lines = false;
         Ok(())
     }
 
@@ -168,7 +169,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     #[inline]
     fn series_text(&mut self) -> Result<&'b [u8], Problem> {
         let mut rest = &self.body[self.at..];
-        if S::SKIPS_LINES {
+        if !self.labels_span_lines {
             rest = &rest[..memchr(b'\n', rest).unwrap_or(rest.len())];
         }
         let length = series_text::end(rest, self.is_openmetrics)?;
@@ -296,12 +297,20 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         self.histograms.finish().try_for_each(|finished| self.native(&finished))
     }
 
-    /// One that cannot be converted is lost, as in Prometheus; `always_scrape_classic_histograms` keeps its
-    /// series.
     fn native(&mut self, finished: &Collected) -> Result<(), Problem> {
-        match finished.classic.to_custom_buckets() {
-            Some(histogram) => self.feed.composed(&finished.labels, &finished.attached.sample(Value::Histogram(&histogram))),
-            None => Ok(()),
+        let Some(histogram) = finished.classic.to_custom_buckets() else {
+            self.feed.leave_out_histogram(finished.labels.get(METRIC_NAME));
+            return Ok(());
+        };
+        self.feed.composed(&finished.labels, &finished.attached.sample(Value::Histogram(&histogram)))
+    }
+
+    /// Reports text after the NUL byte that ends a target's page.
+    #[cold]
+    fn end_at_nul(&mut self) {
+        let rest = &self.body[self.at..];
+        if let Some(text) = rest.iter().position(|&byte| byte != 0 && !byte.is_ascii_whitespace()) {
+            self.feed.leave_out(|| format!("a NUL byte ends the page, and the {} bytes of text after it are not read", rest.len() - text));
         }
     }
 
@@ -328,8 +337,9 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
 
     fn classic(&mut self, labels: &Labels, classic: &Classic) -> Result<(), Problem> {
         if self.options.classic_to_custom_buckets {
-            if let Some(histogram) = classic.to_custom_buckets() {
-                self.feed.composed(labels, &self.attached.sample(Value::Histogram(&histogram)))?;
+            match classic.to_custom_buckets() {
+                Some(histogram) => self.feed.composed(labels, &self.attached.sample(Value::Histogram(&histogram)))?,
+                None => self.feed.leave_out_histogram(labels.get(METRIC_NAME)),
             }
             if !self.options.classic_too {
                 return Ok(());

@@ -105,6 +105,10 @@ impl Failure {
 pub struct Report {
     /// None: `up` is 1.
     pub failure: Option<Failure>,
+    /// Lines or protobuf metrics that cannot be read, if the rest of the body could. `failure` names the first of them.
+    pub malformed: usize,
+    /// Samples of a valid body that cannot be stored, and why the first one cannot.
+    pub left_out: Option<(usize, String)>,
     /// Lines with a sample.
     pub scraped: usize,
     /// Those left after metric relabelling.

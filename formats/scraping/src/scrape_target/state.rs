@@ -1,11 +1,14 @@
 //! The state of a target between scrapes, and how a scrape response updates it.
+//!
+//! A malformed line fails the scrape as in Prometheus, so `up` is 0. Unlike there, the other samples of the body are stored. A limit of the
+//! job, and a body that is cut off, reject all samples.
 
 use std::time::Duration;
 
 use storage::exemplar::LABEL_CHARS_MAX;
 use storage::{Histogram, Metadata};
 
-use crate::exposition::{self, Format, Sample, SeriesMemory, Sink, Value};
+use crate::exposition::{self, Format, ReadError, Sample, SeriesMemory, Sink, Value};
 use crate::labels::{Labels, METRIC_NAME};
 use crate::prometheus_config::ScrapeConfig;
 
@@ -28,6 +31,8 @@ const OWN_SERIES: [&str; 8] = [
     "scrape_sample_limit",
     "scrape_body_size_bytes",
 ];
+/// A body with more malformed lines than this is rejected entirely.
+const MALFORMED_MAX: usize = 100_000;
 /// The index of a series that relabelling drops.
 const DROPPED: u32 = u32::MAX;
 
@@ -155,11 +160,12 @@ impl<S: Copy> ScrapeState<S> {
             // Its series stay known: an exporter that is starting may expose nothing yet.
             None if is_empty => self.series.fail(&mut end),
             None => self.series.succeed(self.scrape, &mut end),
+            Some(_) if report.malformed > 0 => self.series.succeed(self.scrape, &mut end),
             // The body was read to its end, so the scrape cache knows its series.
             Some(Failure::SampleLimit { .. }) => self.series.fail_after_reading(self.scrape, &mut end),
             Some(_) => self.series.fail(&mut end),
         }
-        if report.failure.is_some() {
+        if report.failure.is_some() && report.malformed == 0 {
             batch.clear_samples();
             self.exposed_times.truncate(self.series.places());
             self.exposed_times.shrink_to_fit();
@@ -192,10 +198,22 @@ impl<S: Copy> ScrapeState<S> {
             self.metadata = metadata;
             self.metadata_version += 1;
         }
+        if report.malformed > 0 && read.is_ok() {
+            // The cache may refer to a series that only a malformed line has, and that is forgotten now.
+            self.texts.clear();
+        }
+        if report.scraped == 0 {
+            // It is no page of metrics at all.
+            report.malformed = 0;
+        }
         let limit = scrape.job.sample_limit;
         if let Err(error) = read {
+            // The first malformed line says more than what follows from it.
+            let error = if let Some(Failure::Body(first)) = report.failure.take() { first } else { error };
+            report.malformed = 0;
             report.failure = Some(memory.refusal.map_or(Failure::Body(error), Failure::Refused));
         } else if limit > 0 && report.after_relabeling as u64 > limit {
+            report.malformed = 0;
             report.failure = Some(Failure::SampleLimit { samples: report.after_relabeling, limit });
         }
         report
@@ -377,6 +395,16 @@ impl<S: Copy> Sink for Reading<'_, S> {
 
     fn skip_exemplar(&mut self) {
         self.report.exemplars_refused += 1;
+    }
+
+    fn skip_malformed(&mut self, error: &dyn Fn() -> ReadError) -> bool {
+        self.report.malformed += 1;
+        self.report.failure.get_or_insert_with(|| Failure::Body(error()));
+        self.report.malformed <= MALFORMED_MAX
+    }
+
+    fn leave_out(&mut self, reason: &dyn Fn() -> String) {
+        self.report.left_out.get_or_insert_with(|| (0, reason())).0 += 1;
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<(), String> {

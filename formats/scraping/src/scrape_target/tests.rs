@@ -101,7 +101,7 @@ fn a_series_that_vanishes_gets_a_stale_marker_once() {
 fn a_failed_scrape_ends_all_series_and_writes_up_0() {
     let mut bench = Bench::new("");
     bench.apply(Ok("a 1\nb 2\n"));
-    for answer in [Ok("a 1\nc 1\nb\n"), Err(Failure::Status(500))] {
+    for answer in [Err(Failure::Request("refused".to_owned())), Err(Failure::Status(500))] {
         bench.apply(Ok("a 1\nb 2\n"));
         let report = bench.apply(answer);
         assert!(report.failure.is_some());
@@ -111,6 +111,31 @@ fn a_failed_scrape_ends_all_series_and_writes_up_0() {
     let stored = bench.stored.len();
     assert_eq!(bench.apply(Ok("a 1\nb 2\n")).added, 0);
     assert_eq!((bench.stored.len(), bench.samples().len()), (stored, 2));
+}
+
+#[test]
+fn a_malformed_line_fails_the_scrape_and_the_other_samples_are_stored() {
+    let mut bench = Bench::new("");
+    bench.apply(Ok("a 1\nb 2\nc{d=\"two\nlines\"} 3\n"));
+    assert_eq!(bench.samples().len(), 3);
+    for _ in 0..2 {
+        let report = bench.apply(Ok("a 1\nb many\nc{d=\"open 3\ne{f=\"g\"} 4\n"));
+        assert!(report.failure.is_some_and(|failure| failure.to_string().ends_with("the line is `b many`")));
+        assert_eq!((report.malformed, bench.samples(), bench.own("up")), (2, vec![sample("a", 1.0), sample("e f=g", 4.0)], 0.0));
+    }
+    bench.apply(Ok("h 5\nb 6\n"));
+    assert_eq!((bench.samples(), bench.own("up")), (vec![sample("h", 5.0), sample("b", 6.0)], 1.0));
+}
+
+#[test]
+fn what_a_valid_page_loses_is_reported() {
+    let mut bench = Bench::new("convert_classic_histograms_to_nhcb: true");
+    let falling = "# TYPE h histogram\nh_bucket{le=\"1\"} 2\nh_bucket{le=\"+Inf\"} 1\n";
+    for (body, named) in [(falling, "the histogram h "), ("a 1\n\0b 2\n", "the 4 bytes")] {
+        let report = bench.apply(Ok(body));
+        assert!(report.failure.is_none() && report.left_out.is_some_and(|(count, reason)| count == 1 && reason.contains(named)));
+    }
+    assert_eq!(bench.apply(Ok("a 1\n\0\0\n")).left_out, None);
 }
 
 #[test]
@@ -189,7 +214,7 @@ fn a_converted_histogram_ends_as_a_histogram() {
     assert_eq!(ended, [("h".to_owned(), true)]);
 }
 
-/// One scrape: the names of the series in their order, and whether the body is cut off behind them.
+/// One scrape: the names of the series in their order, and whether a malformed line follows them.
 fn any_scrape() -> impl Strategy<Value = (Vec<char>, bool)> {
     (prop::collection::vec(prop::char::range('a', 'f'), 0..7), prop::bool::weighted(0.2))
 }
@@ -200,19 +225,19 @@ proptest! {
     fn any_sequence_of_scrapes_is_followed(scrapes in prop::collection::vec(any_scrape(), 1..12)) {
         let mut bench = Bench::new("sample_limit: 5");
         let mut live = BTreeSet::new();
-        for (names, is_cut_off) in scrapes {
+        for (names, has_bad_line) in scrapes {
             let mut body: String = names.iter().enumerate().map(|(place, name)| format!("{name} {place}\n")).collect();
-            body.push_str(if is_cut_off { "x" } else { "" });
+            body.push_str(if has_bad_line { "x" } else { "" });
             let report = bench.apply(Ok(&body));
             let mut now = BTreeSet::new();
             let firsts = names.iter().enumerate().filter(|(_, name)| now.insert(name.to_string()));
             let expected: Vec<_> = firsts.map(|(place, name)| (name.to_string(), place as f64)).collect();
-            let succeeds = !is_cut_off && names.len() <= 5;
-            prop_assert_eq!(report.failure.is_none(), succeeds);
-            if !succeeds {
+            let is_stored = names.len() <= 5;
+            prop_assert_eq!(report.failure.is_none(), is_stored && !has_bad_line);
+            if !is_stored {
                 now.clear();
             }
-            prop_assert_eq!(bench.samples(), if succeeds { expected } else { Vec::new() });
+            prop_assert_eq!(bench.samples(), if is_stored { expected } else { Vec::new() });
             let ended: BTreeSet<String> = bench.ended().into_iter().collect();
             prop_assert_eq!(ended, live.difference(&now).cloned().collect::<BTreeSet<_>>());
             live = now;
