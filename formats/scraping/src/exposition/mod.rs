@@ -14,9 +14,9 @@
 //! Blanks, empty lines and comments are read more leniently than there.
 
 pub mod number;
+mod problem;
 pub mod sample;
 pub mod protocol;
-mod problem;
 mod series_memory;
 mod series_text;
 mod comments;
