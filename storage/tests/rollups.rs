@@ -1,11 +1,17 @@
 //! The lifecycle of rolled-up days, on an in-memory disk.
 
+#[path = "../../promql/tests/peak_memory/allocator.rs"]
+mod allocator;
+
 use std::sync::Arc;
 
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy, Deletion};
+use tern_storage::histogram::{Counts, Histogram, Span};
 use tern_storage::index::DAY_MS;
 use tern_storage::rollup::{self, Resolution, RollupBucket};
 use tern_storage::{Engine, EngineOptions, HashKey, MemoryDisk, RollupRetention, SeriesMatcher, Shard, labels};
+
+use crate::allocator::peak_of;
 
 const STEP_MS: i64 = 60_000;
 const FIRST_DAY: i64 = 20_000;
@@ -661,4 +667,44 @@ fn the_time_of_a_shortened_retention_is_remembered_until_it_is_raised() {
         engine.retention_shortened_ms().unwrap()
     };
     assert_eq!([run(9, 1), run(9, 2), run(3, 3), run(3, 4), run(5, 5)], [i64::MIN, i64::MIN, 3, 3, i64::MIN]);
+}
+
+/// Decoded, the 600 histograms of this day take 300 MiB; on disk, a hundredth of that.
+#[test]
+fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
+    const BUCKETS: usize = 1 << 16;
+    const PEAK_MAX: usize = 100 << 20;
+    let time_ms = |at: u64| FIRST_DAY * DAY_MS + at as i64 * 1000;
+    let histogram = |at: u64| {
+        let mut positive = vec![0; BUCKETS];
+        positive[0] = at;
+        let counts = Counts::Integer { count: at, zero_count: 0, positive, negative: Vec::new() };
+        Histogram { sum: 1.0, counts, positive_spans: vec![Span { offset: 0, length: BUCKETS as u32 }], ..Histogram::stale() }
+    };
+    let write = |world: &mut World, samples: &mut dyn Iterator<Item = u64>| {
+        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        labels::canonicalize(&mut vec![("__name__", "wide")], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        samples.for_each(|at| builder.push_defined_histogram(series, time_ms(at), &histogram(at).encoded()));
+        world.apply(builder);
+    };
+    let read = |world: &World, first: u64, last: u64| {
+        let (mut reader, mut times) = (world.shard.reader().with_rollups(Resolution::FiveMinutes), Vec::new());
+        reader.read(0, time_ms(first), time_ms(last), &mut times, &mut Vec::new())?;
+        tern_storage::Result::Ok(reader.histograms().drain(..).map(|(at, histogram)| (times[at as usize], histogram)).collect::<Vec<_>>())
+    };
+    let expected = |samples: &[u64]| samples.iter().map(|at| (time_ms(*at), histogram(*at))).collect::<Vec<_>>();
+    let mut world = World::new();
+    // Two tables at a time have alternating samples.
+    for table in 0..6 {
+        write(&mut world, &mut (0..100).map(|at| 1 + table / 2 * 200 + at * 2 + table % 2));
+        world.seal();
+    }
+    assert!(peak_of(|| write(&mut world, &mut [1, 600].into_iter())) < PEAK_MAX, "a repeated write");
+    assert!(read(&world, 1, 600).is_err_and(|error| error.to_string().contains("too many histogram buckets")));
+    assert!(peak_of(|| world.shard.compact(world.shard.compactable(time_ms(4 * 3600))[0]).unwrap()) < PEAK_MAX, "compaction");
+    assert_eq!(world.shard.stats().tables, 1);
+    assert!(read(&world, 199, 202).unwrap() == expected(&[199, 200, 201, 202]));
+    assert!(peak_of(|| assert_eq!(world.maintain(FIRST_DAY + 3), 1)) < PEAK_MAX, "the rollup");
+    assert!(read(&world, 1, 600).unwrap() == expected(&[300, 600]));
 }

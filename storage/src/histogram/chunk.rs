@@ -211,7 +211,7 @@ impl HistogramColumns {
 pub fn last_ms(bytes: &[u8], base_ms: i64) -> Result<i64> {
     let mut last = None;
     for chunk in parts(bytes) {
-        last = open(chunk?, base_ms)?.1.times.last().copied();
+        last = times(chunk?, base_ms)?.last().copied();
     }
     last.ok_or(Error::Corrupt { what: FORMAT, detail: "no samples" })
 }
@@ -219,10 +219,16 @@ pub fn last_ms(bytes: &[u8], base_ms: i64) -> Result<i64> {
 /// Appends the samples of `start_ms..=end_ms` of chunks that were encoded with the same `base_ms`. Never panics, whatever the
 /// bytes; on an error what was appended is unspecified.
 pub fn decode(bytes: &[u8], base_ms: i64, start_ms: i64, end_ms: i64, samples: &mut Vec<Sample>) -> Result<()> {
-    parts(bytes).try_for_each(|chunk| decode_one(chunk?, base_ms, start_ms, end_ms, samples))
+    for chunk in parts(bytes) {
+        let chunk = DecodedChunk::of(chunk?, base_ms)?;
+        let wanted = chunk.times.iter().enumerate().filter(|(_, time_ms)| (start_ms..=end_ms).contains(time_ms));
+        samples.extend(wanted.map(|(row, time_ms)| (*time_ms, chunk.histogram(row))));
+    }
+    Ok(())
 }
 
-fn parts(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8]>> {
+/// The single chunks of what [`encode`] wrote.
+pub(super) fn parts(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8]>> {
     let mut cursor = Cursor::new(bytes, FORMAT);
     std::iter::from_fn(move || {
         if cursor.is_empty() {
@@ -236,23 +242,31 @@ fn parts(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8]>> {
     })
 }
 
-fn decode_one(bytes: &[u8], base_ms: i64, start_ms: i64, end_ms: i64, samples: &mut Vec<Sample>) -> Result<()> {
-    let (frame, Opened { times, mut cursor }) = open(bytes, base_ms)?;
-    if times.first().is_none_or(|first| *first > end_ms) || times.last().is_none_or(|last| *last < start_ms) {
-        return Ok(());
+/// The times of a single chunk.
+pub(super) fn times(chunk: &[u8], base_ms: i64) -> Result<Vec<i64>> {
+    Ok(open(chunk, base_ms)?.1.times)
+}
+
+/// A single chunk with its columns decoded.
+pub(super) struct DecodedChunk {
+    frame: Frame,
+    times: Vec<i64>,
+    runs: Vec<SameLayout>,
+    columns: Decoded,
+}
+
+impl DecodedChunk {
+    pub fn of(chunk: &[u8], base_ms: i64) -> Result<Self> {
+        let (frame, Opened { times, mut cursor }) = open(chunk, base_ms)?;
+        let runs = take_runs(&mut cursor, times.len())?;
+        let columns = take_columns(&mut cursor, &frame, &runs, times.len())?;
+        Ok(Self { frame, times, runs, columns })
     }
-    let runs = take_runs(&mut cursor, times.len())?;
-    let columns = take_columns(&mut cursor, &frame, &runs, times.len())?;
-    let mut row = 0;
-    for run in &runs {
-        for _ in 0..run.length {
-            if (start_ms..=end_ms).contains(&times[row]) {
-                samples.push((times[row], columns.histogram(&frame, run, row)));
-            }
-            row += 1;
-        }
+
+    /// `row` must be less than the number of its samples.
+    pub fn histogram(&self, row: usize) -> Histogram {
+        self.columns.histogram(&self.frame, &self.runs[self.runs.partition_point(|run| run.end <= row)], row)
     }
-    Ok(())
 }
 
 /// What all histograms of a chunk have in common.
@@ -297,7 +311,8 @@ fn open(bytes: &[u8], base_ms: i64) -> Result<(Frame, Opened<'_>)> {
 
 /// Neighbouring samples with the same layout and hint.
 struct SameLayout {
-    length: usize,
+    /// The row after its last one.
+    end: usize,
     reset_hint: ResetHint,
     positive: Vec<Span>,
     negative: Vec<Span>,
@@ -318,8 +333,8 @@ fn take_runs(cursor: &mut Cursor<'_>, count: usize) -> Result<Vec<SameLayout>> {
             let last = runs.last().ok_or_else(|| cursor.corrupt("the first run has no layout"))?;
             (last.positive.clone(), last.negative.clone())
         };
-        runs.push(SameLayout { length, reset_hint: ResetHint::from_bits(flags), positive, negative });
         left -= length;
+        runs.push(SameLayout { end: count - left, reset_hint: ResetHint::from_bits(flags), positive, negative });
     }
     Ok(runs)
 }

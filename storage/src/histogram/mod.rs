@@ -14,10 +14,12 @@ mod codec;
 mod validate;
 mod reduce;
 pub mod chunk;
+mod encoded_samples;
 
 #[cfg(test)]
 pub(crate) mod samples;
 
+pub(crate) use encoded_samples::EncodedSamples;
 pub use validate::HistogramProblem;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -132,6 +134,11 @@ impl Histogram {
         out
     }
 
+    /// Its marker: equal for equal histograms.
+    pub(crate) fn marker(&self) -> f64 {
+        f64::from_bits(marker_of(&self.encoded()))
+    }
+
     /// Decodes an encoded form. Never panics, and allocates only in proportion to the input. Bytes that [`Self::encode`] would not have
     /// written are refused.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
@@ -157,6 +164,12 @@ impl Histogram {
     /// Buckets that are counted, both sides together.
     pub fn bucket_count(&self) -> usize {
         bucket_count(&self.positive_spans) + bucket_count(&self.negative_spans)
+    }
+
+    /// The bytes of memory that it takes.
+    pub fn memory_bytes(&self) -> usize {
+        let spans = self.positive_spans.len() + self.negative_spans.len();
+        size_of::<Self>() + size_of::<Span>() * spans + size_of::<f64>() * (self.bucket_count() + self.custom_values.len())
     }
 
     /// Whether it marks the end of its series.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use crate::chunk::{Encoder, Hint};
 use crate::fault::{Result, StorageError};
-use crate::histogram::{self, chunk::Sample};
+use crate::histogram::{self, EncodedSamples};
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks, Scan};
@@ -34,8 +34,8 @@ const SETTLED_MS: i64 = 15 * 60 * 1000;
 const DAY_SETTLED_MS: i64 = 6 * 3_600_000;
 /// A day that is kept for less than this from now on is not worth merging.
 const DAY_LIFE_MS_MIN: i64 = DAY_MS;
-/// A day is not merged if one series has more samples and histogram buckets in it: they are held in memory, 16 bytes a sample.
-const DAY_SERIES_VALUES_MAX: usize = 4 << 20;
+/// A day is not merged if one series has more samples in it: they are held in memory, 16 bytes a sample.
+const DAY_SERIES_SAMPLES_MAX: usize = 4 << 20;
 /// Tables are merged when all but the largest are together at least this part of it,
 const NEW_SHARE_MIN: u64 = 4;
 /// or when a bucket has more than this: a reader visits each of them.
@@ -109,7 +109,7 @@ impl ShardState {
         let mut samples = None;
         if !dense_days.contains(&day) {
             let list = self.tables.list();
-            samples = self.merge_day(&list, &list.in_day(day).cloned().collect::<Vec<_>>(), DAY_SERIES_VALUES_MAX, goes_on)?;
+            samples = self.merge_day(&list, &list.in_day(day).cloned().collect::<Vec<_>>(), DAY_SERIES_SAMPLES_MAX, goes_on)?;
         }
         if samples.is_none() && goes_on() {
             dense_days.insert(day);
@@ -126,7 +126,7 @@ impl ShardState {
         &self,
         list: &TableList,
         tables: &[Arc<SortedTable>],
-        values_max: usize,
+        samples_max: usize,
         goes_on: &dyn Fn() -> bool,
     ) -> Result<Option<u64>> {
         let Some(newest) = tables.iter().map(|table| table.key).max_by_key(|key| key.seal) else { return Ok(Some(0)) };
@@ -137,23 +137,23 @@ impl ShardState {
         };
         let Some(level) = level else { return Ok(Some(0)) };
         let bucket = *buckets_of_day(day_of_bucket(newest.bucket)).start();
-        self.merge_tables(list, tables, TableKey { bucket, level, ..newest }, values_max, goes_on)
+        self.merge_tables(list, tables, TableKey { bucket, level, ..newest }, samples_max, goes_on)
     }
 
     /// Puts one table in the place of `tables` and answers its samples. `None`, and nothing has changed, when a series has more than
-    /// `values_max` values or `goes_on` answers false.
+    /// `samples_max` samples or `goes_on` answers false.
     fn merge_tables(
         &self,
         list: &TableList,
         tables: &[Arc<SortedTable>],
         key: TableKey,
-        values_max: usize,
+        samples_max: usize,
         goes_on: &dyn Fn() -> bool,
     ) -> Result<Option<u64>> {
         let (db, tombstones) = (&self.db, list.durable_tombstones());
         let mut hints = self.sealing.lock().hints.clone();
         let (mut writer, mut encoder) = (TableWriter::new(key), Encoder::new());
-        let mut merged = MergedTables::open(self, tables, &tombstones, values_max)?;
+        let mut merged = MergedTables::open(self, tables, &tombstones, samples_max)?;
         loop {
             let (metric, series) = match merged.read_next()? {
                 Next::Series(series) if goes_on() => series,
@@ -163,7 +163,7 @@ impl ShardState {
             let mut fresh = Hint::default();
             let hint = hints.get_mut(series as usize).unwrap_or(&mut fresh);
             writer.push(&mut encoder, metric, series, &merged.samples.timestamps, &merged.samples.values, hint);
-            writer.push_histograms(&mut encoder, metric, series, &merged.samples.histograms);
+            merged.samples.histograms.in_batches(|batch| writer.push_histograms(&mut encoder, metric, series, batch))?;
             writer.spill_if_large(&db.rocks, &db.files, db.options.spill_bytes)?;
         }
         // Open scans would keep the old files on disk.
@@ -197,7 +197,7 @@ pub(super) struct MergedTables<'a> {
     state: &'a ShardState,
     cursors: Vec<TableCursor<'a>>,
     tombstones: &'a Tombstones,
-    values_max: usize,
+    samples_max: usize,
     /// Of the series that was read last.
     pub samples: SeriesSamples,
 }
@@ -206,14 +206,13 @@ pub(super) struct MergedTables<'a> {
 pub(super) enum Next {
     /// A series that has samples.
     Series((MetricId, SeriesId)),
-    /// A series with more values than may be held. Nothing more can be read.
+    /// A series with more samples than may be held. Nothing more can be read.
     TooLarge,
     End,
 }
 
 impl<'a> MergedTables<'a> {
-    /// A sample counts as one of `values_max`, and so does each bucket of a histogram.
-    pub fn open(state: &'a ShardState, tables: &'a [Arc<SortedTable>], tombstones: &'a Tombstones, values_max: usize) -> Result<Self> {
+    pub fn open(state: &'a ShardState, tables: &'a [Arc<SortedTable>], tombstones: &'a Tombstones, samples_max: usize) -> Result<Self> {
         let rocks = &state.db.rocks;
         let mut cursors = Vec::new();
         for table in tables {
@@ -222,7 +221,7 @@ impl<'a> MergedTables<'a> {
                 cursors.push(TableCursor::open(rocks, table, ChunkKind::Histograms)?);
             }
         }
-        Ok(Self { state, cursors, tombstones, values_max, samples: SeriesSamples::default() })
+        Ok(Self { state, cursors, tombstones, samples_max, samples: SeriesSamples::default() })
     }
 
     /// Replaces `samples` by those of the next series.
@@ -235,12 +234,10 @@ impl<'a> MergedTables<'a> {
             let places = self.cursors.iter().filter_map(|cursor| cursor.place).map(|place| (place.metric, place.series));
             let Some((metric, series)) = places.min() else { return Ok(Next::End) };
             let veil = self.tombstones.of_series(series);
-            let mut buckets = 0;
             for cursor in &mut self.cursors {
-                let (from, histograms_from) = (samples.timestamps.len(), samples.histograms.len());
+                let from = samples.timestamps.len();
                 cursor.take_series(&self.state.db.rocks, metric, series, samples)?;
-                buckets += samples.histograms[histograms_from..].iter().map(|(_, histogram)| histogram.bucket_count()).sum::<usize>();
-                if samples.timestamps.len() + buckets > self.values_max {
+                if samples.timestamps.len() > self.samples_max {
                     return Ok(Next::TooLarge);
                 }
                 if !veil.is_empty() {
@@ -251,7 +248,7 @@ impl<'a> MergedTables<'a> {
             // Decoded timestamps of a whole day can be more than tables may hold.
             self.state.limit_table_memory();
             if !samples.timestamps.is_empty() {
-                samples.histograms = samples.take_histograms();
+                samples.merge();
                 return Ok(Next::Series((metric, series)));
             }
         }
@@ -264,22 +261,21 @@ pub(super) struct SeriesSamples {
     pub timestamps: Vec<i64>,
     /// Until they are merged, that of a histogram is the mark of its place in `histograms`.
     pub values: Vec<f64>,
-    pub histograms: Vec<Sample>,
+    pub histograms: EncodedSamples,
 }
 
 impl SeriesSamples {
-    /// Merges all samples, keeps the floats and returns the histograms.
-    fn take_histograms(&mut self) -> Vec<Sample> {
+    /// Merges all samples. Only floats are left in the columns.
+    fn merge(&mut self) {
         merge(&mut self.timestamps, &mut self.values);
-        if self.histograms.is_empty() {
-            return Vec::new();
+        if self.histograms.rows.is_empty() {
+            return;
         }
-        let mut found: Vec<Option<Sample>> = self.histograms.drain(..).map(Some).collect();
-        let mut newest = Vec::new();
+        let found = std::mem::take(&mut self.histograms.rows);
         let mut kept = 0;
         for at in 0..self.values.len() {
             match histogram::place_of_mark(self.values[at]) {
-                Some(place) => newest.extend(found.get_mut(place).and_then(Option::take)),
+                Some(place) => self.histograms.rows.extend(found.get(place)),
                 None => {
                     (self.timestamps[kept], self.values[kept]) = (self.timestamps[at], self.values[at]);
                     kept += 1;
@@ -288,7 +284,6 @@ impl SeriesSamples {
         }
         self.timestamps.truncate(kept);
         self.values.truncate(kept);
-        newest
     }
 }
 
@@ -329,10 +324,10 @@ impl<'a> TableCursor<'a> {
                         self.table.decode(rocks, chunk, i64::MIN, i64::MAX, &mut samples.timestamps, &mut samples.values)?;
                     }
                     ChunkKind::Histograms => {
-                        let from = samples.histograms.len();
-                        self.table.decode_histograms(chunk, i64::MIN..=i64::MAX, &mut samples.histograms)?;
-                        for place in from..samples.histograms.len() {
-                            samples.timestamps.push(samples.histograms[place].0);
+                        let from = samples.histograms.rows.len();
+                        self.table.add_histograms(chunk, i64::MIN..=i64::MAX, &mut samples.histograms)?;
+                        for place in from..samples.histograms.rows.len() {
+                            samples.timestamps.push(samples.histograms.rows[place].time_ms);
                             samples.values.push(histogram::mark_of_place(place));
                         }
                     }

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::chunk::Aggregates;
 use crate::fault::Result;
 use crate::head::HeadSamples;
-use crate::histogram;
+use crate::histogram::Histogram;
 use crate::index::{DAY_MS, day_of};
 use crate::labels::SeriesId;
 use crate::rollup::{Resolution, RollupBucket};
@@ -119,11 +119,10 @@ impl ShardState {
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         // New readers for each metric: they read ahead, and the next metric's chunks lie elsewhere.
         for of_metric in view.series.chunk_by_mut(|left, right| self.series.metric(left.id) == self.series.metric(right.id)) {
-            let mut reader = Reader::of_tables(Arc::clone(self), Arc::clone(&view.tables));
+            let mut reader = Reader::of_tables(Arc::clone(self), Arc::clone(&view.tables)).histograms_as(Histogram::marker);
             let mut rollups = Resolution::ALL.map(|resolution| (resolution, RolledSamples::new(resolution)));
             for SeriesView { id, seed, head } in of_metric {
                 reader.read_beside(*id, std::mem::take(head), parts[0].start_ms, &mut timestamps, &mut values)?;
-                reader.mark_histograms(&mut values);
                 parts[0].add(*seed, timestamps.iter().copied().zip(values.iter().map(|value| value.to_bits())));
                 for ((resolution, rolled), part) in rollups.iter_mut().zip(&mut parts[1..]) {
                     let days = &view.tables.rolled;
@@ -131,8 +130,8 @@ impl ShardState {
                     let is_kept =
                         |(time_ms, _): &(i64, u64)| days.0.get(&day_of(*time_ms)).is_some_and(|day| day.kept[*resolution as usize]);
                     part.add(*seed, rolled.buckets().iter().map(|bucket| (bucket.first_ms, hash_bucket(bucket))).filter(is_kept));
-                    let histograms = rolled.histograms.iter().map(|(time_ms, it)| (*time_ms, histogram::marker_of(&it.encoded())));
-                    part.add(*seed, histograms.filter(is_kept));
+                    let markers = rolled.histograms.iter().map(|sample| sample.map(|(time_ms, it)| (time_ms, it.marker().to_bits())));
+                    part.add(*seed, markers.collect::<Result<Vec<_>, _>>()?.into_iter().filter(is_kept));
                 }
             }
         }
@@ -149,14 +148,13 @@ impl ShardState {
 
     /// See [`crate::Shard::content_hash`].
     pub fn content_hash(self: &Arc<Self>, start_ms: i64) -> Result<u64> {
-        let mut reader = Reader::new(Arc::clone(self), false);
+        let mut reader = Reader::new(Arc::clone(self), false).histograms_as(Histogram::marker);
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         let mut total = 0u64;
         // All series: one without samples still counts by its labels.
         let all = self.series.index().matching(&[]);
         for series in all.to_vec() {
             reader.read(series, start_ms, i64::MAX, &mut timestamps, &mut values)?;
-            reader.mark_histograms(&mut values);
             let seed = self.hash_labels(series);
             let samples = timestamps.iter().zip(&values).map(|(time_ms, value)| hash_sample(seed, *time_ms, value.to_bits()));
             total = samples.fold(total.wrapping_add(seed), u64::wrapping_add);

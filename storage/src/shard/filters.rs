@@ -36,7 +36,9 @@ pub(super) struct Filter<'a> {
 impl<'a> Filter<'a> {
     pub fn new(state: &'a Arc<ShardState>, columns: &'a Columns) -> Self {
         let (neighbours, timestamps, values) = Default::default();
-        Self { state, columns, reader: Reader::new(Arc::clone(state), false), neighbours, timestamps, values }
+        // The sum of a stale histogram is the stale marker of floats.
+        let reader = Reader::new(Arc::clone(state), false).histograms_as(|histogram| histogram.sum);
+        Self { state, columns, reader, neighbours, timestamps, values }
     }
 
     /// For each sample, whether it is newer than all stored ones of its series.
@@ -120,8 +122,6 @@ impl<'a> Filter<'a> {
             return Ok(());
         }
         self.reader.read(series, *range_ms.start(), *range_ms.end(), &mut self.timestamps, &mut self.values)?;
-        let stale = self.reader.histograms().drain(..).filter(|(_, histogram)| histogram.is_stale());
-        stale.for_each(|(at, _)| self.values[at as usize] = f64::from_bits(STALE_MARKER_BITS));
         let is_stale = self.values.iter().map(|value| value.to_bits() == STALE_MARKER_BITS);
         self.neighbours.extend(self.timestamps.iter().copied().zip(is_stale));
         Ok(())

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::batch::{Columns, ConflictPolicy};
 use crate::fault::Result;
 use crate::head::SealedValues;
-use crate::histogram;
+use crate::histogram::{self, Histogram};
 use crate::index::day_of;
 use crate::labels::SeriesId;
 use crate::rollup::Resolution;
@@ -49,7 +49,7 @@ impl ShardState {
         };
         late.sort_unstable();
         // Where the last write wins, a value that cannot be read is simply replaced.
-        let mut reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins);
+        let mut reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins).histograms_as(Histogram::marker);
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         for bucket in late.chunk_by(|left, right| left.0 == right.0) {
             // The same range for all, so that the reader moves forward through each table.
@@ -58,7 +58,6 @@ impl ShardState {
             for samples in bucket.chunk_by(|left, right| left.2 == right.2) {
                 let series = samples[0].2;
                 reader.read(series, start_ms, end_ms, &mut timestamps, &mut values)?;
-                reader.mark_histograms(&mut values);
                 let value = |time: i64| timestamps.binary_search(&time).ok().map(|at| values[at].to_bits());
                 sealed.extend(samples.iter().map(|&(_, _, _, time)| ((series, time), value(time))));
             }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
-use crate::histogram::{self, Histogram, chunk::Sample};
+use crate::histogram::{self, EncodedSamples, Histogram, chunk::Sample};
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
@@ -22,19 +22,46 @@ use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry};
 use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList};
 use crate::tombstones::Veil;
 
-/// Buckets in the histograms of one series that a query may read: 256 MiB. A bucket that does not change takes a bit or less on disk.
-const QUERY_BUCKETS_MAX: usize = 32 << 20;
+/// The memory of the histograms of one series in one read. A bucket that does not change takes a bit or less on disk.
+const HISTOGRAM_BYTES_MAX: usize = 256 << 20;
+/// The samples of one series that a query may read: all that a day can have, so that a backup is never refused for them.
+const QUERY_SAMPLES_MAX: usize = DAY_MS as usize;
 
-/// The buckets that may still be decoded for the present series.
-#[derive(Clone, Copy)]
-struct BucketsLeft(usize);
+/// The histograms of the present series, in any order and including replaced ones; the values refer to them by position.
+#[derive(Default)]
+struct Found {
+    histograms: Vec<Option<Histogram>>,
+    bytes: usize,
+    /// If set, histograms are not kept, and this makes their values.
+    as_float: Option<fn(&Histogram) -> f64>,
+}
 
-impl BucketsLeft {
-    fn take<'a>(&mut self, histograms: impl IntoIterator<Item = &'a Histogram>) -> Result<()> {
-        let refused = || StorageError::Refused("one series has too many histogram buckets in this range; ask for a shorter one".to_owned());
-        self.0 = self.0.checked_sub(histograms.into_iter().map(Histogram::bucket_count).sum()).ok_or_else(refused)?;
+impl Found {
+    /// The value that stands for a histogram.
+    fn add(&mut self, histogram: Histogram) -> Result<f64> {
+        if let Some(as_float) = self.as_float {
+            return Ok(as_float(&histogram));
+        }
+        self.bytes += histogram.memory_bytes();
+        if self.bytes > HISTOGRAM_BYTES_MAX {
+            return Err(too_many("histogram buckets"));
+        }
+        self.histograms.push(Some(histogram));
+        Ok(histogram::mark_of_place(self.histograms.len() - 1))
+    }
+
+    fn append(&mut self, samples: &EncodedSamples, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
+        for sample in samples.iter() {
+            let (time_ms, histogram) = sample?;
+            values.push(self.add(histogram)?);
+            timestamps.push(time_ms);
+        }
         Ok(())
     }
+}
+
+fn too_many(what: &str) -> StorageError {
+    StorageError::Refused(format!("one series has too many {what} in this range; ask for a shorter one"))
 }
 
 /// Reads the samples of one shard. Not shared between threads; make one for each.
@@ -47,12 +74,10 @@ pub struct Reader {
     /// Tables that may hold samples of the range, from old to new.
     sources: Vec<(Arc<SortedTable>, Source)>,
     head: HeadSamples,
-    /// The histograms read, in any order and including replaced ones; the values refer to them by position.
-    found: Vec<Option<Histogram>>,
-    sealed_histograms: Vec<Sample>,
+    found: Found,
+    sealed_histograms: EncodedSamples,
     histograms: Vec<(u32, Histogram)>,
     rolled: Option<RolledSamples>,
-    buckets_left: BucketsLeft,
 }
 
 /// Where a table's chunks come from.
@@ -67,12 +92,10 @@ impl Reader {
     pub(crate) fn new(state: Arc<ShardState>, skips_damage: bool) -> Self {
         let tables = state.tables.list();
         let (head, found, sealed_histograms, histograms) = Default::default();
-        let buckets_left = BucketsLeft(usize::MAX);
         Self {
             state,
             skips_damage,
             tables,
-            buckets_left,
             range: None,
             sources: Vec::new(),
             head,
@@ -102,11 +125,10 @@ impl Reader {
         self.merge_all(series, start_ms, i64::MAX, timestamps, values)
     }
 
-    /// Replaces the values of the histograms that were read last by their markers, which compare as the histograms do.
-    pub(super) fn mark_histograms(&mut self, values: &mut [f64]) {
-        for (at, histogram) in self.histograms.drain(..) {
-            values[at as usize] = f64::from_bits(histogram::marker_of(&histogram.encoded()));
-        }
+    /// Makes `read` return a float in place of each histogram. Such a read is never refused, as `apply` needs it.
+    pub(super) fn histograms_as(mut self, as_float: fn(&Histogram) -> f64) -> Self {
+        self.found.as_float = Some(as_float);
+        self
     }
 
     /// Makes `read` include rollups, in this resolution where it is kept. Rolled-up histograms are returned as samples, with the nearest
@@ -129,8 +151,8 @@ impl Reader {
     /// Replaces the columns by the samples of a series in `start_ms..=end_ms`: times rise strictly. An
     /// unknown series has none. Where [`Self::histograms`] names a sample, its value means nothing.
     ///
-    /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read. `Refused`, with rollups only, when
-    /// the histograms of the series have more than 32 million buckets in the range.
+    /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read. `Refused` when the histograms of the
+    /// series take more than 256 MiB in the range, or, with rollups only, when it has more than 86.4 million samples there.
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         self.head.clear();
         let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
@@ -149,10 +171,9 @@ impl Reader {
     fn merge_all(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         timestamps.clear();
         values.clear();
-        self.found.clear();
+        self.found.histograms.clear();
+        self.found.bytes = 0;
         self.histograms.clear();
-        // Only queries read rollups. What `apply` reads must not be refused.
-        self.buckets_left = BucketsLeft(if self.rolled.is_some() { QUERY_BUCKETS_MAX } else { usize::MAX });
         if self.range != Some((start_ms, end_ms)) {
             self.range = Some((start_ms, end_ms));
             let rocks = &self.state.db.rocks;
@@ -168,11 +189,7 @@ impl Reader {
             read.or_else(
                 |error| if self.skips_damage && error.is_damage() { self.state.noting(Err(error)).or(Ok(())) } else { Err(error) },
             )?;
-            for (time, histogram) in rolled.histograms.drain(..) {
-                timestamps.push(time);
-                values.push(histogram::mark_of_place(self.found.len()));
-                self.found.push(Some(histogram));
-            }
+            self.found.append(&rolled.histograms, timestamps, values)?;
         }
         veil.cut_parts(&self.head.parts, &mut self.head.timestamps, &mut self.head.values);
         let sealed_rise = self.read_sealed(series, start_ms, end_ms, &veil, timestamps, values)?;
@@ -189,9 +206,9 @@ impl Reader {
         if let Some(rolled) = self.rolled.as_ref().filter(|rolled| rolled.last_ms().is_some()) {
             leave_out_covered(rolled, timestamps, values);
         }
-        if !self.found.is_empty() {
+        if !self.found.histograms.is_empty() {
             let places = values.iter().enumerate().filter_map(|(at, value)| Some((at, histogram::place_of_mark(*value)?)));
-            self.histograms.extend(places.filter_map(|(at, place)| Some((at as u32, self.found.get_mut(place)?.take()?))));
+            self.histograms.extend(places.filter_map(|(at, place)| Some((at as u32, self.found.histograms.get_mut(place)?.take()?))));
         }
         Ok(())
     }
@@ -203,15 +220,9 @@ impl Reader {
 
     /// Decodes the head's histograms; `values` are those that came from the head.
     fn take_from_head(&mut self, values: &mut [f64]) -> Result<()> {
-        let first = self.found.len();
-        for encoded in &self.head.histograms {
-            let histogram = Histogram::decode(encoded)?;
-            self.buckets_left.take([&histogram])?;
-            self.found.push(Some(histogram));
-        }
         for value in values {
             if let Some(place) = histogram::place_of_mark(*value) {
-                *value = histogram::mark_of_place(first + place);
+                *value = self.found.add(Histogram::decode(&self.head.histograms[place])?)?;
             }
         }
         Ok(())
@@ -238,7 +249,6 @@ impl Reader {
                 Source::Memory(chunks) => {
                     chunks.read(series, start_ms, end_ms, timestamps, values)?;
                     chunks.read_histograms(series, start_ms..=end_ms, histograms)?;
-                    self.buckets_left.take(histograms.iter().map(|(_, histogram)| histogram))?;
                 }
                 Source::Disk(floats, more) => {
                     let metric = *metric.get_or_insert_with(|| state.series.metric(series));
@@ -250,11 +260,7 @@ impl Reader {
                         floats.each(rocks, &chunks, all_parts, |_, chunk| table.decode(rocks, chunk, start_ms, end_ms, timestamps, values));
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
                         let chunks = TableChunks { table, kind: ChunkKind::Histograms };
-                        outcome = more.each(rocks, &chunks, all_parts, |_, chunk| {
-                            let before = histograms.len();
-                            table.decode_histograms(chunk, start_ms..=end_ms, histograms)?;
-                            self.buckets_left.take(histograms[before..].iter().map(|(_, histogram)| histogram))
-                        });
+                        outcome = more.each(rocks, &chunks, all_parts, |_, chunk| table.add_histograms(chunk, start_ms..=end_ms, histograms));
                     }
                     if let Err(error) = outcome {
                         timestamps.truncate(from);
@@ -277,11 +283,13 @@ impl Reader {
                     }
                 }
             }
-            rise &= histograms.is_empty() && rises(&timestamps[from.saturating_sub(1)..timestamps.len().min(from + 1)]);
-            for (time, histogram) in histograms.drain(..) {
-                timestamps.push(time);
-                values.push(histogram::mark_of_place(self.found.len()));
-                self.found.push(Some(histogram));
+            rise &= histograms.rows.is_empty() && rises(&timestamps[from.saturating_sub(1)..timestamps.len().min(from + 1)]);
+            // Only queries read rollups.
+            if self.rolled.is_some() && timestamps.len() > QUERY_SAMPLES_MAX {
+                return Err(too_many("samples"));
+            }
+            if !histograms.rows.is_empty() {
+                self.found.append(histograms, timestamps, values)?;
             }
             if !veil.is_empty() {
                 veil.cut(u64::from(table.key.seal), from..timestamps.len(), timestamps, values);

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use crate::batch::{self, BatchReader, Columns, ConflictPolicy};
 use crate::chunk::Encoder;
 use crate::fault::{Result, StorageError};
-use crate::histogram;
+use crate::histogram::EncodedSamples;
 use crate::index::{DAY_MS, MetricId, day_of};
 use crate::labels::SeriesId;
 use crate::rocks::Caching;
@@ -67,9 +67,9 @@ impl ShardState {
                 return Err(closing());
             }
             self.limit_table_memory();
-            let samples = (&merged.samples.timestamps[..], &merged.samples.values[..], &merged.samples.histograms[..]);
+            let samples = (&merged.samples.timestamps[..], &merged.samples.values[..], &merged.samples.histograms);
             for resolution in Resolution::ALL.into_iter().filter(|resolution| !self.is_past(day, now_ms, *resolution)) {
-                bytes.rollups[resolution as usize] += rollups::record_bytes(&mut encoder, day, resolution, samples);
+                bytes.rollups[resolution as usize] += rollups::record_bytes(&mut encoder, day, resolution, samples)?;
             }
         }
         self.measured_days.lock().insert(day, bytes);
@@ -285,10 +285,10 @@ impl ShardState {
                         writer.replace_buckets(key, place.day, &buckets);
                     }
                     RollupKind::Histograms => {
-                        let mut samples = Vec::new();
-                        histogram::chunk::decode(record, base_of(place.day), i64::MIN, i64::MAX, &mut samples)?;
-                        samples.retain(|(time, _)| !touches(*time, *time));
-                        writer.replace_histograms(key, place.day, &samples);
+                        let mut samples = EncodedSamples::default();
+                        samples.add(record, base_of(place.day), i64::MIN..=i64::MAX)?;
+                        samples.rows.retain(|row| !touches(row.time_ms, row.time_ms));
+                        writer.replace_histograms(key, place.day, &samples)?;
                     }
                 }
                 scan.advance();

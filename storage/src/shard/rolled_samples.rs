@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::fault::Result;
-use crate::histogram::{self, chunk::Sample};
+use crate::histogram::EncodedSamples;
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
 use crate::rollup::{self, Resolution, RollupBucket, Thinned};
@@ -33,7 +33,7 @@ pub(super) struct RolledSamples {
     /// Which of the buckets touch the range.
     touching: Range<usize>,
     /// The histograms of the last series, including those next to the range.
-    pub histograms: Vec<Sample>,
+    pub histograms: EncodedSamples,
 }
 
 impl Entries for RollupMonth {
@@ -141,11 +141,11 @@ impl RolledSamples {
             let key = month(RollupKind::Histograms);
             self.windows.entry(key).or_default().each(&state.db.rocks, &key, places, |place, record| {
                 let Some(cleaned) = cleaned(place.day) else { return Ok(()) };
-                let from = self.histograms.len();
+                let from = self.histograms.rows.len();
                 // Include the neighbours of the range: a reader may interpolate between the few that are left.
                 let (first_ms, last_ms) = (start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
-                histogram::chunk::decode(record, base_of(place.day), first_ms, last_ms, &mut self.histograms)?;
-                retain_from(&mut self.histograms, from, |(time, _)| !veil.touches(cleaned, *time, *time));
+                self.histograms.add(record, base_of(place.day), first_ms..=last_ms)?;
+                retain_from(&mut self.histograms.rows, from, |row| !veil.touches(cleaned, row.time_ms, row.time_ms));
                 Ok(())
             })?;
         }

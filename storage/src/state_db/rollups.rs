@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::chunk::Encoder;
 use crate::encoding::varint::{self, Cursor};
 use crate::fault::{Result, StorageError};
-use crate::histogram::{self, Counts, ResetHint, chunk::Sample};
+use crate::histogram::{Counts, EncodedSamples, Histogram, ResetHint};
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
 use crate::rocks::{Batch, Caching, Durability, Rocks};
@@ -233,7 +233,7 @@ impl<'a> RollupWriter<'a> {
     }
 
     /// Rolls up a series' samples of the day, which are in the order of time.
-    pub fn push(&mut self, (metric, series): (MetricId, SeriesId), times: &[i64], values: &[f64], histograms: &[Sample]) -> Result<()> {
+    pub fn push(&mut self, (metric, series): (MetricId, SeriesId), times: &[i64], values: &[f64], histograms: &EncodedSamples) -> Result<()> {
         let place = RollupPlace { metric, series, day: self.day };
         let kept = self.kept;
         for resolution in Resolution::ALL.into_iter().filter(|resolution| kept[*resolution as usize]) {
@@ -241,7 +241,7 @@ impl<'a> RollupWriter<'a> {
             let mut buckets = Vec::new();
             rollup::fold(times, values, width_ms, &mut buckets);
             self.put_buckets(resolution, place, buckets)?;
-            self.put_histograms(resolution, place, one_of_each_bucket(histograms, width_ms))?;
+            self.put_histograms(resolution, place, one_of_each_bucket(histograms, width_ms)?)?;
         }
         self.write_if_large()
     }
@@ -290,30 +290,30 @@ impl<'a> RollupWriter<'a> {
         self.batch.put(FAMILY_ROLLUPS, key, &record);
     }
 
-    fn put_histograms(&mut self, resolution: Resolution, place: RollupPlace, mut samples: Vec<Sample>) -> Result<()> {
-        if samples.is_empty() {
+    fn put_histograms(&mut self, resolution: Resolution, place: RollupPlace, mut samples: EncodedSamples) -> Result<()> {
+        if samples.rows.is_empty() {
             return Ok(());
         }
         let key = self.month(resolution, RollupKind::Histograms).key(place);
         if self.merges
             && let Some(known) = self.rocks.get(FAMILY_ROLLUPS, &key)?
         {
-            histogram::chunk::decode(&known, base_of(self.day), i64::MIN, i64::MAX, &mut samples)?;
-            samples.sort_by_key(|sample| sample.0);
-            samples.dedup_by_key(|sample| sample.0);
+            samples.add(&known, base_of(self.day), i64::MIN..=i64::MAX)?;
+            samples.rows.sort_by_key(|row| row.time_ms);
+            samples.rows.dedup_by_key(|row| row.time_ms);
         }
-        self.replace_histograms(&key, self.day, &samples);
-        Ok(())
+        self.replace_histograms(&key, self.day, &samples)
     }
 
     /// Replaces a record of a day; removes it when nothing is left.
-    pub fn replace_histograms(&mut self, key: &[u8], day: i64, samples: &[Sample]) {
-        if samples.is_empty() {
-            return self.batch.delete(FAMILY_ROLLUPS, key);
-        }
+    pub fn replace_histograms(&mut self, key: &[u8], day: i64, samples: &EncodedSamples) -> Result<()> {
         let mut record = Vec::new();
-        histogram::chunk::encode(&mut self.encoder, base_of(day), samples, &mut record);
-        self.batch.put(FAMILY_ROLLUPS, key, &record);
+        samples.encode(&mut self.encoder, base_of(day), &mut record)?;
+        match record.is_empty() {
+            true => self.batch.delete(FAMILY_ROLLUPS, key),
+            false => self.batch.put(FAMILY_ROLLUPS, key, &record),
+        }
+        Ok(())
     }
 
     fn month(&self, resolution: Resolution, kind: RollupKind) -> RollupMonth {
@@ -322,18 +322,15 @@ impl<'a> RollupWriter<'a> {
 }
 
 /// Bytes that a series' samples of a day take as records of one resolution, before compression.
-pub(crate) fn record_bytes(encoder: &mut Encoder, day: i64, resolution: Resolution, samples: (&[i64], &[f64], &[Sample])) -> u64 {
+pub(crate) fn record_bytes(encoder: &mut Encoder, day: i64, resolution: Resolution, samples: (&[i64], &[f64], &EncodedSamples)) -> Result<u64> {
     let (times, values, histograms) = samples;
     let (mut buckets, mut records) = (Vec::new(), Vec::new());
     rollup::fold(times, values, resolution.width_ms(), &mut buckets);
     if !buckets.is_empty() {
         rollup::encode(base_of(day), &buckets, encoder, &mut records);
     }
-    let histograms = one_of_each_bucket(histograms, resolution.width_ms());
-    if !histograms.is_empty() {
-        histogram::chunk::encode(encoder, base_of(day), &histograms, &mut records);
-    }
-    (STORED_KEY_BYTES + records.len()) as u64
+    one_of_each_bucket(histograms, resolution.width_ms())?.encode(encoder, base_of(day), &mut records)?;
+    Ok((STORED_KEY_BYTES + records.len()) as u64)
 }
 
 /// What the times in the records of a day are counted from.
@@ -342,15 +339,24 @@ pub(crate) fn base_of(day: i64) -> i64 {
 }
 
 /// The last histogram of each bucket, and those around each reset of the counter, so that rates stay what they were.
-fn one_of_each_bucket(samples: &[Sample], width_ms: i64) -> Vec<Sample> {
-    let bucket = |at: usize| rollup::bucket_of(samples[at].0, width_ms);
-    let is_last = |at: usize| at + 1 == samples.len() || bucket(at) != bucket(at + 1);
-    let is_reset = |at: usize| at > 0 && at < samples.len() && has_reset(&samples[at - 1], &samples[at]);
-    let kept = (0..samples.len()).filter(|&at| !samples[at].1.is_stale() && (is_last(at) || is_reset(at) || is_reset(at + 1)));
-    kept.map(|at| samples[at].clone()).collect()
+fn one_of_each_bucket(samples: &EncodedSamples, width_ms: i64) -> Result<EncodedSamples> {
+    let mut kept = samples.clone();
+    kept.rows.clear();
+    let (mut decoded, mut follows_reset) = (samples.iter(), false);
+    let mut next = decoded.next().transpose()?;
+    for row in &samples.rows {
+        let Some((time_ms, histogram)) = std::mem::replace(&mut next, decoded.next().transpose()?) else { break };
+        let is_last = next.as_ref().is_none_or(|(next_ms, _)| rollup::bucket_of(*next_ms, width_ms) != rollup::bucket_of(time_ms, width_ms));
+        let precedes_reset = next.as_ref().is_some_and(|(_, next)| has_reset(&histogram, next));
+        if !histogram.is_stale() && (is_last || follows_reset || precedes_reset) {
+            kept.rows.push(*row);
+        }
+        follows_reset = precedes_reset;
+    }
+    Ok(kept)
 }
 
-fn has_reset((_, before): &Sample, (_, after): &Sample) -> bool {
+fn has_reset(before: &Histogram, after: &Histogram) -> bool {
     let count = |counts: &Counts| match counts {
         Counts::Integer { count, .. } => *count as f64,
         Counts::Float { count, .. } => *count,

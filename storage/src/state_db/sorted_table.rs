@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::chunk::{ChunkView, TimesPlace, TimesView, positions_of};
 use crate::fault::{Result, StorageError};
-use crate::histogram::{self, chunk::Sample};
+use crate::histogram::EncodedSamples;
 use crate::labels::{SeriesId, ShardId};
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::keys::{
@@ -183,7 +183,7 @@ impl SortedTable {
         metric: u32,
         series: SeriesId,
         range: RangeInclusive<i64>,
-        samples: &mut Vec<Sample>,
+        samples: &mut EncodedSamples,
     ) -> Result<()> {
         if !self.has_histograms(rocks)? {
             return Ok(());
@@ -191,14 +191,14 @@ impl SortedTable {
         match self.chunks() {
             Some(chunks) => chunks.read_histograms(series, range, samples),
             None => {
-                self.scan_one(rocks, ChunkKind::Histograms, metric, series, |chunk| self.decode_histograms(chunk, range.clone(), samples))
+                self.scan_one(rocks, ChunkKind::Histograms, metric, series, |chunk| self.add_histograms(chunk, range.clone(), samples))
             }
         }
     }
 
     /// Appends the histograms of one chunk of this table that lie in the range.
-    pub fn decode_histograms(&self, chunk: &[u8], range: RangeInclusive<i64>, samples: &mut Vec<Sample>) -> Result<()> {
-        Ok(histogram::chunk::decode(chunk, bucket_start(self.key.bucket), *range.start(), *range.end(), samples)?)
+    pub fn add_histograms(&self, chunk: &[u8], range: RangeInclusive<i64>, samples: &mut EncodedSamples) -> Result<()> {
+        Ok(samples.add(chunk, bucket_start(self.key.bucket), range)?)
     }
 
     /// Calls `each` with every chunk of one kind that a series has on disk.
@@ -300,9 +300,9 @@ impl RecentChunks {
     }
 
     /// Appends the histograms of a series that lie in the range.
-    pub fn read_histograms(&self, series: SeriesId, range: RangeInclusive<i64>, samples: &mut Vec<Sample>) -> Result<()> {
+    pub fn read_histograms(&self, series: SeriesId, range: RangeInclusive<i64>, samples: &mut EncodedSamples) -> Result<()> {
         for chunk in self.histograms.of_series(series) {
-            histogram::chunk::decode(chunk, bucket_start(self.bucket), *range.start(), *range.end(), samples)?;
+            samples.add(chunk, bucket_start(self.bucket), range.clone())?;
         }
         Ok(())
     }

@@ -66,7 +66,7 @@ impl TableWriter {
         }
     }
 
-    /// Adds all histograms that a series has in this table.
+    /// Adds histograms of a series. Those of one series must come one call after the other, in the order of time.
     pub fn push_histograms(&mut self, encoder: &mut Encoder, metric: MetricId, series: SeriesId, samples: &[Sample]) {
         self.samples += samples.len() as u64;
         let start = self.bytes.len();
@@ -74,8 +74,11 @@ impl TableWriter {
         for samples in samples.chunk_by(|left, right| bucket_of(left.0) == bucket_of(right.0)) {
             histogram::chunk::encode(encoder, bucket_start(self.key.bucket), samples, &mut self.bytes);
         }
-        if start < self.bytes.len() {
-            self.histograms.push((ChunkPlace { metric, series, part: 0 }, start..self.bytes.len()));
+        let (place, end) = (ChunkPlace { metric, series, part: 0 }, self.bytes.len());
+        match self.histograms.last_mut() {
+            Some((last, bytes)) if *last == place => bytes.end = end,
+            _ if start < end => self.histograms.push((place, start..end)),
+            _ => {}
         }
     }
 
