@@ -10,7 +10,7 @@ use crate::remote_read::samples_answer::put_series;
 use crate::stored_series::StoredSeries;
 
 /// The body of a metadata request.
-pub fn encode_metadata(entries: &[Metadata]) -> Vec<u8> {
+pub fn encode_metadata<'a>(entries: impl IntoIterator<Item = &'a Metadata>) -> Vec<u8> {
     let mut plain = Vec::new();
     for entry in entries {
         put_message(&mut plain, 3, |out| {

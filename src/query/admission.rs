@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use promql::source::SourceError;
+
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::query::failure::QueryFailure;
 
@@ -69,31 +71,47 @@ impl Admitted {
     }
 }
 
-/// Sets the cancel flag if dropped before [`Cancel::done`]. A handler's future is dropped when its client disconnects.
-pub struct Cancel {
-    flag: Arc<AtomicBool>,
-    is_done: bool,
+/// When the work for a read must stop: at a time, or as soon as its client has disconnected.
+#[derive(Clone)]
+pub struct Deadline {
+    pub at: Instant,
+    pub is_canceled: Arc<AtomicBool>,
 }
 
+impl Deadline {
+    /// A deadline that nobody cancels.
+    pub fn at(at: Instant) -> Deadline {
+        Deadline { at, is_canceled: Arc::default() }
+    }
+
+    /// Fails if the work must stop. `doing` completes "query timed out while …".
+    pub fn check(&self, doing: &str) -> Result<(), SourceError> {
+        if self.is_canceled.load(Ordering::Relaxed) || Instant::now() >= self.at { Err(self.error(doing)) } else { Ok(()) }
+    }
+
+    /// The error of work that has stopped for this deadline.
+    pub fn error(&self, doing: &str) -> SourceError {
+        match self.is_canceled.load(Ordering::Relaxed) {
+            true => SourceError::Canceled(format!("query was canceled while {doing}")),
+            false => SourceError::Timeout(format!("query timed out while {doing}")),
+        }
+    }
+}
+
+/// Cancels its deadlines when it is dropped. It is kept by what waits for the work: a handler's future and a response's body are dropped
+/// when their client disconnects.
+#[derive(Default)]
+pub struct Cancel(Arc<AtomicBool>);
+
 impl Cancel {
-    pub fn new() -> Cancel {
-        Cancel { flag: Arc::new(AtomicBool::new(false)), is_done: false }
-    }
-
-    pub fn flag(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.flag)
-    }
-
-    pub fn done(mut self) {
-        self.is_done = true;
+    pub fn deadline(&self, at: Instant) -> Deadline {
+        Deadline { at, is_canceled: Arc::clone(&self.0) }
     }
 }
 
 impl Drop for Cancel {
     fn drop(&mut self) {
-        if !self.is_done {
-            self.flag.store(true, Ordering::Relaxed);
-        }
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 
@@ -102,7 +120,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn aplace_is_free_when_all_who_work_for_the_read_are_done() {
+    async fn a_place_is_free_when_all_who_work_for_the_read_are_done() {
         let admission = Admission::new("queries", 1, Duration::from_millis(50));
         let first = admission.enter(&Client::Node).await.expect("free");
         let worker = first.clone();
@@ -117,13 +135,11 @@ mod tests {
 
     #[test]
     fn dropping_a_query_half_way_cancels_it() {
-        let cancel = Cancel::new();
-        let flag = cancel.flag();
+        let cancel = Cancel::default();
+        let deadline = cancel.deadline(Instant::now() + Duration::from_secs(3600));
+        assert!(deadline.check("testing").is_ok());
+        assert!(matches!(cancel.deadline(Instant::now()).check("testing"), Err(SourceError::Timeout(_))));
         drop(cancel);
-        assert!(flag.load(Ordering::Relaxed));
-        let cancel = Cancel::new();
-        let flag = cancel.flag();
-        cancel.done();
-        assert!(!flag.load(Ordering::Relaxed));
+        assert!(matches!(deadline.check("testing"), Err(SourceError::Canceled(_))));
     }
 }

@@ -1,8 +1,6 @@
 //! Evaluates a part of another node's query over one local replica.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::time::Instant;
 
 use promql::engine::{Engine, QueryError, QueryOptions};
 use promql::matcher::Matcher;
@@ -13,6 +11,7 @@ use storage::Shard;
 use tokio::sync::mpsc;
 use tonic::Status;
 
+use crate::query::admission::Deadline;
 use crate::query::shards::convert::matchers_to_disk;
 use crate::query::shards::local::LocalCursor;
 use crate::self_metrics::SelfMetrics;
@@ -24,7 +23,7 @@ pub struct ShardSource {
     pub oldest_ms: i64,
     /// Enforced matchers, added to every selector of the query.
     pub conditions: Vec<Matcher>,
-    pub deadline: Instant,
+    pub deadline: Deadline,
     pub metrics: Arc<SelfMetrics>,
 }
 
@@ -36,20 +35,20 @@ impl Source for ShardSource {
         }
         let (replica, metrics) = (Arc::clone(&self.replica), Arc::clone(&self.metrics));
         let matchers = matchers_to_disk(request.matchers.iter().chain(&self.conditions))?;
-        let cursor = LocalCursor::open(replica, &matchers, (start_ms, request.end_ms), &request.hints, self.deadline, metrics)?;
+        let cursor = LocalCursor::open(replica, &matchers, (start_ms, request.end_ms), &request.hints, &self.deadline, metrics)?;
         Ok(vec![Box::new(cursor)])
     }
 }
 
-/// Evaluates and sends the result frame by frame. Stops early when `cancel` is set because the client disconnected.
+/// Evaluates and sends the result frame by frame.
 pub fn send_evaluated(
     engine: &Engine,
     source: &ShardSource,
     subplan: &Subplan,
-    cancel: Arc<AtomicBool>,
     sender: &mpsc::Sender<Result<wire::EvaluateFrame, Status>>,
 ) -> Result<(), Status> {
-    let limits = QueryOptions { cancel: Some(cancel), deadline: Some(source.deadline), ..QueryOptions::default() };
+    let Deadline { at, is_canceled } = source.deadline.clone();
+    let limits = QueryOptions { cancel: Some(is_canceled), deadline: Some(at), ..QueryOptions::default() };
     let send = |frame: Vec<u8>| {
         let frame = wire::EvaluateFrame { frame: frame.into() };
         sender.blocking_send(Ok(frame)).map_err(|_| QueryError::Source(SourceError::Canceled("the client has gone".to_string())))

@@ -1,7 +1,7 @@
 //! Exemplars and metadata over all shards, for `/api/v1/query_exemplars` and `/api/v1/metadata`.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::sync::Arc;
 
 use promql::labels::Labels;
 use promql::matcher::Matcher;
@@ -10,7 +10,7 @@ use proto::query as wire;
 use storage::{Exemplar, Metadata, MetricType};
 
 use crate::config::Consistency;
-use crate::query::admission::Admitted;
+use crate::query::admission::{Admitted, Cancel};
 use crate::query::failure::QueryFailure;
 use crate::query::label_queries::Found;
 use crate::query::runner::Runner;
@@ -33,6 +33,9 @@ pub struct ExemplarScope {
 /// The exemplars of one series, in the order of time.
 pub type SeriesExemplars = (Labels, Vec<Exemplar>);
 
+/// The entries of each metric, latest first. Their texts are shared with the local replicas.
+pub type MetadataByMetric = BTreeMap<String, Vec<Arc<Metadata>>>;
+
 impl Runner {
     /// Series with exemplars in the scope, sorted by labels.
     pub async fn exemplars(&self, scope: ExemplarScope, admitted: &Admitted) -> Result<Found<Vec<SeriesExemplars>>, QueryFailure> {
@@ -49,10 +52,10 @@ impl Runner {
         metric: Option<String>,
         consistency: Consistency,
         admitted: &Admitted,
-    ) -> Result<(BTreeMap<String, Vec<Metadata>>, Vec<String>), QueryFailure> {
+    ) -> Result<(MetadataByMetric, Vec<String>), QueryFailure> {
         let (items, warnings) =
             self.of_all_shards(consistency, admitted, move |source, shard| metadata_of_shard(source, metric.as_deref(), shard)).await?;
-        let mut by_metric: BTreeMap<String, Vec<Metadata>> = BTreeMap::new();
+        let mut by_metric: MetadataByMetric = BTreeMap::new();
         for entry in items {
             by_metric.entry(entry.metric.clone()).or_default().push(entry);
         }
@@ -73,17 +76,16 @@ impl Runner {
         let deadline = admitted.deadline();
         let admitted = admitted.clone();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
-        let source = self.source(replicas, consistency, deadline);
+        let cancel = Cancel::default();
+        let source = self.source(replicas, consistency, cancel.deadline(deadline));
         let job = spawn_blocking(move || {
             let _held = admitted;
             let mut items = Vec::new();
             for shard in 0..source.replicas.shards() {
-                if Instant::now() > source.deadline {
-                    return Err(SourceError::Timeout("query timed out while asking the shards".to_string()));
-                }
+                source.deadline.check("asking the shards")?;
                 items.extend(of_shard(&source, shard)?);
             }
-            Ok(items)
+            Ok::<_, SourceError>(items)
         });
         let items = job.await.map_err(|error| QueryFailure::Internal(format!("ask the shards: {error}")))??;
         Ok((items, warnings))
@@ -93,7 +95,7 @@ impl Runner {
 fn exemplars_of_shard(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
     if let Some(replica) = source.replicas.local(shard) {
         let selectors = scope.selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>()?;
-        let found = select_any_until(&selectors, source.deadline, |selectors| replica.exemplars(selectors, scope.start_ms, scope.end_ms))?;
+        let found = select_any_until(&selectors, &source.deadline, |selectors| replica.exemplars(selectors, scope.start_ms, scope.end_ms))?;
         return Ok(found.into_iter().map(|(labels, exemplars)| (labels_from_disk(labels), exemplars)).collect());
     }
     source.runtime.block_on(remote_exemplars(source, scope, shard))
@@ -129,14 +131,14 @@ pub fn series_to_wire(labels: Vec<u8>, exemplars: Vec<Exemplar>) -> wire::Series
     wire::SeriesExemplars { labels: labels.into(), exemplars: exemplars.into_iter().map(exemplar).collect() }
 }
 
-fn metadata_of_shard(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Metadata>, SourceError> {
+fn metadata_of_shard(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
     match source.replicas.local(shard) {
         Some(replica) => Ok(replica.metadata(metric)),
         None => source.runtime.block_on(remote_metadata(source, metric, shard)),
     }
 }
 
-async fn remote_metadata(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Metadata>, SourceError> {
+async fn remote_metadata(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
     let selection = source.selection(shard, Vec::new(), i64::MIN, i64::MAX);
     let request = wire::MetadataRequest { selection: Some(selection), metric: metric.map(str::to_string) };
     let answer = source.peers.ask(shard, |mut client| {
@@ -144,7 +146,7 @@ async fn remote_metadata(source: &ClusterSource, metric: Option<&str>, shard: u3
         async move { client.metadata(request).await }
     });
     let answer = answer.await.map_err(|status| source_error(shard, &status))?;
-    Ok(answer.into_inner().entries.into_iter().map(metadata_from_wire).collect())
+    Ok(answer.into_inner().entries.into_iter().map(metadata_from_wire).map(Arc::new).collect())
 }
 
 fn metadata_from_wire(entry: wire::MetricMetadata) -> Metadata {
@@ -153,7 +155,8 @@ fn metadata_from_wire(entry: wire::MetricMetadata) -> Metadata {
 }
 
 /// Converts for a response to a peer.
-pub fn metadata_to_wire(entry: Metadata) -> wire::MetricMetadata {
+pub fn metadata_to_wire(entry: Arc<Metadata>) -> wire::MetricMetadata {
+    let entry = Arc::unwrap_or_clone(entry);
     wire::MetricMetadata { metric: entry.metric, metric_type: entry.metric_type as u32, help: entry.help, unit: entry.unit }
 }
 
@@ -169,6 +172,6 @@ mod tests {
         let series = series_from_wire(series_to_wire(canonical, vec![exemplar.clone()]));
         assert_eq!(series, (Labels::from_pairs([("__name__", "up")]), vec![exemplar]));
         let entry = Metadata { metric: "up".into(), metric_type: MetricType::StateSet, help: "h".into(), unit: "u".into() };
-        assert_eq!(metadata_from_wire(metadata_to_wire(entry.clone())), entry);
+        assert_eq!(metadata_from_wire(metadata_to_wire(entry.clone().into())), entry);
     }
 }

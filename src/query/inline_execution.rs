@@ -38,10 +38,10 @@ impl InlineExecution {
 
     /// Runs `work` inline if `may` is set and work with this hash was quick the last time, otherwise on a blocking thread. `work` receives
     /// the time at which it must fail with [`QueryFailure::Timeout`].
-    pub async fn run<T, F>(&self, hash: u64, may: bool, deadline: Instant, work: F) -> Result<T, QueryFailure>
+    pub async fn run<T, F>(&self, hash: u64, may: bool, deadline: Instant, mut work: F) -> Result<T, QueryFailure>
     where
         T: Send + 'static,
-        F: Fn(Instant) -> Result<T, QueryFailure> + Send + 'static,
+        F: FnMut(Instant) -> Result<T, QueryFailure> + Send + 'static,
     {
         if may && self.was_quick(hash) {
             let begun = Instant::now();

@@ -4,8 +4,6 @@ mod series_list;
 
 use std::hash::Hash;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use promql::matcher::{MatchOp, Matcher};
 use promql::source::SourceError;
@@ -95,24 +93,22 @@ impl Runner {
         F: Fn(&Inquiry<'_>) -> Result<T, SourceError> + Send + 'static,
     {
         let deadline = admitted.deadline();
-        let cancel = Cancel::new();
+        let cancel = Cancel::default();
         let (replicas, warnings) = self.read_barrier(scope.consistency, deadline).await?;
-        let source = self.source(replicas, scope.consistency, deadline);
+        let mut source = self.source(replicas, scope.consistency, cancel.deadline(deadline));
         scope.start_ms = scope.start_ms.max(source.oldest_ms);
         if scope.selectors.is_empty() {
             scope.selectors.push(Vec::new());
         }
         let name = self.inline().hash((asked, scope.name()));
         let is_local = source.replicas.are_all_local();
-        let is_canceled = cancel.flag();
         let admitted = admitted.clone();
         let work = move |deadline| {
             let _held = &admitted;
-            Ok(answer(&Inquiry { source: &source, scope: &scope, is_canceled: &is_canceled, deadline })?)
+            source.deadline.at = deadline;
+            Ok(answer(&Inquiry { source: &source, scope: &scope })?)
         };
-        let answer = self.inline().run(name, is_local, deadline, work).await;
-        cancel.done();
-        Ok(Found { answer: answer?, warnings })
+        Ok(Found { answer: self.inline().run(name, is_local, deadline, work).await?, warnings })
     }
 }
 
@@ -120,8 +116,6 @@ impl Runner {
 pub struct Inquiry<'a> {
     source: &'a ClusterSource,
     scope: &'a Scope,
-    is_canceled: &'a AtomicBool,
-    deadline: Instant,
 }
 
 impl Inquiry<'_> {
@@ -160,17 +154,11 @@ impl Inquiry<'_> {
 
     /// Reads the index of a local replica within the deadline.
     fn select<R>(&self, selector: &[Matcher], select: impl FnOnce(&[SeriesMatcher]) -> R) -> Result<R, SourceError> {
-        select_until(&matchers_to_disk(selector)?, self.deadline, select)
+        select_until(&matchers_to_disk(selector)?, &self.source.deadline, select)
     }
 
     fn check(&self) -> Result<(), SourceError> {
-        if self.is_canceled.load(Ordering::Relaxed) {
-            return Err(SourceError::Canceled("query was canceled while collecting labels".to_string()));
-        }
-        if Instant::now() > self.deadline {
-            return Err(SourceError::Timeout("query timed out while collecting labels".to_string()));
-        }
-        Ok(())
+        self.source.deadline.check("collecting labels")
     }
 
     /// Sorted names of labels.

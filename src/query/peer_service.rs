@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 use crate::config::QuerySettings;
 use crate::fairness::FairSemaphore;
 use crate::ingest::series_limit::SeriesLimits;
-use crate::query::admission::Cancel;
+use crate::query::admission::{Cancel, Deadline};
 use crate::query::evaluate::{ShardSource, send_evaluated};
 use crate::query::exemplars::{metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuestion, labels_of_replica};
@@ -82,8 +82,8 @@ impl PeerService {
         self.node.get().ok_or_else(|| Status::unavailable("the node is starting"))
     }
 
-    /// Opens the local replica at the requested consistency.
-    async fn open(&self, selection: Option<wire::Selection>) -> Result<Selected, Status> {
+    /// Opens the local replica at the requested consistency. The work on it stops when the [`Cancel`] is dropped.
+    async fn open(&self, selection: Option<wire::Selection>) -> Result<(Selected, Cancel), Status> {
         let selection = selection.ok_or_else(|| Status::invalid_argument("a selection is missing"))?;
         let node = self.node()?;
         let deadline = Instant::now() + Duration::from_millis(selection.deadline_ms.into());
@@ -96,7 +96,11 @@ impl PeerService {
         };
         let replica = replica.ok_or_else(|| no_replica(selection.shard))?;
         let matchers = compile(selection.matchers, matchers_from_wire).await?;
-        Ok(Selected { replica, matchers, start_ms: selection.start_ms, end_ms: selection.end_ms, deadline })
+        let cancel = Cancel::default();
+        Ok((
+            Selected { replica, matchers, start_ms: selection.start_ms, end_ms: selection.end_ms, deadline: cancel.deadline(deadline) },
+            cancel,
+        ))
     }
 }
 
@@ -119,7 +123,7 @@ struct Selected {
     matchers: Vec<SeriesMatcher>,
     start_ms: i64,
     end_ms: i64,
-    deadline: Instant,
+    deadline: Deadline,
 }
 
 type FrameStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -132,12 +136,12 @@ impl Query for PeerService {
 
     async fn samples(&self, request: Request<wire::SamplesRequest>) -> Result<Response<Self::SamplesStream>, Status> {
         let request = request.into_inner();
-        let selected = self.open(request.selection).await?;
+        let (selected, cancel) = self.open(request.selection).await?;
         let metrics = Arc::clone(&self.metrics);
         if request.by_labels {
-            return Ok(stream_blocking(move |sender| send_by_labels(selected, metrics, sender)));
+            return Ok(stream_blocking(cancel, move |sender| send_by_labels(selected, metrics, sender)));
         }
-        Ok(stream_blocking(move |sender| send_samples(selected, metrics, sender)))
+        Ok(stream_blocking(cancel, move |sender| send_samples(selected, metrics, sender)))
     }
 
     async fn evaluate(&self, request: Request<wire::EvaluateRequest>) -> Result<Response<Self::EvaluateStream>, Status> {
@@ -145,40 +149,32 @@ impl Query for PeerService {
         let subplan = subplan_from_wire(&request).ok_or_else(|| Status::unimplemented("pieces of queries of another version"))?;
         let conditions = compile(std::mem::take(&mut request.conditions), conditions_from_wire).await?;
         let client = request.selection.as_ref().map_or(0, |selection| selection.client);
-        let Selected { replica, start_ms, deadline, .. } = self.open(request.selection.take()).await?;
-        let place = tokio::time::timeout_at(deadline.into(), self.places.acquire(client)).await;
+        let (Selected { replica, start_ms, deadline, .. }, cancel) = self.open(request.selection.take()).await?;
+        let place = tokio::time::timeout_at(deadline.at.into(), self.places.acquire(client)).await;
         let place = place.map_err(|_| Status::deadline_exceeded("query timed out in query queue"))?;
         let place = place.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
         let source = ShardSource { replica, oldest_ms: start_ms, conditions, deadline, metrics: Arc::clone(&self.metrics) };
         let engine = Arc::clone(&self.engine);
-        // Lives as long as the stream: until the client disconnects or has read everything.
-        let cancel = Cancel::new();
-        let flag = cancel.flag();
-        let frames = stream_blocking(move |sender| {
+        Ok(stream_blocking(cancel, move |sender| {
             let _place = place;
-            send_evaluated(&engine, &source, &subplan, flag, sender)
-        });
-        Ok(frames.map(|frames| {
-            Box::pin(frames.inspect(move |_| {
-                let _alive = &cancel;
-            })) as Self::EvaluateStream
+            send_evaluated(&engine, &source, &subplan, sender)
         }))
     }
 
     async fn series(&self, request: Request<wire::SeriesRequest>) -> Result<Response<Self::SeriesStream>, Status> {
         let request = request.into_inner();
-        let selected = self.open(request.selection).await?;
+        let (selected, cancel) = self.open(request.selection).await?;
         let limit = limit_of(request.limit);
-        Ok(stream_blocking(move |sender| send_series(&selected, limit, sender)))
+        Ok(stream_blocking(cancel, move |sender| send_series(&selected, limit, sender)))
     }
 
     async fn labels(&self, request: Request<wire::LabelsRequest>) -> Result<Response<wire::LabelsAnswer>, Status> {
         let request = request.into_inner();
-        let selected = self.open(request.selection).await?;
+        let (selected, _cancel) = self.open(request.selection).await?;
         let limit = limit_of(request.limit);
         let job = spawn_blocking(move || {
             let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-            select_until(&matchers, deadline, |matchers| {
+            select_until(&matchers, &deadline, |matchers| {
                 if request.with_counts {
                     return replica.label_value_counts(&request.name, matchers, start_ms, end_ms).into_iter().unzip();
                 }
@@ -191,10 +187,10 @@ impl Query for PeerService {
     }
 
     async fn count(&self, request: Request<wire::CountRequest>) -> Result<Response<wire::CountAnswer>, Status> {
-        let selected = self.open(request.into_inner().selection).await?;
+        let (selected, _cancel) = self.open(request.into_inner().selection).await?;
         let job = spawn_blocking(move || {
             let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-            select_until(&matchers, deadline, |matchers| replica.count(matchers, start_ms, end_ms))
+            select_until(&matchers, &deadline, |matchers| replica.count(matchers, start_ms, end_ms))
         });
         let series = job.await.map_err(|error| Status::internal(error.to_string()))?.map_err(status)?;
         Ok(Response::new(wire::CountAnswer { series }))
@@ -202,11 +198,12 @@ impl Query for PeerService {
 
     async fn exemplars(&self, request: Request<wire::ExemplarsRequest>) -> Result<Response<wire::ExemplarsAnswer>, Status> {
         let request = request.into_inner();
-        let Selected { replica, start_ms, end_ms, deadline, .. } = self.open(request.selection).await?;
+        let (Selected { replica, start_ms, end_ms, deadline, .. }, _cancel) = self.open(request.selection).await?;
         let selectors = request.selectors;
         let job = spawn_blocking(move || {
             let selectors = selectors.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<Vec<_>, _>>();
-            let found = select_any_until(&selectors.map_err(status)?, deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
+            let found =
+                select_any_until(&selectors.map_err(status)?, &deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
             let found = found.map_err(status)?.into_iter();
             Ok::<_, Status>(found.map(|(labels, exemplars)| series_to_wire(canonical_from_disk(&labels), exemplars)).collect())
         });
@@ -216,7 +213,7 @@ impl Query for PeerService {
 
     async fn metadata(&self, request: Request<wire::MetadataRequest>) -> Result<Response<wire::MetadataAnswer>, Status> {
         let request = request.into_inner();
-        let Selected { replica, .. } = self.open(request.selection).await?;
+        let (Selected { replica, .. }, _) = self.open(request.selection).await?;
         let entries = replica.metadata(request.metric.as_deref()).into_iter().map(metadata_to_wire).collect();
         Ok(Response::new(wire::MetadataAnswer { entries }))
     }
@@ -242,8 +239,8 @@ fn limit_of(limit: u64) -> usize {
     usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX)
 }
 
-/// Runs `send` on a blocking thread and streams what it sends.
-fn stream_blocking<T, F>(send: F) -> Response<FrameStream<T>>
+/// Runs `send` on a blocking thread and streams what it sends. `cancel` lives until the caller has read everything or has gone.
+fn stream_blocking<T, F>(cancel: Cancel, send: F) -> Response<FrameStream<T>>
 where
     T: Send + 'static,
     F: FnOnce(&mpsc::Sender<Result<T, Status>>) -> Result<(), Status> + Send + 'static,
@@ -254,7 +251,9 @@ where
             let _ = sender.blocking_send(Err(status));
         }
     });
-    Response::new(Box::pin(ReceiverStream::new(receiver)))
+    Response::new(Box::pin(ReceiverStream::new(receiver).inspect(move |_| {
+        let _alive = &cancel;
+    })))
 }
 
 fn send_samples(
@@ -264,7 +263,7 @@ fn send_samples(
 ) -> Result<(), Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
     let mut cursor =
-        LocalCursor::open(replica, &matchers, (start_ms, end_ms), &SelectHints::default(), deadline, metrics).map_err(status)?;
+        LocalCursor::open(replica, &matchers, (start_ms, end_ms), &SelectHints::default(), &deadline, metrics).map_err(status)?;
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     let mut encoder = Encoder::new();
     let mut frame = wire::SamplesFrame::default();
@@ -288,9 +287,7 @@ fn send_samples(
             if sender.blocking_send(Ok(std::mem::take(&mut frame))).is_err() {
                 return Ok(());
             }
-            if Instant::now() > deadline {
-                return Err(Status::deadline_exceeded("query timed out while reading samples"));
-            }
+            deadline.check("reading samples").map_err(status)?;
         }
     }
     frame.is_last = true;
@@ -305,7 +302,7 @@ fn send_by_labels(
     sender: &mpsc::Sender<Result<wire::SamplesFrame, Status>>,
 ) -> Result<(), Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let mut cursor = OrderedCursor::open(&replica, &[matchers], (start_ms, end_ms), deadline, metrics).map_err(status)?;
+    let mut cursor = OrderedCursor::open(&replica, &[matchers], (start_ms, end_ms), &deadline, metrics).map_err(status)?;
     let mut encoder = Encoder::new();
     let mut frame = wire::SamplesFrame::default();
     let mut frame_bytes = 0;
@@ -323,9 +320,7 @@ fn send_by_labels(
             if sender.blocking_send(Ok(std::mem::take(&mut frame))).is_err() {
                 return Ok(());
             }
-            if Instant::now() > deadline {
-                return Err(Status::deadline_exceeded("the read took longer than it may"));
-            }
+            deadline.check("reading whole series").map_err(status)?;
         }
     }
     frame.is_last = true;
@@ -361,7 +356,7 @@ fn encode_chunks(encoder: &mut Encoder, base_ms: i64, timestamps: &[i64], values
 
 fn send_series(selected: &Selected, limit: usize, sender: &mpsc::Sender<Result<wire::SeriesFrame, Status>>) -> Result<(), Status> {
     let select = |matchers: &[SeriesMatcher]| selected.replica.select(matchers, selected.start_ms, selected.end_ms);
-    let ids = select_until(&selected.matchers, selected.deadline, select)
+    let ids = select_until(&selected.matchers, &selected.deadline, select)
         .map_err(status)?
         .map_err(|error| Status::internal(error.to_string()))?;
     let mut frame = wire::SeriesFrame::default();

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use promql::ParserOptions;
@@ -16,7 +15,7 @@ use tokio::runtime::Handle;
 use crate::clock;
 use crate::config::{Consistency, Features, QuerySettings};
 use crate::peers::Peers;
-use crate::query::admission::{Admitted, Cancel};
+use crate::query::admission::{Admitted, Cancel, Deadline};
 use crate::query::failure::QueryFailure;
 use crate::query::in_parts;
 use crate::query::inline_execution::InlineExecution;
@@ -71,7 +70,7 @@ struct Work {
     query: Query,
     subquery_step_ms: i64,
     progress: Arc<Progress>,
-    cancel: Arc<AtomicBool>,
+    deadline: Deadline,
     admitted: Admitted,
     _active: Entry,
 }
@@ -188,12 +187,12 @@ impl Runner {
         self.names.record(&query.expression, clock::now_ms());
         let entry = self.active.enter(Arc::clone(&text), query.times, query.client);
         let start = Instant::now();
-        let cancel = Cancel::new();
+        let cancel = Cancel::default();
+        let deadline = cancel.deadline(admitted.deadline_within(query.timeout));
         let canceled = CountCanceled { metrics: &self.metrics, is_done: false };
         let subquery_step_ms = ((self.subquery_step)().as_millis() as i64).max(1);
-        let work = Work { query, subquery_step_ms, progress, cancel: cancel.flag(), admitted: admitted.clone(), _active: entry };
+        let work = Work { query, subquery_step_ms, progress, deadline, admitted: admitted.clone(), _active: entry };
         let result = self.run_stages(Arc::new(work), &admitted, replicas).await;
-        cancel.done();
         canceled.done();
         if let Err(failure) = &result {
             self.metrics.query.failed.add(1);
@@ -206,7 +205,7 @@ impl Runner {
 
     async fn run_stages(&self, work: Arc<Work>, admitted: &Admitted, given: Option<Replicas>) -> Result<Answer, QueryFailure> {
         let consistency = work.query.consistency;
-        let deadline = admitted.deadline_within(work.query.timeout);
+        let deadline = work.deadline.at;
         let start = Instant::now();
         let is_given = given.is_some();
         let (mut replicas, mut warnings) = match given {
@@ -218,7 +217,7 @@ impl Runner {
         self.metrics.query.remembered.add(u64::from(recall.as_ref().is_some_and(Recall::knows_some)));
         let rest = recall.as_ref().map_or(Some(work.query.times), Recall::rest);
         let mut output = match rest {
-            Some(times) => self.evaluate(&work, times, replicas.clone(), deadline).await.map(Some),
+            Some(times) => self.evaluate(&work, times, replicas.clone()).await.map(Some),
             None => Ok(None),
         };
         // This query was the first to read a damaged file. The replica is now marked as damaged, so the retry reads from peers. The file
@@ -226,7 +225,7 @@ impl Runner {
         while output.is_err() && !is_given && replicas.have_new_damage(&self.node) {
             (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
             recall = None;
-            output = self.evaluate(&work, work.query.times, replicas.clone(), deadline).await.map(Some);
+            output = self.evaluate(&work, work.query.times, replicas.clone()).await.map(Some);
         }
         let evaluated = start.elapsed() - barrier;
         self.metrics.query.evaluate.observe(evaluated);
@@ -249,10 +248,10 @@ impl Runner {
         may_recall.then(|| self.remembered.recall(&question, replicas)).flatten()
     }
 
-    async fn evaluate(&self, work: &Arc<Work>, times: Times, replicas: Replicas, deadline: Instant) -> Result<QueryOutput, QueryFailure> {
+    async fn evaluate(&self, work: &Arc<Work>, times: Times, replicas: Replicas) -> Result<QueryOutput, QueryFailure> {
         let query = &work.query;
         let text = Some(QueryText { text: query.text.as_str().into(), parser: self.parser });
-        let cancel = Some(Arc::clone(&work.cancel));
+        let cancel = Some(Arc::clone(&work.deadline.is_canceled));
         let options = QueryOptions {
             lookback_ms: query.lookback_ms,
             subquery_step_ms: Some(work.subquery_step_ms),
@@ -262,15 +261,16 @@ impl Runner {
             stats: query.stats,
             text,
         };
-        let mut source = self.source(replicas, query.consistency, deadline);
+        let mut source = self.source(replicas, query.consistency, work.deadline.clone());
         source.conditions = query.conditions.clone();
         source.client = work.admitted.queue_id();
         source.progress = Arc::clone(&work.progress);
         let engine = Arc::clone(&self.engine);
         let name = self.inline.hash((&query.text, times.lengths_ms()));
         let is_local = source.replicas.are_all_local();
-        let work = Arc::clone(work);
+        let (deadline, work) = (work.deadline.at, Arc::clone(work));
         let evaluate = move |until| {
+            source.deadline.at = until;
             evaluate(&engine, &source, (&work.query.expression, times), QueryOptions { deadline: Some(until), ..options.clone() })
         };
         self.inline.run(name, is_local, deadline, evaluate).await
@@ -285,7 +285,7 @@ impl Runner {
     }
 
     /// The data a query sees.
-    pub fn source(&self, replicas: Replicas, consistency: Consistency, deadline: Instant) -> ClusterSource {
+    pub fn source(&self, replicas: Replicas, consistency: Consistency, deadline: Deadline) -> ClusterSource {
         ClusterSource {
             replicas,
             peers: self.peers.clone(),

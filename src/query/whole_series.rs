@@ -4,7 +4,6 @@
 //! and happen on the thread that writes the response ([`WholeSeries::select`]).
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use formats::stored_series::StoredSeries;
 use promql::matcher::Matcher;
@@ -12,7 +11,7 @@ use promql::source::SourceError;
 use storage::labels::ShardId;
 
 use crate::config::Consistency;
-use crate::query::admission::Admitted;
+use crate::query::admission::{Admitted, Deadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire};
@@ -22,8 +21,6 @@ use crate::query::shards::source::ClusterSource;
 
 /// Limit on selectors for a remote shard: each buffers about a megabyte of samples.
 const REMOTE_SELECTORS_MAX: usize = 100;
-/// A bulk read may take an hour, but not for selecting: until it writes, nothing notices that its client has disconnected.
-const SELECT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A read of whole series, with the replicas that it reads.
 pub struct WholeSeries {
@@ -38,13 +35,19 @@ impl Runner {
     pub async fn whole_series(&self, consistency: Consistency, admitted: Admitted) -> Result<WholeSeries, QueryFailure> {
         let deadline = admitted.deadline();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
-        Ok(WholeSeries { source: self.source(replicas, consistency, deadline), warnings, _admitted: admitted })
+        Ok(WholeSeries { source: self.source(replicas, consistency, Deadline::at(deadline)), warnings, _admitted: admitted })
     }
 }
 
 impl WholeSeries {
     /// The series of any of the selectors that have samples between the two times, which are inclusive. Blocks.
-    pub fn select(&self, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<SeriesStream, QueryFailure> {
+    pub fn select(
+        &self,
+        selectors: &[Vec<Matcher>],
+        start_ms: i64,
+        end_ms: i64,
+        deadline: &Deadline,
+    ) -> Result<SeriesStream, QueryFailure> {
         let source = &self.source;
         let start_ms = start_ms.max(source.oldest_ms);
         let mut cursors = Vec::new();
@@ -52,7 +55,6 @@ impl WholeSeries {
             let matchers = selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>();
             // PromQL accepts patterns that storage rejects, such as very long ones.
             let matchers = matchers.map_err(|error| QueryFailure::BadQuery(error.to_string()))?;
-            let deadline = source.deadline.min(Instant::now() + SELECT_TIMEOUT);
             for shard in 0..source.replicas.shards() {
                 match source.replicas.local(shard) {
                     Some(replica) => {
@@ -69,7 +71,7 @@ impl WholeSeries {
                 }
             }
         }
-        Ok(SeriesStream::over(cursors, source.deadline)?)
+        Ok(SeriesStream::over(cursors, deadline.clone())?)
     }
 
     /// One cursor per selector, because a request to a peer has one selector.
@@ -107,11 +109,11 @@ impl Cursor {
 pub struct SeriesStream {
     /// Each cursor with its next series. Exhausted cursors are removed.
     heads: Vec<(StoredSeries, Cursor)>,
-    deadline: Instant,
+    deadline: Deadline,
 }
 
 impl SeriesStream {
-    fn over(cursors: Vec<Cursor>, deadline: Instant) -> Result<SeriesStream, SourceError> {
+    fn over(cursors: Vec<Cursor>, deadline: Deadline) -> Result<SeriesStream, SourceError> {
         let mut heads = Vec::with_capacity(cursors.len());
         for mut cursor in cursors {
             if let Some(first) = cursor.next()? {
@@ -123,9 +125,7 @@ impl SeriesStream {
 
     /// The next series. Blocks.
     pub fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
-        if Instant::now() > self.deadline {
-            return Err(SourceError::Timeout("the read took longer than it may (bulk_read.timeout)".to_string()));
-        }
+        self.deadline.check("reading whole series (bulk_read.timeout)")?;
         let Some(first) = self.position_of_first() else { return Ok(None) };
         let series = self.advance(first)?;
         // The same series through another selector.

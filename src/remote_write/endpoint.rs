@@ -184,10 +184,14 @@ impl Endpoint {
     }
 
     /// Sends metric metadata. It is sent periodically, so a failure is only logged.
-    pub async fn send_metadata(&self, entries: &[Metadata]) {
+    pub async fn send_metadata(&self, entries: &[Arc<Metadata>]) {
         let most = usize::try_from(self.config.metadata_config.max_samples_per_send).unwrap_or(usize::MAX).max(1);
         for entries in entries.chunks(most) {
-            let sent = tokio::time::timeout(self.config.remote_timeout, self.post(write_request::encode_metadata(entries))).await;
+            let sent = tokio::time::timeout(
+                self.config.remote_timeout,
+                self.post(write_request::encode_metadata(entries.iter().map(Arc::as_ref))),
+            )
+            .await;
             if !matches!(sent, Ok(Ok(()))) {
                 tracing::debug!(store = self.name, "remote write: the store has not taken metadata");
             }

@@ -1,6 +1,6 @@
 //! `/api/v1/query_exemplars`, `/api/v1/metadata`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -20,7 +20,7 @@ use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks};
 use crate::http::request;
-use crate::query::exemplars::{ExemplarScope, SeriesExemplars};
+use crate::query::exemplars::{ExemplarScope, MetadataByMetric, SeriesExemplars};
 use crate::query::label_queries::{LabelQuestion, Scope};
 
 /// OpenMetrics names the families of these types without the suffix that their series have.
@@ -91,20 +91,24 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     found.retain(|name, _| metric.is_none_or(|metric| metric == name));
     let metrics = usize::try_from(most).unwrap_or(usize::MAX);
     let entries = usize::try_from(most_of_metric).ok().filter(|&most| most > 0).unwrap_or(usize::MAX);
-    let data: Map<String, Value> =
-        found.into_iter().take(metrics).map(|(metric, list)| (metric, list.iter().take(entries).map(metadata_json).collect())).collect();
     let remarks = Remarks { warnings, infos: Vec::new() };
-    let values = data.len() * 4;
-    let write = move |out: &mut dyn std::io::Write| serde_json::to_writer(out, &data).map_err(std::io::Error::from);
-    envelope::success(read, remarks, values, write).await
+    envelope::success(read, remarks, found.len() * 4, move |out| {
+        out.write_all(b"{")?;
+        for (at, (metric, list)) in found.iter().take(metrics).enumerate() {
+            write!(out, "{}{}:", if at == 0 { "" } else { "," }, json!(metric))?;
+            envelope::write_array(out, list.iter().take(entries).map(|entry| metadata_json(entry)))?;
+        }
+        out.write_all(b"}")
+    })
+    .await
 }
 
 /// Lists counter and info families under their suffixed names, unless those names have their own metadata.
-fn with_suffixes(found: &BTreeMap<String, Vec<Metadata>>) -> Vec<(String, Vec<Metadata>)> {
+fn with_suffixes(found: &MetadataByMetric) -> Vec<(String, Vec<Arc<Metadata>>)> {
     let mut suffixed = Vec::new();
     for (metric_type, suffix) in SUFFIXES {
         for (family, entries) in found.iter().filter(|(family, _)| !family.ends_with(suffix)) {
-            let entries: Vec<Metadata> = entries.iter().filter(|entry| entry.metric_type == metric_type).cloned().collect();
+            let entries: Vec<_> = entries.iter().filter(|entry| entry.metric_type == metric_type).cloned().collect();
             let name = format!("{family}{suffix}");
             if !entries.is_empty() && !found.contains_key(&name) {
                 suffixed.push((name, entries));

@@ -41,7 +41,7 @@ pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     let mut head = [(header::CONTENT_TYPE, content_type)].into_response();
     answer::add_warnings(&mut head, &series.warnings);
     let written = answer::respond(read.delivery, head, move |out| {
-        let mut samples = newest(series.select(&selectors, start_ms, now_ms)?, &settings, bytes_max)?;
+        let mut samples = newest(series.select(&selectors, start_ms, now_ms, &out.deadline)?, &settings, bytes_max)?;
         sort_by_family(&mut samples);
         write(out, &samples, format)
     });

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -24,7 +23,7 @@ use crate::http::request;
 use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
-use crate::query::admission::Cancel;
+use crate::query::admission::{Cancel, Deadline};
 use crate::query::failure::QueryFailure;
 use crate::query::whole_series::WholeSeries;
 use crate::system::blocking::spawn_blocking;
@@ -70,12 +69,11 @@ pub async fn read(
 }
 
 async fn samples(read: Read, series: WholeSeries, selections: Selections) -> Result<Response, PlainFailure> {
-    let cancel = Cancel::new();
-    let is_gone = cancel.flag();
-    let job = spawn_blocking(move || collect_samples(&series, &selections, &is_gone));
+    let cancel = Cancel::default();
+    let deadline = cancel.deadline(read.admitted.deadline());
+    let job = spawn_blocking(move || collect_samples(&series, &selections, &deadline));
     let joined = job.await.map_err(|error| PlainFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let pieces = joined?.finish().map_err(PlainFailure::bad_request)?;
-    cancel.done();
     let length: usize = pieces.iter().map(|piece| piece.len()).sum();
     let mut head = [(header::CONTENT_TYPE, "application/x-protobuf"), (header::CONTENT_ENCODING, "snappy")].into_response();
     head.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
@@ -90,18 +88,15 @@ async fn samples(read: Read, series: WholeSeries, selections: Selections) -> Res
     Ok(written.await?)
 }
 
-fn collect_samples(series: &WholeSeries, selections: &Selections, is_gone: &AtomicBool) -> Result<SamplesAnswer, PlainFailure> {
+fn collect_samples(series: &WholeSeries, selections: &Selections, deadline: &Deadline) -> Result<SamplesAnswer, PlainFailure> {
     let too_large = |problem: AnswerTooLarge| PlainFailure::bad_request(problem);
     let settings = &selections.settings;
     let limits = AnswerLimits { samples: settings.samples_max, bytes: settings.answer_bytes };
     let mut answer = SamplesAnswer::new(limits);
     for query in &selections.queries {
         answer.begin_query().map_err(too_large)?;
-        let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms)?;
+        let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms, deadline)?;
         while let Some(series) = selected.next().map_err(QueryFailure::from)? {
-            if is_gone.load(Ordering::Relaxed) {
-                return Err(QueryFailure::Canceled("the client has gone".to_string()).into());
-            }
             answer.add(&series, &settings.external_labels).map_err(too_large)?;
         }
     }
@@ -117,7 +112,7 @@ async fn chunks(read: Read, series: WholeSeries, selections: Selections) -> Resu
         let mut buffer = Vec::new();
         for (position, query) in selections.queries.iter().enumerate() {
             let mut frames = FrameWriter::new(position, settings.frame_bytes);
-            let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms)?;
+            let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms, &out.deadline)?;
             while let Some(series) = selected.next()? {
                 frames.write(&series, &settings.external_labels, &mut buffer);
                 out.write_all(&buffer)?;

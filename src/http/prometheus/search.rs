@@ -5,14 +5,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use storage::Metadata;
 
 use crate::clock;
 use crate::http::App;
@@ -22,8 +19,8 @@ use crate::http::failure::{Failure, Kind};
 use crate::http::params::{Params, parse_whole};
 use crate::http::request;
 use crate::http::transport::answer;
-use crate::query::admission::Cancel;
-use crate::query::failure::QueryFailure;
+use crate::query::admission::Deadline;
+use crate::query::exemplars::MetadataByMetric;
 use crate::query::label_queries::{LabelQuestion, Scope};
 use crate::query::search::{Filter, Fuzziness};
 
@@ -52,7 +49,7 @@ struct Search {
     limit: usize,
     batch: usize,
     /// By metric; empty unless asked for.
-    metadata: BTreeMap<String, Vec<Metadata>>,
+    metadata: MetadataByMetric,
 }
 
 /// `GET`, `POST /api/v1/search/metric_names`
@@ -125,19 +122,13 @@ impl Search {
         let found = app.queries.labels(scope, &read.admitted, question, needed).await?;
         let head = [(header::CONTENT_TYPE, "application/x-ndjson; charset=utf-8")].into_response();
         let Read { admitted, delivery } = read;
-        let cancel = Cancel::new();
-        let is_gone = cancel.flag();
         let written = answer::respond(delivery, head, move |out| {
-            let goes_on = || !is_gone.load(Ordering::Relaxed) && Instant::now() < admitted.deadline();
-            let results = self.choose(found.answer, goes_on);
-            if !goes_on() {
-                return Err(QueryFailure::Timeout("query timed out in search".to_string()));
-            }
+            let deadline = Deadline { at: admitted.deadline(), ..out.deadline.clone() };
+            let results = self.choose(found.answer, || deadline.check("searching").is_ok());
+            deadline.check("searching")?;
             Ok(self.write(out, &results, &found.warnings, field)?)
         });
-        let response = written.await?;
-        cancel.done();
-        Ok(response)
+        Ok(written.await?)
     }
 
     /// The matching items with their scores, in order, at most one more than the limit. `items` must be sorted. Scoring stops once

@@ -23,6 +23,7 @@ use crate::fairness::Client;
 use crate::http::failure::Failure;
 use crate::http::transport::encoding::{Compressor, Encoding, compress_whole};
 use crate::http::transport::read_budget::{AnswerReceiver, AnswerSender, ReadBudget};
+use crate::query::admission::{Cancel, Deadline};
 use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
 
@@ -48,6 +49,8 @@ pub struct Delivery {
 /// The writer for a response body.
 pub struct AnswerWriter {
     compressor: Compressor<Pieces>,
+    /// For work during which nothing is written: it also passes when the client disconnects.
+    pub deadline: Deadline,
 }
 
 impl Write for AnswerWriter {
@@ -94,9 +97,11 @@ where
     let Delivery { budget, client, places, encoding, deadline } = delivery;
     let (sender, mut receiver) = budget.answer(&client, places);
     let sender = Arc::new(sender);
+    let cancel = Cancel::default();
+    let deadline = cancel.deadline(deadline);
     spawn_blocking(move || {
-        let pieces = Pieces { buffer: Vec::new(), sender: Arc::clone(&sender), deadline };
-        sender.end(write_whole(encoding, pieces, write));
+        let pieces = Pieces { buffer: Vec::new(), sender: Arc::clone(&sender), deadline: deadline.at };
+        sender.end(write_whole(encoding, pieces, deadline, write));
     });
     let Some(first) = poll_fn(|context| receiver.poll_piece(context)).await.transpose()? else { return Ok(head) };
     encoding.name_in(head.headers_mut());
@@ -109,16 +114,16 @@ where
             drop((first, receiver));
             Body::from(budget.count(&client, whole.into())?)
         }
-        _ => Body::from_stream(AnswerBody { first: Some(first), receiver }),
+        _ => Body::from_stream(AnswerBody { first: Some(first), receiver, _cancel: cancel }),
     };
     Ok(head)
 }
 
-fn write_whole<W>(encoding: Encoding, pieces: Pieces, write: W) -> Result<(), QueryFailure>
+fn write_whole<W>(encoding: Encoding, pieces: Pieces, deadline: Deadline, write: W) -> Result<(), QueryFailure>
 where
     W: FnOnce(&mut AnswerWriter) -> Result<(), QueryFailure>,
 {
-    let mut writer = AnswerWriter { compressor: Compressor::new(encoding, pieces)? };
+    let mut writer = AnswerWriter { compressor: Compressor::new(encoding, pieces)?, deadline };
     write(&mut writer)?;
     Ok(writer.compressor.finish()?.flush()?)
 }
@@ -181,6 +186,7 @@ pub fn pieces(response: Response) -> impl Stream<Item = Bytes> + Send {
 struct AnswerBody {
     first: Option<Bytes>,
     receiver: AnswerReceiver,
+    _cancel: Cancel,
 }
 
 impl Stream for AnswerBody {

@@ -113,6 +113,9 @@ async fn export(
     let series = app.queries.whole_series(consistency, read.admitted).await?;
     let mut head = [(header::CONTENT_TYPE, content_type)].into_response();
     answer::add_warnings(&mut head, &series.warnings);
-    let written = answer::respond(read.delivery, head, move |out| write(out, series.select(&selectors, start_ms, end_ms)?));
+    let written = answer::respond(read.delivery, head, move |out| {
+        let selected = series.select(&selectors, start_ms, end_ms, &out.deadline)?;
+        write(out, selected)
+    });
     Ok(written.await?)
 }

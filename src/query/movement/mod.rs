@@ -8,9 +8,6 @@
 pub mod compare;
 pub mod ranking;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
-
 use promql::matcher::Matcher;
 use promql::source::{SelectHints, SelectRequest, SeriesBuffer, Source, SourceError};
 
@@ -43,34 +40,25 @@ impl Runner {
     ) -> Result<Found<Movements>, QueryFailure> {
         let deadline = admitted.deadline();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
-        let mut source = self.source(replicas, consistency, deadline);
+        let cancel = Cancel::default();
+        let mut source = self.source(replicas, consistency, cancel.deadline(deadline));
         source.client = admitted.queue_id();
-        let cancel = Cancel::new();
-        let is_canceled = cancel.flag();
         let job = spawn_blocking(move || {
             let _held = admitted;
-            scan(&source, matchers, window, &is_canceled)
+            scan(&source, matchers, window)
         });
         let answer = job.await.map_err(|error| QueryFailure::Internal(format!("compare series: {error}")))?;
-        cancel.done();
         Ok(Found { answer: answer?, warnings })
     }
 }
 
-fn scan(source: &ClusterSource, matchers: Vec<Matcher>, window: Window, is_canceled: &AtomicBool) -> Result<Movements, SourceError> {
+fn scan(source: &ClusterSource, matchers: Vec<Matcher>, window: Window) -> Result<Movements, SourceError> {
     let request = SelectRequest { matchers, start_ms: window.start_ms, end_ms: window.end_ms, hints: SelectHints::default() };
     let mut movements = Movements::default();
     let mut series = SeriesBuffer::default();
     for mut cursor in source.select(&request)? {
         while cursor.next(&mut series)? {
-            if is_canceled.load(Ordering::Relaxed) {
-                return Err(SourceError::Canceled("the client has gone".to_string()));
-            }
-            if Instant::now() > source.deadline {
-                return Err(SourceError::Timeout(
-                    "comparing took longer than query.timeout; shorten the range or add a filter".to_string(),
-                ));
-            }
+            source.deadline.check("comparing series; shorten the range or add a filter")?;
             movements.add(&mut series, window);
         }
     }

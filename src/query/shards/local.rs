@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Instant;
 
 use promql::labels::{Label, Labels};
 use promql::source::{SampleBucket, SelectHints, SeriesBuffer, SeriesCursor, SourceError, Thinned};
@@ -11,6 +10,7 @@ use storage::labels::SeriesId;
 use storage::rollup::{self, Resolution, RollupBucket};
 use storage::{Histogram, Reader, SeriesMatcher, Shard, StorageError};
 
+use crate::query::admission::Deadline;
 use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
 use crate::self_metrics::SelfMetrics;
@@ -45,7 +45,7 @@ impl LocalCursor {
         matchers: &[SeriesMatcher],
         (start_ms, end_ms): (i64, i64),
         hints: &SelectHints,
-        deadline: Instant,
+        deadline: &Deadline,
         metrics: Arc<SelfMetrics>,
     ) -> Result<LocalCursor, SourceError> {
         let resolution = resolution_for(hints);
@@ -196,26 +196,28 @@ pub fn bucket_to_engine(bucket: &RollupBucket) -> SampleBucket {
 /// Calls `select`, which reads the index of a local replica, with matchers that stop at the deadline: a regular expression can take
 /// minutes over the values of a label.
 ///
-/// Errors: `Timeout` when the deadline was missed.
+/// Errors: `Timeout` or `Canceled` when the deadline was missed.
 pub fn select_until<R>(
     matchers: &[SeriesMatcher],
-    deadline: Instant,
+    deadline: &Deadline,
     select: impl FnOnce(&[SeriesMatcher]) -> R,
 ) -> Result<R, SourceError> {
-    SeriesMatcher::until(&[matchers], deadline, |selectors| select(&selectors[0])).ok_or_else(selection_timed_out)
+    let selected = SeriesMatcher::until(&[matchers], deadline.at, &deadline.is_canceled, |selectors| select(&selectors[0]));
+    selected.ok_or_else(|| selection_stopped(deadline))
 }
 
 /// [`select_until`] for several selectors.
 pub fn select_any_until<R>(
     selectors: &[Vec<SeriesMatcher>],
-    deadline: Instant,
+    deadline: &Deadline,
     select: impl FnOnce(&[Vec<SeriesMatcher>]) -> R,
 ) -> Result<R, SourceError> {
-    SeriesMatcher::until(&selectors.iter().map(Vec::as_slice).collect::<Vec<_>>(), deadline, select).ok_or_else(selection_timed_out)
+    let selectors: Vec<_> = selectors.iter().map(Vec::as_slice).collect();
+    SeriesMatcher::until(&selectors, deadline.at, &deadline.is_canceled, select).ok_or_else(|| selection_stopped(deadline))
 }
 
-fn selection_timed_out() -> SourceError {
-    SourceError::Timeout("query timed out while matching label values; use fewer or simpler regular expressions".to_string())
+fn selection_stopped(deadline: &Deadline) -> SourceError {
+    deadline.error("matching label values; use fewer or simpler regular expressions")
 }
 
 pub fn read_failed(error: StorageError) -> SourceError {

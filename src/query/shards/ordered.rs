@@ -7,7 +7,6 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
 
 use formats::stored_series::StoredSeries;
 use promql::labels::Labels;
@@ -16,6 +15,7 @@ use storage::labels::SeriesId;
 use storage::rollup::{Resolution, RollupBucket};
 use storage::{Reader, SeriesMatcher, Shard};
 
+use crate::query::admission::Deadline;
 use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
 use crate::query::shards::local::{read_failed, select_any_until};
@@ -59,10 +59,10 @@ impl OrderedCursor {
         shard: &Shard,
         selectors: &[Vec<SeriesMatcher>],
         (start_ms, end_ms): (i64, i64),
-        select_deadline: Instant,
+        deadline: &Deadline,
         metrics: Arc<SelfMetrics>,
     ) -> Result<OrderedCursor, SourceError> {
-        let selected = select_any_until(selectors, select_deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
+        let selected = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
         let mut waiting = Vec::with_capacity(selected.len());
         for ids in selected.chunks(LABELS_AT_ONCE) {
             for (id, labels) in shard.labels_of(ids) {

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::config::Consistency;
 use crate::peers::Peers;
+use crate::query::admission::Deadline;
 use crate::query::progress::{Counted, Progress};
 use crate::query::replicas::Replicas;
 use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire, subplan_to_wire};
@@ -30,7 +31,7 @@ pub struct ClusterSource {
     /// The consistency that peers must provide; the local replicas have already passed their barrier.
     pub consistency: Consistency,
     pub oldest_ms: i64,
-    pub deadline: Instant,
+    pub deadline: Deadline,
     /// Enforced matchers, added to every selector.
     pub conditions: Vec<Matcher>,
     /// Lets peers distinguish the queries of different clients.
@@ -72,7 +73,7 @@ impl ClusterSource {
                 let Some(replica) = self.replicas.local(shard) else { return Ok(remote(shard, start_ms)) };
                 let metrics = Arc::clone(&self.metrics);
                 let cursor =
-                    LocalCursor::open(Arc::clone(replica), &matchers, (start_ms, request.end_ms), &request.hints, self.deadline, metrics)?;
+                    LocalCursor::open(Arc::clone(replica), &matchers, (start_ms, request.end_ms), &request.hints, &self.deadline, metrics)?;
                 Ok(local(Box::new(Counted::new(cursor, Arc::clone(&self.progress)))))
             })
             .collect();
@@ -97,7 +98,7 @@ impl ClusterSource {
             start_ms,
             end_ms,
             consistency: consistency.into(),
-            deadline_ms: deadline_ms(self.deadline),
+            deadline_ms: deadline_ms(self.deadline.at),
             client: self.client,
         }
     }

@@ -4,6 +4,7 @@
 //! alike.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::batch::records;
 use crate::encoding::varint::{self, Cursor};
@@ -14,13 +15,13 @@ use crate::exemplar::Metadata;
 const ENTRIES_MAX: usize = 8;
 /// Metrics of one shard.
 const METRICS_MAX: usize = 100_000;
-/// Texts of all entries of one shard. Every metadata request copies them.
+/// Texts of all entries of one shard.
 const BYTES_MAX: usize = 32 << 20;
 
 /// Metadata entries by metric name.
 #[derive(Debug, Default)]
 pub(crate) struct MetricMetadata {
-    metrics: BTreeMap<String, Vec<Metadata>>,
+    metrics: BTreeMap<String, Vec<Arc<Metadata>>>,
     bytes: usize,
 }
 
@@ -30,24 +31,24 @@ impl MetricMetadata {
         if !self.metrics.contains_key(&metadata.metric) && self.metrics.len() >= METRICS_MAX {
             return false;
         }
-        let is_known = self.metrics.get(&metadata.metric).is_some_and(|entries| entries.contains(metadata));
+        let is_known = self.metrics.get(&metadata.metric).is_some_and(|entries| entries.iter().any(|entry| **entry == *metadata));
         if !is_known && self.bytes + text_bytes(metadata) > BYTES_MAX {
             return false;
         }
         let entries = self.metrics.entry(metadata.metric.clone()).or_default();
-        if entries.first() == Some(metadata) {
+        if entries.first().is_some_and(|entry| **entry == *metadata) {
             return false;
         }
-        self.bytes -= entries.iter().map(text_bytes).sum::<usize>();
-        entries.retain(|entry| entry != metadata);
-        entries.insert(0, metadata.clone());
+        self.bytes -= entries.iter().map(|entry| text_bytes(entry)).sum::<usize>();
+        entries.retain(|entry| **entry != *metadata);
+        entries.insert(0, Arc::new(metadata.clone()));
         entries.truncate(ENTRIES_MAX);
-        self.bytes += entries.iter().map(text_bytes).sum::<usize>();
+        self.bytes += entries.iter().map(|entry| text_bytes(entry)).sum::<usize>();
         true
     }
 
     /// The entries of one metric, or of all metrics by name; of each the latest first.
-    pub fn entries(&self, metric: Option<&str>) -> Vec<Metadata> {
+    pub fn entries(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
         match metric {
             Some(metric) => self.metrics.get(metric).cloned().unwrap_or_default(),
             None => self.metrics.values().flatten().cloned().collect(),
@@ -81,8 +82,8 @@ fn text_bytes(metadata: &Metadata) -> usize {
 mod tests {
     use super::*;
 
-    fn entry(metric: &str, help: impl std::fmt::Display) -> Metadata {
-        Metadata { metric: metric.into(), help: help.to_string(), ..Metadata::default() }
+    fn entry(metric: &str, help: impl std::fmt::Display) -> Arc<Metadata> {
+        Arc::new(Metadata { metric: metric.into(), help: help.to_string(), ..Metadata::default() })
     }
 
     #[test]

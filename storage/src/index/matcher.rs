@@ -50,12 +50,14 @@ pub struct SeriesMatcher {
 #[derive(Debug)]
 pub(crate) struct Deadline {
     at: Instant,
+    /// Makes the deadline pass at once.
+    is_canceled: Option<Arc<AtomicBool>>,
     is_missed: AtomicBool,
 }
 
 impl Deadline {
-    pub fn new(at: Instant) -> Arc<Deadline> {
-        Arc::new(Deadline { at, is_missed: AtomicBool::new(false) })
+    pub fn new(at: Instant, is_canceled: Option<Arc<AtomicBool>>) -> Arc<Deadline> {
+        Arc::new(Deadline { at, is_canceled, is_missed: AtomicBool::new(false) })
     }
 
     /// Whether a value was skipped because of the deadline.
@@ -64,7 +66,8 @@ impl Deadline {
     }
 
     fn has_passed(&self) -> bool {
-        if !self.is_missed() && Instant::now() >= self.at {
+        let is_canceled = self.is_canceled.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
+        if !self.is_missed() && (is_canceled || Instant::now() >= self.at) {
             self.is_missed.store(true, Ordering::Relaxed);
         }
         self.is_missed()
@@ -153,10 +156,15 @@ impl SeriesMatcher {
         self.pattern.as_ref().is_some_and(|pattern| matches!(pattern.shape, Shape::Prefixes(_) | Shape::Opaque))
     }
 
-    /// Calls `select` with matchers whose regular expressions stop running at `deadline`. `None` if one has stopped: what was selected is
-    /// then incomplete.
-    pub fn until<R>(selectors: &[&[Self]], deadline: Instant, select: impl FnOnce(&[Vec<Self>]) -> R) -> Option<R> {
-        let deadline = Deadline::new(deadline);
+    /// Calls `select` with matchers whose regular expressions stop running at `deadline`, or when `is_canceled` is set. `None` if one has
+    /// stopped: what was selected is then incomplete.
+    pub fn until<R>(
+        selectors: &[&[Self]],
+        deadline: Instant,
+        is_canceled: &Arc<AtomicBool>,
+        select: impl FnOnce(&[Vec<Self>]) -> R,
+    ) -> Option<R> {
+        let deadline = Deadline::new(deadline, Some(Arc::clone(is_canceled)));
         let limited = |matchers: &&[Self]| matchers.iter().map(|matcher| matcher.with_deadline(&deadline)).collect();
         let selected = select(&selectors.iter().map(limited).collect::<Vec<_>>());
         (!deadline.is_missed()).then_some(selected)
@@ -321,8 +329,9 @@ mod tests {
     fn a_selection_that_misses_its_deadline_is_discarded() {
         let matchers = [SeriesMatcher::new("l", MatchOp::Re, ".*x").unwrap()];
         let select = |selectors: &[Vec<SeriesMatcher>]| SeriesMatcher::without_patterns(&selectors[0], |_| vec!["x".into()]).len();
-        assert_eq!(SeriesMatcher::until(&[&matchers], Instant::now() + std::time::Duration::from_secs(3600), select), Some(1));
-        assert_eq!(SeriesMatcher::until(&[&matchers], Instant::now(), select), None);
+        let later = Instant::now() + std::time::Duration::from_secs(3600);
+        let until = |deadline, is_canceled: bool| SeriesMatcher::until(&[&matchers], deadline, &Arc::new(is_canceled.into()), select);
+        assert_eq!([until(later, false), until(Instant::now(), false), until(later, true)], [Some(1), None, None]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ impl ShardState {
         }
         {
             let index = self.series.index();
-            let deadline = Deadline::new(Instant::now() + LOCKED_TIME_MAX);
+            let deadline = Deadline::new(Instant::now() + LOCKED_TIME_MAX, None);
             let answer = read(&index, &matchers.iter().map(|matcher| matcher.with_deadline(&deadline)).collect::<Vec<_>>());
             if !deadline.is_missed() {
                 return answer;

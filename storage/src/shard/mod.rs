@@ -294,7 +294,7 @@ impl Shard {
     }
 
     /// The metadata of one metric, or of all by name; for each the latest entry first.
-    pub fn metadata(&self, metric: Option<&str>) -> Vec<Metadata> {
+    pub fn metadata(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
         self.state().exemplars.lock().metadata.entries(metric)
     }
 

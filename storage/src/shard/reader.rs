@@ -92,18 +92,7 @@ impl Reader {
     pub(crate) fn new(state: Arc<ShardState>, skips_damage: bool) -> Self {
         let tables = state.tables.list();
         let (head, found, sealed_histograms, histograms) = Default::default();
-        Self {
-            state,
-            skips_damage,
-            tables,
-            range: None,
-            sources: Vec::new(),
-            head,
-            found,
-            sealed_histograms,
-            histograms,
-            rolled: None,
-        }
+        Self { state, skips_damage, tables, range: None, sources: Vec::new(), head, found, sealed_histograms, histograms, rolled: None }
     }
 
     /// For [`Self::read_beside`].
@@ -260,7 +249,8 @@ impl Reader {
                         floats.each(rocks, &chunks, all_parts, |_, chunk| table.decode(rocks, chunk, start_ms, end_ms, timestamps, values));
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
                         let chunks = TableChunks { table, kind: ChunkKind::Histograms };
-                        outcome = more.each(rocks, &chunks, all_parts, |_, chunk| table.add_histograms(chunk, start_ms..=end_ms, histograms));
+                        outcome =
+                            more.each(rocks, &chunks, all_parts, |_, chunk| table.add_histograms(chunk, start_ms..=end_ms, histograms));
                     }
                     if let Err(error) = outcome {
                         timestamps.truncate(from);

@@ -233,7 +233,13 @@ impl<'a> RollupWriter<'a> {
     }
 
     /// Rolls up a series' samples of the day, which are in the order of time.
-    pub fn push(&mut self, (metric, series): (MetricId, SeriesId), times: &[i64], values: &[f64], histograms: &EncodedSamples) -> Result<()> {
+    pub fn push(
+        &mut self,
+        (metric, series): (MetricId, SeriesId),
+        times: &[i64],
+        values: &[f64],
+        histograms: &EncodedSamples,
+    ) -> Result<()> {
         let place = RollupPlace { metric, series, day: self.day };
         let kept = self.kept;
         for resolution in Resolution::ALL.into_iter().filter(|resolution| kept[*resolution as usize]) {
@@ -322,7 +328,12 @@ impl<'a> RollupWriter<'a> {
 }
 
 /// Bytes that a series' samples of a day take as records of one resolution, before compression.
-pub(crate) fn record_bytes(encoder: &mut Encoder, day: i64, resolution: Resolution, samples: (&[i64], &[f64], &EncodedSamples)) -> Result<u64> {
+pub(crate) fn record_bytes(
+    encoder: &mut Encoder,
+    day: i64,
+    resolution: Resolution,
+    samples: (&[i64], &[f64], &EncodedSamples),
+) -> Result<u64> {
     let (times, values, histograms) = samples;
     let (mut buckets, mut records) = (Vec::new(), Vec::new());
     rollup::fold(times, values, resolution.width_ms(), &mut buckets);
@@ -346,7 +357,8 @@ fn one_of_each_bucket(samples: &EncodedSamples, width_ms: i64) -> Result<Encoded
     let mut next = decoded.next().transpose()?;
     for row in &samples.rows {
         let Some((time_ms, histogram)) = std::mem::replace(&mut next, decoded.next().transpose()?) else { break };
-        let is_last = next.as_ref().is_none_or(|(next_ms, _)| rollup::bucket_of(*next_ms, width_ms) != rollup::bucket_of(time_ms, width_ms));
+        let is_last =
+            next.as_ref().is_none_or(|(next_ms, _)| rollup::bucket_of(*next_ms, width_ms) != rollup::bucket_of(time_ms, width_ms));
         let precedes_reset = next.as_ref().is_some_and(|(_, next)| has_reset(&histogram, next));
         if !histogram.is_stale() && (is_last || follows_reset || precedes_reset) {
             kept.rows.push(*row);

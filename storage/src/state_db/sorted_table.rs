@@ -190,9 +190,7 @@ impl SortedTable {
         }
         match self.chunks() {
             Some(chunks) => chunks.read_histograms(series, range, samples),
-            None => {
-                self.scan_one(rocks, ChunkKind::Histograms, metric, series, |chunk| self.add_histograms(chunk, range.clone(), samples))
-            }
+            None => self.scan_one(rocks, ChunkKind::Histograms, metric, series, |chunk| self.add_histograms(chunk, range.clone(), samples)),
         }
     }
 

@@ -416,7 +416,7 @@ impl World {
         let mut expected: BTreeMap<u8, Vec<Exemplar>> = BTreeMap::new();
         self.exemplars.iter().for_each(|(series, exemplar)| expected.entry(*series).or_default().push(exemplar.clone()));
         assert_eq!(found, expected);
-        let helps: Vec<String> = shard.metadata(Some("metric_1")).into_iter().map(|entry| entry.help).collect();
+        let helps: Vec<String> = shard.metadata(Some("metric_1")).into_iter().map(|entry| entry.help.clone()).collect();
         assert_eq!(helps, self.helps.iter().map(u8::to_string).collect::<Vec<_>>());
         assert_eq!(shard.metadata(None).len(), helps.len());
     }
