@@ -103,7 +103,8 @@ pub fn round(value: &mut Value, params: &Params) -> Result<(), Failure> {
 
 /// Rounds through the decimal string, which gives the float nearest to the rounded number.
 fn rounded(value: f64, digits: usize) -> f64 {
-    if value.is_finite() { format!("{value:.digits$}").parse().unwrap_or(value) } else { value }
+    // Seventeen significant digits identify a float. Printing more is slow, and changes nothing.
+    if value.abs() * 10f64.powi(digits as i32) < 1e17 { format!("{value:.digits$}").parse().unwrap_or(value) } else { value }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! Almost all series appear in the body in a form that the write path accepts directly, so their labels are not parsed here.
 
-use formats::columns::{KeyForm, SERIES_MAX, SampleColumns};
+use formats::columns::{KeyForm, SampleColumns};
 use formats::decode_error::{DecodeError, excerpt};
 use scraping::exposition::{Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, read};
 use scraping::labels::Labels;
@@ -10,13 +10,9 @@ use storage::{Metadata, MetricType};
 
 /// Stages all samples of a body; those without a timestamp get `now_ms`. Lines that cannot be read are listed in `columns.refused`. After an error nothing that was staged may be used.
 pub fn decode(format: Format, body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    let mut import = Import { body, now_ms, columns, place: 0, is_full: false };
+    let mut import = Import { body, now_ms, columns, place: 0, limit: None };
     let result = read(format, body, HistogramOptions::default(), &mut SeriesMemory::new(0), &mut import);
-    let is_full = import.is_full;
-    result.map_err(|error| match is_full {
-        true => DecodeError::TooManySeries(SERIES_MAX),
-        false => DecodeError::Text { line: error.place, reason: error.problem.to_string() },
-    })
+    result.map_err(|error| import.limit.unwrap_or_else(|| DecodeError::Text { line: error.place, reason: error.problem.to_string() }))
 }
 
 struct Import<'a> {
@@ -25,13 +21,13 @@ struct Import<'a> {
     columns: &'a mut SampleColumns,
     /// The offset of the current series in the body.
     place: usize,
-    is_full: bool,
+    /// The limit of the columns that has ended the reading.
+    limit: Option<DecodeError>,
 }
 
 impl Import<'_> {
     fn begun(&mut self, result: Result<(), DecodeError>) -> Result<(), String> {
-        self.is_full = result.is_err();
-        result.map_err(|error| error.to_string())
+        result.map_err(|error| self.limit.insert(error).to_string())
     }
 }
 
@@ -83,8 +79,10 @@ impl Sink for Import<'_> {
 
     fn skip_line(&mut self, number: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
         self.columns.drop_empty_series();
-        self.is_full = self.columns.refuse_malformed(1, || format!("line {number}: {problem}: {}", excerpt(line))).is_err();
-        !self.is_full
+        if self.limit.is_none() {
+            self.limit = self.columns.refuse_malformed(1, || format!("line {number}: {problem}: {}", excerpt(line))).err();
+        }
+        self.limit.is_none()
     }
 
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
@@ -116,6 +114,15 @@ mod tests {
             let error = staged(Format::OpenMetrics, &text).expect_err(cause);
             assert!(error.contains(cause), "{error}");
         }
+    }
+
+    #[test]
+    fn comments_do_not_buy_room_for_labels() {
+        let buckets: Vec<String> = (0..5000).map(|bound| format!("{bound}:1")).collect();
+        let line = format!("h{{x=\"{}\"}} {{count:1,sum:1,quantile:[{}]}}\n", "x".repeat(15_000), buckets.join(","));
+        let body = format!("{}# EOF\n{}", line.repeat(5), "\n".repeat(20 << 20));
+        let error = decode(Format::OpenMetrics, body.as_bytes(), NOW, &mut SampleColumns::new()).expect_err("too large");
+        assert!(matches!(error, DecodeError::TooLarge { .. }), "{error}");
     }
 
     #[test]

@@ -310,9 +310,11 @@ impl SampleColumns {
         label_forms::push_pair(&mut self.arena, name, value);
     }
 
-    /// Opens a series whose key is everything pushed to the arena since `mark`.
+    /// Opens a series whose key is everything pushed to the arena since `mark`. Fails when the request has too many, or their labels are
+    /// too large together.
     #[inline]
     pub fn begin_series_from_arena(&mut self, mark: usize) -> Result<(), DecodeError> {
+        crate::request_limits::check_decoded_bytes(self.arena.len())?;
         self.check_series_count()?;
         self.series.push(Series {
             key_start: mark as u32,

@@ -14,7 +14,7 @@ use crate::http::transport::answer;
 const REMARKS_MAX: usize = 10;
 
 /// Up to this many values are serialized inline, which is faster than switching to another thread.
-const VALUES_IN_PLACE: usize = 2048;
+pub const VALUES_IN_PLACE: usize = 2048;
 
 /// The warnings and infos of a response.
 #[derive(Clone, Debug, Default)]

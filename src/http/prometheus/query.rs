@@ -15,7 +15,7 @@ use crate::clock;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers;
-use crate::http::failure::Failure;
+use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks};
 use crate::http::prometheus::query_json::{values, write_result};
@@ -26,6 +26,7 @@ use crate::http::transport::client::ClientAddress;
 use crate::http::transport::encoding::Encoding;
 use crate::query::progress::Progress;
 use crate::query::runner::{Query, Times};
+use crate::system::blocking::spawn_blocking;
 
 /// Printing a query takes time and memory for its length times its depth.
 const PRINTED_BYTES_MAX: usize = 64 << 10;
@@ -155,10 +156,21 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
         client: client.0,
     };
     let mut answer = app.queries.run_followed(query, read.admitted.clone(), Arc::clone(&progress)).await?;
-    enforced_matchers::round(&mut answer.output.value, params)?;
-    let is_reduced = largest::keep(&mut answer.output.value, params, limit)?;
-    let truncated = limit.is_some_and(|limit| truncate(&mut answer.output.value, limit)) || is_reduced;
-    let mut remarks = remarks(&answer.warnings, &answer.output.annotations, &text, truncated);
+    let is_small = values(&answer.output.value) <= envelope::VALUES_IN_PLACE;
+    let (params, admitted) = (call.params, call.read.admitted.clone());
+    let finish = move || {
+        let _held = admitted;
+        enforced_matchers::round(&mut answer.output.value, &params)?;
+        let is_reduced = largest::keep(&mut answer.output.value, &params, limit)?;
+        let truncated = limit.is_some_and(|limit| truncate(&mut answer.output.value, limit)) || is_reduced;
+        let remarks = remarks(&answer.warnings, &answer.output.annotations, &text, truncated);
+        Ok::<_, Failure>((answer, remarks))
+    };
+    // This handler may be on an async worker.
+    let (answer, mut remarks) = match is_small {
+        true => finish()?,
+        false => spawn_blocking(finish).await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))??,
+    };
     remarks.warnings.extend(stats_warning);
     let values = if stats == Stats::PerStep { usize::MAX } else { values(&answer.output.value) };
     let write = move |out: &mut dyn Write| {

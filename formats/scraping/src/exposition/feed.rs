@@ -11,8 +11,9 @@ use super::series_memory::{Context, Recall, SeriesMemory};
 /// The labels of all series may take this many times the size of the body: a histogram with hundreds of buckets has its labels once in the
 /// body, but each of its series has all of them.
 const LABELS_FACTOR: usize = 64;
-/// The minimum limit on label bytes, for small bodies.
+/// The least and the greatest limit on label bytes, whatever the size of the body: comments can make it large.
 const LABELS_BYTES_MIN: usize = 1 << 20;
+const LABELS_BYTES_MAX: usize = 512 << 20;
 
 pub struct Feed<'f, S: Sink> {
     pub recall: Recall<'f, S::Handle>,
@@ -24,7 +25,7 @@ pub struct Feed<'f, S: Sink> {
 
 impl<'f, S: Sink> Feed<'f, S> {
     pub fn new(memory: &'f mut SeriesMemory<S::Handle>, sink: &'f mut S, body_bytes: usize) -> Self {
-        let labels_left = body_bytes.saturating_mul(LABELS_FACTOR).max(LABELS_BYTES_MIN);
+        let labels_left = body_bytes.saturating_mul(LABELS_FACTOR).clamp(LABELS_BYTES_MIN, LABELS_BYTES_MAX);
         Feed { recall: Recall::new(memory), sink, key: Vec::new(), labels_left }
     }
 
