@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use tern_jepsen::cluster::Cluster;
+use tern_jepsen::remote_write::{CONTENT_TYPE_V1, CONTENT_TYPE_V2, TimeSeries, encode_v1, encode_v2};
 
 use crate::shared::Shared;
 use crate::support::*;
@@ -96,5 +97,33 @@ async fn all_filters_must_be_met() -> TestResult {
     let with_label = [("query", "count(m)"), ("time", &time), ("extra_label", "number=0"), filters[0], filters[1]];
     assert_eq!(client.get("/api/v1/query", &with_label).await?.data()?["result"][0]["value"][1], "1");
     cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn every_write_gets_the_proxys_label() -> TestResult {
+    let cluster = Shared::join().await?;
+    let (client, at) = (cluster.client(1), recent_second());
+    let samples = [(at * 1000, 1.0)];
+    let series = |name| labels(&[("__name__", name), ("team", "other")]);
+    let attributes = json!([{"key": "team", "value": {"stringValue": "other"}}]);
+    let point = json!({"asInt": "1", "timeUnixNano": format!("{at}000000000"), "attributes": attributes});
+    let otlp = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "proxied_otlp", "gauge": {"dataPoints": [point]}}]}]}]});
+    let writes: [(&str, &str, Vec<u8>); 6] = [
+        ("/api/v1/write", CONTENT_TYPE_V1, encode_v1([TimeSeries { labels: &series("proxied_one"), samples: &samples }])),
+        ("/api/v1/write", CONTENT_TYPE_V2, encode_v2([TimeSeries { labels: &series("proxied_two"), samples: &samples }])),
+        ("/v1/metrics", "application/json", otlp.to_string().into()),
+        ("/write", "text/plain", format!("proxied,team=other influx=1 {at}000000000").into()),
+        ("/ingest/metrics", "application/json", json!([element("proxied_json", &[("team", "other")], at, 1)]).to_string().into()),
+        ("/api/v1/import/prometheus", "text/plain", format!("proxied_text{{team=\"other\"}} 1 {at}000").into()),
+    ];
+    for (path, content_type, body) in writes {
+        let answer = client.post(&format!("{path}?extra_label=team=own"), &[("content-type", content_type)], body).await?;
+        assert!(answer.status < 300, "{path}: {}", answer.text());
+    }
+    let asked = [("query", "count by (team) ({__name__=~\"proxied_.*\"})"), ("time", &at.to_string())];
+    let counted = client.get("/api/v1/query", &asked).await?.data()?;
+    assert_eq!(counted["result"], json!([{"metric": {"team": "own"}, "value": [at, "6"]}]));
+    expect_status(&client.get("/api/v1/saved/query", &[("extra_label", "team=own")]).await?, 400);
     Ok(())
 }

@@ -111,9 +111,12 @@ pub struct Resource<'a> {
     promoted: LabelSet<'a>,
 }
 
+/// Limit on the keys and texts of one list of attributes. Lists and maps grow when they are written as JSON, and are copied to series.
+const ATTRIBUTES_BYTES_MAX: usize = 16 * SERIES_BYTES_MAX;
+
 /// Reads the attributes in a field of a message.
 pub fn attributes<'a>(mut message: Cursor<'a>, field: u32) -> Result<Attributes<'a>, Fault> {
-    let mut attributes = Vec::new();
+    let (mut attributes, mut bytes) = (Vec::new(), 0);
     while !message.is_empty() {
         let found = message.tag()?;
         if found != field {
@@ -124,7 +127,12 @@ pub fn attributes<'a>(mut message: Cursor<'a>, field: u32) -> Result<Attributes<
             return Err(Fault::labels(LabelProblem::TooManyLabels.to_string()));
         }
         let attribute = key_and_text(message.message()?);
-        attributes.push(attribute.map_err(|error| Fault::labels(format!("an attribute cannot be read: {error}")))?);
+        let (key, text) = attribute.map_err(|error| Fault::labels(format!("an attribute cannot be read: {error}")))?;
+        bytes += key.len() + text.len();
+        if bytes > ATTRIBUTES_BYTES_MAX {
+            return Err(Fault::labels(LabelProblem::SeriesTooLong.to_string()));
+        }
+        attributes.push((key, text));
     }
     Ok(attributes)
 }

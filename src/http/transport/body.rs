@@ -99,6 +99,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Received {
 /// The unread body of a sample write. Bytes read from it count against `ingest.bytes_in_flight_max` until this is dropped.
 pub struct Upload {
     pub origin: Arc<Origin>,
+    /// The query string of the request; empty without one.
+    pub query: String,
     pieces: BodyDataStream,
     reservation: Reservation,
     timeout: Duration,
@@ -157,6 +159,7 @@ impl FromRequest<Arc<App>> for Upload {
         let reservation = app.writer.budget().reservation(origin.client.clone());
         Ok(Upload {
             origin,
+            query: request.uri().query().unwrap_or("").to_owned(),
             pieces: request.into_body().into_data_stream(),
             reservation,
             timeout: app.settings.web.read_timeout,

@@ -1,4 +1,4 @@
-//! `extra_label=NAME=VALUE` on imports: labels added to every series in the body.
+//! `extra_label=NAME=VALUE` on writes: labels added to every series in the body.
 
 use formats::url_labels::{AddressProblem, extra_label};
 

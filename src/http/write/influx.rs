@@ -23,6 +23,7 @@ use crate::version;
 
 /// The version reported to clients, some of which check it before they write.
 const INFLUX_VERSION: &str = "1.8.0";
+const DATABASE_BYTES_MAX: usize = 255;
 
 /// Which error form the client reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +88,10 @@ async fn try_write(app: &App, uri: &Uri, headers: &HeaderMap, body: Upload) -> R
     let precision = influx::Precision::parse(precision)
         .ok_or_else(|| Failure::bad_data(format!("invalid precision {precision:?}; use n, u, ms, s, m or h")))?;
     let database = params.get("db").unwrap_or("").to_string();
+    // It is copied for every line.
+    if database.len() > DATABASE_BYTES_MAX {
+        return Err(Failure::parameter("db", format!("may have {DATABASE_BYTES_MAX} bytes at most")));
+    }
     let separator = app.settings.influx.separator.clone();
     let now_ms = clock::now_ms();
     let written = write(app, content_encoding(headers), body, LAST_WINS, move |body, columns| {

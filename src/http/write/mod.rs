@@ -4,8 +4,8 @@
 
 mod log_entries;
 pub mod origin;
-mod request;
 mod extra_labels;
+mod request;
 pub mod native;
 pub mod text;
 pub mod push;

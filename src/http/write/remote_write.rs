@@ -49,8 +49,10 @@ impl Version {
         })
     }
 
-    fn decode(self, body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
+    fn decode(self, body: &[u8], may_get_labels: bool, columns: &mut SampleColumns) -> Result<(), DecodeError> {
         match self {
+            // A request whose presumption fails is decoded again, which would lose the added labels.
+            Version::One if may_get_labels => v1::decode(body, columns),
             Version::One => v1::decode_presuming(body, columns),
             Version::Two => v2::decode(body, columns),
         }
@@ -89,8 +91,9 @@ pub async fn handle(State(app): State<Arc<App>>, headers: HeaderMap, body: Uploa
 
 async fn write_as(app: &App, version: Version, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Response> {
     let encoding = encoding_of(headers).map_err(|text| (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response())?;
+    let may_get_labels = !body.query.is_empty();
     let written = write(app, encoding, body, FIRST_WINS, move |body, columns| {
-        version.decode(&body, columns)?;
+        version.decode(&body, may_get_labels, columns)?;
         Ok(body)
     });
     written.await.map_err(|failure| PlainFailure::from(failure).into_response())

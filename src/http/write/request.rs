@@ -9,7 +9,9 @@ use storage::batch::ConflictPolicy;
 
 use crate::http::App;
 use crate::http::failure::Failure;
+use crate::http::params::Params;
 use crate::http::transport::body::Upload;
+use crate::http::write::extra_labels::extra_labels;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::WriteRules;
 
@@ -24,18 +26,23 @@ pub const FIRST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::Rejec
 const SMALL_BYTES: usize = 4 << 10;
 const SMALL_DECOMPRESSED_BYTES: usize = 64 << 10;
 
-/// Writes one request. `decode` fills the columns and returns the bytes that they point into.
+/// Writes one request. `decode` fills the columns and returns the bytes that they point into. Every series gets the labels of
+/// `extra_label`, with which a proxy keeps tenants apart.
 pub async fn write<D>(app: &App, encoding: &str, mut upload: Upload, rules: WriteRules, decode: D) -> Result<WriteReport, Failure>
 where
     D: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
 {
     let settings = &app.settings.ingest;
+    let labels = extra_labels(&Params::from_query(&upload.query)).map_err(|failure| Failure::bad_data(failure.error))?;
     let body = upload.read(settings.body_bytes).await?;
     let (encoding, body) = decompress_small(encoding, body);
     let claimed_bytes = compression::claimed_bytes(&encoding, &body);
     let decompressed_max = settings.decompressed_bytes;
-    let parse =
-        move |body: Bytes, columns: &mut SampleColumns| decode(compression::decompress(&encoding, body, decompressed_max)?, columns);
+    let parse = move |body: Bytes, columns: &mut SampleColumns| {
+        let body = decode(compression::decompress(&encoding, body, decompressed_max)?, columns)?;
+        columns.set_labels(&body, &labels)?;
+        Ok(body)
+    };
     Ok(app.writer.write((&upload.origin).into(), body, claimed_bytes, rules, parse).await?)
 }
 

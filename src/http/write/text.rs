@@ -13,7 +13,7 @@ use crate::http::App;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
-use crate::http::write::extra_labels::{Labels, extra_labels};
+use crate::http::write::extra_labels::Labels;
 use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding, write};
 use crate::ingest::text_import;
@@ -23,8 +23,7 @@ const HINT: &str = "send lines of the Prometheus text format: http_requests{serv
 /// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics by its content type.
 pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, NativeFailure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
-    let labels = extra_labels(&params)?;
-    write_text(&app, &headers, body, &params, labels).await
+    write_text(&app, &headers, body, &params, Labels::new()).await
 }
 
 /// Imports a body once; every series of it gets `labels`.
