@@ -123,14 +123,32 @@ impl SeriesStream {
         Ok(SeriesStream { heads, deadline })
     }
 
-    /// The next series. Blocks.
+    /// The next series. One of more than some megabytes comes in pieces, one after the other in the order of time. Blocks.
     pub fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
         self.deadline.check("reading whole series (bulk_read.timeout)")?;
         let Some(first) = self.position_of_first() else { return Ok(None) };
-        let series = self.advance(first)?;
-        // The same series through another selector.
-        while let Some(next) = self.position_of_first().filter(|&next| self.heads[next].0.labels == series.labels) {
-            self.advance(next)?;
+        self.heads.swap(0, first);
+        // The same series through other selectors.
+        while let Some(other) = (1..self.heads.len()).find(|&other| self.heads[other].0.labels == self.heads[0].0.labels) {
+            self.advance(other)?;
+        }
+        self.advance(0).map(Some)
+    }
+
+    /// The next series with its pieces joined. Fails if it takes more than `bytes_max`.
+    pub fn next_joined(&mut self, bytes_max: usize) -> Result<Option<StoredSeries>, QueryFailure> {
+        let Some(mut series) = self.next()? else { return Ok(None) };
+        while self.heads.first().is_some_and(|(next, _)| next.labels == series.labels) {
+            if series.bytes() > bytes_max {
+                let labels = &series.labels;
+                return Err(QueryFailure::Execution(format!(
+                    "{labels} takes more than {bytes_max} bytes in this range; ask for a shorter one"
+                )));
+            }
+            let mut piece = self.advance(0)?;
+            series.timestamps.append(&mut piece.timestamps);
+            series.values.append(&mut piece.values);
+            series.histograms.append(&mut piece.histograms);
         }
         Ok(Some(series))
     }

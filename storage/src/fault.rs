@@ -47,6 +47,9 @@ pub enum StorageError {
     /// shard, a hash key that contradicts the stored one, or a directory of another format version.
     #[error("{0}")]
     Refused(String),
+    /// One series takes more memory in the range than the reader may use, in bytes.
+    #[error("one series takes more than {} MiB in this range; ask for a shorter one", .0 >> 20)]
+    SeriesTooLarge(usize),
 }
 
 /// Shorthand used by the whole crate.

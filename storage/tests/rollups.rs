@@ -689,7 +689,7 @@ fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
         world.apply(builder);
     };
     let read = |world: &World, first: u64, last: u64| {
-        let (mut reader, mut times) = (world.shard.reader().with_rollups(Resolution::FiveMinutes), Vec::new());
+        let (mut reader, mut times) = (world.shard.reader().with_rollups(Resolution::FiveMinutes).at_most(32 << 20), Vec::new());
         reader.read(0, time_ms(first), time_ms(last), &mut times, &mut Vec::new())?;
         tern_storage::Result::Ok(reader.histograms().drain(..).map(|(at, histogram)| (times[at as usize], histogram)).collect::<Vec<_>>())
     };
@@ -701,7 +701,7 @@ fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
         world.seal();
     }
     assert!(peak_of(|| write(&mut world, &mut [1, 600].into_iter())) < PEAK_MAX, "a repeated write");
-    assert!(read(&world, 1, 600).is_err_and(|error| error.to_string().contains("too many histogram buckets")));
+    assert!(read(&world, 1, 600).is_err_and(|error| matches!(error, tern_storage::StorageError::SeriesTooLarge(_))));
     assert!(peak_of(|| world.shard.compact(world.shard.compactable(time_ms(4 * 3600))[0]).unwrap()) < PEAK_MAX, "compaction");
     assert_eq!(world.shard.stats().tables, 1);
     assert!(read(&world, 199, 202).unwrap() == expected(&[199, 200, 201, 202]));

@@ -163,3 +163,25 @@ async fn a_selection_stops_when_its_client_leaves() -> TestResult {
     cluster.finish()?;
     Ok(())
 }
+
+/// A series of more than 4 MiB is read in pieces.
+#[tokio::test]
+async fn a_long_series_is_exported_and_federated_once() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    let last_ms = now_ms();
+    let times: Vec<i64> = (last_ms - 600_000..=last_ms).collect();
+    for (name, times) in times.chunks(100_000).map(|times| ("long", times)).chain([("m", &times[..1])]) {
+        let line = json!({"metric": {"__name__": name}, "timestamps": times, "values": vec![1; times.len()]});
+        expect_status(&client.post("/api/v1/import", &[], line.to_string()).await?, 204);
+    }
+    let selectors = [("match[]", "long"), ("match[]", "{__name__=~\"long|m\"}")];
+    let mut exported: Vec<i64> = Vec::new();
+    for line in client.get("/api/v1/export", &selectors).await?.text().lines() {
+        exported.extend(serde_json::from_value::<Vec<i64>>(serde_json::from_str::<serde_json::Value>(line)?["timestamps"].take())?);
+    }
+    assert!(exported == [&times[..], &times[..1]].concat(), "{} samples", exported.len());
+    assert_eq!(client.get("/federate", &selectors[..1]).await?.text(), format!("# TYPE long untyped\nlong{{instance=\"\"}} 1 {last_ms}\n"));
+    cluster.finish()?;
+    Ok(())
+}

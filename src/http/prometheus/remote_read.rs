@@ -96,7 +96,7 @@ fn collect_samples(series: &WholeSeries, selections: &Selections, deadline: &Dea
     for query in &selections.queries {
         answer.begin_query().map_err(too_large)?;
         let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms, deadline)?;
-        while let Some(series) = selected.next().map_err(QueryFailure::from)? {
+        while let Some(series) = selected.next_joined(settings.answer_bytes)? {
             answer.add(&series, &settings.external_labels).map_err(too_large)?;
         }
     }

@@ -17,6 +17,8 @@ use crate::self_metrics::SelfMetrics;
 
 /// For ranges of at least this length (or steps, without a range), downsampled data is read from the one-hour aggregates.
 const HOURS_SUFFICE_MS: i64 = 12 * 3_600_000;
+/// The memory of one series in the range of a query, 16 million samples. The engine counts a series only after it was read.
+const SERIES_BYTES_MAX: usize = 256 << 20;
 
 /// Reads the selected series in disk order.
 pub struct LocalCursor {
@@ -50,7 +52,7 @@ impl LocalCursor {
     ) -> Result<LocalCursor, SourceError> {
         let resolution = resolution_for(hints);
         let series = select_until(matchers, deadline, |matchers| shard.select(matchers, start_ms, end_ms))?.map_err(read_failed)?;
-        let reader = shard.reader().with_rollups(resolution);
+        let reader = shard.reader().with_rollups(resolution).at_most(SERIES_BYTES_MAX);
         Ok(LocalCursor {
             shard,
             reader,
@@ -163,7 +165,7 @@ impl SeriesCursor for LocalCursor {
         let end = std::mem::replace(&mut self.left.end, middle);
         Some(Box::new(LocalCursor {
             shard: Arc::clone(&self.shard),
-            reader: self.shard.reader().with_rollups(self.resolution),
+            reader: self.shard.reader().with_rollups(self.resolution).at_most(SERIES_BYTES_MAX),
             label_names: self.label_names.clone(),
             labels_before: Labels::empty(),
             selected: Arc::clone(&self.selected),

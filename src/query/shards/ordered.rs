@@ -3,7 +3,7 @@
 //!
 //! Series are stored in another order, and seeking to each one would read every block many times. So a cursor takes the next few series by
 //! labels, reads them in disk order, and returns them in label order. It keeps in memory the labels of the selection (their strings are
-//! shared with the index) and the samples of one such batch.
+//! shared with the index) and the samples of one such batch. A series that is larger than a batch is returned in pieces, in the order of time.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use promql::labels::Labels;
 use promql::source::SourceError;
 use storage::labels::SeriesId;
 use storage::rollup::{Resolution, RollupBucket};
-use storage::{Reader, SeriesMatcher, Shard};
+use storage::{Reader, SeriesMatcher, Shard, StorageError};
 
 use crate::query::admission::Deadline;
 use crate::query::shards::convert::labels_from_disk;
@@ -39,6 +39,14 @@ struct Waiting {
     id: SeriesId,
 }
 
+/// A series of the current batch.
+#[derive(Clone)]
+enum Ready {
+    Read(StoredSeries),
+    /// It is too large to be read at once; this is a range of it that is still to be read.
+    Piece(Labels, SeriesId, (i64, i64)),
+}
+
 /// Reads the series of one local replica.
 pub struct OrderedCursor {
     reader: Reader,
@@ -46,7 +54,7 @@ pub struct OrderedCursor {
     end_ms: i64,
     /// Sorted by labels.
     waiting: VecDeque<Waiting>,
-    ready: VecDeque<StoredSeries>,
+    ready: VecDeque<Ready>,
     /// The size of the next batch.
     take: usize,
     samples_read: u64,
@@ -71,7 +79,7 @@ impl OrderedCursor {
         }
         waiting.sort_unstable_by(|left, right| left.labels.cmp(&right.labels));
         Ok(OrderedCursor {
-            reader: shard.reader().with_rollups(Resolution::FiveMinutes),
+            reader: shard.reader().with_rollups(Resolution::FiveMinutes).at_most(AHEAD_BYTES),
             start_ms,
             end_ms,
             waiting: waiting.into(),
@@ -82,44 +90,68 @@ impl OrderedCursor {
         })
     }
 
-    /// The next series that has samples in the range.
+    /// The next series that has samples in the range, or the next piece of the last one.
     pub fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
-        while self.ready.is_empty() && !self.waiting.is_empty() {
-            self.read_ahead()?;
+        loop {
+            let series = match self.ready.pop_front() {
+                Some(Ready::Read(series)) => series,
+                Some(Ready::Piece(labels, id, (first_ms, last_ms))) => match self.read(&labels, id, (first_ms, last_ms)) {
+                    Err(StorageError::SeriesTooLarge(_)) if first_ms < last_ms => {
+                        let middle_ms = first_ms.midpoint(last_ms).min(last_ms - 1);
+                        self.ready.push_front(Ready::Piece(labels.clone(), id, (middle_ms + 1, last_ms)));
+                        self.ready.push_front(Ready::Piece(labels, id, (first_ms, middle_ms)));
+                        continue;
+                    }
+                    read => read.map_err(read_failed)?,
+                },
+                None if self.waiting.is_empty() => return Ok(None),
+                None => {
+                    self.read_ahead()?;
+                    continue;
+                }
+            };
+            if !series.is_empty() {
+                self.samples_read += (series.timestamps.len() + series.histograms.len()) as u64;
+                return Ok(Some(series));
+            }
         }
-        Ok(self.ready.pop_front())
     }
 
     fn read_ahead(&mut self) -> Result<(), SourceError> {
-        let count = self.take.min(self.waiting.len());
+        let (count, range) = (self.take.min(self.waiting.len()), (self.start_ms, self.end_ms));
         let mut disk_order: Vec<usize> = (0..count).collect();
         disk_order.sort_unstable_by_key(|at| self.waiting[*at].rank);
-        let (mut batch, mut bytes) = (vec![StoredSeries::default(); count], 0);
+        let (mut batch, mut bytes) = (vec![Ready::Read(StoredSeries::default()); count], 0);
         for (done, at) in disk_order.into_iter().enumerate() {
             if bytes > AHEAD_BYTES_MAX {
                 self.take = next_take(done, bytes);
                 return Ok(());
             }
-            batch[at] = self.read(self.waiting[at].id)?;
-            bytes += batch[at].bytes();
+            let (labels, id) = (self.waiting[at].labels.clone(), self.waiting[at].id);
+            batch[at] = match self.read(&labels, id, range) {
+                Err(StorageError::SeriesTooLarge(_)) => Ready::Piece(labels, id, range),
+                read => Ready::Read(read.map_err(read_failed)?),
+            };
+            bytes += if let Ready::Read(series) = &batch[at] { series.bytes() } else { AHEAD_BYTES };
         }
-        self.samples_read += batch.iter().map(|series| (series.timestamps.len() + series.histograms.len()) as u64).sum::<u64>();
         self.take = next_take(count, bytes);
-        let labeled = self.waiting.drain(..count).zip(batch).map(|(waiting, series)| StoredSeries { labels: waiting.labels, ..series });
-        self.ready.extend(labeled.filter(|series| !series.is_empty()));
+        self.waiting.drain(..count);
+        self.ready.extend(batch);
         Ok(())
     }
 
-    /// The samples of a series, without its labels.
-    fn read(&mut self, id: SeriesId) -> Result<StoredSeries, SourceError> {
-        let mut series = StoredSeries::default();
+    fn read(&mut self, labels: &Labels, id: SeriesId, (first_ms, last_ms): (i64, i64)) -> Result<StoredSeries, StorageError> {
+        let mut series = StoredSeries { labels: labels.clone(), ..StoredSeries::default() };
         let (timestamps, values) = (&mut series.timestamps, &mut series.values);
-        self.reader.read(id, self.start_ms, self.end_ms, timestamps, values).map_err(read_failed)?;
+        self.reader.read(id, first_ms, last_ms, timestamps, values)?;
         series.histograms = histograms::take_out(self.reader.histograms(), timestamps, values);
         if !self.reader.thinned().is_empty() {
-            series.histograms.retain(|(time_ms, _)| (self.start_ms..=self.end_ms).contains(time_ms));
+            series.histograms.retain(|(time_ms, _)| (first_ms..=last_ms).contains(time_ms));
         }
-        put_last_samples_before(self.reader.buckets(), timestamps, values);
+        // A bucket on the border of two pieces belongs to the later one.
+        let buckets = self.reader.buckets();
+        let ended = buckets.partition_point(|bucket| bucket.last_ms <= last_ms || last_ms == self.end_ms);
+        put_last_samples_before(&buckets[..ended], timestamps, values);
         Ok(series)
     }
 }

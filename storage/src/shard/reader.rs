@@ -22,16 +22,16 @@ use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry};
 use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList};
 use crate::tombstones::Veil;
 
-/// The memory of the histograms of one series in one read. A bucket that does not change takes a bit or less on disk.
-const HISTOGRAM_BYTES_MAX: usize = 256 << 20;
-/// The samples of one series that a query may read: all that a day can have, so that a backup is never refused for them.
-const QUERY_SAMPLES_MAX: usize = DAY_MS as usize;
+/// The memory of a sample in the columns.
+const SAMPLE_BYTES: usize = 16;
 
 /// The histograms of the present series, in any order and including replaced ones; the values refer to them by position.
 #[derive(Default)]
 struct Found {
     histograms: Vec<Option<Histogram>>,
     bytes: usize,
+    /// Limit on these histograms and the columns together.
+    bytes_max: Option<usize>,
     /// If set, histograms are not kept, and this makes their values.
     as_float: Option<fn(&Histogram) -> f64>,
 }
@@ -43,11 +43,16 @@ impl Found {
             return Ok(as_float(&histogram));
         }
         self.bytes += histogram.memory_bytes();
-        if self.bytes > HISTOGRAM_BYTES_MAX {
-            return Err(too_many("histogram buckets"));
-        }
+        self.check_room(0)?;
         self.histograms.push(Some(histogram));
         Ok(histogram::mark_of_place(self.histograms.len() - 1))
+    }
+
+    fn check_room(&self, samples: usize) -> Result<()> {
+        match self.bytes_max {
+            Some(bytes_max) if self.bytes + samples * SAMPLE_BYTES > bytes_max => Err(StorageError::SeriesTooLarge(bytes_max)),
+            _ => Ok(()),
+        }
     }
 
     fn append(&mut self, samples: &EncodedSamples, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
@@ -58,10 +63,6 @@ impl Found {
         }
         Ok(())
     }
-}
-
-fn too_many(what: &str) -> StorageError {
-    StorageError::Refused(format!("one series has too many {what} in this range; ask for a shorter one"))
 }
 
 /// Reads the samples of one shard. Not shared between threads; make one for each.
@@ -114,9 +115,15 @@ impl Reader {
         self.merge_all(series, start_ms, i64::MAX, timestamps, values)
     }
 
-    /// Makes `read` return a float in place of each histogram. Such a read is never refused, as `apply` needs it.
+    /// Makes `read` return a float in place of each histogram. It holds one histogram at a time.
     pub(super) fn histograms_as(mut self, as_float: fn(&Histogram) -> f64) -> Self {
         self.found.as_float = Some(as_float);
+        self
+    }
+
+    /// Makes `read` fail before a series takes much more memory than this. Samples that do not change take next to nothing on disk.
+    pub fn at_most(mut self, bytes: usize) -> Self {
+        self.found.bytes_max = Some(bytes);
         self
     }
 
@@ -140,8 +147,8 @@ impl Reader {
     /// Replaces the columns by the samples of a series in `start_ms..=end_ms`: times rise strictly. An
     /// unknown series has none. Where [`Self::histograms`] names a sample, its value means nothing.
     ///
-    /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read. `Refused` when the histograms of the
-    /// series take more than 256 MiB in the range, or, with rollups only, when it has more than 86.4 million samples there.
+    /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read. `SeriesTooLarge`: see
+    /// [`Self::at_most`].
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         self.head.clear();
         let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
@@ -183,6 +190,7 @@ impl Reader {
         veil.cut_parts(&self.head.parts, &mut self.head.timestamps, &mut self.head.values);
         let sealed_rise = self.read_sealed(series, start_ms, end_ms, &veil, timestamps, values)?;
         let sealed = timestamps.len();
+        self.found.check_room(sealed + self.head.timestamps.len())?;
         timestamps.extend_from_slice(&self.head.timestamps);
         values.extend_from_slice(&self.head.values);
         if !self.head.histograms.is_empty() {
@@ -245,8 +253,10 @@ impl Reader {
                     let first = ChunkPlace { metric, series, part: 0 };
                     let all_parts = (first, ChunkPlace { part: u16::MAX, ..first });
                     let chunks = TableChunks { table, kind: ChunkKind::Floats };
-                    let mut outcome =
-                        floats.each(rocks, &chunks, all_parts, |_, chunk| table.decode(rocks, chunk, start_ms, end_ms, timestamps, values));
+                    let mut outcome = floats.each(rocks, &chunks, all_parts, |_, chunk| {
+                        table.decode(rocks, chunk, start_ms, end_ms, timestamps, values)?;
+                        self.found.check_room(timestamps.len())
+                    });
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
                         let chunks = TableChunks { table, kind: ChunkKind::Histograms };
                         outcome =
@@ -274,10 +284,7 @@ impl Reader {
                 }
             }
             rise &= histograms.rows.is_empty() && rises(&timestamps[from.saturating_sub(1)..timestamps.len().min(from + 1)]);
-            // Only queries read rollups.
-            if self.rolled.is_some() && timestamps.len() > QUERY_SAMPLES_MAX {
-                return Err(too_many("samples"));
-            }
+            self.found.check_room(timestamps.len())?;
             if !histograms.rows.is_empty() {
                 self.found.append(histograms, timestamps, values)?;
             }
