@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 
 use crate::number::{general, general_with_precision};
-use crate::position::PositionRange;
+use crate::position::{LineAndColumn, PositionRange};
 use crate::quote::quote;
 use crate::time_text::rfc3339;
 
@@ -314,7 +314,11 @@ impl Annotation {
 
     /// The full text, with details and `line:column`, as users see it.
     pub fn text(&self, query: &str) -> String {
-        let (kind, position) = (&self.kind, self.position.line_and_column(query));
+        self.text_at(query, self.position.line_and_column(query))
+    }
+
+    fn text_at(&self, query: &str, position: LineAndColumn) -> String {
+        let kind = &self.kind;
         match kind {
             AnnotationKind::Source(text) => text.clone(),
             _ if query.is_empty() => kind.to_string(),
@@ -399,7 +403,13 @@ impl Annotations {
     /// the number omitted.
     pub fn texts(&self, severity: Severity, query: &str, limit: usize) -> Vec<String> {
         let of_severity = self.list.iter().filter(|annotation| annotation.kind.severity() == severity);
-        let mut texts: Vec<String> = of_severity.map(|annotation| annotation.text(query)).collect();
+        // Finding a position reads the query, which may be long. Thousands of annotations can share one.
+        let mut positions = std::collections::HashMap::new();
+        let text = |annotation: &Annotation| {
+            let position = positions.entry(annotation.position.start).or_insert_with(|| annotation.position.line_and_column(query));
+            annotation.text_at(query, *position)
+        };
+        let mut texts: Vec<String> = of_severity.map(text).collect();
         texts.sort_unstable();
         let limit = if limit == 0 { usize::MAX } else { limit };
         let omitted = texts.len().saturating_sub(limit);

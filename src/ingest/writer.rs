@@ -29,10 +29,11 @@ use crate::ingest::sent_metadata::SentMetadata;
 use crate::ingest::series_cache::SeriesCache;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
-use crate::ingest::stage::{InlineParsing, Stage};
+use crate::ingest::stage::Stage;
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::peers::Peers;
 use crate::self_metrics::SelfMetrics;
+use crate::system::inline_pause::InlinePause;
 
 /// Limit on the bytes of all `SampleColumns` that are pooled for reuse.
 const POOLED_BYTES_MAX: usize = 64 << 20;
@@ -92,11 +93,11 @@ pub struct Writer {
     places: Arc<FairSemaphore<(Client, Stage)>>,
     /// Limits concurrent parse jobs.
     parsers: Arc<FairSemaphore<Client>>,
-    /// The same for small requests, while `inline` is paused.
+    /// The same for small requests, during a `pause`.
     small_parsers: Arc<FairSemaphore<Client>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
     parser_runtime: Handle,
-    inline: InlineParsing,
+    pause: InlinePause,
     refusals: Arc<RefusalLog>,
 }
 
@@ -121,7 +122,7 @@ impl Writer {
             parsers: FairSemaphore::new(cores, usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
             parser_runtime,
-            inline: InlineParsing::default(),
+            pause: InlinePause::default(),
             secret: rand::random(),
             refusals,
             columns: Mutex::new(Vec::new()),
@@ -236,31 +237,23 @@ impl Writer {
     {
         let (client, part_starts) = (origins.client(), origins.part_starts());
         let mut reservation = self.budget.reservation(client.clone());
-        let writer = Arc::clone(self);
-        let failed = |error| WriteFailure::Internal(format!("parse a write: {error}"));
-        if Stage::of(claimed_bytes) == Stage::Here {
-            let job = move || {
-                let begun = Instant::now();
-                let routed = writer.parse_and_route_now(reservation, body, part_starts, topology, rules, parse);
-                writer.inline.record(begun, Instant::now());
-                routed
-            };
-            if !self.inline.is_paused(Instant::now()) {
-                return job();
-            }
-            // Not behind large requests: only a few small ones are slow.
-            let parser = self.small_parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
-            return self.parser_runtime.spawn_blocking(move || (job(), parser).0).await.map_err(failed)?;
+        let (is_small, begun) = (Stage::of(claimed_bytes) == Stage::Here, Instant::now());
+        if is_small && !self.pause.is_on(begun) {
+            let routed = self.parse_and_route_now(reservation, body, part_starts, topology, rules, parse);
+            self.pause.record(begun, Instant::now());
+            return routed;
         }
-        let parser = self.parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
+        let parsers = if is_small { &self.small_parsers } else { &self.parsers };
+        let parser = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
         // Reserve the decompressed size before decompressing.
         reservation.grow(claimed_bytes.unwrap_or(0).min(self.settings.decompressed_bytes))?;
+        let writer = Arc::clone(self);
         let job = self.parser_runtime.spawn_blocking(move || {
             // Held until the job ends, even if the client disconnects.
             let _parser = parser;
             writer.parse_and_route_now(reservation, body, part_starts, topology, rules, parse)
         });
-        job.await.map_err(failed)?
+        job.await.map_err(|error| WriteFailure::Internal(format!("parse a write: {error}")))?
     }
 
     fn parse_and_route_now<P>(

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
+use crate::system::inline_pause::InlinePause;
 
 /// Work that took longer is not run inline next time. This is a few times the cost of two thread switches.
 const QUICK: Duration = Duration::from_millis(1);
@@ -22,11 +23,16 @@ pub struct InlineExecution {
     hasher: RandomState,
     /// Hashes of names; 0 for none.
     places: Box<[AtomicU64]>,
+    pause: InlinePause,
 }
 
 impl Default for InlineExecution {
     fn default() -> InlineExecution {
-        InlineExecution { hasher: RandomState::new(), places: (0..PLACES).map(|_| AtomicU64::new(0)).collect() }
+        InlineExecution {
+            hasher: RandomState::new(),
+            places: (0..PLACES).map(|_| AtomicU64::new(0)).collect(),
+            pause: InlinePause::default(),
+        }
     }
 }
 
@@ -43,10 +49,11 @@ impl InlineExecution {
         T: Send + 'static,
         F: FnMut(Instant) -> Result<T, QueryFailure> + Send + 'static,
     {
-        if may && self.was_quick(hash) {
-            let begun = Instant::now();
+        let begun = Instant::now();
+        if may && self.was_quick(hash) && !self.pause.is_on(begun) {
             let answer = work(deadline.min(begun + IN_PLACE_MAX));
             self.learn(hash, begun.elapsed());
+            self.pause.record(begun, Instant::now());
             let is_cut_short = matches!(answer, Err(QueryFailure::Timeout(_))) && Instant::now() < deadline;
             if !is_cut_short {
                 return answer;

@@ -267,13 +267,14 @@ impl Runner {
         source.progress = Arc::clone(&work.progress);
         let engine = Arc::clone(&self.engine);
         let name = self.inline.hash((&query.text, times.lengths_ms()));
-        let is_local = source.replicas.are_all_local();
+        // One match of `label_replace` can take seconds, and cannot be interrupted.
+        let may_be_inline = source.replicas.are_all_local() && !query.text.contains("label_replace");
         let (deadline, work) = (work.deadline.at, Arc::clone(work));
         let evaluate = move |until| {
             source.deadline.at = until;
             evaluate(&engine, &source, (&work.query.expression, times), QueryOptions { deadline: Some(until), ..options.clone() })
         };
-        self.inline.run(name, is_local, deadline, evaluate).await
+        self.inline.run(name, may_be_inline, deadline, evaluate).await
     }
 
     /// Calls [`Replicas::read_barrier`], limited by the query's deadline.

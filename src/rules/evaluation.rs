@@ -1,5 +1,6 @@
 //! One evaluation of a rule group. Its rules run in order: query, update the alerts, write the samples.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,6 +40,8 @@ const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 const SAMPLES_IN_PLACE: usize = 200;
 /// Buffered samples are flushed at this count, even if no later rule reads them.
 const UNWRITTEN_MAX: usize = 50_000;
+/// The results of all queries in one rendering of a template.
+const TEMPLATE_QUERIES_BYTES_MAX: usize = 64 << 20;
 
 /// The resources that all evaluations of a node share.
 pub struct Evaluator {
@@ -234,12 +237,24 @@ impl Evaluator {
         let kept = state.clone();
         let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
         let work = spawn_blocking(move || {
+            // Variables keep results until the template ends.
+            let held_bytes = Cell::new(0);
             let query = |text: &str| {
                 allowance.reserve(0)?;
-                let answer = Handle::current().block_on(evaluator.query_text(text, slot_ms));
-                answer.and_then(template_samples)
+                let answer = Handle::current().block_on(evaluator.query_text(text, slot_ms))?;
+                held_bytes.set(held_bytes.get() + copied_bytes(&answer));
+                if held_bytes.get() > TEMPLATE_QUERIES_BYTES_MAX {
+                    return Err(format!(
+                        "the queries of this template return more than {} MiB; select fewer series",
+                        TEMPLATE_QUERIES_BYTES_MAX >> 20
+                    ));
+                }
+                template_samples(answer)
             };
-            let reserve = |bytes| allowance.reserve(bytes);
+            let reserve = |bytes| {
+                held_bytes.set(0);
+                allowance.reserve(bytes)
+            };
             let slot =
                 Slot { query: Some(&query), reserve: Some(&reserve), ..evaluator.slot(&group, &external_labels, slot_ms, is_settling) };
             let step = group.group.rules[index].step(state, result, &slot);
@@ -426,6 +441,12 @@ fn has_in_templates(rule: &Rule, part: &str) -> bool {
         RuleKind::Record => return false,
     };
     definition.labels.values().chain(annotations.values()).any(|text| text.contains(part))
+}
+
+/// About the memory that a query's result takes in a template.
+fn copied_bytes(value: &Value) -> usize {
+    let Value::Vector(samples) = value else { return 0 };
+    samples.iter().flat_map(|sample| sample.labels.iter()).map(|label| 64 + label.name.len() + label.value.len()).sum()
 }
 
 #[cfg(test)]

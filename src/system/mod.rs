@@ -6,3 +6,4 @@ pub mod disk_space;
 pub mod service_manager;
 pub mod priority;
 pub mod blocking;
+pub mod inline_pause;

@@ -14,8 +14,8 @@ pub fn ast_json(expr: &Expr) -> Value {
     match expr {
         Expr::Number(number) => json!({"type": "numberLiteral", "val": plain(number.value)}),
         Expr::String(string) => json!({"type": "stringLiteral", "val": string.value}),
-        Expr::Unary(unary) => json!({"type": "unaryExpr", "op": unary.op.as_str(), "expr": ast_json(&unary.expr)}),
-        Expr::Paren(paren) => json!({"type": "parenExpr", "expr": ast_json(&paren.expr)}),
+        Expr::Unary(unary) => with(json!({"type": "unaryExpr", "op": unary.op.as_str()}), [("expr", ast_json(&unary.expr))]),
+        Expr::Paren(paren) => with(json!({"type": "parenExpr"}), [("expr", ast_json(&paren.expr))]),
         Expr::Binary(binary) => binary_json(binary),
         Expr::Aggregate(aggregate) => aggregate_json(aggregate),
         Expr::Call(call) => call_json(call),
@@ -25,15 +25,22 @@ pub fn ast_json(expr: &Expr) -> Value {
     }
 }
 
+/// Adds subtrees to a node. `json!` would copy them, once at every level above them.
+fn with<const N: usize>(mut node: Value, children: [(&str, Value); N]) -> Value {
+    for (name, child) in children {
+        node[name] = child;
+    }
+    node
+}
+
 fn binary_json(binary: &BinaryExpr) -> Value {
-    json!({
+    let node = json!({
         "type": "binaryExpr",
         "op": binary.op.as_str(),
-        "lhs": ast_json(&binary.left),
-        "rhs": ast_json(&binary.right),
         "matching": binary.matching.as_ref().map(matching_json),
         "bool": binary.return_bool,
-    })
+    });
+    with(node, [("lhs", ast_json(&binary.left)), ("rhs", ast_json(&binary.right))])
 }
 
 fn matching_json(matching: &VectorMatching) -> Value {
@@ -47,20 +54,19 @@ fn matching_json(matching: &VectorMatching) -> Value {
 }
 
 fn aggregate_json(aggregate: &AggregateExpr) -> Value {
-    json!({
+    let node = json!({
         "type": "aggregation",
         "op": aggregate.op.as_str(),
-        "expr": ast_json(&aggregate.expr),
-        "param": aggregate.param.as_ref().map(|param| ast_json(param)),
         "grouping": aggregate.grouping.labels,
         "without": aggregate.grouping.mode == GroupingMode::Without,
-    })
+    });
+    with(node, [("expr", ast_json(&aggregate.expr)), ("param", aggregate.param.as_ref().map_or(Value::Null, |param| ast_json(param)))])
 }
 
 fn call_json(call: &Call) -> Value {
     let signature = call.function.signature();
     let argument_types: Vec<&str> = signature.argument_types.iter().map(|argument| argument.as_str()).collect();
-    json!({
+    let node = json!({
         "type": "call",
         "func": {
             "name": signature.name,
@@ -68,15 +74,14 @@ fn call_json(call: &Call) -> Value {
             "variadic": signature.variadic,
             "returnType": signature.return_type.as_str(),
         },
-        "args": call.args.iter().map(ast_json).collect::<Vec<Value>>(),
-    })
+    });
+    with(node, [("args", call.args.iter().map(ast_json).collect())])
 }
 
 fn subquery_json(subquery: &SubqueryExpr) -> Value {
     let step = subquery.step.as_ref().unwrap_or(&Span::ZERO);
-    json!({
+    let node = json!({
         "type": "subquery",
-        "expr": ast_json(&subquery.expr),
         "range": millis(&subquery.range),
         "rangeExpr": span_expr(&subquery.range),
         "offset": millis(&subquery.offset),
@@ -85,7 +90,8 @@ fn subquery_json(subquery: &SubqueryExpr) -> Value {
         "stepExpr": span_expr(step),
         "timestamp": timestamp(subquery.at),
         "startOrEnd": start_or_end(subquery.at),
-    })
+    });
+    with(node, [("expr", ast_json(&subquery.expr))])
 }
 
 fn selector_json(node_type: &str, selector: &VectorSelector, range: Option<&Span>) -> Value {
@@ -137,13 +143,8 @@ fn duration_json(expr: &DurationExpr) -> Value {
         DurationKind::Minus(operand) => ("-", None, Some(operand)),
         DurationKind::Binary(op, left, right) => (op.as_str(), Some(left), Some(right)),
     };
-    json!({
-        "type": "durationExpr",
-        "op": op,
-        "lhs": left.map(|left| duration_json(left)),
-        "rhs": right.map(|right| duration_json(right)),
-        "wrapped": expr.wrapped,
-    })
+    let [left, right] = [left, right].map(|operand| operand.map_or(Value::Null, |operand| duration_json(operand)));
+    with(json!({"type": "durationExpr", "op": op, "wrapped": expr.wrapped}), [("lhs", left), ("rhs", right)])
 }
 
 fn timestamp(at: Option<AtModifier>) -> Option<i64> {

@@ -156,7 +156,7 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
         client: client.0,
     };
     let mut answer = app.queries.run_followed(query, read.admitted.clone(), Arc::clone(&progress)).await?;
-    let is_small = values(&answer.output.value) <= envelope::VALUES_IN_PLACE;
+    let is_small = values(&answer.output.value) <= envelope::VALUES_IN_PLACE && answer.output.annotations.is_empty();
     let (params, admitted) = (call.params, call.read.admitted.clone());
     let finish = move || {
         let _held = admitted;

@@ -120,8 +120,10 @@ impl Filter {
 }
 
 fn has_labels(rule: &Rule, selector: &[Matcher]) -> bool {
-    let label = |name: &str| rule.definition.labels.get(name).map_or("", String::as_str);
-    selector.iter().all(|matcher| matcher.matches(label(&matcher.name)))
+    // As they are shown: otherwise a reader could guess a secret, one character after the other.
+    let mut labels = rule.definition.labels.clone();
+    shown::hide_address(&mut labels);
+    selector.iter().all(|matcher| matcher.matches(labels.get(&*matcher.name).map_or("", String::as_str)))
 }
 
 /// Pagination of rule groups.

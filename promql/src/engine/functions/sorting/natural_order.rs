@@ -10,8 +10,8 @@ pub fn natural_order(left: &str, right: &str) -> Ordering {
             (None, None) => return Ordering::Equal,
             (None, Some(_)) => return Ordering::Less,
             (Some(_), None) => return Ordering::Greater,
-            (Some(left), Some(right)) => match (left.parse::<i64>(), right.parse::<i64>()) {
-                (Ok(left), Ok(right)) => left.cmp(&right),
+            (Some(left), Some(right)) => match (number(left), number(right)) {
+                (Some(left), Some(right)) => left.cmp(&right),
                 _ => left.cmp(right),
             },
         };
@@ -19,6 +19,12 @@ pub fn natural_order(left: &str, right: &str) -> Ordering {
             return ordering;
         }
     }
+}
+
+/// What sorts a run of digits by its value, however long it is.
+fn number(run: &str) -> Option<(usize, &str)> {
+    let digits = run.trim_start_matches('0');
+    run.starts_with(|character: char| character.is_ascii_digit()).then_some((digits.len(), digits))
 }
 
 fn runs(text: &str) -> impl Iterator<Item = &str> {
@@ -41,5 +47,6 @@ mod tests {
         let mut names = ["b1", "a10", "a2", "a", "a2b", "2", "10"];
         names.sort_by(|left, right| natural_order(left, right));
         assert_eq!(names, ["2", "10", "a", "a2", "a2b", "a10", "b1"]);
+        assert!(natural_order("9", "10000000000000000000").is_lt(), "beyond 64 bits too");
     }
 }

@@ -1,0 +1,50 @@
+//! Bounds the time that async workers lose to work that was expected to be quick and was not.
+//!
+//! Small writes and queries run inline, because a switch of threads costs more than they do. But neither the size of a request nor its last
+//! run bounds its work, and a client can choose both. So after a slow one, all of its kind go to blocking threads for a while.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// Work that takes longer begins a pause,
+const INLINE_TIME_MAX: Duration = Duration::from_millis(20);
+/// which is this many times as long as the work.
+const PAUSE_FACTOR: u32 = 100;
+
+#[derive(Default)]
+pub struct InlinePause {
+    until: Mutex<Option<Instant>>,
+}
+
+impl InlinePause {
+    /// Whether nothing may run inline.
+    pub fn is_on(&self, now: Instant) -> bool {
+        self.until.lock().is_some_and(|until| now < until)
+    }
+
+    /// Records work that ran inline from `begun` to `ended`.
+    pub fn record(&self, begun: Instant, ended: Instant) {
+        let took = ended - begun;
+        if took > INLINE_TIME_MAX {
+            let mut until = self.until.lock();
+            *until = (*until).max(Some(ended + took * PAUSE_FACTOR));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_work_begins_a_pause_that_quicker_work_does_not_shorten() {
+        let (pause, begun) = (InlinePause::default(), Instant::now());
+        let at = |ms| begun + Duration::from_millis(ms);
+        pause.record(begun, at(1));
+        assert!(!pause.is_on(at(1)));
+        pause.record(begun, at(300));
+        pause.record(at(300), at(330));
+        assert!(pause.is_on(at(30_000)) && !pause.is_on(at(31_000)));
+    }
+}
