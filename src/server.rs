@@ -168,6 +168,15 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     outcome
 }
 
+/// The `external_labels` of the Prometheus configuration that is in use at each call.
+fn external_labels(scraper: &Scraper) -> crate::rules::ConfiguredLabels {
+    let configuration = scraper.watch_configuration();
+    Arc::new(move || {
+        let config = Arc::clone(&configuration.borrow().1);
+        config.global.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect()
+    })
+}
+
 /// Opens the disk and joins the cluster.
 async fn start(
     layers: Layers,
@@ -206,16 +215,12 @@ async fn start(
     let queries = Runner::new(Arc::clone(&node), peers, settings.query.clone(), settings.features, history, Arc::clone(&metrics));
     let queries = Arc::new(queries.with_subquery_step(evaluation_interval(&settings, &scraper)));
     let notifier = Arc::new(Notifier::new(&settings.rules, Arc::clone(&scraper))?);
-    let configuration = scraper.watch_configuration();
     let parts = RuleParts {
         alertmanager: alertmanager.clone(),
         node: Arc::clone(&node),
         queries: Arc::clone(&queries),
         writer: Arc::clone(&writer),
-        configured_labels: Arc::new(move || {
-            let config = Arc::clone(&configuration.borrow().1);
-            config.global.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect()
-        }),
+        configured_labels: external_labels(&scraper),
         send_alerts: alert_sender(alertmanager.clone(), Arc::clone(&notifier)),
     };
     let rules = RuleDriver::new(parts, &settings);

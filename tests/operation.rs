@@ -28,6 +28,7 @@ fn tern(arguments: &[&str]) -> anyhow::Result<(Output, String)> {
 }
 
 #[tokio::test]
+#[expect(clippy::too_many_lines, reason = "the steps of an operator, on one cluster")]
 async fn a_cluster_with_tls_and_accounts_is_up_in_three_commands() -> TestResult {
     let place = tempfile::tempdir()?;
     let folder = place.path().join("cluster");

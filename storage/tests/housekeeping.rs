@@ -258,7 +258,8 @@ fn slow_patterns_select_what_they_match() {
     use tern_storage::{MatchOp, SeriesMatcher};
     let (_engine, shard) = open(&MemoryDisk::new(), options());
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-    let long = |number: u64| (0..1500u64).map(|at| if (at + number).pow(3) % 1009 % 2 == 0 { 'a' } else { 'b' }).collect::<String>();
+    let long =
+        |number: u64| (0..1500u64).map(|at| if ((at + number).pow(3) % 1009).is_multiple_of(2) { 'a' } else { 'b' }).collect::<String>();
     let mut values: Vec<String> = (0..100).map(|number| format!("p{}", long(number))).collect();
     values.push(String::new());
     for value in &values {

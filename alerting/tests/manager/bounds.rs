@@ -53,7 +53,7 @@ fn flood(world: &mut World, sender: Sender, name: impl Fn(usize) -> String, last
 #[test]
 fn a_flood_of_alerts_keeps_out_only_its_like() {
     let (client, other) = (Sender::client("a"), Sender::client("b"));
-    let (one_name, many_names): (fn(usize) -> String, fn(usize) -> String) = (|_| "Flood".to_owned(), |number| number.to_string());
+    let [one_name, many_names]: [fn(usize) -> String; 2] = [|_| "Flood".to_owned(), |number| number.to_string()];
     for (case, (flooder, name, lasts_ms, real)) in [
         (client, one_name, FAR_MS, client),
         (client, many_names, FAR_MS, client),

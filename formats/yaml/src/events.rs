@@ -7,7 +7,7 @@
 use std::ffi::{CStr, c_char};
 use std::mem::MaybeUninit;
 
-use unsafe_libyaml as sys;
+use unsafe_libyaml as unsafe_yaml;
 
 use super::error::{Position, YamlError};
 
@@ -38,33 +38,33 @@ pub enum Event {
 /// Reads one text.
 pub struct Parser<'t> {
     /// From `Box::into_raw`, and initialised. It points to itself and into `text`, so it never moves.
-    state: *mut sys::yaml_parser_t,
+    state: *mut unsafe_yaml::yaml_parser_t,
     text: &'t str,
 }
 
 impl<'t> Parser<'t> {
     pub fn new(text: &'t str) -> Parser<'t> {
-        let state = Box::into_raw(Box::<sys::yaml_parser_t>::new_uninit()).cast::<sys::yaml_parser_t>();
+        let state = Box::into_raw(Box::<unsafe_yaml::yaml_parser_t>::new_uninit()).cast::<unsafe_yaml::yaml_parser_t>();
         // SAFETY: `state` has room for a parser, which the first call fills. `text` outlives the parser.
         unsafe {
-            assert!(sys::yaml_parser_initialize(state).ok, "initialising fails only by aborting for lack of memory");
-            sys::yaml_parser_set_encoding(state, sys::YAML_UTF8_ENCODING);
-            sys::yaml_parser_set_input_string(state, text.as_ptr(), text.len() as u64);
+            assert!(unsafe_yaml::yaml_parser_initialize(state).ok, "initialising fails only by aborting for lack of memory");
+            unsafe_yaml::yaml_parser_set_encoding(state, unsafe_yaml::YAML_UTF8_ENCODING);
+            unsafe_yaml::yaml_parser_set_input_string(state, text.as_ptr(), text.len() as u64);
         }
         Parser { state, text }
     }
 
     /// The next event and where it begins. After the end of the text or an error, every call gives `StreamEnd`.
     pub fn next(&mut self) -> Result<(Event, Position), YamlError> {
-        let mut event = MaybeUninit::<sys::yaml_event_t>::uninit();
+        let mut event = MaybeUninit::<unsafe_yaml::yaml_event_t>::uninit();
         // SAFETY: the parser is initialised. On success it has filled `event`, which is copied and then freed once.
         unsafe {
-            if !sys::yaml_parser_parse(self.state, event.as_mut_ptr()).ok {
+            if !unsafe_yaml::yaml_parser_parse(self.state, event.as_mut_ptr()).ok {
                 return Err(self.error());
             }
             let raw = event.assume_init_ref();
             let copied = (copy(raw), position(raw.start_mark));
-            sys::yaml_event_delete(event.as_mut_ptr());
+            unsafe_yaml::yaml_event_delete(event.as_mut_ptr());
             Ok(copied)
         }
     }
@@ -75,7 +75,7 @@ impl<'t> Parser<'t> {
             let state = &*self.state;
             (state, string(state.problem.cast()), string(state.context.cast()))
         };
-        if state.error == sys::YAML_READER_ERROR {
+        if state.error == unsafe_yaml::YAML_READER_ERROR {
             let place = Position::of_offset(self.text.as_bytes(), state.problem_offset as usize);
             return YamlError::new(place, format!("this is no valid YAML: {problem}"));
         }
@@ -88,35 +88,35 @@ impl Drop for Parser<'_> {
     fn drop(&mut self) {
         // SAFETY: `state` is what `new` made, and is not used again.
         unsafe {
-            sys::yaml_parser_delete(self.state);
-            drop(Box::from_raw(self.state.cast::<MaybeUninit<sys::yaml_parser_t>>()));
+            unsafe_yaml::yaml_parser_delete(self.state);
+            drop(Box::from_raw(self.state.cast::<MaybeUninit<unsafe_yaml::yaml_parser_t>>()));
         }
     }
 }
 
-fn position(mark: sys::yaml_mark_t) -> Position {
+fn position(mark: unsafe_yaml::yaml_mark_t) -> Position {
     Position { line: mark.line as usize + 1, column: mark.column as usize + 1 }
 }
 
 /// # Safety
 /// `event` is as the parser has filled it.
-unsafe fn copy(event: &sys::yaml_event_t) -> Event {
+unsafe fn copy(event: &unsafe_yaml::yaml_event_t) -> Event {
     // SAFETY: the type says which member of the union is set. A scalar's value is never null and has `length` bytes.
     unsafe {
         match event.type_ {
-            sys::YAML_STREAM_START_EVENT => Event::StreamStart,
-            sys::YAML_DOCUMENT_START_EVENT => Event::DocumentStart,
-            sys::YAML_DOCUMENT_END_EVENT => Event::DocumentEnd,
-            sys::YAML_ALIAS_EVENT => Event::Alias(string(event.data.alias.anchor.cast())),
-            sys::YAML_SCALAR_EVENT => {
+            unsafe_yaml::YAML_STREAM_START_EVENT => Event::StreamStart,
+            unsafe_yaml::YAML_DOCUMENT_START_EVENT => Event::DocumentStart,
+            unsafe_yaml::YAML_DOCUMENT_END_EVENT => Event::DocumentEnd,
+            unsafe_yaml::YAML_ALIAS_EVENT => Event::Alias(string(event.data.alias.anchor.cast())),
+            unsafe_yaml::YAML_SCALAR_EVENT => {
                 let scalar = &event.data.scalar;
                 let text = String::from_utf8_lossy(std::slice::from_raw_parts(scalar.value, scalar.length as usize)).into_owned();
-                let is_plain = scalar.style == sys::YAML_PLAIN_SCALAR_STYLE;
+                let is_plain = scalar.style == unsafe_yaml::YAML_PLAIN_SCALAR_STYLE;
                 Event::Scalar { text, is_plain, anchor: string(scalar.anchor.cast()), tag: string(scalar.tag.cast()) }
             }
-            sys::YAML_SEQUENCE_START_EVENT => Event::ListStart { anchor: string(event.data.sequence_start.anchor.cast()) },
-            sys::YAML_MAPPING_START_EVENT => Event::MapStart { anchor: string(event.data.mapping_start.anchor.cast()) },
-            sys::YAML_SEQUENCE_END_EVENT | sys::YAML_MAPPING_END_EVENT => Event::End,
+            unsafe_yaml::YAML_SEQUENCE_START_EVENT => Event::ListStart { anchor: string(event.data.sequence_start.anchor.cast()) },
+            unsafe_yaml::YAML_MAPPING_START_EVENT => Event::MapStart { anchor: string(event.data.mapping_start.anchor.cast()) },
+            unsafe_yaml::YAML_SEQUENCE_END_EVENT | unsafe_yaml::YAML_MAPPING_END_EVENT => Event::End,
             _ => Event::StreamEnd,
         }
     }

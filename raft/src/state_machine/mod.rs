@@ -128,7 +128,7 @@ impl StateMachine {
         let source = match &mut self.machine {
             _ if *lock == ImageState::Closed => None,
             Machine::Meta(meta) => Some(Source::Meta { image: meta.state.encode().into() }),
-            Machine::Shard(shard) => Some(Source::Shard { shard: Arc::clone(shard), frozen: shard.freeze() }),
+            Machine::Shard(shard) => Some(Source::Shard { shard: Arc::clone(shard), frozen: shard.freeze().map(Box::new) }),
         };
         SnapshotBuilder {
             group: self.group,

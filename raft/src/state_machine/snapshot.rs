@@ -52,7 +52,7 @@ pub enum Image {
 
 /// What is sealed.
 pub enum Source {
-    Shard { shard: Arc<Shard>, frozen: Option<Frozen> },
+    Shard { shard: Arc<Shard>, frozen: Option<Box<Frozen>> },
     Meta { image: Bytes },
 }
 
@@ -83,7 +83,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let source = self.source.take().ok_or_else(|| io::Error::other("the group is closed, or the seal was built before"))?;
         let image = match source {
             Source::Shard { shard, frozen } => {
-                self.seal_shard(&shard, frozen).await?;
+                self.seal_shard(&shard, frozen.map(|frozen| *frozen)).await?;
                 Image::LocalShard(shard)
             }
             Source::Meta { image } => {

@@ -43,8 +43,10 @@ pub struct Silences {
     by_id: BTreeMap<String, (Arc<Silence>, Option<usize>)>,
     slots: Vec<Option<Indexed>>,
     /// Slots by the name of a label, the [`Part`] of its value, and the bytes there.
-    by_label: HashMap<String, [BTreeMap<Vec<u8>, BTreeSet<usize>>; 2]>,
+    by_label: HashMap<String, [SlotsByBytes; 2]>,
 }
+
+type SlotsByBytes = BTreeMap<Vec<u8>, BTreeSet<usize>>;
 
 #[derive(Clone, Copy)]
 enum Part {
