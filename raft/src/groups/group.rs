@@ -112,10 +112,11 @@ impl Group {
         let snapshots = Arc::<SnapshotsUnderWay>::default();
         let (peers, settings) = (Arc::clone(&common.peers), Arc::clone(&common.settings));
         let network = NetworkFactory { group: id, peers, settings, snapshots: Arc::clone(&snapshots) };
-        let config = Arc::new(raft_config(id, &common.settings)?);
+        let config = Arc::new(openraft::Config { enable_elect: may_campaign(&log), ..raft_config(id, &common.settings)? });
         let raft = Raft::new(common.node, config, network, log.clone(), machine)
             .await
             .map_err(|error| NodeError::Group { group: id, reason: error.to_string() })?;
+        allow_campaigns_later(&raft, &log);
         let recovered = watch_recovery(raft.clone(), opened_at);
         let view = watch_view(id, raft.clone(), common.stopped.clone());
         Ok(Arc::new(Self {
@@ -335,6 +336,21 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
     config.validate().map_err(|error| NodeError::Refused(format!("settings of Raft: {error}")))
 }
 
+/// A replica that has left the group and rejoins it receives the log from the start, with memberships of long ago. In one of them it may be
+/// the only voter, and would elect itself beside the real leader. So it waits until its log is as new as the one that it had.
+fn may_campaign(log: &LogStore) -> bool {
+    log.forgotten() <= log.last_id()
+}
+
+fn allow_campaigns_later(raft: &Raft, log: &LogStore) {
+    let (raft, log) = (raft.clone(), log.clone());
+    runtime::spawn(async move {
+        if raft.wait(None).metrics(|_| may_campaign(&log), "caught up with the wiped log").await.is_ok() {
+            raft.runtime_config().elect(true);
+        }
+    });
+}
+
 /// Becomes true, and stays so, when the replica has committed and applied the log that it had when it was opened, or the part of it that a
 /// new leader did not truncate. (openraft's own `wait_for_recovery` waits for the *whole* log, which a follower under load may not see
 /// committed for minutes.)
@@ -386,4 +402,51 @@ fn watch_view(group: GroupId, raft: Raft, stopped: mpsc::UnboundedSender<Stopped
         let _ = stopped.send(Stopped { group, reason });
     });
     receiver
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use openraft::raft::AppendEntriesRequest;
+    use storage::{EngineOptions, LogDb, LogOptions, MemoryDisk};
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_replica_that_rejoins_does_not_lead_by_a_membership_of_long_ago() {
+        let (directory, settings) = (tempfile::tempdir().unwrap(), Arc::new(Settings::default()));
+        let db = Arc::new(LogDb::open(directory.path(), LogOptions::default()).unwrap());
+        let common = Common {
+            node: 1,
+            peers: Arc::new(Peers::new(1, &settings, None)),
+            writer: LogWriter::start(db, settings.log_batch_bytes_max, Arc::new(|reason: &str| panic!("{reason}"))).unwrap(),
+            engine: Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap(),
+            meta: watch::Sender::default(),
+            space: Arc::default(),
+            stopped: mpsc::unbounded_channel().0,
+            settings,
+        };
+        let limit = Some(Duration::from_secs(60));
+        let group = Group::open(META_GROUP, &common).await.unwrap();
+        group.raft.initialize(BTreeSet::from([1])).await.unwrap();
+        group.raft.wait(limit).applied_index_at_least(Some(1), "its first entry as the leader").await.unwrap();
+        let entries = group.log.entries(0..2).unwrap();
+        group.close().await;
+        group.log.wipe().await.unwrap();
+
+        let group = Group::open(META_GROUP, &common).await.unwrap();
+        let receive = async |at: usize| {
+            let (prev_log_id, entries) = (at.checked_sub(1).map(|before| entries[before].log_id), vec![entries[at].clone()]);
+            let request = AppendEntriesRequest { vote: Vote::new_committed(9, 2), prev_log_id, entries, leader_commit: None };
+            assert!(group.raft.append_entries(request).await.unwrap().is_success());
+        };
+        receive(0).await;
+        group.raft.wait(limit).voter_ids([1], "the old membership").await.unwrap();
+        tokio::time::sleep(3 * common.settings.election_timeout_max).await;
+        assert_eq!(group.raft.metrics().borrow_watched().current_term, 9, "it has begun an election");
+        receive(1).await;
+        group.raft.wait(limit).state(ServerState::Leader, "an election once it has caught up").await.unwrap();
+        group.close().await;
+    }
 }
