@@ -292,6 +292,8 @@ async fn rules_are_edited_through_any_node() -> TestResult {
         let text = three.get(page, &[]).await?.text();
         assert!(text.contains("Full") && text.contains("hooks.example") && !text.contains("geheim"), "{page}: {text}");
     }
+    let guessed = three.get("/api/v1/rules", &[("match[]", r#"{__notify__=~".*geheim"}"#)]).await?.data()?;
+    assert_eq!(guessed["groups"], json!([]), "a filter sees only what is shown");
     let wrong = one.post("/alerts/rules", &[], r#"{"name": "Full", "expr": "disk_used"}"#).await?;
     expect_status(&wrong, 400);
     assert!(wrong.json()?["hint"].as_str().is_some_and(|hint| hint.contains("threshold")), "{}", wrong.text());

@@ -1,6 +1,7 @@
 //! The client for one endpoint: sends remote write 1.0 requests.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 

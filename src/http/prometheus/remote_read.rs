@@ -24,7 +24,6 @@ use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
 use crate::query::admission::{Cancel, Deadline};
-use crate::query::failure::QueryFailure;
 use crate::query::whole_series::WholeSeries;
 use crate::system::blocking::spawn_blocking;
 

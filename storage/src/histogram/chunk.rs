@@ -464,6 +464,10 @@ mod tests {
         (0..count).map(grown).collect()
     }
 
+    fn decode_one(bytes: &[u8]) -> Result<Vec<Histogram>> {
+        DecodedChunk::of(bytes, 0).map(|chunk| (0..chunk.times.len()).map(|row| chunk.histogram(row)).collect())
+    }
+
     proptest! {
         #[test]
         fn histograms_come_back(list in prop::collection::vec((0..9_000i64, samples::any_histogram(), 1..4usize), 1..12)) {
@@ -483,7 +487,7 @@ mod tests {
             chunk.truncate(cut.index(body).max(body / 2) + 1);
             let checksum = crc32c::crc32c(&chunk);
             chunk.extend_from_slice(&checksum.to_le_bytes());
-            let _ = decode_one(&chunk, 0, i64::MIN, i64::MAX, &mut Vec::new());
+            let _ = decode_one(&chunk);
         }
 
         #[test]
@@ -491,7 +495,7 @@ mod tests {
             let _ = decode(&bytes, 0, i64::MIN, i64::MAX, &mut Vec::new());
             let checksum = crc32c::crc32c(&bytes);
             bytes.extend_from_slice(&checksum.to_le_bytes());
-            let _ = decode_one(&bytes, 0, i64::MIN, i64::MAX, &mut Vec::new());
+            let _ = decode_one(&bytes);
         }
     }
 
