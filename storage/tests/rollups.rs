@@ -691,7 +691,9 @@ fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
     let read = |world: &World, first: u64, last: u64| {
         let (mut reader, mut times) = (world.shard.reader().with_rollups(Resolution::FiveMinutes).at_most(32 << 20), Vec::new());
         reader.read(0, time_ms(first), time_ms(last), &mut times, &mut Vec::new())?;
-        tern_storage::Result::Ok(reader.histograms().drain(..).map(|(at, histogram)| (times[at as usize], histogram)).collect::<Vec<_>>())
+        Ok::<_, tern_storage::StorageError>(
+            reader.histograms().drain(..).map(|(at, histogram)| (times[at as usize], histogram)).collect::<Vec<_>>(),
+        )
     };
     let expected = |samples: &[u64]| samples.iter().map(|at| (time_ms(*at), histogram(*at))).collect::<Vec<_>>();
     let mut world = World::new();
