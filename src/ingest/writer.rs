@@ -32,6 +32,7 @@ use crate::ingest::stage::Stage;
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::peers::Peers;
 use crate::self_metrics::SelfMetrics;
+use crate::system::inline_pause::InlinePause;
 
 /// Limit on the bytes of all `SampleColumns` that are pooled for reuse.
 const POOLED_BYTES_MAX: usize = 64 << 20;
@@ -90,8 +91,11 @@ pub struct Writer {
     places: Arc<FairSemaphore<(Client, Stage)>>,
     /// Limits concurrent parse jobs.
     parsers: Arc<FairSemaphore<Client>>,
+    /// The same for small requests, during a `pause`.
+    small_parsers: Arc<FairSemaphore<Client>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
     parser_runtime: Handle,
+    pause: InlinePause,
     refusals: Arc<RefusalLog>,
 }
 
@@ -114,7 +118,9 @@ impl Writer {
             places: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
             // Only requests that have a slot wait here.
             parsers: FairSemaphore::new(cores, usize::MAX),
+            small_parsers: FairSemaphore::new(cores, usize::MAX),
             parser_runtime,
+            pause: InlinePause::default(),
             secret: rand::random(),
             refusals,
             columns: Mutex::new(Vec::new()),
@@ -229,10 +235,14 @@ impl Writer {
     {
         let (client, part_starts) = (origins.client(), origins.part_starts());
         let mut reservation = self.budget.reservation(client.clone());
-        if Stage::of(claimed_bytes) == Stage::Here {
-            return self.parse_and_route_now(reservation, body, part_starts, topology, rules, parse);
+        let (is_small, begun) = (Stage::of(claimed_bytes) == Stage::Here, Instant::now());
+        if is_small && !self.pause.is_on(begun) {
+            let routed = self.parse_and_route_now(reservation, body, part_starts, topology, rules, parse);
+            self.pause.record(begun, Instant::now());
+            return routed;
         }
-        let parser = self.parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
+        let parsers = if is_small { &self.small_parsers } else { &self.parsers };
+        let parser = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
         // Reserve the decompressed size before decompressing.
         reservation.grow(claimed_bytes.unwrap_or(0).min(self.settings.decompressed_bytes))?;
         let writer = Arc::clone(self);
