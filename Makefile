@@ -191,8 +191,8 @@ acceptance:
 # `make test` does the same with fewer queries and Debian 12's Prometheus and Alertmanager. SEED varies what is random.
 compare:
 	@deploy/install.sh prometheus-alertmanager
-	tests/differential/todays-peers.sh $(CARGO_TARGET_DIR)/todays-peers
-	PATH=$(CARGO_TARGET_DIR)/todays-peers/usr/bin:$$PATH TERN_DIFFERENTIAL_QUERIES=6000 TERN_DIFFERENTIAL_CONFIGURATIONS=20 TERN_DIFFERENTIAL_SEED=$(SEED) \
+	bench/peers.sh $(CARGO_TARGET_DIR)/peers
+	PATH=$(CARGO_TARGET_DIR)/peers/usr/bin:$$PATH TERN_DIFFERENTIAL_QUERIES=6000 TERN_DIFFERENTIAL_CONFIGURATIONS=20 TERN_DIFFERENTIAL_SEED=$(SEED) \
 	  $(CARGO) $(QUICK) test --release --locked --workspace --test tests -- --nocapture prometheus_and_tern_answer_the_same alertmanager_and_tern_notify_the_same
 
 # Needs Node 20.19 or newer. TERN=FILE tests a binary that is there already.
