@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::error::NodeError;
+use crate::groups::candidacy::Candidacy;
 use crate::log::log_readers::LogReaders;
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::LogWriter;
@@ -112,10 +113,12 @@ impl Group {
         let snapshots = Arc::<SnapshotsUnderWay>::default();
         let (peers, settings) = (Arc::clone(&common.peers), Arc::clone(&common.settings));
         let network = NetworkFactory { group: id, peers, settings, snapshots: Arc::clone(&snapshots) };
-        let config = Arc::new(raft_config(id, &common.settings)?);
+        let candidacy = Candidacy::of(common.node, &log);
+        let config = Arc::new(openraft::Config { enable_elect: candidacy == Candidacy::Allowed, ..raft_config(id, &common.settings)? });
         let raft = Raft::new(common.node, config, network, log.clone(), machine)
             .await
             .map_err(|error| NodeError::Group { group: id, reason: error.to_string() })?;
+        candidacy.enable_when_safe(common.node, raft.clone(), log.clone());
         let recovered = watch_recovery(raft.clone(), opened_at);
         let view = watch_view(id, raft.clone(), common.stopped.clone());
         Ok(Arc::new(Self {
