@@ -164,7 +164,6 @@ fn init_invocation(flags: &ArgMatches) -> Invocation {
             host: host.clone(),
             instead_of: flags.get_one::<u64>("instead-of").copied(),
             aliases,
-            place,
         }),
         None if flags.get_flag("renew") => Invocation::Renew(RenewCertificates { folder, aliases }),
         None => {

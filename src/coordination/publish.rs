@@ -2,6 +2,8 @@
 //!
 //! `tern/published/NAME` records a digest of what each node published last, and a node publishes only files that differ from its own record.
 //! So the files that were edited last are in force, and a node that restarts with old files does not roll them back.
+//! Nor does a node that joins: its first files are only recorded. Otherwise replacing a node would remove every rule and scrape job that
+//! its files lack.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,15 +116,23 @@ impl Publisher {
             return Err(StoreError::Unavailable("the cluster is still forming".to_owned()));
         }
         let mut digests: BTreeMap<NodeId, String> = store::json(&kv, &key).unwrap_or_default();
+        let is_newcomer = !digests.contains_key(&node.id()) && node.meta().member(node.id()).is_none_or(|own| !own.token.is_empty());
+        if is_newcomer && (digest.is_empty() || digests.values().any(|other| !other.is_empty())) {
+            digests.insert(node.id(), digest.to_owned());
+            Epoch::of(&kv, &key).advance(node, &digests, Vec::new(), store::deadline()).await?;
+            if !digest.is_empty() && !real_changes(files, &kv).is_ok_and(|changes| changes.is_empty()) {
+                tracing::warn!(
+                    files = self.name,
+                    "this new node's files differ from the cluster's configuration, which stays in force; give all nodes the same \
+                     files, and reload one whose files have changed"
+                );
+            }
+            return Ok(());
+        }
         if digests.get(&node.id()).map_or("", String::as_str) == digest {
             return Ok(());
         }
-        let mut changes = files.changes(&kv).map_err(StoreError::Refused)?;
-        // A new version of a key restarts whatever follows it.
-        changes.retain(|change| match change {
-            KvChange::Put { key, value } => kv.get(key).is_none_or(|entry| entry.value != *value),
-            KvChange::Delete { key } => kv.get(key).is_some(),
-        });
+        let changes = real_changes(files, &kv).map_err(StoreError::Refused)?;
         let (mut epoch, mut transactions) = (Epoch::of(&kv, &key), store::split(changes));
         let last = transactions.pop().unwrap_or_default();
         // Every transaction advances the epoch, so concurrent publishers conflict. Only the last one records the digest.
@@ -134,6 +144,16 @@ impl Publisher {
         tracing::info!(files = self.name, "this node's configuration is in force in the whole cluster");
         Ok(())
     }
+}
+
+/// The changes of `files` without those that change nothing: a new version of a key restarts whatever follows it.
+fn real_changes(files: &impl ConfigFiles, kv: &Kv) -> Result<Vec<KvChange>, String> {
+    let mut changes = files.changes(kv)?;
+    changes.retain(|change| match change {
+        KvChange::Put { key, value } => kv.get(key).is_none_or(|entry| entry.value != *value),
+        KvChange::Delete { key } => kv.get(key).is_some(),
+    });
+    Ok(changes)
 }
 
 /// Empty for no content, as for a node that has never published.

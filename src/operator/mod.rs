@@ -5,6 +5,7 @@
 mod cluster_folder;
 mod new_cluster;
 mod moved_nodes;
+mod added_node;
 mod renewal;
 mod table;
 mod status_report;
@@ -19,12 +20,13 @@ mod restore;
 mod import;
 mod recover;
 
+pub use added_node::GrowCluster;
 pub use backup::Backup;
 pub use backup_place::BackupPlace;
 pub use cluster_folder::ClusterFolder;
 pub use import::Import;
 pub use moved_nodes::MoveNodes;
-pub use new_cluster::{FoundCluster, GrowCluster, Place};
+pub use new_cluster::{FoundCluster, Place};
 pub use part::Part;
 pub use recover::Recover;
 pub use renewal::RenewCertificates;

@@ -79,7 +79,7 @@ impl MoveNodes {
         let folder = self.folder.display();
         let copy = |member: &Member| {
             let host = host_of(&member.http);
-            format!("  scp {folder}/node-{}/* root@{host}:/etc/tern/ && ssh root@{host} systemctl restart --no-block tern\n", member.id)
+            format!("  scp -r {folder}/node-{}/* root@{host}:/etc/tern/ && ssh root@{host} systemctl restart --no-block tern\n", member.id)
         };
         format!(
             "{folder} has the new addresses. Copy the files and restart the nodes; while the cluster serves, one after the other.\n\
@@ -92,7 +92,7 @@ impl MoveNodes {
 }
 
 /// Replaces whole addresses, each once, so that two nodes may swap theirs.
-fn replace_addresses(text: &str, addresses: &BTreeMap<String, String>) -> String {
+pub fn replace_addresses(text: &str, addresses: &BTreeMap<String, String>) -> String {
     let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && !"-._:[]".contains(letter);
     let replace = |piece: &str| {
         let word = piece.trim_end_matches(is_separator);

@@ -1,4 +1,4 @@
-//! `tern init`: configuration, certificates and accounts for the nodes of a new cluster, or for one more node.
+//! `tern init`: configuration, certificates and accounts for the nodes of a new cluster.
 //!
 //! There are two CAs. A certificate of the first makes its holder a node; the second only authenticates servers to users. So the
 //! certificates that load balancers and browsers need give no access to the traffic between nodes (ARCHITECTURE.md, decision 16).
@@ -41,17 +41,6 @@ pub struct FoundCluster {
     pub folder: PathBuf,
     pub hosts: Vec<String>,
     /// Further names under which users reach nodes: a load balancer's.
-    pub aliases: Vec<String>,
-    pub place: Place,
-}
-
-/// `tern init --add HOST`
-#[derive(Clone, Debug)]
-pub struct GrowCluster {
-    pub folder: PathBuf,
-    pub host: String,
-    /// The id of a dead node whose place the new one takes.
-    pub instead_of: Option<u64>,
     pub aliases: Vec<String>,
     pub place: Place,
 }
@@ -103,31 +92,6 @@ impl FoundCluster {
     }
 }
 
-impl GrowCluster {
-    pub fn run(&self) -> anyhow::Result<String> {
-        let folder = ClusterFolder::new(self.folder.clone());
-        let mut members = folder.members()?;
-        let id = members.iter().map(|member| member.id).max().unwrap_or(0) + 1;
-        let new = member(id, &self.host)?;
-        if let Some(dead) = self.instead_of {
-            ensure!(members.iter().any(|member| member.id == dead), "{}/members has no node {dead}", self.folder.display());
-        }
-        // The replaced node is no longer contacted or scraped. A node that comes back with an empty disk keeps its old name.
-        members.retain(|member| member.http != new.http && Some(member.id) != self.instead_of);
-        ensure!(!members.is_empty(), "no other node is left that could let this one in");
-        let join = setting_of(&members);
-        members.push(new.clone());
-        let writer = NodeWriter { folder: &folder, members: &members, aliases: &self.aliases, place: self.place };
-        writer.write(&new, &format!("join: {join}\n"))?;
-        write_members(&folder, &members)?;
-        let mut text = start_commands(&self.folder, &new, self.place);
-        if let Some(dead) = self.instead_of {
-            text.push_str(&format!("\nWhen it has joined: tern admin --cluster {} replace {dead} {id}\n", self.folder.display()));
-        }
-        Ok(text)
-    }
-}
-
 /// Since 1970.
 pub fn now() -> Duration {
     Duration::from_millis(clock::now_ms().unsigned_abs())
@@ -150,7 +114,8 @@ pub fn member(id: u64, host: &str) -> anyhow::Result<Member> {
     Ok(Member { id, grpc: format!("{name}:{grpc_port}"), http: format!("{name}:{port}") })
 }
 
-fn setting_of(members: &[Member]) -> Value {
+/// The value of `peers` or `join`, quoted.
+pub fn setting_of(members: &[Member]) -> Value {
     members.iter().map(Member::text).collect::<Vec<_>>().join(",").into()
 }
 
@@ -227,32 +192,19 @@ impl NodeWriter<'_> {
         write("tern.rules.yml", RULES)?;
         write("accounts.yml", &self.folder.read("authority/accounts.yml")?)?;
         write("scrape-password", &password(self.folder, "tern")?)?;
-
-        let nodes = Authority::open(NODE_AUTHORITY, &self.folder.read("authority/nodes.key")?, now()).map_err(anyhow::Error::msg)?;
-        let spares = self.members.iter().map(|member| member.id).max().unwrap_or(0) + 1;
-        let ids = [member.id].into_iter().chain(spares..spares + SPARE_IDS);
-        let node = nodes.issue(&own, ids.map(tls::node_name).collect()).map_err(anyhow::Error::msg)?;
-        write("node-ca.pem", &self.folder.read("authority/nodes.pem")?)?;
-        write_issued(self.folder, &format!("{own}/node"), &node)?;
-        write("ca.pem", &self.folder.read("ca.pem")?)?;
-        write_web_certificate(self.folder, member, self.aliases)
+        write_certificates(self.folder, member, self.members, self.aliases)
     }
 
     fn settings(&self, member: &Member, membership: &str, files: &Path, data: &Path) -> String {
         let file = |name: &str| Value::from(files.join(name).display().to_string());
         format!(
-            "# Node {id}, written by `tern init`. `tern config` prints all settings.\n\
-             data_dir: {data}\nhttp: {http}\ngrpc: {grpc}\nadvertise_http: {advertise_http}\nadvertise_grpc: {advertise_grpc}\n{membership}\
+            "{own}data_dir: {data}\n\
              # Prometheus' own format: add what is to be scraped, in the files of all nodes.\nprometheus_config: {scrape}\n\
              rules:\n  files: {rules}\ntls:\n  node_ca: {node_ca}\n  node_certificate: {node_pem}\n  node_key: {node_key}\n  \
              web_certificate: {web_pem}\n  web_key: {web_key}\nauth:\n  file: {accounts}\n\
              # From anywhere, with the account admin.\nweb:\n  admin: any\n  enable_admin_api: true\n",
-            id = member.id,
+            own = own_settings(member, membership),
             data = Value::from(data.display().to_string()),
-            http = Value::from(listen_address(&member.http)),
-            grpc = Value::from(listen_address(&member.grpc)),
-            advertise_http = Value::from(member.http.clone()),
-            advertise_grpc = Value::from(member.grpc.clone()),
             scrape = file("prometheus.yml"),
             rules = file("*.rules.yml"),
             node_ca = file("node-ca.pem"),
@@ -276,6 +228,32 @@ impl NodeWriter<'_> {
             Value::from(targets)
         )
     }
+}
+
+/// The beginning of a node's `tern.yaml`: its addresses, and `membership`, by which it founds a cluster or joins one.
+pub fn own_settings(member: &Member, membership: &str) -> String {
+    format!(
+        "# Node {id}, written by `tern init`. `tern config` prints all settings.\n\
+         http: {http}\ngrpc: {grpc}\nadvertise_http: {advertise_http}\nadvertise_grpc: {advertise_grpc}\n{membership}",
+        id = member.id,
+        http = Value::from(listen_address(&member.http)),
+        grpc = Value::from(listen_address(&member.grpc)),
+        advertise_http = Value::from(member.http.clone()),
+        advertise_grpc = Value::from(member.grpc.clone()),
+    )
+}
+
+/// Writes both certificates of `member`, which is one of `members`, with their keys and authorities.
+pub fn write_certificates(folder: &ClusterFolder, member: &Member, members: &[Member], aliases: &[String]) -> anyhow::Result<()> {
+    let own = format!("node-{}", member.id);
+    let nodes = Authority::open(NODE_AUTHORITY, &folder.read("authority/nodes.key")?, now()).map_err(anyhow::Error::msg)?;
+    let spares = members.iter().map(|member| member.id).max().unwrap_or(0) + 1;
+    let ids = [member.id].into_iter().chain(spares..spares + SPARE_IDS);
+    let node = nodes.issue(&own, ids.map(tls::node_name).collect()).map_err(anyhow::Error::msg)?;
+    write_issued(folder, &format!("{own}/node"), &node)?;
+    folder.write(&format!("{own}/node-ca.pem"), Access::Group, &folder.read("authority/nodes.pem")?)?;
+    folder.write(&format!("{own}/ca.pem"), Access::Group, &folder.read("ca.pem")?)?;
+    write_web_certificate(folder, member, aliases)
 }
 
 /// Writes the certificate that a node shows to users.
@@ -306,11 +284,12 @@ pub fn listen_address(address: &str) -> String {
     }
 }
 
-fn start_commands(folder: &Path, member: &Member, place: Place) -> String {
+/// One indented line that starts the node.
+pub fn start_commands(folder: &Path, member: &Member, place: Place) -> String {
     let (own, host) = (folder.join(format!("node-{}", member.id)), host_of(&member.http));
     match place {
         Place::Host => {
-            format!("  scp {}/* root@{host}:/etc/tern/ && ssh root@{host} systemctl enable --now --no-block tern\n", own.display())
+            format!("  scp -r {}/* root@{host}:/etc/tern/ && ssh root@{host} systemctl enable --now --no-block tern\n", own.display())
         }
         Place::Here => format!("  tern server --config {}/tern.yaml &\n", own.display()),
     }
@@ -328,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_can_start_from_what_is_written_and_grow() {
+    fn a_cluster_can_start_from_what_is_written() {
         let place = tempfile::tempdir().expect("folder");
         let folder = place.path().join("cluster");
         let hosts = ["a.example", "10.0.0.2:80", "fd00::3"].map(str::to_owned).to_vec();
@@ -339,19 +318,6 @@ mod tests {
         assert_eq!((first.node_id, first.peers.len(), first.peers[1].grpc.as_str()), (1, 3, "10.0.0.2:180"));
         assert_eq!(settings(&folder, 3).http.to_string(), "[::]:9201");
         crate::trust::Trust::open(&first).expect("certificates and accounts");
-
-        let grow = GrowCluster {
-            folder: folder.clone(),
-            host: "d.example".to_owned(),
-            instead_of: Some(2),
-            aliases: Vec::new(),
-            place: Place::Here,
-        };
-        grow.run().expect("written");
-        assert!(settings(&folder, 4).join.is_some());
-        let members = ClusterFolder::new(folder.clone()).members().expect("members");
-        assert_eq!(members.last().map(Member::text).as_deref(), Some("4=d.example:9301/d.example:9201"));
-        assert!(members.iter().all(|member| member.id != 2), "{members:?}");
     }
 
     #[test]
