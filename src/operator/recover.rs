@@ -59,7 +59,7 @@ impl Recover {
             println!("Node {node} is the only member of its cluster already, so nothing was changed. Start it.");
             return Ok(());
         }
-        print!("{}", plan_text(&recovery));
+        print!("{}", plan_text(&recovery).await?);
         check_survivors(&recovery)?;
         let silent = recovery.others.iter().filter(|(_, (_, reply))| matches!(reply, Reply::Silent(_)));
         let silent: BTreeSet<u64> = silent.map(|(id, _)| *id).collect();
@@ -78,7 +78,7 @@ impl Recover {
         let cluster = founding.await.context("the recovery is unfinished; run the same command again")?;
         println!(
             "\nNode {node} is now the only member of cluster {cluster}. Start it with the same configuration.\n\
-             Then add two nodes with empty data directories: until then each sample has one copy.\n\
+             Then replace each former member (tern init --add HOST --instead-of ID): until then each sample has one copy.\n\
              The former members stop when they reach this node."
         );
         Ok(())
@@ -123,7 +123,7 @@ fn check_folder(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn plan_text(recovery: &Recovery) -> String {
+async fn plan_text(recovery: &Recovery) -> anyhow::Result<String> {
     let mut lines = vec![format!("Node {} founds a new cluster. The other members leave it:", recovery.node)];
     lines.extend(recovery.others.iter().map(|(node, (address, reply))| {
         let state = match reply {
@@ -138,18 +138,24 @@ fn plan_text(recovery: &Recovery) -> String {
         format!("  node {node} at {address} {state}")
     }));
     lines.push(format!("Rules, silences, alerts and dashboards come from node {}.", recovery.meta_from));
-    lines.extend(recovery.shards.iter().map(|(shard, origin)| match origin {
-        Origin::Local => format!("Shard {shard} comes from node {}.", recovery.node),
-        Origin::Survivor(node) => format!("Shard {shard} comes from node {node}."),
-        Origin::Lost => format!("Shard {shard} has no replica left: its samples are LOST."),
-    }));
+    for (&shard, origin) in &recovery.shards {
+        lines.push(match origin {
+            Origin::Local => match recovery.newest_local_ms(shard).await? {
+                Some(newest_ms) => format!("Shard {shard} comes from node {}, with samples up to {}.", recovery.node, rfc3339(newest_ms)),
+                None => format!("Shard {shard} comes from node {}, without samples.", recovery.node),
+            },
+            Origin::Survivor(node) => format!("Shard {shard} comes from node {node}."),
+            Origin::Lost => format!("Shard {shard} has no replica left: its samples are LOST."),
+        });
+    }
     lines.push("\nWhat may be missing:".to_owned());
     let since =
         recovery.last_majority_ms().map(|ms| format!(" Rules, silences and alerts were last known to be up to date at {}.", rfc3339(ms)));
     lines.push(format!("  The last writes, if only the lost nodes had them.{}", since.unwrap_or_default()));
-    lines.push("  A replica of a shard may be much older than that. Its newest sample is printed when it is recovered.".to_owned());
+    lines.push("  Everything after a shard's newest sample, which is much older if its replica had fallen behind.".to_owned());
     if recovery.others.values().any(|(_, reply)| matches!(reply, Reply::Runs(_))) {
         lines.push("  Writes that a running survivor has in its log but has not applied: it gives only what it has applied.".to_owned());
+        lines.push("  The newest sample of a shard from there is printed when it is recovered.".to_owned());
     }
     let lost = recovery.shards.values().filter(|origin| **origin == Origin::Lost).count();
     if lost > 0 {
@@ -160,5 +166,5 @@ fn plan_text(recovery: &Recovery) -> String {
             100 * lost / recovery.shards.len()
         ));
     }
-    lines.join("\n") + "\n"
+    Ok(lines.join("\n") + "\n")
 }

@@ -16,14 +16,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::{RaftLogReader, RaftSnapshotBuilder};
+use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder};
 use proto::raft as wire;
+use storage::batch::{self, BatchReader, Columns};
 use storage::{Engine, HashKey, LogDb, Shard};
 use tls::NodeTls;
 use tokio::net::TcpStream;
@@ -157,6 +159,12 @@ impl Recovery {
     /// When the meta group last wrote down the time, which it does every minute while it has a majority. In milliseconds since 1970.
     pub fn last_majority_ms(&self) -> Option<i64> {
         AgreedTime::of(&self.state).map(|time| time.now_ms)
+    }
+
+    /// The newest sample of the local replica of a shard, sealed or in its log, in milliseconds since 1970. Applies nothing.
+    pub async fn newest_local_ms(&self, shard: ShardId) -> Result<Option<i64>, NodeError> {
+        let sealed = self.engine.open_shard(shard).map_err(|e| NodeError::storage("open shard", e))?.newest_ms();
+        Ok(sealed.max(newest_logged_ms(&self.writer, group_of(shard)).await.map_err(failed("read the log of a shard"))?))
     }
 
     /// Founds the new cluster and returns its id. `(grpc, http)` are the addresses of this node. `done` is called for each shard that has a
@@ -348,13 +356,35 @@ async fn replay_meta(writer: &LogWriter) -> io::Result<(MetaState, Option<LogId>
 /// Applies all entries behind the marker. Those not known to be committed may have been acknowledged all the same.
 async fn replay(writer: &LogWriter, group: GroupId, machine: Machine, marker: Marker) -> io::Result<StateMachine> {
     let mut log = open_log(writer, group)?;
-    let next = |id: Option<LogId>| id.map_or(0, |id| id.index() + 1);
-    let range = next(marker.meta.last_log_id)..next(log.last_id());
+    let range = unsealed(&marker, &log);
     let durable = Arc::new(DurableImage::new(marker));
     let mut machine = StateMachine::new(group, machine, durable, watch::Sender::default(), writer.clone(), Default::default())?;
     let entries = log.entries_stream(range).await.map(|entry| entry.map(|entry| (entry, None)));
     machine.apply(Box::pin(entries)).await?;
     Ok(machine)
+}
+
+/// The newest timestamp in the entries behind the marker. A batch that cannot be decoded has none: `apply` refuses it too.
+async fn newest_logged_ms(writer: &LogWriter, group: GroupId) -> io::Result<Option<i64>> {
+    let mut log = open_log(writer, group)?;
+    let range = unsealed(&read_marker(writer, group)?, &log);
+    let mut entries = Box::pin(log.entries_stream(range).await);
+    let (mut columns, mut newest_ms) = (Columns::default(), None);
+    while let Some(entry) = entries.next().await {
+        let EntryPayload::Normal(payload) = entry?.payload else { continue };
+        for part in batch::parts(&payload.body).into_iter().flatten() {
+            if BatchReader::parse(part).and_then(|batch| batch.decode_into(&mut columns)).is_ok() {
+                newest_ms = newest_ms.max(columns.timestamps.iter().copied().max());
+            }
+        }
+    }
+    Ok(newest_ms)
+}
+
+/// The indexes of the entries behind the marker.
+fn unsealed(marker: &Marker, log: &LogStore) -> Range<u64> {
+    let next = |id: Option<LogId>| id.map_or(0, |id| id.index() + 1);
+    next(marker.meta.last_log_id)..next(log.last_id())
 }
 
 fn open_log(writer: &LogWriter, group: GroupId) -> io::Result<LogStore> {
