@@ -34,6 +34,8 @@ pub enum AdminRequest {
     Status,
     /// The samples that the nodes have rejected.
     RefusedSamples,
+    /// All rules with their health, without their alerts.
+    Rules,
     Members,
     Remove {
         node: u64,
@@ -55,6 +57,7 @@ impl AdminRequest {
             AdminRequest::Health => (Method::GET, "/api/v1/status/cluster".to_string()),
             AdminRequest::Status => (Method::GET, "/api/v1/status/cluster?nodes=all".to_string()),
             AdminRequest::RefusedSamples => (Method::GET, "/api/v1/status/refused_samples".to_string()),
+            AdminRequest::Rules => (Method::GET, "/api/v1/rules?exclude_alerts=true".to_string()),
             AdminRequest::Members => (Method::GET, format!("{BASE}/members")),
             AdminRequest::Remove { node } => (Method::POST, format!("{BASE}/remove?node={node}")),
             AdminRequest::Replace { old, new } => (Method::POST, format!("{BASE}/replace?old={old}&new={new}")),
@@ -68,13 +71,20 @@ impl AdminRequest {
 pub async fn run(cluster: &Reached, request: &AdminRequest) -> anyhow::Result<Value> {
     let client = &cluster.client;
     let (last, others) = cluster.addresses.split_last().context("no address")?;
+    let mut skipped = String::new();
     for address in others {
         // Probe with a read-only request, so that the real one is sent only once.
-        if call(address, client, &AdminRequest::Health, STATUS_TIMEOUT).await.is_ok() {
-            return call(address, client, request, TIMEOUT).await;
+        match call(address, client, &AdminRequest::Health, STATUS_TIMEOUT).await {
+            Ok(_) => return call(address, client, request, TIMEOUT).await,
+            Err(error) => skipped.push_str(&format!("\n  {error:#}")),
         }
     }
-    call(last, client, request, TIMEOUT).await
+    match call(last, client, request, TIMEOUT).await {
+        Err(error) if !others.is_empty() => anyhow::bail!(
+            "{error:#}\nThe other nodes were tried first:{skipped}\nIf nodes have new addresses, run `tern move`; see Watchdog in the runbook."
+        ),
+        answer => answer,
+    }
 }
 
 /// Ids and gRPC addresses of the members of the cluster that the node at this HTTP address belongs to.

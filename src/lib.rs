@@ -11,6 +11,8 @@
 mod clock;
 mod version;
 mod exit;
+#[macro_use]
+mod output;
 mod config;
 mod system;
 mod fairness;
@@ -42,7 +44,6 @@ mod command_line;
 #[doc(hidden)]
 pub mod fuzzing;
 
-use std::io::Write;
 use std::process::ExitCode;
 
 use admin_client::{AdminRequest, Reached};
@@ -64,7 +65,7 @@ fn invoke() -> anyhow::Result<()> {
     match command_line::read()? {
         Invocation::Server(layers) => server::run(*layers)?,
         Invocation::PrintConfig => print!("{}", config::DEFAULT_FILE),
-        Invocation::PrintCompletions(shell) => std::io::stdout().write_all(&command_line::completions(shell))?,
+        Invocation::PrintCompletions(shell) => print!("{}", String::from_utf8_lossy(&command_line::completions(shell))),
         Invocation::WriteManual(folder) => command_line::write_manual(&folder)?,
         Invocation::PrintVersion => println!("tern {}", version::TERN),
         Invocation::FoundCluster(found) => print!("{}", found.run()?),
@@ -120,6 +121,11 @@ fn administrate(target: &AdminTarget, request: &AdminRequest, report: Report) ->
         && let Ok(mut refused) = wait_for(admin_client::run(&cluster, &AdminRequest::RefusedSamples))
     {
         answer["refusals"] = refused["refusals"].take();
+    }
+    if matches!(report, Report::Status)
+        && let Ok(mut rules) = wait_for(admin_client::run(&cluster, &AdminRequest::Rules))
+    {
+        answer["ruleGroups"] = rules["groups"].take();
     }
     let report = match report {
         Report::Json => {

@@ -9,7 +9,8 @@ use crate::config::LogSettings;
 /// Called once, before anything is logged.
 pub fn start(settings: &LogSettings) {
     let filter = EnvFilter::new(&settings.level);
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // A failed write would be reported on standard error as well, which panics when that is a closed pipe or a full disk.
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
     if settings.json {
         builder.json().flatten_event(true).init();
     } else {

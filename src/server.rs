@@ -97,7 +97,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     // From now on SIGHUP no longer ends the process.
     let mut hangup = signal(SignalKind::hangup()).context("listen for signals")?;
     let trust = Trust::open(&settings)?;
-    let listener = http::listen(settings.http).with_context(|| format!("listen on {} (http)", settings.http))?;
+    let listener = http::listen(settings.http).with_context(|| format!("listen on {} (the setting `http`)", settings.http))?;
     let router = Arc::new(ArcSwap::from_pointee(http::below(&settings.web.route_prefix, http::starting_router())));
     let stop = CancellationToken::new();
     let web =

@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use base64::Engine;
 use serde_json::Value;
 use tern_jepsen::client::Client;
+use tern_jepsen::cluster::Cluster;
 use tern_jepsen::process::Process;
 use tern_jepsen::wait;
 
@@ -147,5 +148,63 @@ async fn nodes_have_the_metrics_that_alerts_and_the_dashboard_ask_for() -> TestR
             ensure!(is_known, "{file} asks for {metric}, which no node has");
         }
     }
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn a_closed_pipe_changes_no_exit_code_and_a_full_disk_is_an_error() -> TestResult {
+    let cluster = Shared::join().await?;
+    let (address, rules) = (cluster.address(1).to_owned(), project("deploy/monitoring/tern.rules.yml").display().to_string());
+    let commands: [(&[&str], i32); 5] = [
+        (&["config"], 0),
+        (&["completions", "bash"], 0),
+        (&["admin", "--http", &address, "members"], 0),
+        (&["check", "rules", &rules], 0),
+        (&["check", "config", "/no/such/file"], 1),
+    ];
+    for (arguments, code) in commands {
+        let (reader, writer) = std::io::pipe()?;
+        drop(reader);
+        let status = Command::new(TERN).args(arguments).stdout(writer.try_clone()?).stderr(writer).status()?;
+        assert_eq!(status.code(), Some(code), "{arguments:?}");
+    }
+    let full = Command::new(TERN).arg("config").stdout(std::fs::File::create("/dev/full")?).output()?;
+    assert!(full.status.code() == Some(1) && full.stderr.starts_with(b"tern: write to standard output"), "{full:?}");
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn the_files_of_a_node_that_joins_are_in_force_only_once_they_change() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let write = |node: u64, name: &str| {
+        let rules = format!("groups: [{{name: {name}, rules: [{{record: a, expr: vector(1)}}]}}]");
+        std::fs::write(folder.path().join(format!("{node}.rules.yml")), rules)?;
+        std::fs::write(folder.path().join(format!("{node}.yml")), format!("scrape_configs: [{{job_name: {name}}}]"))
+    };
+    write(1, "established")?;
+    write(2, "stale")?;
+    let [rules, scraping] = ["{node}.rules.yml", "{node}.yml"].map(|name| folder.path().join(name).display().to_string());
+    let arguments = ["--rules-files", &rules, "--prometheus-config", &scraping, "--web-lifecycle", "true"];
+    let mut cluster = Cluster::start_with(TERN, 1, &arguments).await?;
+    let in_force_after_reload = async |client: Client, name: &str| {
+        wait::until("a reload", LIMIT, || async {
+            let answer = client.post("/-/reload", &[], "").await.map_err(|error| error.to_string())?;
+            if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+        })
+        .await?;
+        for path in ["/api/v1/rules", "/api/v1/status/config"] {
+            wait::until(path, LIMIT, || async {
+                let text = client.get(path, &[]).await.map_err(|error| error.to_string())?.text();
+                if text.contains(name) { Ok(()) } else { Err(text) }
+            })
+            .await?;
+        }
+        anyhow::Ok(())
+    };
+    in_force_after_reload(cluster.client(1), "established").await?;
+    let joined = cluster.join(1).await?;
+    in_force_after_reload(cluster.client(joined), "established").await?;
+    write(2, "edited")?;
+    in_force_after_reload(cluster.client(joined), "edited").await?;
     cluster.finish()
 }

@@ -78,8 +78,11 @@ pub enum NodeError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The data directory is empty although the cluster knows this id: its disk was wiped. A wiped node may have voted
-    /// and forgotten it, so it must come back under a new id (`--join`, then `tern admin replace-node`).
-    #[error("node {node} has an empty data directory, but the cluster already knows it: join under a new id instead")]
+    /// and forgotten it, so it must come back under a new id (`--join`, then `tern admin replace`).
+    #[error(
+        "node {node} has an empty data directory, but the cluster already knows it. If its disk is only not mounted, mount it. If the \
+         data is lost, it must join under a new id: tern init --add HOST --instead-of {node} (\"Replacing a node\" in the README)"
+    )]
     Wiped { node: NodeId },
     /// The data directory was written by another node or another cluster.
     #[error("the data directory belongs to {found}, this node is {expected}")]

@@ -72,7 +72,8 @@ impl RenewCertificates {
         format!(
             "{path} has new certificates for {} node(s), valid for ten years.{commands}\n\
              Nodes use them without a restart. Then: tern admin --cluster {path} status\n\
-             Give {path}/ca.pem to Prometheus, Grafana (grafana.yml) and browsers. The one they have works until it expires.\n",
+             Give {path}/ca.pem to Prometheus, Grafana (grafana.yml) and browsers. Theirs works until it expires: if they report \
+             an expired certificate, do it now.\n",
             members.len()
         )
     }

@@ -34,8 +34,11 @@ pub fn status_report(status: &Value, now_ms: i64) -> StatusReport {
     problems.extend(cluster.mixed_versions());
     problems.extend(refused_samples(&status["refusals"]));
     problems.extend(cluster.file_problems());
+    problems.extend(failing_rules(&status["ruleGroups"]));
     let shards = status["shards"].as_u64().unwrap_or(0);
+    let alerts = own_alerts(&status["ruleGroups"]);
     let verdict = match problems.len() {
+        0 if !alerts.is_empty() => "the nodes are well, but alerts about Tern fire".to_owned(),
         0 => "all is well".to_owned(),
         1 => "one thing needs attention".to_owned(),
         count => format!("{count} things need attention"),
@@ -46,6 +49,7 @@ pub fn status_report(status: &Value, now_ms: i64) -> StatusReport {
         text.push_str(&format!("\nThe first certificate expires in {}.\n", duration(expires_ms - now_ms)));
     }
     text.push_str(&list(&problems));
+    text.push_str(&alerts);
     StatusReport { text, is_well: problems.is_empty() }
 }
 
@@ -100,8 +104,39 @@ fn refused_samples(refusals: &Value) -> Option<Problem> {
     let (sender, protocol, cause, since) = (text("sender"), text("protocol"), text("cause"), text("firstSeen"));
     Some((
         format!("{senders}: {sender} by {protocol}, {} since {since} ({cause}).\n  Example: {}", lost.join(" and "), text("example")),
-        format!("{} All of them: tern admin status --json, or /api/v1/status/refused_samples.", text("advice")),
+        format!(
+            "{}\n  The last one came at {}. More remedies: TernSamplesRefused in the runbook. All senders: tern admin status --json.",
+            text("advice"),
+            text("lastSeen")
+        ),
     ))
+}
+
+/// Each rule of the `groups` of `/api/v1/rules`, with its group.
+fn rules(groups: &Value) -> impl Iterator<Item = (&Value, &Value)> {
+    groups.as_array().into_iter().flatten().flat_map(|group| group["rules"].as_array().into_iter().flatten().map(move |rule| (group, rule)))
+}
+
+fn failing_rules(groups: &Value) -> Option<Problem> {
+    let mut failing = rules(groups).filter(|(_, rule)| rule["health"] == "err");
+    let (group, rule) = failing.next()?;
+    let [name, group, file, error] =
+        [&rule["name"], &group["name"], &group["file"], &rule["lastError"]].map(|it| it.as_str().unwrap_or("-"));
+    let others = match failing.count() {
+        0 => String::new(),
+        count => format!(" {count} more rule(s) fail: see the page Rules, or /api/v1/rules."),
+    };
+    Some((format!("Rule {name} of group {group} ({file}) fails: {error}"), format!("Correct it on all nodes and reload them.{others}")))
+}
+
+/// Names the firing alerts of `tern.rules.yml`. They do not count as problems, because some fire for an hour after their cause has gone.
+fn own_alerts(groups: &Value) -> String {
+    let firing = rules(groups).filter(|(_, rule)| rule["state"] == "firing").filter_map(|(_, rule)| rule["name"].as_str());
+    let names: Vec<&str> = firing.filter(|name| name.starts_with("Tern")).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!("\nFiring: {}.\n  The runbook has a section for each. Some end up to an hour after their cause.\n", names.join(", "))
 }
 
 /// `1.10.2` as numbers that compare.
@@ -139,6 +174,7 @@ struct Cluster<'a> {
     nodes: Vec<NodeView<'a>>,
     /// The newest entry of each group that any node knows.
     newest: BTreeMap<u64, u64>,
+    replication_factor: usize,
 }
 
 impl NodeView<'_> {
@@ -172,7 +208,7 @@ impl<'a> Cluster<'a> {
             let known = newest.entry(replica.group).or_insert(0);
             *known = replica.last.max(*known);
         }
-        Cluster { nodes, newest }
+        Cluster { nodes, newest, replication_factor: status["replicationFactor"].as_u64().unwrap_or(0) as usize }
     }
 
     fn behind(&self, replica: &Replica) -> u64 {
@@ -208,14 +244,22 @@ impl<'a> Cluster<'a> {
         let silent: Vec<&NodeView> = self.nodes.iter().filter(|node| !node.answers()).collect();
         for node in &silent {
             let id = node.id;
+            if node.json["state"] == "draining" {
+                found.push((format!("Node {id} is being removed."), "Its replicas are being copied to other nodes. Wait.".to_owned()));
+                continue;
+            }
             found.push((
                 format!("Node {id} does not answer."),
-                format!("Look there: systemctl status tern; journalctl -u tern. If it will not come back: tern admin replace {id} NEW"),
+                format!(
+                    "Look there: systemctl status tern; journalctl -u tern. If it or its disk will not come back, and a majority runs:\n  \
+                     tern init --add HOST --instead-of {id}, or start an empty node with --join and run tern admin replace {id} NEW"
+                ),
             ));
         }
         for node in self.nodes.iter().filter(|node| node.answers()) {
             self.look_at(node, &mut found);
         }
+        found.extend(self.missing_replicas());
         let leaderless: Vec<String> = self.newest.keys().filter(|group| !self.is_led(**group)).map(|group| group_name(*group)).collect();
         if !leaderless.is_empty() {
             found.push((
@@ -226,6 +270,16 @@ impl<'a> Cluster<'a> {
             ));
         }
         found
+    }
+
+    /// Shards with fewer voters than they could have, as after new nodes have joined a recovered one.
+    fn missing_replicas(&self) -> Option<Problem> {
+        let wanted = self.replication_factor.min(self.nodes.len());
+        let replicas = self.nodes.iter().flat_map(|node| &node.replicas);
+        let short = replicas.filter(|replica| replica.group != META_GROUP && replica.voters.len() < wanted);
+        let names: Vec<String> = short.map(|replica| replica.group).collect::<BTreeSet<_>>().into_iter().map(group_name).collect();
+        let remedy = "They are being copied to nodes that answer and have room. Stop no node until then.";
+        (!names.is_empty()).then(|| (format!("Fewer than {wanted} replicas: {}.", names.join(", ")), remedy.to_owned()))
     }
 
     fn mixed_versions(&self) -> Option<Problem> {
@@ -263,7 +317,7 @@ impl<'a> Cluster<'a> {
         let mut remedies = vec!["Enlarge the disk, or remove other files from it.".to_owned()];
         let copies: Vec<&str> = usage["copies"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         if !copies.is_empty() {
-            remedies.push(format!("Remove these copies if you need them no more: {}.", copies.join(" ")));
+            remedies.push(format!("Remove these copies, which Tern does not use: {}.", copies.join(" ")));
         }
         let (least, free) = (bytes("freeBytesMin"), node.disk().map_or(0.0, |(free, _)| free));
         let (samples, aggregates) = (bytes("oldSampleBytes"), bytes("aggregateBytes"));
@@ -453,6 +507,15 @@ mod tests {
         assert!(text(0).contains("first certificate expires in 40d0h") && !text(0).contains("--renew"), "{}", text(0));
         assert!(text(11).contains("! The certificate of node 3 (tls.node_ca) expires in 29d0h"), "{}", text(11));
         assert!(text(41).contains("(tls.node_ca) has expired, at 1970-02-10") && text(41).contains("--renew"), "{}", text(41));
+    }
+
+    #[test]
+    fn a_shard_that_lacks_replicas_is_a_problem_if_there_are_nodes_for_them() {
+        let alone = json!({"group": 1, "leader": 1, "voters": [1]});
+        let text = |nodes: Value| status_report(&json!({"replicationFactor": 3, "nodes": nodes}), 0).text;
+        let first = node(1, &[alone]);
+        assert!(text(json!([first])).contains("all is well"));
+        assert!(text(json!([first, node(4, &[]), node(5, &[])])).contains("Fewer than 3 replicas: shard 0."));
     }
 
     #[test]

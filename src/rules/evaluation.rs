@@ -174,6 +174,9 @@ impl Evaluator {
         if let Some(allowance) = allowance.filter(|_| !step.has_failed) {
             memory.keep(index, allowance);
         }
+        if let Some(error) = step.state.error.as_ref().filter(|_| !had_error && is_available) {
+            tracing::warn!(group = group.id.name, rule = &*rule.definition.name, %error, "a rule has begun to fail");
+        }
         outcome.samples += step.samples.len();
         unwritten.add(index, rule, std::mem::take(&mut step.samples));
         outcome.has_changes |= step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;

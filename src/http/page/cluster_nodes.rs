@@ -27,6 +27,7 @@ pub async fn status(State(app): State<Arc<App>>, params: Params) -> Response {
     let mut answer = status_json(&own, app.node.shard_map().shard_count());
     answer["readHere"] = read_here(&app.node).into();
     if params.get("nodes") == Some("all") {
+        answer["replicationFactor"] = app.node.meta().replication_factor.into();
         let members = own.members.iter().filter(|member| member.state != "removed");
         answer["nodes"] = join_all(members.map(|member| view(&app, &own, member))).await.into();
     }

@@ -1070,6 +1070,7 @@ components:
         ready: {type: boolean}
         members: {$ref: '#/components/schemas/Members'}
         shards: {type: integer, description: Of the whole cluster. Zero while it is being founded.}
+        replicationFactor: {type: integer, description: With nodes=all. The replicas that each shard should have.}
         groups: {type: array, items: {$ref: '#/components/schemas/Group'}}
         readHere: {type: array, items: {type: integer}, description: Shards that an eventual read finds on this node.}
         nodes:
