@@ -6,6 +6,7 @@ mod has;
 mod scenario_file;
 mod scenario;
 mod sink;
+mod own_alerts;
 mod generated;
 mod differential;
 

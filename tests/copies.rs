@@ -2,6 +2,8 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -303,5 +305,34 @@ async fn aggregates_are_backed_up_but_never_replace_raw_samples() -> TestResult 
     source.write("late", 0).await?;
     expect_status(&source.cluster.client(1).post("/debug/flush", &[], "").await?, 204);
     assert_eq!((source.back_up()?, source.back_up()?), (1, 0));
+    source.cluster.finish()
+}
+
+/// Forwards to a node. After the first export it reports every day as past the retention, as if that had been shortened meanwhile.
+async fn age_during_export(listener: tokio::net::TcpListener, node: Client) -> std::io::Result<()> {
+    let has_exported = Arc::new(AtomicBool::new(false));
+    let forward = async move |uri: axum::http::Uri| {
+        let text = node.get(&uri.to_string(), &[]).await.map(|answer| answer.text()).unwrap_or_default();
+        let is_aged = has_exported.fetch_or(uri.path() == "/api/v1/export" && !uri.to_string().contains("probe"), Ordering::SeqCst);
+        if is_aged { text.replace(r#""aged":false"#, r#""aged":true"#) } else { text }
+    };
+    axum::serve(listener, axum::Router::new().fallback(forward)).await
+}
+
+#[tokio::test]
+async fn the_file_of_a_day_that_is_rolled_up_during_its_export_is_kept() -> TestResult {
+    let source = BackedUp::start().await?;
+    source.write("a", 0).await?;
+    source.back_up()?;
+    let raw = std::fs::read(source.file(0))?;
+    source.write("late", 0).await?;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let (address, copy) = (listener.local_addr()?.to_string(), source.place.path().join("copy"));
+    let proxy = tokio::spawn(age_during_export(listener, source.cluster.client(1)));
+    let output = tokio::process::Command::new(TERN).args(["backup", "--http", &address]).arg(&copy).output().await?;
+    proxy.abort();
+    ensure!(output.status.success(), "{output:?}");
+    let earlier = std::fs::read_dir(&copy)?.flatten().find(|entry| entry.file_name().to_string_lossy().contains(".earlier-"));
+    assert_eq!(std::fs::read(earlier.context("nothing was set aside")?.path())?, raw);
     source.cluster.finish()
 }

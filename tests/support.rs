@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use tern_jepsen::client::Answer;
+use tern_jepsen::client::{Answer, Client};
 use tern_jepsen::cluster::Cluster;
 
 /// What a test returns: `?` everywhere, and the message when it fails.
@@ -59,4 +59,13 @@ pub fn labels(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
 #[track_caller]
 pub fn expect_status(answer: &Answer, status: u16) {
     assert_eq!(answer.status, status, "headers {:?}, body: {:.1000}", answer.headers, answer.text());
+}
+
+/// Puts the alerts of `deploy/monitoring/tern.rules.yml` in force, evaluated every second and without their `for`.
+pub async fn load_own_rules(client: &Client) -> TestResult {
+    let lines = include_str!("../deploy/monitoring/tern.rules.yml").lines().skip_while(|line| line.trim() != "rules:");
+    let rules: Vec<&str> = lines.filter(|line| !line.trim().starts_with("for:")).collect();
+    let group = format!("    name: tern\n    interval: 1s\n{}\n", rules.join("\n"));
+    expect_status(&client.post("/config/v1/rules/own", &[("content-type", "application/yaml")], group).await?, 202);
+    Ok(())
 }

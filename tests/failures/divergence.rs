@@ -141,6 +141,14 @@ async fn a_replica_that_lacks_samples_is_found_and_healed() -> TestResult {
     assert!(cluster.client(3).get("/metrics", &[]).await?.text().contains("tern_consistency_mismatched_groups 1"));
     let status = std::process::Command::new(TERN).args(["admin", "--http", &cluster.node(1)?.http.address(), "status"]).output()?;
     assert!(String::from_utf8_lossy(&status.stdout).contains("node 3 differs from the majority"), "{status:?}");
+    let (client, page) = (cluster.client(1), cluster.client(3).get("/metrics", &[]).await?.text());
+    expect_status(&client.post("/api/v1/import/prometheus", &[], page).await?, 204);
+    load_own_rules(&client).await?;
+    wait::until("the alert to fire", LIMIT, || async {
+        let alerts = client.get("/api/v2/alerts", &[]).await.map_err(|error| error.to_string())?.text();
+        if alerts.contains("TernReplicasDiffer") { Ok(()) } else { Err(alerts) }
+    })
+    .await?;
     cluster.finish()
 }
 

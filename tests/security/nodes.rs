@@ -194,3 +194,20 @@ async fn a_cluster_in_the_clear_is_refused_off_loopback() -> TestResult {
     directory.succeeded();
     Ok(())
 }
+
+#[tokio::test]
+async fn a_node_that_is_cut_off_by_its_certificate_cannot_be_recovered_against_a_healthy_majority() -> TestResult {
+    let mut secured = Secured::start().await?;
+    secured.cluster.terminate(1).await?;
+    secured.issue(1, "node-1.tern", Validity::Expired)?;
+    let settings = arguments(secured.directory.path()).into_iter().map(|argument| argument.replace("{node}", "1"));
+    let mut recover = tokio::process::Command::new(TERN);
+    recover.args(["recover", "--lost", "2,3", "--data-dir"]).arg(secured.cluster.data_directory(1)?).args(settings);
+    let output = recover.output().await?;
+    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("refuses this node"), "{output:?}");
+    secured.issue(1, "node-1.tern", Validity::Good)?;
+    secured.cluster.start_node(1)?;
+    secured.cluster.wait_ready().await?;
+    secured.cluster.wait_replicas_equal().await?;
+    secured.finish()
+}

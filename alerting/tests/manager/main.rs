@@ -11,6 +11,7 @@ mod muting;
 mod receivers;
 mod default_text;
 mod fallback;
+mod dead_mans_switch;
 mod bounds;
 mod storage;
 
