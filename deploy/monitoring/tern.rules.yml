@@ -15,7 +15,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} runs, and takes no part in the cluster."
+          summary: "Node {{ $labels.instance }} was not ready when it was last scraped."
       - alert: TernShardWithoutLeader
         expr: max by (group) (tern_raft_has_leader) == 0
         for: 1m
@@ -96,11 +96,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The alert manager cannot write its state, so nobody is notified of anything."
+      # Route this alert to a receiver of another kind than your usual one, or it fails in the same way.
       - alert: TernNotificationsFail
         expr: sum by (integration) (increase(alertmanager_notifications_failed_total{job="tern"}[15m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "Notifications by {{ $labels.integration }} were refused or given up. Route this alert to a receiver of another kind."
+          summary: "Notifications by {{ $labels.integration }} were refused or given up. The log has the receiver and its answer."
       - alert: TernTextsNotUsed
         expr: sum by (integration) (increase(tern_alertmanager_default_texts_total[1h])) > 0
         labels: {severity: warning}
@@ -111,7 +112,7 @@ groups:
         for: 20m
         labels: {severity: critical}
         annotations:
-          summary: "Rules of group {{ $labels.rule_group }} fail: their alerts neither begin nor end, and their series have gaps."
+          summary: "Rules of group {{ $labels.rule_group }} fail: their alerts neither begin nor end, and their series have gaps. `tern admin status` has the error."
       - alert: TernRulesLate
         expr: sum by (rule_group) (increase(prometheus_rule_group_iterations_missed_total{job="tern"}[10m])) > 0
         for: 15m
