@@ -103,30 +103,3 @@ async fn leadership_moves_on_request() -> TestResult {
     cluster.finish()?;
     Ok(())
 }
-
-/// The shard's snapshot still names its first node as the only voter, and that node gets it back.
-#[tokio::test]
-async fn a_node_that_gets_a_shard_back_does_not_elect_itself_under_an_old_membership() -> TestResult {
-    let mut cluster = one_node().await?;
-    let at = recent_second();
-    let samples = (0..100).map(|n| element("kept", &[("n", &n.to_string())], at, 1)).collect();
-    expect_status(&cluster.client(1).ingest(&samples).await?, 204);
-    expect_status(&cluster.client(1).post("/debug/flush", &[], "").await?, 204);
-    let until_groups = async |cluster: &Cluster, what: &str, holds: fn(&Vec<Value>) -> bool| {
-        wait::until(what, REPLACE_LIMIT, || async {
-            let status = cluster.status(1).await.map_err(|error| error.to_string())?;
-            if status["groups"].as_array().is_some_and(holds) { Ok(()) } else { Err(status.to_string()) }
-        })
-        .await
-    };
-    until_groups(&cluster, "purged logs", |groups| groups.iter().all(|group| group["group"] == 0 || group["purgedIndex"] != 0)).await?;
-    cluster.join(1).await?;
-    until_groups(&cluster, "a shard to move away", |groups| groups.len() < 4).await?;
-    cluster.join(1).await?;
-    until_groups(&cluster, "three replicas", |groups| groups.len() == 4 && groups.iter().all(|group| group["voters"] == json!([1, 2, 3])))
-        .await?;
-    cluster.wait_ready().await?;
-    cluster.wait_replicas_equal().await?;
-    assert_eq!(cluster.log_lines("has diverged")?, Vec::<String>::new());
-    cluster.finish()
-}

@@ -125,18 +125,26 @@ async fn one_survivor_of_three_becomes_a_cluster_of_three_again() -> TestResult 
     for lost in [2, 3] {
         expect_words(last_words(&mut cluster, lost).await.ok(), "this node was left behind");
     }
-    let joined = [cluster.join(1).await?, cluster.join(1).await?];
+    let joined = cluster.join(1).await?;
+    // Node 1 gets that shard back when a third node joins, by a snapshot in which it is still the only voter. It must not elect itself.
+    wait::until("a shard to move to the second node", READY_LIMIT * 2, || async {
+        let shards = shards_of(&cluster, 1).await.map_err(|error| error.to_string())?;
+        if shards.len() < 3 { Ok(()) } else { Err(format!("{shards:?}")) }
+    })
+    .await?;
+    cluster.join(1).await?;
     wait::until("three replicas of every group", READY_LIMIT * 2, || async {
         let status = cluster.status(1).await.map_err(|error| error.to_string())?;
-        let is_whole = |groups: &Vec<Value>| groups.iter().all(|group| group["voters"] == json!([1, 4, 5]));
+        let is_whole = |groups: &Vec<Value>| groups.len() == 4 && groups.iter().all(|group| group["voters"] == json!([1, 4, 5]));
         if status["groups"].as_array().is_some_and(is_whole) { Ok(()) } else { Err(status.to_string()) }
     })
     .await?;
     cluster.wait_ready().await?;
     cluster.wait_replicas_equal().await?;
     for name in ["sealed", "logged", "alone"] {
-        assert_eq!(count(&cluster.client(joined[0]), name, at + 1).await?, SERIES, "{name}");
+        assert_eq!(count(&cluster.client(joined), name, at + 1).await?, SERIES, "{name}");
     }
+    assert_eq!(cluster.log_lines("has diverged")?, Vec::<String>::new());
 
     // A lost node stays stopped when it reaches nobody.
     cluster.kill_all()?;
