@@ -7,6 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tern_jepsen::client::{Client, RemoteWriteVersion};
 use tern_jepsen::cluster::Cluster;
@@ -311,12 +316,19 @@ async fn aggregates_are_backed_up_but_never_replace_raw_samples() -> TestResult 
 /// Forwards to a node. After the first export it reports every day as past the retention, as if that had been shortened meanwhile.
 async fn age_during_export(listener: tokio::net::TcpListener, node: Client) -> std::io::Result<()> {
     let has_exported = Arc::new(AtomicBool::new(false));
-    let forward = async move |uri: axum::http::Uri| {
-        let text = node.get(&uri.to_string(), &[]).await.map(|answer| answer.text()).unwrap_or_default();
-        let is_aged = has_exported.fetch_or(uri.path() == "/api/v1/export" && !uri.to_string().contains("probe"), Ordering::SeqCst);
-        if is_aged { text.replace(r#""aged":false"#, r#""aged":true"#) } else { text }
-    };
-    axum::serve(listener, axum::Router::new().fallback(forward)).await
+    loop {
+        let (node, has_exported) = (node.clone(), Arc::clone(&has_exported));
+        let forward = service_fn(move |request: Request<Incoming>| {
+            let (node, path) = (node.clone(), request.uri().to_string());
+            let is_aged = has_exported.fetch_or(path.starts_with("/api/v1/export?") && !path.contains("probe"), Ordering::SeqCst);
+            async move {
+                let text = node.get(&path, &[]).await?.text();
+                let text = if is_aged { text.replace(r#""aged":false"#, r#""aged":true"#) } else { text };
+                anyhow::Ok(Response::new(text))
+            }
+        });
+        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(listener.accept().await?.0), forward));
+    }
 }
 
 #[tokio::test]
