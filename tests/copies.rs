@@ -2,9 +2,16 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tern_jepsen::client::{Client, RemoteWriteVersion};
 use tern_jepsen::cluster::Cluster;
@@ -303,5 +310,41 @@ async fn aggregates_are_backed_up_but_never_replace_raw_samples() -> TestResult 
     source.write("late", 0).await?;
     expect_status(&source.cluster.client(1).post("/debug/flush", &[], "").await?, 204);
     assert_eq!((source.back_up()?, source.back_up()?), (1, 0));
+    source.cluster.finish()
+}
+
+/// Forwards to a node. After the first export it reports every day as past the retention, as if that had been shortened meanwhile.
+async fn age_during_export(listener: tokio::net::TcpListener, node: Client) -> std::io::Result<()> {
+    let has_exported = Arc::new(AtomicBool::new(false));
+    loop {
+        let (node, has_exported) = (node.clone(), Arc::clone(&has_exported));
+        let forward = service_fn(move |request: Request<Incoming>| {
+            let (node, path) = (node.clone(), request.uri().to_string());
+            let is_aged = has_exported.fetch_or(path.starts_with("/api/v1/export?") && !path.contains("probe"), Ordering::SeqCst);
+            async move {
+                let text = node.get(&path, &[]).await?.text();
+                let text = if is_aged { text.replace(r#""aged":false"#, r#""aged":true"#) } else { text };
+                anyhow::Ok(Response::new(text))
+            }
+        });
+        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(listener.accept().await?.0), forward));
+    }
+}
+
+#[tokio::test]
+async fn the_file_of_a_day_that_is_rolled_up_during_its_export_is_kept() -> TestResult {
+    let source = BackedUp::start().await?;
+    source.write("a", 0).await?;
+    source.back_up()?;
+    let raw = std::fs::read(source.file(0))?;
+    source.write("late", 0).await?;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let (address, copy) = (listener.local_addr()?.to_string(), source.place.path().join("copy"));
+    let proxy = tokio::spawn(age_during_export(listener, source.cluster.client(1)));
+    let output = tokio::process::Command::new(TERN).args(["backup", "--http", &address]).arg(&copy).output().await?;
+    proxy.abort();
+    ensure!(output.status.success(), "{output:?}");
+    let earlier = std::fs::read_dir(&copy)?.flatten().find(|entry| entry.file_name().to_string_lossy().contains(".earlier-"));
+    assert_eq!(std::fs::read(earlier.context("nothing was set aside")?.path())?, raw);
     source.cluster.finish()
 }
