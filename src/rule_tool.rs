@@ -50,7 +50,7 @@ impl CheckRules {
         }
         for path in &self.files {
             println!("Checking {}", path.display());
-            let code = self.report(&path.display().to_string(), std::fs::read_to_string(path), &options);
+            let code = self.report(&path.display().to_string(), std::fs::read(path).and_then(yaml::decode), &options);
             // An error takes precedence over a lint warning.
             worst = if [worst, code].contains(&FAILED) { FAILED } else { worst.max(code) };
         }
@@ -103,7 +103,7 @@ impl TestRules {
         let one = |message: String| vec![format!("{}: {message}", path.display())];
         let wanted = self.run.iter().map(|pattern| AnchoredRegex::new(&format!(".*(?:{pattern}).*")));
         let wanted = wanted.collect::<Result<Vec<_>, _>>().map_err(|error| vec![format!("--run: {error}")])?;
-        let text = std::fs::read_to_string(path).map_err(|error| one(error.to_string()))?;
+        let text = std::fs::read(path).and_then(yaml::decode).map_err(|error| one(error.to_string()))?;
         let file = read_test_file(&text).map_err(|error| one(error.to_string()))?;
         let parser = parser(self.is_experimental);
         let groups = groups(path.parent().unwrap_or(Path::new(".")), &file, parser)?;
@@ -130,7 +130,7 @@ fn groups(folder: &Path, test: &TestFile, parser: ParserOptions) -> Result<Vec<G
         }
         for path in paths {
             let name = path.display().to_string();
-            match check(&name, std::fs::read_to_string(&path), &options) {
+            match check(&name, std::fs::read(&path).and_then(yaml::decode), &options) {
                 Ok(file) => {
                     for group in &file.groups {
                         groups.push(Group::new(&name, group, &defaults).map_err(|error| vec![format!("{name}: {error}")])?);

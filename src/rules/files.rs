@@ -132,7 +132,7 @@ fn paths(patterns: &[String]) -> Result<BTreeMap<String, Defaults>, String> {
 }
 
 fn read_one(path: &str, defaults: Defaults, options: &ReadOptions, into: &mut FileGroups) {
-    let (mut file, left_out) = match std::fs::read_to_string(path) {
+    let (mut file, left_out) = match std::fs::read(path).and_then(yaml::decode) {
         Ok(text) => read_usable(&text, options),
         Err(error) => return into.leave_out(path, Part::File, format!("{error} (left out: this file)")),
     };

@@ -21,7 +21,7 @@ pub enum Event {
     /// `tag` is in full (`tag:yaml.org,2002:str`), or empty.
     Scalar {
         text: String,
-        is_plain: bool,
+        style: Style,
         anchor: String,
         tag: String,
     },
@@ -33,6 +33,15 @@ pub enum Event {
     },
     /// The end of a list or a map.
     End,
+}
+
+/// How a scalar is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Style {
+    Plain,
+    DoubleQuoted,
+    /// In single quotes, or as a block.
+    Other,
 }
 
 /// Reads one text.
@@ -111,8 +120,12 @@ unsafe fn copy(event: &sys::yaml_event_t) -> Event {
             sys::YAML_SCALAR_EVENT => {
                 let scalar = &event.data.scalar;
                 let text = String::from_utf8_lossy(std::slice::from_raw_parts(scalar.value, scalar.length as usize)).into_owned();
-                let is_plain = scalar.style == sys::YAML_PLAIN_SCALAR_STYLE;
-                Event::Scalar { text, is_plain, anchor: string(scalar.anchor.cast()), tag: string(scalar.tag.cast()) }
+                let style = match scalar.style {
+                    sys::YAML_PLAIN_SCALAR_STYLE => Style::Plain,
+                    sys::YAML_DOUBLE_QUOTED_SCALAR_STYLE => Style::DoubleQuoted,
+                    _ => Style::Other,
+                };
+                Event::Scalar { text, style, anchor: string(scalar.anchor.cast()), tag: string(scalar.tag.cast()) }
             }
             sys::YAML_SEQUENCE_START_EVENT => Event::ListStart { anchor: string(event.data.sequence_start.anchor.cast()) },
             sys::YAML_MAPPING_START_EVENT => Event::MapStart { anchor: string(event.data.mapping_start.anchor.cast()) },

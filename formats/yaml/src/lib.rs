@@ -9,10 +9,12 @@
 mod error;
 mod node;
 mod events;
+mod dialect;
 mod read;
 mod typed;
 mod write;
 
+pub use dialect::decode;
 pub use error::{Position, YamlError};
 pub use node::{Key, Kind, Node};
 pub use read::{Documents, load, parse};

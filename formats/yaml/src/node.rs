@@ -139,6 +139,15 @@ impl Node {
         number.ok_or_else(|| self.mismatch("an integer"))
     }
 
+    /// Any number as Go's library reads it: also the forms of [`Node::integer`], `1_000.5` and `.inf`.
+    pub fn number(&self) -> Result<f64, YamlError> {
+        let number = match &self.kind {
+            Kind::Scalar { text, is_plain: true } => text.to_lowercase().replace('_', "").replace(".inf", "inf").parse().ok(),
+            _ => None,
+        };
+        self.integer().ok().map(|whole| whole as f64).or(number).ok_or_else(|| self.mismatch("a number"))
+    }
+
     /// The elements of a list. Null is the empty list.
     pub fn list(&self) -> Result<&[Node], YamlError> {
         self.elements().ok_or_else(|| self.mismatch("a list"))

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use base64::Engine;
 
+use super::dialect::{restored, with_stand_ins};
 use super::error::{Position, YamlError};
-use super::events::{Event, Parser};
+use super::events::{Event, Parser, Style};
 use super::node::{Key, Kind, Node};
 
 /// Limit on the size of the input.
@@ -46,8 +47,12 @@ pub fn load(text: &str) -> Result<Documents, YamlError> {
     if has_costly_tags(text) {
         return Err(YamlError::new(begin, "the text has too many or too long %TAG directives; leave them out"));
     }
-    let empty = || Node { position: begin, kind: Kind::Null };
-    let mut builder = Builder { nodes_max: NODES_MAX.min(NODES_MIN + NODES_PER_BYTE * text.len()), ..Builder::default() };
+    let builder = || Builder { nodes_max: NODES_MAX.min(NODES_MIN + NODES_PER_BYTE * text.len()), ..Builder::default() };
+    build(text, builder()).or_else(|error| build(&with_stand_ins(text).ok_or(error)?, Builder { has_stand_ins: true, ..builder() }))
+}
+
+fn build(text: &str, mut builder: Builder) -> Result<Documents, YamlError> {
+    let empty = || Node { position: Position { line: 1, column: 1 }, kind: Kind::Null };
     let mut first = None;
     let mut parser = Parser::new(text);
     loop {
@@ -89,14 +94,16 @@ struct Builder {
     root: Option<Node>,
     nodes: usize,
     nodes_max: usize,
+    has_stand_ins: bool,
 }
 
 impl Builder {
     fn take(&mut self, event: Event, position: Position) -> Result<(), YamlError> {
         let nodes_before = self.nodes;
         match event {
-            Event::Scalar { text, is_plain, anchor, tag } => {
-                let kind = scalar(&text, is_plain, &tag).map_err(|message| YamlError::new(position, message))?;
+            Event::Scalar { text, style, anchor, tag } => {
+                let text = if self.has_stand_ins { restored(&text, style) } else { text };
+                let kind = scalar(&text, style == Style::Plain, &tag).map_err(|message| YamlError::new(position, message))?;
                 self.count(1 + text.len() / BYTES_PER_NODE, position)?;
                 self.add(Node { position, kind }, anchor, nodes_before);
             }

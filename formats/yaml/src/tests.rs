@@ -40,6 +40,27 @@ fn what_go_accepts_beyond_the_specification_is_read() {
     assert!(refusal("a: 1\nb: \u{7}").starts_with("2:4:"));
 }
 
+/// Each was accepted by promtool 3.5.
+#[test]
+fn what_go_accepts_beyond_libyaml_is_read() {
+    let tree = parse(r#"["it\'s", "a\\'b\\\'", 'c\', d\'e, host:, "f:]", g:]"#).unwrap();
+    let texts: Vec<_> = tree.list().unwrap().iter().filter_map(Node::as_text).collect();
+    assert_eq!(texts, ["it's", r"a\'b\'", r"c\", r"d\'e", "host:", "f:]", "g:"]);
+    assert!(refusal("a: \"\\'\"\nb: \"\\q\"").starts_with("2:5:"));
+    let numbers = parse("[1_0.5, .inf, -.Inf, 017, x]").unwrap();
+    let numbers: Vec<_> = numbers.list().unwrap().iter().map(|number| number.number().ok()).collect();
+    assert_eq!(numbers, [Some(10.5), Some(f64::INFINITY), Some(f64::NEG_INFINITY), Some(15.0), None]);
+}
+
+#[test]
+fn files_may_be_utf_16() {
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        assert_eq!(decode("\u{feff}a: 🔥".encode_utf16().flat_map(order).collect()).unwrap(), "a: 🔥");
+    }
+    assert_eq!(decode("a: ä".into()).unwrap(), "a: ä");
+    assert!(decode(vec![b'a', 0xe4]).is_err() && decode(vec![0xff, 0xfe, b'a']).is_err());
+}
+
 #[test]
 fn merge_keys_fill_what_a_map_lacks() {
     let tree = parse("a: &a {x: 1, y: 2}\nb: &b {y: 3, z: 4}\nc:\n  <<: [*a, *b]\n  x: 0\n").unwrap();

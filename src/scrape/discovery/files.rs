@@ -75,7 +75,7 @@ fn look_at(path: &Path, refresh_interval: Duration, room: Room, known: &mut BTre
     if found.size() > room.answer_bytes_max() as u64 {
         return Err(format!("{}: a list of targets may have a quarter of scraping.discovery_bytes_max; split it", path.display()));
     }
-    let text = std::fs::read_to_string(path).map_err(wrong)?;
+    let text = std::fs::read(path).and_then(yaml::decode).map_err(wrong)?;
     let groups = target_list::read_file(&path.to_string_lossy(), &text, room).map_err(|error| error.to_string())?;
     known.insert(path.to_owned(), KnownFile { stamp, read_at: Instant::now(), groups });
     Ok(())

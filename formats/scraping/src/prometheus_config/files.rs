@@ -48,7 +48,7 @@ pub struct Disk;
 
 impl Files for Disk {
     fn read(&self, path: &Path) -> io::Result<String> {
-        std::fs::read_to_string(path)
+        std::fs::read(path).and_then(yaml::decode)
     }
 
     fn matching(&self, pattern: &Path) -> io::Result<Vec<PathBuf>> {

@@ -90,7 +90,8 @@ pub fn default_escaping(names: NameValidation) -> Escaping {
     }
 }
 
-word_setting!(ScrapeProtocol);
+// Targets can be scraped without a protocol of a later version.
+word_setting!(ScrapeProtocol, const IS_OPTIONAL_ELEMENT: bool = true;);
 word_setting!(Escaping);
 
 impl Setting for NameValidation {

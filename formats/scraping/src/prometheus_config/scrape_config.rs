@@ -22,6 +22,7 @@ words! {
         Http = "http",
         Https = "https",
     }
+    const IGNORES_CASE: bool = true;
 }
 
 section! {

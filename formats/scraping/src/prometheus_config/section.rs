@@ -175,9 +175,9 @@ macro_rules! section {
     };
 }
 
-/// Declares an enum that is written as one of a fixed set of words.
+/// Declares an enum that is written as one of a fixed set of words. A constant of its `Setting` may follow.
 macro_rules! words {
-    ($(#[$meta:meta])* pub enum $name:ident { $($(#[$word_meta:meta])* $variant:ident = $word:literal),* $(,)? }) => {
+    ($(#[$meta:meta])* pub enum $name:ident { $($(#[$word_meta:meta])* $variant:ident = $word:literal),* $(,)? } $($constant:item)?) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
         pub enum $name { $($(#[$word_meta])* $variant,)* }
@@ -196,18 +196,21 @@ macro_rules! words {
             }
         }
 
-        $crate::prometheus_config::section::word_setting!($name);
+        $crate::prometheus_config::section::word_setting!($name $(, $constant)?);
     };
 }
 
 /// The same for a type that defines its own `ALL`, `as_str` and `parse`. It has no empty value, so it is always printed.
 macro_rules! word_setting {
-    ($name:ident) => {
+    ($name:ident $(, $constant:item)?) => {
         impl $crate::prometheus_config::setting::Setting for $name {
+            $($constant)?
+
             fn read(node: &yaml::Node, _: &$crate::prometheus_config::setting::Context) -> Result<Self, yaml::YamlError> {
                 let known = || $name::ALL.iter().map(|known| known.as_str()).collect::<Vec<_>>().join(", ");
                 let message = || format!("expected one of {}, found {}", known(), node.describe());
-                node.as_text().and_then($name::parse).ok_or_else(|| node.error(message()))
+                let word = node.as_text().map(|word| if Self::IGNORES_CASE { word.to_lowercase() } else { word.to_owned() });
+                word.as_deref().and_then($name::parse).ok_or_else(|| node.error(message()))
             }
 
             fn zero() -> Self {

@@ -34,6 +34,12 @@ pub trait Setting: Sized {
 
     fn write(&self) -> Node;
 
+    /// Whether a list works without an element that this version does not know.
+    const IS_OPTIONAL_ELEMENT: bool = false;
+
+    /// Whether a word may also be written in upper case.
+    const IGNORES_CASE: bool = false;
+
     /// Reads a list element. An empty one is rejected, because a stray dash can hide a missing section.
     fn read_element(node: &Node, context: &Context) -> Result<Self, YamlError> {
         if node.is_null() {
@@ -102,8 +108,8 @@ macro_rules! number_setting {
         impl Setting for $type {
             fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
                 let text = scalar(node, $expected)?;
-                let whole = node.integer().map(|number| number.to_string());
-                whole.as_deref().unwrap_or(text).parse().map_err(|_| node.error(format!("expected {}, found {text:?}", $expected)))
+                let plain = node.integer().map(|whole| whole.to_string()).or_else(|_| node.number().map(|number| number.to_string()));
+                plain.as_deref().unwrap_or(text).parse().map_err(|_| node.error(format!("expected {}, found {text:?}", $expected)))
             }
 
             fn zero() -> Self {
@@ -166,7 +172,9 @@ impl<T: Setting> Setting for Vec<T> {
         let elements = node
             .elements()
             .ok_or_else(|| node.error(format!("expected a list, found {}; write - before each element", node.describe())))?;
-        elements.iter().map(|element| T::read_element(element, context)).collect()
+        let read = elements.iter().map(|element| T::read_element(element, context));
+        let Some(unknown) = context.unknown_fields.as_ref().filter(|_| T::IS_OPTIONAL_ELEMENT) else { return read.collect() };
+        Ok(read.filter_map(|element| element.map_err(|error| unknown.borrow_mut().push(error)).ok()).collect())
     }
 
     fn zero() -> Self {
