@@ -188,6 +188,27 @@ async fn silences_and_history_survive_a_restart_of_all_nodes() -> TestResult {
 }
 
 #[tokio::test]
+async fn fields_of_a_later_alertmanager_are_left_out_and_reported() -> TestResult {
+    let (sink, folder) = (Sink::start().await?, tempfile::tempdir()?);
+    let config = folder.path().join("alertmanager.yml");
+    let receiver = format!("{{name: a, pigeon_configs: [{{}}], webhook_configs: [{{url: '{}/hook', retries: 3}}]}}", sink.url());
+    std::fs::write(&config, format!("route: {{receiver: a, group_wait: 0s}}\nreceivers: [{receiver}]\n"))?;
+    let cluster = Cluster::start_with(TERN, 1, &["--alertmanager-config-file", &config.to_string_lossy()]).await?;
+    let client = cluster.client(1);
+    wait::until("both fields to be reported", Duration::from_secs(60), || async {
+        let status = client.get("/api/v1/status/cluster", &[("nodes", "all")]).await.map_err(|error| error.to_string())?.text();
+        if status.contains("field pigeon_configs") && status.contains("field retries") { Ok(()) } else { Err(status) }
+    })
+    .await?;
+    post_alerts(&client, json!([{"labels": {"alertname": "A"}}])).await?;
+    wait_for(&sink, "a notification", |_| true).await?;
+    let check = Command::new(TERN).args(["check", "alertmanager"]).arg(&config).output()?;
+    ensure!(!check.status.success() && String::from_utf8_lossy(&check.stdout).contains("would use the rest"), "{check:?}");
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_configuration_that_is_wrong_leaves_the_old_one_in_force() -> TestResult {
     let (sink, folder) = (Sink::start().await?, tempfile::tempdir()?);
     let config = folder.path().join("alertmanager.yml");

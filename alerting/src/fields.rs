@@ -21,9 +21,23 @@ pub struct Fields<'n> {
     known: Vec<&'static str>,
 }
 
-/// Keys that are valid at some level of a rule file: fields, and the usual label and annotations.
-const RULE_FILE_KEYS: &str =
-    "interval query_offset limit rules alert record expr for keep_firing_for labels annotations severity summary description runbook_url";
+/// Collects the unknown fields that may come from a later version, so that the rest of their section can be used.
+pub struct UnknownFields {
+    pub errors: Vec<YamlError>,
+    /// Whether an unknown name is rather a mistake, such as a known field at the wrong level.
+    is_mistake: fn(&str) -> bool,
+}
+
+impl UnknownFields {
+    pub fn new(is_mistake: fn(&str) -> bool) -> UnknownFields {
+        UnknownFields { errors: Vec::new(), is_mistake }
+    }
+
+    /// Collects none: every unknown field is an error.
+    pub fn rejected() -> UnknownFields {
+        UnknownFields::new(|_| true)
+    }
+}
 
 impl<'n> Fields<'n> {
     /// The fields of `node`, a map or null.
@@ -49,14 +63,12 @@ impl<'n> Fields<'n> {
         self.unknown().next().map_or(Ok(()), |key| Err(self.refusal(key)))
     }
 
-    /// Rejects a known field that is misspelt or at the wrong level. Other unknown fields may come from a later version, and are added to
-    /// `left_out`.
-    pub fn finish_leaving_out(self, left_out: &mut Vec<YamlError>) -> Result<(), YamlError> {
-        let is_misplaced = |key: &Key| RULE_FILE_KEYS.split(' ').any(|name| name == key.name);
-        if let Some(key) = self.unknown().find(|key| is_misplaced(key) || key.misspells(&self.known).is_some()) {
+    /// Rejects a field that is misspelt or otherwise a mistake, and adds the other unknown ones to `unknown`.
+    pub fn finish_leaving_out(self, unknown: &mut UnknownFields) -> Result<(), YamlError> {
+        if let Some(key) = self.unknown().find(|key| (unknown.is_mistake)(&key.name) || key.misspells(&self.known).is_some()) {
             return Err(self.refusal(key));
         }
-        left_out.extend(self.unknown().map(|key| self.refusal(key)));
+        unknown.errors.extend(self.unknown().map(|key| self.refusal(key)));
         Ok(())
     }
 

@@ -24,6 +24,9 @@ pub fn check_files(files: &[PathBuf]) -> (String, usize) {
 
 fn describe(file: &Path) -> Result<String, String> {
     let configuration = Document::read(file)?.parse()?;
+    if !configuration.left_out.is_empty() {
+        return Err(format!("{}\n  A server would use the rest", configuration.left_out.join("\n  ")));
+    }
     let config = &configuration.config;
     let mut found = format!(
         "Found:\n - global config\n - route\n - {} inhibit rules\n - {} receivers\n - {} templates\n",

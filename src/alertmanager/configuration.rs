@@ -15,6 +15,8 @@ use crate::coordination::store;
 
 /// The store's limit for a value. It applies after JSON escaping.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+/// The end of a line about an unknown field. Unlike other errors, such a line quotes no value, and so no secret.
+pub const LEFT_OUT: &str = "(left out: this field)";
 
 /// A stored configuration. It holds the file contents, because the nodes' files may differ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,14 +37,30 @@ pub struct Configuration {
     pub files: SecretFiles,
     /// Settings that behave differently than users may expect.
     pub warnings: Vec<String>,
+    /// One line for each unknown field, ending with [`LEFT_OUT`].
+    pub left_out: Vec<String>,
+}
+
+/// What a node publishes: its configuration file, if it has one.
+#[derive(Default)]
+pub struct OwnFile {
+    document: Option<Document>,
+    left_out: Vec<String>,
+}
+
+impl OwnFile {
+    pub fn read(path: &Path) -> Result<OwnFile, String> {
+        let document = Document::read(path)?;
+        Ok(OwnFile { left_out: document.parse()?.left_out, document: Some(document) })
+    }
 }
 
 impl Document {
     /// Reads Alertmanager's file and the templates that it names. Errors say file, line, and what to change.
     pub fn read(path: &Path) -> Result<Document, String> {
         let file = path.display().to_string();
-        let text = std::fs::read_to_string(path).map_err(|error| format!("read {file}: {error}"))?;
-        let config = Config::parse(&file, &text).map_err(|error| error.to_string())?;
+        let text = std::fs::read(path).and_then(yaml::decode).map_err(|error| format!("read {file}: {error}"))?;
+        let config = Config::parse_usable(&file, &text).map_err(|error| error.to_string())?;
         let path = std::path::absolute(path).map_err(|error| format!("{file}: {error}"))?;
         let folder = path.parent().unwrap_or(Path::new("/")).to_path_buf();
         let mut templates = Vec::new();
@@ -68,12 +86,13 @@ impl Document {
     }
 
     pub fn parse(&self) -> Result<Configuration, String> {
-        let config = Config::parse(&self.file, &self.text).map_err(|error| error.to_string())?;
+        let config = Config::parse_usable(&self.file, &self.text).map_err(|error| error.to_string())?;
         let files = self.templates.iter().map(|(name, text)| (name.as_str(), text.as_str()));
         let templates = default_templates(files).map_err(|error| format!("templates: {error}"))?;
         let warnings = [config.warnings.clone(), config.template_errors(&templates)].concat();
         let files = self.folder.clone().map_or(SecretFiles::Refused, SecretFiles::Below);
-        Ok(Configuration { config, templates, files, warnings })
+        let left_out = config.left_out.iter().map(|error| format!("{}:{error} {LEFT_OUT}", self.file)).collect();
+        Ok(Configuration { config, templates, files, warnings, left_out })
     }
 
     pub fn encode(&self) -> Result<Vec<u8>, String> {
@@ -91,17 +110,25 @@ impl Document {
     }
 }
 
-/// `None` on a node without a configuration file.
-impl ConfigFiles for Option<Document> {
+impl ConfigFiles for OwnFile {
     fn content(&self) -> Result<Vec<u8>, String> {
-        self.as_ref().map_or(Ok(Vec::new()), Document::encode)
+        self.document.as_ref().map_or(Ok(Vec::new()), Document::encode)
     }
 
     fn changes(&self, kv: &Kv) -> Result<Vec<KvChange>, String> {
-        if self.as_ref().zip(store::json::<Document>(kv, CONFIG)).is_some_and(|(document, before)| document.lacks_templates(&before)) {
+        if self
+            .document
+            .as_ref()
+            .zip(store::json::<Document>(kv, CONFIG))
+            .is_some_and(|(document, before)| document.lacks_templates(&before))
+        {
             return Err("no file matches templates any more; put them back, or remove templates from the configuration".to_string());
         }
-        Ok(vec![store::set(CONFIG.to_owned(), self.as_ref().map(Document::encode).transpose()?)])
+        Ok(vec![store::set(CONFIG.to_owned(), self.document.as_ref().map(Document::encode).transpose()?)])
+    }
+
+    fn problems(&self) -> &[String] {
+        &self.left_out
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::configuration::{Document, hash};
+use super::configuration::{Document, OwnFile, hash};
 use super::history::{Episode, HistoryQuery, episodes};
 use super::keys::{CONFIG, HISTORY};
 use super::leadership::{Leadership, Queue};
@@ -276,9 +276,9 @@ impl AlertManager {
         self.0.publisher.last_reload()
     }
 
-    fn file_reader(&self) -> impl FnOnce() -> Result<Option<Document>, String> + Clone + Send + use<> {
+    fn file_reader(&self) -> impl FnOnce() -> Result<OwnFile, String> + Clone + Send + use<> {
         let path = self.0.settings.config_file.clone();
-        move || path.map(|path| Document::read(&path)).transpose()
+        move || path.map_or(Ok(OwnFile::default()), |path| OwnFile::read(&path))
     }
 
     async fn read_store(&self) -> Result<Arc<Kv>, String> {

@@ -14,7 +14,7 @@ use crate::self_metrics::{Counter, DurationHistogram, Page};
 use crate::version;
 
 /// The values of Alertmanager's label `reason`.
-const REASONS: [&str; 3] = ["clientError", "serverError", "other"];
+const REASONS: [&str; 5] = ["authError", "rateLimited", "clientError", "serverError", "other"];
 
 /// Counters and gauges of one node.
 #[derive(Default)]
@@ -105,9 +105,11 @@ impl ManagerMetrics {
         figures.notifications += 1;
         figures.default_texts += u64::from(fallbacks.has_default_text && matches!(outcome, Outcome::Done { .. }));
         figures.fallbacks += u64::from(fallbacks.is_for_fallback);
-        let [client_errors, server_errors, others] = &mut figures.failed;
+        let [auth_errors, rate_limited, client_errors, server_errors, others] = &mut figures.failed;
         match outcome {
             Outcome::Done { .. } => {}
+            Outcome::Refused { cause } if cause.contains("status code 401") || cause.contains("status code 403") => *auth_errors += 1,
+            Outcome::Refused { cause } | Outcome::Retry { cause, .. } if cause.contains("status code 429") => *rate_limited += 1,
             Outcome::Refused { .. } => *client_errors += 1,
             Outcome::Retry { cause, .. } if cause.contains("status code 5") => *server_errors += 1,
             Outcome::Retry { .. } => *others += 1,
@@ -236,6 +238,9 @@ mod tests {
             metrics.attempted("webhook", Duration::from_millis(3), outcome);
             metrics.ended("webhook", outcome, Fallbacks::default());
         }
+        for status in [403, 429] {
+            metrics.ended("slack", &Outcome::Refused { cause: format!("unexpected status code {status}: no") }, Fallbacks::default());
+        }
         let mut page = Page::default();
         let (counts, reload) = (Some(AlertCounts::default()), Reload::default());
         metrics.write(&mut page, &ClusterGauges { counts, members: 3, living: 2, config_hash: 7, reload, has_majority: true });
@@ -246,6 +251,8 @@ mod tests {
             "alertmanager_notification_requests_total{integration=\"webhook\"} 4\n",
             "alertmanager_notification_requests_failed_total{integration=\"webhook\"} 3\n",
             "alertmanager_notifications_failed_total{integration=\"slack\",reason=\"clientError\"} 0\n",
+            "alertmanager_notifications_failed_total{integration=\"slack\",reason=\"authError\"} 1\n",
+            "alertmanager_notifications_failed_total{integration=\"slack\",reason=\"rateLimited\"} 1\n",
             "alertmanager_integrations 1\n",
             "alertmanager_notification_latency_seconds_count{integration=\"webhook\"} 4\n",
             "alertmanager_config_last_reload_successful 1\n",

@@ -27,7 +27,7 @@ mod peer_service;
 mod check;
 
 pub use check::check_files;
-pub use configuration::Document;
+pub use configuration::{Document, LEFT_OUT};
 pub use handle::AlertManager;
 pub use history::{Attempt, Episode, HistoryQuery};
 pub use peer_service::AlertingService;

@@ -10,11 +10,14 @@ use super::definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
 use super::left_out::{LeftOut, Part};
 use super::problem::{Problem, RulePlace};
 use super::templates;
-use crate::fields::{Fields, duration_ms};
+use crate::fields::{Fields, UnknownFields, duration_ms};
 
 /// Limit on the total bytes that a group's rules inherit from it, and the overhead of each label.
 const COMMON_BYTES_MAX: usize = 16 << 20;
 const LABEL_BYTES: usize = 256;
+/// Keys that are valid at some level of a rule file: fields, and the usual label and annotations.
+const KNOWN_KEYS: &str =
+    "interval query_offset limit rules alert record expr for keep_firing_for labels annotations severity summary description runbook_url";
 
 /// What a rule file may hold.
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,6 +85,10 @@ fn problems(left_out: Vec<LeftOut>) -> Vec<Problem> {
     left_out.into_iter().map(|left_out| left_out.problem).collect()
 }
 
+fn is_known_key(name: &str) -> bool {
+    KNOWN_KEYS.split(' ').any(|known| known == name)
+}
+
 struct Reader<'o> {
     options: &'o ReadOptions,
     left_out: Vec<LeftOut>,
@@ -95,9 +102,9 @@ impl Reader<'_> {
     }
 
     fn finish(&mut self, fields: Fields<'_>) -> Result<(), YamlError> {
-        let mut unknown = Vec::new();
+        let mut unknown = UnknownFields::new(is_known_key);
         fields.finish_leaving_out(&mut unknown)?;
-        unknown.into_iter().for_each(|error| self.leave_out(Part::UnknownField, error));
+        unknown.errors.into_iter().for_each(|error| self.leave_out(Part::UnknownField, error));
         Ok(())
     }
 
@@ -107,7 +114,8 @@ impl Reader<'_> {
         let Some(nodes) = fields.take("groups").map(Node::list).transpose()? else { return fields.finish().map(|()| Vec::new()) };
         self.finish(fields)?;
         let mut groups: Vec<GroupDefinition> = Vec::with_capacity(nodes.len());
-        for node in nodes {
+        // Prometheus skips a dash with nothing after it, as remains when a group or a rule is commented out.
+        for node in nodes.iter().filter(|node| !node.is_null()) {
             let part = Part::Group(node.get("name").and_then(Node::as_text).unwrap_or_default().to_owned());
             let (problems_before, rules_before) = (self.left_out.len(), self.rules.len());
             match self.group(node) {
@@ -149,8 +157,8 @@ impl Reader<'_> {
             return Err(node.error("the name and the labels of this group are too long for so many rules; shorten them or split the group"));
         }
         let mut definitions = Vec::with_capacity(rules.len());
-        for (index, rule) in rules.iter().enumerate() {
-            let (mut causes, mut unknown) = (Vec::new(), Vec::new());
+        for (index, rule) in rules.iter().filter(|rule| !rule.is_null()).enumerate() {
+            let (mut causes, mut unknown) = (Vec::new(), UnknownFields::new(is_known_key));
             let (rule_name, definition) = self.rule(rule, &mut causes, &mut unknown);
             if causes.is_empty() {
                 self.rules.push(rule.position);
@@ -159,14 +167,14 @@ impl Reader<'_> {
             let part = Part::Rule { group: name.clone(), name: rule_name.clone() };
             let place = RulePlace { group: name.clone(), number: index + 1, name: rule_name };
             let problem = |error: YamlError| Problem { position: error.position, rule: Some(place.clone()), cause: error.message };
-            self.left_out.extend(unknown.into_iter().map(|error| LeftOut { part: Part::UnknownField, problem: problem(error) }));
+            self.left_out.extend(unknown.errors.into_iter().map(|error| LeftOut { part: Part::UnknownField, problem: problem(error) }));
             self.left_out.extend(causes.into_iter().map(|error| LeftOut { part: part.clone(), problem: problem(error) }));
         }
         Ok(GroupDefinition { name, interval_ms, query_offset_ms, limit, labels: plain(labels), rules: definitions })
     }
 
     /// The rule's name, and the rule when it can be read at all.
-    fn rule(&self, node: &Node, causes: &mut Vec<YamlError>, unknown: &mut Vec<YamlError>) -> (String, Option<RuleDefinition>) {
+    fn rule(&self, node: &Node, causes: &mut Vec<YamlError>, unknown: &mut UnknownFields) -> (String, Option<RuleDefinition>) {
         let written = match Written::read(node, unknown) {
             Ok(written) => written,
             Err(error) => {
@@ -284,7 +292,7 @@ struct Written {
 }
 
 impl Written {
-    fn read(node: &Node, unknown: &mut Vec<YamlError>) -> Result<Written, YamlError> {
+    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Written, YamlError> {
         let mut fields = Fields::of(node, "a rule")?;
         let mut text = |name| match fields.take(name) {
             Some(value) => Ok((value.text()?.to_owned(), value.position)),

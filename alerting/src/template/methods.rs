@@ -11,6 +11,8 @@ const RFC_3339: &str = "2006-01-02T15:04:05.999999999Z07:00";
 /// `value.name` with arguments, which only methods take.
 pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
     let method = match value {
+        Value::LabelSet(set) if name == "String" => Some(print::pairs(&set.sorted_pairs()).into()),
+        Value::Pairs(pairs) if name == "String" => Some(print::pairs(pairs).into()),
         Value::LabelSet(set) => label_set(set, name, arguments)?,
         Value::Pairs(pairs) => pair_list(pairs, name),
         Value::Alerts(alerts) => match name {
@@ -117,8 +119,14 @@ fn time_method(time: &Time, name: &str, arguments: &[Value]) -> Result<Option<Va
         "Nanosecond" => i64::from(civil.subsec_nanosecond()).into(),
         "IsZero" => (time.moment() == Time::ZERO.moment()).into(),
         "String" => time.to_string().into(),
+        "GoString" => time.as_go_source().into(),
         // Go gives bytes, which people print with `%s`.
         "MarshalText" => time.format(RFC_3339).into(),
+        "AppendFormat" => {
+            let [before, layout] = exactly(name, arguments)?;
+            let layout = layout.as_text().ok_or_else(|| wrong_type("string", layout))?;
+            format!("{}{}", before.as_text().map_or("", |text| text), time.format(layout)).into()
+        }
         "MarshalJSON" => format!("\"{}\"", time.format(RFC_3339)).into(),
         "UTC" => time.shown_in(Zone::UTC).into(),
         "Local" => time.shown_in(Zone::local()).into(),

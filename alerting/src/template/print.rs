@@ -122,7 +122,7 @@ fn write_entries(
 }
 
 /// `a=1, b=2`
-fn pairs(pairs: &[Pair]) -> String {
+pub fn pairs(pairs: &[Pair]) -> String {
     let shown: Vec<String> = pairs.iter().map(|pair| format!("{}={}", pair.name, pair.value)).collect();
     shown.join(", ")
 }
@@ -167,11 +167,16 @@ struct Directive {
 /// `fmt.Sprintf`. Mismatched arguments are reported in the output, as in Go: `%!d(string=hi)`.
 pub fn sprintf(format: &str, arguments: &[Value], bytes_max: usize) -> Result<String, TooLong> {
     let mut out = Bounded::new(bytes_max);
-    let mut next = 0;
+    let (mut next, mut is_reordered) = (0, false);
     let mut rest = format;
     while let Some((before, behind)) = rest.split_once('%') {
         out.push(before)?;
         let (directive, behind) = directive(behind, arguments, &mut next);
+        // `%[2]s` takes the second argument, and the following verbs go on from there.
+        let index = argument_index(behind).filter(|(at, _)| *at < arguments.len());
+        is_reordered |= index.is_some();
+        let (at, behind) = index.unwrap_or((next, behind));
+        next = at;
         let Some(verb) = behind.chars().next() else {
             out.push("%!(NOVERB)")?;
             rest = "";
@@ -189,7 +194,7 @@ pub fn sprintf(format: &str, arguments: &[Value], bytes_max: usize) -> Result<St
         next += 1;
     }
     out.push(rest)?;
-    if next < arguments.len() {
+    if next < arguments.len() && !is_reordered {
         out.push("%!(EXTRA ")?;
         for (index, argument) in arguments[next..].iter().enumerate() {
             out.push(if index > 0 { ", " } else { "" })?;
@@ -221,6 +226,13 @@ fn directive<'f>(mut rest: &'f str, arguments: &[Value], next: &mut usize) -> (D
         directive.precision = Some(precision.unwrap_or(0));
     }
     (directive, rest)
+}
+
+/// The position, from 0, that `[2]` at the start of `text` names, and the text after it.
+fn argument_index(text: &str) -> Option<(usize, &str)> {
+    let inner = text.strip_prefix('[')?;
+    let (digits, rest) = inner.split_at(inner.find(|character: char| !character.is_ascii_digit())?);
+    Some((digits.parse::<usize>().ok()?.checked_sub(1)?, rest.strip_prefix(']')?))
 }
 
 /// A number, or `*` for the next argument.

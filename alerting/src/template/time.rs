@@ -110,6 +110,17 @@ impl Time {
         Named { number: day.to_sunday_zero_offset(), name: weekday_name(day), is_month: false }
     }
 
+    /// Go's `GoString`: the call of `time.Date` that makes this time.
+    pub fn as_go_source(&self) -> String {
+        let zone = match self.zone.name() {
+            name @ ("UTC" | "Local") => format!("time.{name}"),
+            name => format!("time.Location({name:?})"),
+        };
+        let civil = self.civil();
+        let clock = format!("{}, {}, {}, {}", civil.hour(), civil.minute(), civil.second(), civil.subsec_nanosecond());
+        format!("time.Date({}, time.{}, {}, {clock}, {zone})", civil.year(), self.month().name, civil.day())
+    }
+
     /// The zone's abbreviation at this moment, such as `CET`.
     fn zone_name(&self) -> String {
         self.zone.rules.to_offset_info(self.moment).abbreviation().to_owned()

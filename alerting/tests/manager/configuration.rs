@@ -149,3 +149,37 @@ fn texts_that_are_no_templates_are_found_before_anybody_is_told() {
     let errors = Config::parse("f", text).unwrap().template_errors(&default_templates([]).unwrap());
     assert!(errors.len() == 1 && errors[0].starts_with("receiver \"a\": text:1:"), "{errors:?}");
 }
+
+#[test]
+fn fields_of_a_later_version_are_left_out_and_the_rest_is_used() {
+    let text = "
+global: {smtp_pool: 4}
+escalation: {}
+route: {receiver: a, routes: [{receiver: b, matchers: [team=b], priority: 1}]}
+inhibit_rules: [{source_matchers: [a=b], target_matchers: [c=d], grace: 1m}]
+receivers:
+- {name: a, pigeon_configs: [{}], webhook_configs: [&hook {url: 'http://a.test', retries: 2, http_config: {tls_config: {curves: []}}}]}
+- {name: b, webhook_configs: [*hook]}
+";
+    let config = Config::parse_usable("f", text).unwrap();
+    let names: Vec<&str> = config.left_out.iter().filter_map(|error| error.message.split(' ').nth(1)).collect();
+    assert_eq!(names, ["smtp_pool", "escalation", "priority", "grace", "pigeon_configs", "retries", "curves"]);
+    assert!(config.receivers.iter().all(|receiver| receiver.integrations.len() == 1));
+    assert_eq!(RoutingTree::new(&config).route(&LabelSet::from([("team".to_owned(), "b".to_owned())]))[0].receiver, "b");
+    assert!(Config::parse("f", text).is_err());
+}
+
+#[test]
+fn fields_that_are_mistakes_are_not_left_out() {
+    for (rest, field) in [
+        ("route: {receiver: a, group_wiat: 1m}", "group_wiat"),
+        ("route: {receiver: a, routes: [{match_labels: {a: b}}]}", "match_labels"),
+        ("route: {receiver: a, routes: [{matchers: [a=b], c=d}]}", "c=d"),
+        ("route: {receiver: a}\nwebhook_configs: []", "webhook_configs"),
+        ("route: {receiver: a}\nrepeat_interval: 1h", "repeat_interval"),
+        ("route: {receiver: a}\ntime_intervals: [{name: x, time_intervals: [{holidays: [de]}]}]", "holidays"),
+    ] {
+        let error = Config::parse_usable("f", &format!("receivers: [{{name: a}}]\n{rest}")).map(drop).expect_err(rest).to_string();
+        assert!(error.contains(&format!("field {field} not found")), "{error}");
+    }
+}

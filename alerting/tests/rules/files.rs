@@ -113,6 +113,12 @@ fn yaml_is_read_strictly() {
 }
 
 #[test]
+fn a_dash_with_nothing_after_it_is_skipped() {
+    let file = read_file("groups:\n-\n- name: g\n  rules:\n  - # alert: Old\n  - {alert: A, expr: up}\n", &ReadOptions::default()).unwrap();
+    assert_eq!((file.groups.len(), file.rule_count()), (1, 1));
+}
+
+#[test]
 fn legacy_names_are_checked_where_asked() {
     let text = "groups: [{name: g, rules: [{record: a.b, expr: 1, labels: {c-d: x}}, {record: 'a:b_c', expr: 1}]}]";
     assert!(read_file(text, &ReadOptions::default()).is_ok());

@@ -84,6 +84,22 @@ fn times_have_the_methods_of_go() {
     assert!(expand("{{ now.AddDate 9000000000000000000 0 0 }}").unwrap_err().contains("AddDate"));
 }
 
+/// Each differed from Alertmanager 0.33.1 when both were given the same templates.
+#[test]
+fn rarer_methods_and_forms_are_those_of_go() {
+    check(
+        expand,
+        &[
+            ("{{ .CommonLabels.String }}; {{ .CommonLabels.SortedPairs.String }}", "alertname=Slow, job=api; alertname=Slow, job=api"),
+            ("{{ (index .Alerts 0).StartsAt.GoString }}", "time.Date(2022, time.January, 25, 12, 36, 43, 500000000, time.UTC)"),
+            (r#"{{ printf "%s" ((index .Alerts 0).StartsAt.AppendFormat nil "2006") }}"#, "2022"),
+            (r#"{{ printf "%[2]s %[1]s" "a" "b" }} {{ printf "%.1[1]f %v" 0.5 "b" }}"#, "b a 0.5 b"),
+            (r#"{{ title "5xx k8s" }} {{ toUpper "straße" }} {{ toLower "İΣ" }}"#, "5Xx K8s STRAßE iσ"),
+            ("{{ slice .Alerts 0 1 1 | len }}", "1"),
+        ],
+    );
+}
+
 #[test]
 fn data_are_built_and_written() {
     check(

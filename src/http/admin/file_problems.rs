@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raft::MetaState;
 
+use crate::alertmanager::LEFT_OUT;
 use crate::coordination::store;
 use crate::http::App;
 
@@ -43,8 +44,9 @@ fn notification(problem: &str) -> String {
 }
 
 fn own(app: &App) -> Vec<String> {
-    let alertmanager = "the alert manager's file cannot be used; the log and `tern check alertmanager FILE` say why";
-    let alertmanager = app.alertmanager.last_reload().error.map(|_| alertmanager.to_owned());
+    let unusable = "the alert manager's file cannot be used; the log and `tern check alertmanager FILE` say why";
+    let alertmanager =
+        app.alertmanager.last_reload().error.map(|error| if error.ends_with(LEFT_OUT) { error } else { unusable.to_owned() });
     let errors = [app.scraper.last_reload().error, app.rules.last_reload().error, alertmanager];
     let mut lines = errors.iter().flatten().flat_map(|error| error.lines());
     let shortened = |line: &str| line[..line.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned();

@@ -69,7 +69,9 @@ fn document(body: &[u8]) -> Result<Document, String> {
     }
     let templates = sent.template_files.into_iter().collect();
     let document = Document { file: "alertmanager_config".to_string(), folder: None, text: sent.alertmanager_config, templates };
-    document.parse()?;
+    if let Some(unknown) = document.parse()?.config.left_out.first() {
+        return Err(format!("{}:{unknown}", document.file));
+    }
     document.encode()?;
     Ok(document)
 }
@@ -90,6 +92,7 @@ mod tests {
         assert!(document("route: {receiver: a}\nreceivers: [{name: a}]").is_ok_and(|document| document.folder.is_none()));
         for (config, expected) in [
             ("route: {receiver: b}\nreceivers: [{name: a}]", "alertmanager_config:1:8: undefined receiver"),
+            ("route: {receiver: a, priority: 1}\nreceivers: [{name: a}]", "field priority not found"),
             ("route: {receiver: a}\nreceivers: [{name: a, webhook_configs: [{url: 'http://a/<secret>'}]}]", "write the secret itself"),
         ] {
             assert!(document(config).is_err_and(|error| error.contains(expected)), "{expected}");

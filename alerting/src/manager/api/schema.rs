@@ -27,7 +27,27 @@ pub fn parse(name: &str, body: &[u8]) -> Result<Value, Reply> {
     if count(b"{{") > OBJECTS_MAX || count(b",[") > VALUES_MAX {
         return Err(wrong_type(name, &format!("it has more than {OBJECTS_MAX} objects or {VALUES_MAX} values; send fewer at a time")));
     }
-    serde_json::from_slice(body).map_err(|error| wrong_type(name, &error.to_string()))
+    let parsed = serde_json::from_slice(body).or_else(|_| serde_json::from_slice(&with_whole_characters(body)));
+    parsed.map_err(|error| wrong_type(name, &error.to_string()))
+}
+
+/// Replaces what is left of a character that a sender has cut in two, as Go does: invalid UTF-8 by `?`, and the escape of a lone surrogate
+/// by that of U+FFFD. The length stays the same.
+fn with_whole_characters(body: &[u8]) -> Vec<u8> {
+    let chunks = body.utf8_chunks().flat_map(|chunk| chunk.valid().bytes().chain(chunk.invalid().iter().map(|_| b'?')));
+    let (mut body, mut at) = (chunks.collect::<Vec<u8>>(), 0);
+    let unit = |body: &[u8], at: usize| u16::from_str_radix(str::from_utf8(body.get(at..at + 6)?.strip_prefix(b"\\u")?).ok()?, 16).ok();
+    while at < body.len() {
+        at += match unit(&body, at) {
+            Some(0xd800..0xdc00) if matches!(unit(&body, at + 6), Some(0xdc00..0xe000)) => 12,
+            Some(0xd800..0xe000) => {
+                body[at..at + 6].copy_from_slice(b"\\ufffd");
+                6
+            }
+            _ => 1 + usize::from(body[at] == b'\\'),
+        };
+    }
+    body
 }
 
 fn wrong_type(name: &str, cause: &str) -> Reply {
@@ -50,8 +70,10 @@ impl<'a> Object<'a> {
         Ok(Object { name, place, members })
     }
 
+    /// Go ignores the case of a member's name, so senders that write `Labels` work.
     fn get(&self, member: &str) -> Option<&'a Value> {
-        self.members.get(member).filter(|value| !value.is_null())
+        let in_any_case = || self.members.iter().find(|(name, _)| name.eq_ignore_ascii_case(member)).map(|(_, value)| value);
+        self.members.get(member).or_else(in_any_case).filter(|value| !value.is_null())
     }
 
     fn mismatch(&self, member: &str, value: &Value, wanted: &str) -> Reply {
@@ -83,7 +105,7 @@ impl<'a> Object<'a> {
     pub fn texts(&self, member: &str) -> Result<Option<BTreeMap<String, String>>, Reply> {
         let Some(value) = self.get(member) else { return Ok(None) };
         let members = value.as_object().ok_or_else(|| self.mismatch(member, value, "object of strings"))?;
-        let text = |(name, text): (&String, &Value)| match text.as_str() {
+        let text = |(name, text): (&String, &Value)| match text.as_str().or(text.is_null().then_some("")) {
             Some(text) => Ok((name.clone(), text.to_owned())),
             None => Err(self.mismatch(&format!("{member}.{name}"), text, "string")),
         };
@@ -148,6 +170,10 @@ fn parse_time(text: &str) -> Option<i64> {
     if text.is_empty() {
         return Some(0);
     }
+    // A common way to say "never", and a day beyond the times that can be written.
+    if text.starts_with("9999-12-31T") {
+        return Some(Timestamp::MAX.as_second() * 1000);
+    }
     let in_utc = |time: DateTime| time.to_zoned(TimeZone::UTC).map(|time: Zoned| time.timestamp());
     let parsed = text.parse::<Timestamp>().or_else(|_| text.parse::<DateTime>().and_then(in_utc));
     parsed
@@ -164,6 +190,17 @@ pub fn time_text(unix_ms: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Alertmanager 0.33.1 accepts each of these.
+    #[test]
+    fn bodies_are_read_as_leniently_as_go_reads_them() {
+        let body =
+            [&br#"{"Labels": {"a": null, "b": "\ud83d \ud83d\udd25 \\ud83d "#[..], b"\xc3", br#""}, "endsAt": "9999-12-31T23:59:59Z"}"#];
+        let body = parse("alert", &body.concat()).unwrap();
+        let alert = Object::new("alert", String::new(), &body).unwrap();
+        assert_eq!(alert.required_texts("labels").unwrap().into_values().collect::<Vec<_>>(), ["", "\u{fffd} 🔥 \\ud83d ?"]);
+        assert!(time_text(alert.time("endsAt").unwrap().unwrap()).starts_with("9999-12-30T"));
+    }
 
     #[test]
     fn times_are_read_in_the_forms_of_the_library() {

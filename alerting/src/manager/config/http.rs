@@ -6,6 +6,7 @@ use serde_yaml_ng::Value;
 use yaml::{Node, YamlError};
 
 use super::setting::{HIDDEN, Secret, Setting, fine, one_of, settings};
+use crate::fields::UnknownFields;
 
 settings! {
     /// `tls_config`. Certificates and keys are given inline or as files.
@@ -168,7 +169,7 @@ fn check_http(http: &Http) -> Result<(), String> {
 pub struct ProxyUrl(pub String);
 
 impl Setting for ProxyUrl {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         Ok(ProxyUrl(node.text()?.to_owned()))
     }
 
@@ -188,7 +189,7 @@ mod tests {
     use yaml::parse;
 
     fn read(text: &str) -> Result<Http, String> {
-        Http::read(&parse(text).unwrap()).map_err(|error| error.message)
+        Http::read(&parse(text).unwrap(), &mut UnknownFields::rejected()).map_err(|error| error.message)
     }
 
     #[test]

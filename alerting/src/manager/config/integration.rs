@@ -10,7 +10,7 @@ use super::inherit::Inherit;
 use super::kinds::{Discord, Email, MsTeams, MsTeamsV2, Pushover, Telegram, WeChat, Webex};
 use super::services::{IncidentIo, Jira, OpsGenie, PagerDuty, Sns, VictorOps, Webhook};
 use super::setting::Setting;
-use crate::fields::Fields;
+use crate::fields::{Fields, UnknownFields};
 
 /// Declares the kinds with the names that files, logs and metrics give them.
 macro_rules! kinds {
@@ -44,11 +44,14 @@ macro_rules! kinds {
             }
         }
 
+        /// The fields of a receiver that list integrations.
+        pub const LISTS: &[&str] = &[$($list),*];
+
         /// Reads all lists of integrations from a receiver.
-        pub fn read_all(fields: &mut Fields, global: &Global) -> Result<Vec<Integration>, YamlError> {
+        pub fn read_all(fields: &mut Fields, global: &Global, unknown: &mut UnknownFields) -> Result<Vec<Integration>, YamlError> {
             let mut integrations = Vec::new();
             $(for (index, node) in fields.take($list).map_or(Ok(&[][..]), Node::list)?.iter().enumerate() {
-                let mut settings = $kind::read(node)?;
+                let mut settings = $kind::read(node, unknown)?;
                 settings.inherit(global).map_err(|message| node.error(message))?;
                 integrations.push(Integration { index, settings: Settings::$kind(Box::new(settings)) });
             })*

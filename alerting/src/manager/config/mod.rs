@@ -1,4 +1,5 @@
-//! Alertmanager's configuration file, read as strictly as Alertmanager 0.34 reads it.
+//! Alertmanager's configuration file, read as strictly as Alertmanager 0.34 reads it ([`Config::parse`]), or without the fields
+//! that a later version may have added ([`Config::parse_usable`]).
 //!
 //! Errors name file, line and column, use Alertmanager's wording and say what to change. What an integration does not set comes from
 //! `global`, so that [`Config`] holds the effective configuration; [`Config::print`] writes it as YAML that amtool 0.25 reads. Secrets are
@@ -22,13 +23,13 @@ use yaml::{Kind, Node, YamlError, load};
 
 use self::global::Global;
 use self::integration::Integration;
-use self::route::{InhibitRule, Route, print_time_interval, read_time_intervals};
+use self::route::{InhibitRule, Route, names, print_time_interval, read_time_intervals};
 use self::setting::{DurationMs, Setting};
 use self::url::Url;
 use super::hash::{hex, sha256};
 use super::labels::LabelSet;
 use super::time_interval::TimeInterval;
-use crate::fields::{Fields, duration_ms};
+use crate::fields::{Fields, UnknownFields, duration_ms};
 use crate::template::Templates;
 
 /// The configuration of a server without a file: alerts are listed, but only receivers added by [`Config::add_direct`] are notified.
@@ -39,6 +40,11 @@ const OWN_FIELDS: [&str; 3] = ["fallback_receiver", "fallback_after", "resolved_
 const FALLBACK_AFTER_MS: i64 = 60_000;
 /// The maximum length of a receiver's chain of fallback receivers.
 const FALLBACKS_MAX: usize = 4;
+/// Known fields that decide who is notified, when, and how securely. In a section that does not have them they are wrongly indented.
+const NEVER_LEFT_OUT: &str = "global route routes receiver receivers inhibit_rules equal templates time_intervals mute_time_intervals \
+    active_time_intervals continue group_by group_wait group_interval repeat_interval fallback_receiver send_resolved to channel url api_url \
+    webhook_url http_config tls_config ca_file cert_file key_file insecure_skip_verify require_tls basic_auth authorization oauth2 username \
+    password password_file credentials credentials_file bearer_token bearer_token_file proxy_url";
 
 /// A whole configuration that has passed all checks.
 #[derive(Clone, Debug)]
@@ -53,6 +59,8 @@ pub struct Config {
     pub time_intervals: BTreeMap<String, Vec<TimeInterval>>,
     /// Warnings about settings that are valid but have no effect in Tern.
     pub warnings: Vec<String>,
+    /// The unknown fields; see [`Config::parse_usable`].
+    pub left_out: Vec<YamlError>,
 }
 
 /// A receiver. One without integrations discards its alerts.
@@ -78,7 +86,13 @@ pub struct ConfigError {
 impl Config {
     /// Parses `text`. `file` is used only in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Config, ConfigError> {
-        read(text).map_err(|cause| ConfigError { file: file.to_owned(), cause })
+        read(text, UnknownFields::rejected()).map_err(|cause| ConfigError { file: file.to_owned(), cause })
+    }
+
+    /// Like [`Config::parse`], but lists unknown fields in [`Config::left_out`] and uses the rest. A field that is misspelt, is wrongly
+    /// indented or seems to select alerts is still an error.
+    pub fn parse_usable(file: &str, text: &str) -> Result<Config, ConfigError> {
+        read(text, UnknownFields::new(is_mistake)).map_err(|cause| ConfigError { file: file.to_owned(), cause })
     }
 
     /// Adds a receiver for a plain address: a webhook for `http://…` and `https://…`, otherwise email. Returns its name; see
@@ -91,8 +105,8 @@ impl Config {
         let (list, field) = if address.contains("://") { ("webhook_configs", "url") } else { ("email_configs", "to") };
         // JSON is YAML, and escapes any character in the address.
         let text = serde_json::json!({"name": name, list: [{"send_resolved": true, field: address}]}).to_string();
-        let receiver = load(&text).and_then(|documents| Receiver::read(&documents.first, &self.global)).map_err(|error| error.message)?;
-        self.receivers.push(receiver);
+        let receiver = load(&text).and_then(|documents| Receiver::read(&documents.first, &self.global, &mut UnknownFields::rejected()));
+        self.receivers.push(receiver.map_err(|error| error.message)?);
         Ok(name)
     }
 
@@ -169,7 +183,17 @@ fn visit_templates(value: &Value, check: &mut impl FnMut(&str)) {
     }
 }
 
-fn read(text: &str) -> Result<Config, YamlError> {
+/// Whether an unknown field cannot be one of a later version, or must not be left out: a route or an inhibit rule without one of its
+/// matchers would take other alerts.
+fn is_mistake(name: &str) -> bool {
+    let is_field_name = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+    !is_field_name
+        || name.contains("match")
+        || NEVER_LEFT_OUT.split(' ').chain(integration::LISTS.iter().copied()).any(|known| known == name)
+}
+
+fn read(text: &str, mut collected: UnknownFields) -> Result<Config, YamlError> {
+    let unknown = &mut collected;
     let documents = load(text)?;
     let root = &documents.first;
     if let Kind::Scalar { .. } | Kind::List(_) = root.kind {
@@ -182,11 +206,12 @@ fn read(text: &str) -> Result<Config, YamlError> {
     }
     let list = |node: Option<&Node>| node.map_or(Ok(&[][..]), Node::list).map(<[Node]>::to_vec);
 
-    let global = fields.take("global").map_or(Ok(Global::default()), Global::read)?;
+    let global = fields.take("global").map_or(Ok(Global::default()), |node| Global::read(node, unknown))?;
     let route = fields.take("route");
-    let inhibit_rules = list(fields.take("inhibit_rules"))?.iter().map(InhibitRule::read).collect::<Result<_, _>>()?;
+    let inhibit_rules =
+        list(fields.take("inhibit_rules"))?.iter().map(|node| InhibitRule::read(node, unknown)).collect::<Result<_, _>>()?;
     let receiver_nodes = list(fields.take("receivers"))?;
-    let templates = fields.take("templates").map_or(Ok(Vec::new()), Vec::<String>::read)?;
+    let templates = names(fields.take("templates"))?.into_iter().filter(|pattern| !pattern.is_empty()).collect();
     let mut time_intervals = BTreeMap::new();
     for name in ["mute_time_intervals", "time_intervals"] {
         if let Some(node) = fields.take(name) {
@@ -195,28 +220,32 @@ fn read(text: &str) -> Result<Config, YamlError> {
     }
     for name in ["tracing", "event_recorder"] {
         if let Some(node) = fields.take(name) {
-            read_unused(name, node)?;
+            read_unused(name, node, unknown)?;
             warnings.push(format!("line {}: `{name}` is read and not used", node.position.line));
         }
     }
-    fields.finish()?;
+    fields.finish_leaving_out(unknown)?;
 
-    let receivers: Vec<Receiver> = receiver_nodes.iter().map(|node| Receiver::read(node, &global)).collect::<Result<_, _>>()?;
-    let mut names = HashSet::new();
+    let receivers: Vec<Receiver> = receiver_nodes.iter().map(|node| Receiver::read(node, &global, unknown)).collect::<Result<_, _>>()?;
+    let mut defined = HashSet::new();
     for (receiver, node) in receivers.iter().zip(&receiver_nodes) {
-        if !names.insert(receiver.name.as_str()) {
+        if !defined.insert(receiver.name.as_str()) {
             return Err(node.error(format!("notification config name {:?} is not unique", receiver.name)));
         }
     }
     check_fallbacks(&receivers, &receiver_nodes)?;
-    let route = route.map(Route::read).transpose()?.ok_or_else(|| root.error("no route provided in config"))?;
-    check_routes(&route, &names, &time_intervals)?;
-    Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings })
+    let route = route.map(|node| Route::read(node, unknown)).transpose()?.ok_or_else(|| root.error("no route provided in config"))?;
+    check_routes(&route, &defined, &time_intervals)?;
+    // A section may have been read several times, through an alias.
+    let mut left_out = collected.errors;
+    left_out.sort_by_key(|error| error.position);
+    left_out.dedup();
+    Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings, left_out })
 }
 
 /// Sections for Alertmanager features that Tern implements differently. They are still validated, so that a file is valid for both or for
 /// neither.
-fn read_unused(section: &'static str, node: &Node) -> Result<(), YamlError> {
+fn read_unused(section: &'static str, node: &Node, unknown: &mut UnknownFields) -> Result<(), YamlError> {
     let mut fields = Fields::of(node, section)?;
     let known: &[&'static str] = match section {
         "tracing" => &["client_type", "endpoint", "sampling_fraction", "insecure", "tls_config", "headers", "compression", "timeout"],
@@ -225,7 +254,7 @@ fn read_unused(section: &'static str, node: &Node) -> Result<(), YamlError> {
     for name in known {
         fields.take(name);
     }
-    fields.finish()
+    fields.finish_leaving_out(unknown)
 }
 
 /// Checks that every chain of fallback receivers ends, and that each fallback receiver has an integration.
@@ -276,14 +305,14 @@ impl Receiver {
         self.integrations.iter().find(|integration| integration.name() == name)
     }
 
-    fn read(node: &Node, global: &Global) -> Result<Self, YamlError> {
+    fn read(node: &Node, global: &Global, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "receivers")?;
         let name = fields.take("name").map_or(Ok(""), Node::text)?.to_owned();
-        let mut labels = fields.take("labels").map_or(Ok(LabelSet::new()), LabelSet::read)?;
-        let integrations = integration::read_all(&mut fields, global)?;
+        let mut labels = fields.take("labels").map_or(Ok(LabelSet::new()), |node| LabelSet::read(node, unknown))?;
+        let integrations = integration::read_all(&mut fields, global, unknown)?;
         let fallback_receiver = fields.take("fallback_receiver").map(Node::text).transpose()?.map(str::to_owned);
         let fallback_after_ms = fields.take("fallback_after").map(duration_ms).transpose()?;
-        fields.finish()?;
+        fields.finish_leaving_out(unknown)?;
         if fallback_receiver.is_none() && fallback_after_ms.is_some() {
             return Err(node.error("fallback_after needs a fallback_receiver"));
         }

@@ -7,7 +7,7 @@ use serde_yaml_ng::{Mapping, Value};
 use yaml::{Node, Position, YamlError};
 
 use super::setting::{DurationMs, Setting};
-use crate::fields::{Fields, duration_ms};
+use crate::fields::{Fields, UnknownFields, duration_ms};
 use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{AlertMatcher, Operator, parse_matchers};
 use crate::manager::time_interval::{Location, MinuteRange, Span, TimeInterval, minute_text, weekday_name};
@@ -43,10 +43,9 @@ pub struct Route {
 }
 
 impl Route {
-    pub fn read(node: &Node) -> Result<Self, YamlError> {
+    pub fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "route")?;
         let mut route = Route { position: node.position, ..Route::default() };
-        let names = |node: Option<&Node>| node.map_or(Ok(Vec::new()), Vec::<String>::read);
         route.receiver = fields.take("receiver").map_or(Ok(""), Node::text)?.to_owned();
         route.group_by = fields.take("group_by").map(read_group_by).transpose()?;
         route.matchers = read_matchers(&mut fields, ["match", "match_re", "matchers"])?;
@@ -57,12 +56,17 @@ impl Route {
         route.group_interval_ms = read_interval(&mut fields, "group_interval")?;
         route.repeat_interval_ms = read_interval(&mut fields, "repeat_interval")?;
         route.resolved_at_once = fields.take("resolved_at_once").map(Node::boolean).transpose()?;
-        route.labels = fields.take("labels").map_or(Ok(LabelSet::new()), LabelSet::read)?;
+        route.labels = fields.take("labels").map_or(Ok(LabelSet::new()), |node| LabelSet::read(node, unknown))?;
         if route.labels.contains_key("") {
             return Err(node.error("invalid label name \"\" in route labels"));
         }
-        route.routes = fields.take("routes").map_or(Ok(&[][..]), Node::list)?.iter().map(Route::read).collect::<Result<_, _>>()?;
-        fields.finish()?;
+        route.routes = fields
+            .take("routes")
+            .map_or(Ok(&[][..]), Node::list)?
+            .iter()
+            .map(|node| Route::read(node, unknown))
+            .collect::<Result<_, _>>()?;
+        fields.finish_leaving_out(unknown)?;
         Ok(route)
     }
 
@@ -103,6 +107,11 @@ impl Route {
     }
 }
 
+/// A list of strings; none if the field is absent.
+pub(super) fn names(list: Option<&Node>) -> Result<Vec<String>, YamlError> {
+    list.map_or(Ok(&[][..]), Node::list)?.iter().map(|name| name.text().map(str::to_owned)).collect()
+}
+
 fn read_interval(fields: &mut Fields, name: &'static str) -> Result<Option<i64>, YamlError> {
     let Some(node) = fields.take(name) else { return Ok(None) };
     match duration_ms(node)? {
@@ -112,7 +121,7 @@ fn read_interval(fields: &mut Fields, name: &'static str) -> Result<Option<i64>,
 }
 
 fn read_group_by(node: &Node) -> Result<GroupBy, YamlError> {
-    let names = Vec::<String>::read(node)?;
+    let names = names(Some(node))?;
     let labels: Vec<String> = names.iter().filter(|name| *name != "...").cloned().collect();
     if labels.len() < names.len() {
         let alone = labels.is_empty();
@@ -172,15 +181,15 @@ pub struct InhibitRule {
 }
 
 impl InhibitRule {
-    pub fn read(node: &Node) -> Result<Self, YamlError> {
+    pub fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "inhibit_rules")?;
         let rule = InhibitRule {
             name: fields.take("name").map_or(Ok(""), Node::text)?.to_owned(),
             source_matchers: read_matchers(&mut fields, ["source_match", "source_match_re", "source_matchers"])?,
             target_matchers: read_matchers(&mut fields, ["target_match", "target_match_re", "target_matchers"])?,
-            equal: fields.take("equal").map_or(Ok(Vec::new()), Vec::<String>::read)?,
+            equal: names(fields.take("equal"))?,
         };
-        fields.finish()?;
+        fields.finish_leaving_out(unknown)?;
         if rule.equal.iter().any(String::is_empty) {
             return Err(node.error("invalid label name \"\" in equal list"));
         }
@@ -198,7 +207,8 @@ impl InhibitRule {
     }
 }
 
-/// Reads `time_intervals` into `known`, by their names.
+/// Reads `time_intervals` into `known`, by their names. No unknown field is left out: an interval without one of its conditions would
+/// mute for longer.
 pub fn read_time_intervals(list: &Node, known: &mut BTreeMap<String, Vec<TimeInterval>>) -> Result<(), YamlError> {
     for node in list.list()? {
         let mut fields = Fields::of(node, "time_intervals")?;

@@ -8,6 +8,7 @@ use yaml::{Kind, Node, YamlError};
 use super::http::Http;
 use super::setting::{DurationMs, GoDuration, Secret, Setting, fine, one_of, settings, template};
 use super::url::{TemplateUrl, Url};
+use crate::fields::UnknownFields;
 
 settings! {
     /// `webhook_configs`.
@@ -295,11 +296,11 @@ settings! {
 }
 
 impl Setting for JiraText {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
         if let Kind::Scalar { text, .. } = &node.kind {
             return Ok(JiraText { template: text.as_ref().to_owned(), enable_update: true });
         }
-        LongJiraText::read(node).map(|LongJiraText { template, enable_update }| JiraText { template, enable_update })
+        LongJiraText::read(node, unknown).map(|LongJiraText { template, enable_update }| JiraText { template, enable_update })
     }
 
     fn print(&self) -> Option<serde_yaml_ng::Value> {

@@ -8,14 +8,14 @@ use serde::Deserialize;
 use serde_yaml_ng::Value;
 use yaml::{Node, YamlError};
 
-use crate::fields::duration_ms;
+use crate::fields::{UnknownFields, duration_ms};
 
 /// The placeholder for a secret in printed output.
 pub const HIDDEN: &str = "<secret>";
 
 /// A type of field.
 pub trait Setting: Sized + PartialEq {
-    fn read(node: &Node) -> Result<Self, YamlError>;
+    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError>;
 
     /// The value as the effective configuration shows it, secrets hidden. `None` leaves the field out.
     fn print(&self) -> Option<Value>;
@@ -49,16 +49,16 @@ macro_rules! settings {
 
         impl $crate::manager::config::setting::Setting for $name {
             #[allow(unused_mut, clippy::redundant_closure_call)]
-            fn read(node: &yaml::Node) -> Result<Self, yaml::YamlError> {
+            fn read(node: &yaml::Node, unknown: &mut $crate::fields::UnknownFields) -> Result<Self, yaml::YamlError> {
                 let mut settings = $name::default();
                 let mut fields = $crate::fields::Fields::of(node, $thing)?;
                 $(if let Some(value) = fields.take($crate::manager::config::setting::key!($field $($key)?)) {
-                    settings.$field = $crate::manager::config::setting::Setting::read(value)?;
+                    settings.$field = $crate::manager::config::setting::Setting::read(value, unknown)?;
                 })*
                 $(if let Some(value) = fields.take($crate::manager::config::setting::key!($new_field $($new_key)?)) {
-                    settings.$new_field = $crate::manager::config::setting::Setting::read(value)?;
+                    settings.$new_field = $crate::manager::config::setting::Setting::read(value, unknown)?;
                 })*
-                fields.finish()?;
+                fields.finish_leaving_out(unknown)?;
                 let check: fn(&$name) -> Result<(), String> = $check;
                 check(&settings).map_err(|message| node.error(message))?;
                 Ok(settings)
@@ -131,7 +131,7 @@ impl fmt::Debug for Secret {
 }
 
 impl Setting for Secret {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         Ok(Secret(node.text()?.to_owned()))
     }
 
@@ -141,7 +141,7 @@ impl Setting for Secret {
 }
 
 impl Setting for String {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         node.text().map(str::to_owned)
     }
 
@@ -151,7 +151,7 @@ impl Setting for String {
 }
 
 impl Setting for bool {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         node.boolean()
     }
 
@@ -161,7 +161,7 @@ impl Setting for bool {
 }
 
 impl Setting for i64 {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         node.integer()
     }
 
@@ -171,7 +171,7 @@ impl Setting for i64 {
 }
 
 impl Setting for usize {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         usize::try_from(node.integer()?).map_err(|_| node.error("the number can't be negative"))
     }
 
@@ -185,7 +185,7 @@ impl Setting for usize {
 pub struct DurationMs(pub i64);
 
 impl Setting for DurationMs {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         duration_ms(node).map(DurationMs)
     }
 
@@ -195,8 +195,8 @@ impl Setting for DurationMs {
 }
 
 impl<T: Setting> Setting for Option<T> {
-    fn read(node: &Node) -> Result<Self, YamlError> {
-        T::read(node).map(Some)
+    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
+        T::read(node, unknown).map(Some)
     }
 
     fn print(&self) -> Option<Value> {
@@ -205,8 +205,8 @@ impl<T: Setting> Setting for Option<T> {
 }
 
 impl<T: Setting> Setting for Vec<T> {
-    fn read(node: &Node) -> Result<Self, YamlError> {
-        node.list()?.iter().map(T::read).collect()
+    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
+        node.list()?.iter().map(|element| T::read(element, unknown)).collect()
     }
 
     fn print(&self) -> Option<Value> {
@@ -215,8 +215,8 @@ impl<T: Setting> Setting for Vec<T> {
 }
 
 impl<T: Setting> Setting for BTreeMap<String, T> {
-    fn read(node: &Node) -> Result<Self, YamlError> {
-        node.map()?.iter().map(|(key, value)| Ok((key.name.clone(), T::read(value)?))).collect()
+    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
+        node.map()?.iter().map(|(key, value)| Ok((key.name.clone(), T::read(value, unknown)?))).collect()
     }
 
     fn print(&self) -> Option<Value> {
@@ -227,7 +227,7 @@ impl<T: Setting> Setting for BTreeMap<String, T> {
 
 /// An arbitrary value, as in a custom payload or custom details. Its strings are templates.
 impl Setting for serde_json::Value {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         serde_json::Value::deserialize(node)
     }
 
@@ -241,7 +241,7 @@ impl Setting for serde_json::Value {
 pub struct GoDuration(pub i64);
 
 impl Setting for GoDuration {
-    fn read(node: &Node) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
         let text = node.text()?;
         let refusal = || node.error(format!("time: invalid duration {text:?}; write a duration such as 30s or 1h30m"));
         let mut rest = text.strip_prefix('+').unwrap_or(text);
@@ -281,7 +281,7 @@ mod tests {
     use yaml::parse;
 
     fn duration(text: &str) -> Result<i64, String> {
-        GoDuration::read(&parse(text).unwrap()).map(|duration| duration.0).map_err(|error| error.message)
+        GoDuration::read(&parse(text).unwrap(), &mut UnknownFields::rejected()).map(|duration| duration.0).map_err(|error| error.message)
     }
 
     #[test]
@@ -296,7 +296,9 @@ mod tests {
 
     #[test]
     fn plain_scalars_have_the_types_of_yaml() {
-        let value = serde_json::Value::read(&parse("{a: 1, b: '1', c: [true, 1.5, x, null], d: 1.2.3}").unwrap()).unwrap();
+        let value =
+            serde_json::Value::read(&parse("{a: 1, b: '1', c: [true, 1.5, x, null], d: 1.2.3}").unwrap(), &mut UnknownFields::rejected())
+                .unwrap();
         assert_eq!(value, serde_json::json!({"a": 1, "b": "1", "c": [true, 1.5, "x", null], "d": "1.2.3"}));
     }
 

@@ -104,7 +104,8 @@ fn slice(call: &Call<'_>) -> Result<Value, String> {
         }
     };
     let (from, to) = (bound(0, 0)?, bound(1, length)?);
-    if bounds.len() > 2 || from > to {
+    // A third bound is the capacity, which a template cannot observe.
+    if bounds.len() > 3 || from > to || to > bound(2, length)? {
         return Err(format!("invalid slice index: {from} > {to}"));
     }
     Ok(match value {

@@ -3,12 +3,14 @@
 use super::call::{Call, text};
 use crate::template::value::{SafeKind, Value};
 
+/// Go maps one character to one, so `ß` stays.
 pub fn to_upper(call: &Call<'_>) -> Result<Value, String> {
-    Ok(text(&call.exactly::<1>()?[0])?.to_uppercase().into())
+    let upper = |character: char| Some(character.to_uppercase()).filter(|upper| upper.len() == 1).and_then(|mut upper| upper.next());
+    Ok(text(&call.exactly::<1>()?[0])?.chars().map(|character| upper(character).unwrap_or(character)).collect::<String>().into())
 }
 
 pub fn to_lower(call: &Call<'_>) -> Result<Value, String> {
-    Ok(text(&call.exactly::<1>()?[0])?.to_lowercase().into())
+    Ok(text(&call.exactly::<1>()?[0])?.chars().filter_map(|character| character.to_lowercase().next()).collect::<String>().into())
 }
 
 /// The case of the letters after the first one of a word.
@@ -19,7 +21,7 @@ pub enum Rest {
 }
 
 /// The first letter of every word in upper case. Apostrophes, points and underscores between letters end no
-/// word.
+/// word, and digits begin none: `5xx` becomes `5Xx`, as in Go.
 pub fn title(text: &str, rest: Rest) -> String {
     let characters: Vec<char> = text.chars().collect();
     let mut out = String::with_capacity(text.len());
@@ -36,7 +38,7 @@ pub fn title(text: &str, rest: Rest) -> String {
             (true, Rest::Stays) => out.push(character),
             (true, Rest::Lower) => out.extend(character.to_lowercase()),
         }
-        in_word = true;
+        in_word |= character.is_alphabetic();
     }
     out
 }
