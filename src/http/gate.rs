@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 
 use super::admin::health;
@@ -107,6 +107,10 @@ async fn answer_options(State(app): State<Arc<App>>, request: Request, next: Nex
 
 async fn not_found(request: Request) -> Response {
     let path = request.uri().path();
+    // From a base URL that ends with a slash. Prometheus redirects too.
+    if let Some(rest) = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix("//api/")) {
+        return Redirect::permanent(&format!("/api/{rest}")).into_response();
+    }
     let advice = other_systems::advice(path).map_or(String::new(), |advice| format!("; {advice}"));
     Failure::new(Kind::NotFound, format!("no such path: {path:.200}{advice}")).into_response()
 }

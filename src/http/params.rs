@@ -11,6 +11,7 @@ use formats::time_text::{parse_duration, parse_time};
 
 use crate::http::failure::Failure;
 use crate::http::transport::body::Received;
+use crate::http::transport::long_target::QueryInBody;
 
 /// A form holds a query's text and selectors; Go's own limit is 10 MB.
 const FORM_BYTES_MAX: usize = 10 << 20;
@@ -168,11 +169,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
     }
 }
 
-/// Whether Go would parse the body as form parameters.
+/// Whether the body holds parameters: a form as Go would parse it, or a long query string.
 pub fn has_form(parts: &Parts) -> bool {
     let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
     let is_form = content_type.split(';').next().unwrap_or("").trim().eq_ignore_ascii_case("application/x-www-form-urlencoded");
-    (parts.method == Method::POST || parts.method == Method::PUT) && is_form
+    ((parts.method == Method::POST || parts.method == Method::PUT) && is_form) || parts.extensions.get::<QueryInBody>().is_some()
 }
 
 /// Percent-decodes. The error is the invalid escape sequence.

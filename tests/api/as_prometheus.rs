@@ -41,12 +41,16 @@ async fn a_mistake_costs_only_its_part_and_is_told() -> TestResult {
     let write = |field: &str, target: &str, expr: &str| {
         let jobs = format!("- {{job_name: good, {field}}}\n- {{job_name: bad, static_configs: [{{targets: ['{target}']}}]}}");
         std::fs::write(&config, format!("rule_files: [rules.yml]\nscrape_configs:\n{jobs}"))?;
-        std::fs::write(
-            &rules,
-            format!("groups:\n- name: g\n  rules:\n  - {{record: a, expr: 'rate(x[2*5m])'}}\n  - {{record: b, expr: '{expr}'}}"),
-        )
+        let text =
+            format!("\u{feff}groups:\n- name: g\n  rules:\n  - {{record: a, expr: 'rate(x[2*5m])'}}\n  - {{record: b, expr: '{expr}'}}");
+        // As Windows PowerShell writes it.
+        std::fs::write(&rules, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>())
     };
-    write("of_tomorrow: 1", "http://localhost:1", "of_tomorrow(x)")?;
+    write(
+        "scheme: HTTPS, scrape_protocols: [OfTomorrow9.0.0, PrometheusText0.0.4], of_tomorrow: 1",
+        "http://localhost:1",
+        "of_tomorrow(x)",
+    )?;
     let cluster = Cluster::start_with(TERN, 1, &["--prometheus-config", &config.to_string_lossy(), "--web-lifecycle", "true"]).await?;
     let client = cluster.client(1);
     let pools = |data: &Value| data["scrapePools"].clone();
@@ -54,7 +58,7 @@ async fn a_mistake_costs_only_its_part_and_is_told() -> TestResult {
     let problems = |data: &Value| data["nodes"][0]["fileProblems"].as_array().map(Vec::len).into();
     expect(&client, "/api/v1/scrape_pools", pools, json!(["good"])).await?;
     expect(&client, "/api/v1/rules", queries, json!(["rate(x[2 * 5m])"])).await?;
-    expect(&client, "/api/v1/status/cluster?nodes=all", problems, json!(3)).await?;
+    expect(&client, "/api/v1/status/cluster?nodes=all", problems, json!(4)).await?;
     for told in [admin_status(&cluster, 1)?, client.get("/api/v1/notifications", &[]).await?.text()] {
         ensure!(["prometheus.yml:3", "prometheus.yml:4", "rules.yml: 5:"].iter().all(|place| told.contains(place)), "{told}");
     }
@@ -115,6 +119,25 @@ async fn a_query_may_name_thousands_of_pods() -> TestResult {
     let answer = client.send_form("POST", "/api/v1/query", &[("query", &query)]).await?.data()?;
     assert_eq!(answer["result"][0]["value"][1], "30");
     expect_status(&client.send_form("POST", "/api/v1/format_query", &[("query", &query)]).await?, 400);
+
+    // By GET too, between shorter requests. What follows the long part counts, and a call that cannot see all of it is refused.
+    let selector = format!("of_many_pods{{pod=~\"{}\"}}", pods.join("|"));
+    let targets = [
+        "/api/v1/query?query=40%2B2".to_owned(),
+        format!("/api/v1/query?query=sum({selector})"),
+        format!("/api/v1/label/pod/values?match[]={selector}&extra_label=pod={}", pods[2900]),
+        format!("/api/v1/status/tsdb?unused={selector}&extra_label=pod=a"),
+        format!("/api/v1/query?query={}", "1".repeat(2 << 20)),
+        "//api/v1/labels?limit=1".to_owned(),
+    ];
+    let requests = targets.map(|target| format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n")).join("\r\n") + "Connection: close\r\n\r\n";
+    let (mut connection, mut answers) = (tokio::net::TcpStream::connect(shared.address(1)).await?, String::new());
+    connection.write_all(requests.as_bytes()).await?;
+    connection.read_to_string(&mut answers).await?;
+    let answers: Vec<&str> = answers.split("HTTP/1.1 ").skip(1).collect();
+    let expected =
+        [",\"42\"]", ",\"30\"]", &format!("[\"{}\"]", pods[2900]), "may have 64 KiB", "than 1 MiB", "location: /api/v1/labels?limit=1"];
+    ensure!(answers.len() == expected.len() && answers.iter().zip(expected).all(|(answer, part)| answer.contains(part)), "{answers:?}");
     shared.finish()
 }
 

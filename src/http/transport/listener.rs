@@ -30,6 +30,7 @@ use crate::http::transport::activity::Activity;
 pub use crate::http::transport::client::PeerAddress;
 use crate::http::transport::connections::{Connections, Place};
 use crate::http::transport::grpc;
+use crate::http::transport::long_target::{self, LongTargets, Rest};
 use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
@@ -127,23 +128,27 @@ where
     let settings = &web.settings;
     let activity = Arc::clone(&place.activity);
     let timeouts = Timeouts { head: settings.header_timeout, idle: settings.idle_timeout, write: settings.write_timeout };
-    let stream = EscapedTargets::new(TimedStream::new(stream, Arc::clone(&activity), timeouts));
+    let long_targets = LongTargets::default();
+    let stream = EscapedTargets::new(TimedStream::new(stream, Arc::clone(&activity), timeouts), long_targets.clone());
     let answering = Arc::clone(web);
     let service = hyper::service::service_fn(move |request| {
         let running = activity.request(request.version() == Version::HTTP_2);
-        let (web, activity) = (Arc::clone(&answering), Arc::clone(&activity));
+        let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
         async move {
-            let response = answer(&web, peer, activity, request).await;
+            let response = answer(&web, peer, activity, request, rest).await;
             Ok::<_, std::convert::Infallible>(response.map(|body| RunningBody::new(body, running)))
         }
     });
     watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned()).await
 }
 
-async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: hyper::Request<Incoming>) -> Response {
+async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: hyper::Request<Incoming>, rest: Option<Rest>) -> Response {
     let pace = Pace { grace: web.settings.body_timeout, bytes_per_second: web.settings.body_rate_min };
     let mut request: Request = request.map(|body| Body::new(PacedBody::new(body, pace, activity)));
     request.extensions_mut().insert(PeerAddress(peer));
+    if let Some(Err(refusal)) = rest.map(|rest| long_target::complete(&mut request, rest)) {
+        return refusal.into_response();
+    }
     if !grpc::is_call(&request) {
         return route(web, request).await;
     }

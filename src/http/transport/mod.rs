@@ -11,6 +11,7 @@ pub mod paced_body;
 pub mod grpc;
 pub mod body;
 pub mod timeouts;
+pub mod long_target;
 pub mod raw_target;
 pub mod connections;
 pub mod listener;

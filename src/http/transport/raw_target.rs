@@ -3,6 +3,8 @@
 //! Go's server accepts them, and Prometheus' documentation has such examples; hyper returns 400 without a reason and has no option for it.
 //! So the bytes are rewritten before hyper reads them. To find the request lines, this module follows HTTP/1 framing (RFC 9112, section 6).
 //! It never rejects anything: when in doubt, and for HTTP/2, it passes the rest of the connection through unchanged.
+//!
+//! It also cuts targets that are too long for hyper; see `long_target`.
 
 use std::io;
 use std::pin::Pin;
@@ -10,6 +12,8 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::http::transport::long_target::{LongTargets, Rest, SHOWN_BYTES};
 
 /// How much of each line is inspected; enough for the headers that frame a body.
 const LINE_BYTES: usize = 48;
@@ -23,17 +27,21 @@ pub struct EscapedTargets<S> {
 }
 
 impl<S> EscapedTargets<S> {
-    pub fn new(stream: S) -> EscapedTargets<S> {
-        EscapedTargets { stream, framing: Framing::default(), waiting: Bytes::new() }
+    pub fn new(stream: S, long_targets: LongTargets) -> EscapedTargets<S> {
+        EscapedTargets { stream, framing: Framing { long_targets, ..Framing::default() }, waiting: Bytes::new() }
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for EscapedTargets<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if this.waiting.is_empty() {
-            let before = buffer.filled().len();
+        let before = buffer.filled().len();
+        // A read that is cut off completely must not look like the end of the stream.
+        while this.waiting.is_empty() && buffer.filled().len() == before {
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            if buffer.filled().len() == before {
+                break;
+            }
             let unchanged = before + this.framing.pass(&buffer.filled()[before..]);
             this.waiting = this.framing.escape(&buffer.filled()[unchanged..]).into();
             buffer.set_filled(unchanged);
@@ -96,19 +104,31 @@ struct Framing {
     place: Place,
     /// The start of the current line.
     line: Vec<u8>,
+    /// The number of targets so far, and the bytes of the current one that were passed on.
+    targets: u64,
+    target_bytes: usize,
+    /// What was cut off the current target.
+    rest: Option<Rest>,
+    long_targets: LongTargets,
 }
 
 impl Framing {
-    /// Consumes `bytes` up to the first one that must be escaped, and returns how many it consumed.
+    /// Consumes `bytes` up to the first one that must be escaped or cut off, and returns how many it consumed.
     fn pass(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
             let rest = &bytes[at..];
             let (taken, next) = match self.place {
                 Place::Unknown => return bytes.len(),
-                Place::Method => (1, if byte == b' ' { Place::Target } else { Place::Method }),
-                Place::Target if matches!(byte, b'"' | b'<' | b'>' | b'`' | b'^' | b'\\' | 0x80..) => return at,
-                Place::Target => (1, if byte == b' ' { Place::Version } else { Place::Target }),
+                Place::Method if byte == b' ' => (1, self.begin_target()),
+                Place::Method => (1, Place::Method),
+                Place::Target if byte == b' ' => (1, self.end_target()),
+                Place::Target if self.target_bytes >= SHOWN_BYTES && byte > b' ' => return at,
+                Place::Target if matches!(byte, b'"' | b'<' | b'>' | b'`' | b'^' | b'\\' | b'#' | 0x80..) => return at,
+                Place::Target => {
+                    self.target_bytes += 1;
+                    (1, Place::Target)
+                }
                 Place::Body(left) if left > rest.len() as u64 => (rest.len(), Place::Body(left - rest.len() as u64)),
                 Place::Chunk(left) if left > rest.len() as u64 => (rest.len(), Place::Chunk(left - rest.len() as u64)),
                 Place::Body(left) => (left as usize, Place::Method),
@@ -121,12 +141,29 @@ impl Framing {
         at
     }
 
+    fn begin_target(&mut self) -> Place {
+        (self.targets, self.target_bytes) = (self.targets + 1, 0);
+        Place::Target
+    }
+
+    fn end_target(&mut self) -> Place {
+        if let Some(rest) = self.rest.take() {
+            self.long_targets.add(self.targets, rest);
+        }
+        Place::Version
+    }
+
     /// `bytes` begin where [`Framing::pass`] has stopped.
     fn escape(&mut self, mut bytes: &[u8]) -> Vec<u8> {
         let mut escaped = Vec::new();
         while let [raw, rest @ ..] = bytes {
+            if self.target_bytes >= SHOWN_BYTES {
+                self.rest.get_or_insert_default().push(*raw);
+            } else {
+                escaped.extend_from_slice(format!("%{raw:02X}").as_bytes());
+                self.target_bytes += 3;
+            }
             let unchanged = self.pass(rest);
-            escaped.extend_from_slice(format!("%{raw:02X}").as_bytes());
             escaped.extend_from_slice(&rest[..unchanged]);
             bytes = &rest[unchanged..];
         }
@@ -178,7 +215,7 @@ mod tests {
     /// What arrives when `sent` comes in pieces of at most `piece` bytes.
     async fn arrives(sent: &str, piece: usize) -> String {
         let (mut far, near) = tokio::io::duplex(piece);
-        let (mut near, mut text) = (EscapedTargets::new(near), String::new());
+        let (mut near, mut text) = (EscapedTargets::new(near, LongTargets::default()), String::new());
         let sending = async move { far.write_all(sent.as_bytes()).await };
         let (written, read) = tokio::join!(sending, near.read_to_string(&mut text));
         written.and(read).expect("in memory");

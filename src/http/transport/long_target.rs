@@ -1,0 +1,105 @@
+//! `GET` requests whose target is longer than the 64 KiB that hyper accepts. Prometheus accepts 1 MiB, and Grafana asks for label values
+//! only by `GET`, with every pod of "All" in the selector.
+//!
+//! `raw_target` shows hyper the first [`SHOWN_BYTES`] of an HTTP/1 target and collects the rest here. Then the whole query string becomes
+//! the request's body, which is accounted for and parsed like a form. A request is never served with a part of its target.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, Uri};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::http::failure::plain::PlainFailure;
+
+/// A target is cut after this many bytes; `Uri` holds 65 534.
+pub const SHOWN_BYTES: usize = 65_000;
+const REST_BYTES_MAX: usize = 1 << 20;
+const BLOCK_BYTES: usize = 64 << 10;
+/// The blocks that all connections may hold together. They are taken before the client is known.
+static BLOCKS: Semaphore = Semaphore::const_new((32 << 20) / BLOCK_BYTES);
+/// The paths whose handlers read all their parameters through `Params`. One that ends with a slash is a prefix.
+const PATHS: &str = "/api/v1/query /api/v1/query_range /api/v1/query_exemplars /api/v1/format_query /api/v1/parse_query /api/v1/series \
+    /api/v1/labels /api/v1/label/ /api/v1/search/ /federate";
+
+/// An extension of a request whose body is its query string.
+#[derive(Clone)]
+pub struct QueryInBody {
+    _blocks: Arc<Vec<SemaphorePermit<'static>>>,
+}
+
+/// The bytes of one target that hyper has not seen.
+#[derive(Default)]
+pub struct Rest {
+    bytes: Vec<u8>,
+    blocks: Vec<SemaphorePermit<'static>>,
+    /// Set when a byte had to be dropped.
+    refusal: Option<(StatusCode, &'static str)>,
+}
+
+impl Rest {
+    pub fn push(&mut self, byte: u8) {
+        if self.refusal.is_none()
+            && let Err(refusal) = self.make_room().map(|()| self.bytes.push(byte))
+        {
+            *self = Rest { refusal: Some(refusal), ..Rest::default() };
+        }
+    }
+
+    fn make_room(&mut self) -> Result<(), (StatusCode, &'static str)> {
+        if self.bytes.len() == REST_BYTES_MAX {
+            return Err((StatusCode::URI_TOO_LONG, "the URL is longer than 1 MiB; send the parameters as a form with POST"));
+        }
+        if self.bytes.len().is_multiple_of(BLOCK_BYTES) {
+            let busy = (StatusCode::SERVICE_UNAVAILABLE, "too many URLs over 64 KiB at once; try again, or send a form with POST");
+            self.blocks.push(BLOCKS.try_acquire().map_err(|_| busy)?);
+            self.bytes.reserve_exact(BLOCK_BYTES);
+        }
+        Ok(())
+    }
+}
+
+/// The rests of one connection's targets, on their way from its reader to its requests. Clones share them.
+#[derive(Clone, Default)]
+pub struct LongTargets(Arc<Mutex<Waiting>>);
+
+#[derive(Default)]
+struct Waiting {
+    /// Each with the number of its request on the connection, from 1.
+    rests: VecDeque<(u64, Rest)>,
+    served: u64,
+}
+
+impl LongTargets {
+    pub fn add(&self, request: u64, rest: Rest) {
+        self.0.lock().rests.push_back((request, rest));
+    }
+
+    /// The rest of the next request's target, if it was cut. Call it once for every request, in order.
+    pub fn take(&self) -> Option<Rest> {
+        let mut waiting = self.0.lock();
+        waiting.served += 1;
+        let served = waiting.served;
+        waiting.rests.pop_front_if(|(request, _)| *request == served).map(|(_, rest)| rest)
+    }
+}
+
+/// Makes the whole query string the body of `request`.
+pub fn complete(request: &mut Request, Rest { mut bytes, blocks, refusal }: Rest) -> Result<(), PlainFailure> {
+    if let Some((status, text)) = refusal {
+        return Err(PlainFailure::new(status, text));
+    }
+    let (uri, is_get) = (request.uri(), request.method() == Method::GET);
+    let is_listed = PATHS.split(' ').any(|path| uri.path() == path || (path.ends_with('/') && uri.path().starts_with(path)));
+    let (true, Some(shown), Ok(path)) = (is_get && is_listed, uri.query(), uri.path().parse::<Uri>()) else {
+        return Err(PlainFailure::new(StatusCode::URI_TOO_LONG, "the URL of this call may have 64 KiB; send a shorter one"));
+    };
+    bytes.reserve_exact(shown.len());
+    bytes.splice(..0, shown.bytes());
+    *request.uri_mut() = path;
+    *request.body_mut() = bytes.into();
+    request.extensions_mut().insert(QueryInBody { _blocks: Arc::new(blocks) });
+    Ok(())
+}
