@@ -1,4 +1,4 @@
-// Grafana's own Prometheus data source (`@grafana/prometheus`) asks three nodes what its editors, variables and filters need.
+// Grafana's own Prometheus data source (`@grafana/prometheus`) asks three nodes what its editors, variables, filters and panels need.
 // TERN names the binary. Run by `make grafana-test`.
 
 const assert = require('node:assert/strict')
@@ -7,14 +7,18 @@ const {once} = require('node:events')
 const fs = require('node:fs')
 const net = require('node:net')
 const os = require('node:os')
+const {dirname} = require('node:path')
 const {after, before, test} = require('node:test')
 const {setTimeout: pause} = require('node:timers/promises')
 
 const {calls, dataSource} = require('./browser.cjs')
 const {dateTime} = require('@grafana/data')
+const {lastValueFrom} = require('rxjs')
 
 const folder = fs.mkdtempSync(`${os.tmpdir()}/tern-grafana-`)
 const pods = Array.from({length: 3000}, (_, number) => `checkout-${number}-7d9f8b6c5d-abcde.prod`)
+const TRACE = '5b8efff798038103d269b633813fc60c'
+const writtenSeconds = Math.floor(Date.now() / 1000) - 60
 const nodes = []
 let base
 
@@ -52,6 +56,11 @@ before(async () => {
     '',
   ].join('\n')
   await until('a write', async () => (await fetch(`${base}/api/v1/import/prometheus`, {method: 'POST', body})).ok)
+  const timeUnixNano = `${writtenSeconds}000000000`
+  const point = {timeUnixNano, count: 3, sum: 8, positive: {bucketCounts: [1, 2]}, exemplars: [{timeUnixNano, asDouble: 3, traceId: TRACE}]}
+  const metrics = [{name: 'waits', exponentialHistogram: {aggregationTemporality: 2, dataPoints: [point]}}]
+  const otlp = {method: 'POST', headers: {'content-type': 'application/json'}, body: JSON.stringify({resourceMetrics: [{scopeMetrics: [{metrics}]}]})}
+  await until('a native histogram', async () => (await fetch(`${base}/v1/metrics`, otlp)).ok)
   await until('the rules', async () => (await (await fetch(`${base}/api/v1/rules`)).json()).data.groups.length === 1)
 })
 
@@ -71,11 +80,11 @@ test('finds recording rules and exemplars when it starts', async () => {
 const WAYS = {'the label calls': {}, GET: {httpMethod: 'GET'}, 'the series call': {seriesEndpoint: true}, 'the search API': {enableSearchApi: true}}
 for (const [way, settings] of Object.entries(WAYS)) {
   test(`editors, variables and filters by ${way}`, async () => {
-    calls.length = 0
-    const source = dataSource(base, settings)
+    const first = calls.length
+    const source = dataSource(base, settings, {pod: pods})
     const [editor, range] = [source.languageProvider, lastHour()]
     await editor.start(range)
-    assert.deepEqual(editor.retrieveMetrics().toSorted(), ['http.requests', 'jobs_total', 'latency_bucket', 'pod_up'])
+    assert.deepEqual(editor.retrieveMetrics().toSorted(), ['http.requests', 'jobs_total', 'latency_bucket', 'pod_up', 'waits'])
     assert.deepEqual(editor.retrieveHistogramMetrics(), ['latency_bucket'])
     assert.deepEqual(editor.retrieveMetricsMetadata().jobs_total, {type: 'counter', help: 'Jobs done.', unit: ''})
     assert((await editor.queryLabelKeys(range, '{__name__="jobs_total"}')).includes('app.kubernetes.io/name'))
@@ -85,6 +94,7 @@ for (const [way, settings] of Object.entries(WAYS)) {
     assert.deepEqual(await variable('label_values(jobs_total, job)'), ['api', 'db'])
     assert.deepEqual(await variable('label_values(app.kubernetes.io/name)'), ['shop'])
     assert.equal((await variable('label_values(pod_up, pod)')).length, pods.length)
+    assert.equal((await variable('label_values(pod_up{pod=~"$pod"}, pod)')).length, pods.length)
     assert.deepEqual(await variable('metrics(jobs.*)'), ['jobs_total'])
     assert((await variable('label_names(latency)')).includes('le'))
     assert.match((await variable('query_result(sum(last_over_time(jobs_total[$__range])))'))[0], /^\{\} 7 \d+$/)
@@ -93,8 +103,8 @@ for (const [way, settings] of Object.entries(WAYS)) {
     const filters = [{key: 'job', operator: '=', value: 'api'}]
     assert((await source.getTagKeys({filters, timeRange: range})).some(({text}) => text === 'le'))
     assert.deepEqual(await source.getTagValues({key: 'le', filters, timeRange: range}), [{value: '+Inf', text: '+Inf'}])
-    assert.deepEqual(calls.filter(({status}) => status !== 200), [])
-    assert.equal(calls.some(({path}) => path.includes('/search/')), settings.enableSearchApi === true)
+    assert.deepEqual(calls.slice(first).filter(({status}) => status !== 200), [])
+    assert.equal(calls.slice(first).some(({path}) => path.includes('/search/')), settings.enableSearchApi === true)
   })
 }
 
@@ -104,16 +114,65 @@ test('searches with a typing error, and gets metadata', async () => {
   assert.deepEqual([results[0].name, results[0].type], ['jobs_total', 'counter'])
 })
 
-// Grafana's server sends a panel's query; the library writes it.
-test('queries of panels, with "All" over thousands of pods and with ad hoc filters', async () => {
-  const source = dataSource(base, {}, {pod: pods})
-  async function panel(expr, filters) {
-    const body = new URLSearchParams({query: source.applyTemplateVariables({refId: 'A', expr}, {}, filters).expr})
-    const answer = await (await fetch(`${base}/api/v1/query`, {method: 'POST', body})).json()
-    return answer.error ?? answer.data.result[0].value[1]
-  }
-  assert.equal(await panel('sum(last_over_time(pod_up{pod=~"$pod"}[1h]))', []), '3000')
-  assert.equal(await panel('sum(last_over_time(jobs_total[1h]))', [{key: 'app.kubernetes.io/name', operator: '=', value: 'shop'}]), '3')
+test('searches label names and values while they are typed', async () => {
+  const search = dataSource(base, {enableSearchApi: true}).languageProvider.getSearchApiClient()
+  const match = '{__name__="jobs_total"}'
+  assert.deepEqual((await search.searchLabelNames(lastHour(), 'kuber', {match})).results.map(({name}) => name), ['app.kubernetes.io/name'])
+  assert.deepEqual((await search.searchLabelValues(lastHour(), 'job', 'AP', {match})).results.map(({value}) => value), ['api'])
+})
+
+/** Runs one query of a panel through the library, and gives the answers to its calls. */
+async function panel(source, target, filters = []) {
+  const first = calls.length
+  const request = {range: lastHour(), interval: '15s', intervalMs: 15_000, timezone: 'utc', scopedVars: {}, app: 'dashboard', filters}
+  const {error} = await lastValueFrom(source.query({...request, targets: [{refId: 'A', ...target}]}))
+  assert.equal(error, undefined)
+  return calls.slice(first).map(({answer}) => answer)
+}
+
+// Grafana's server reads these answers field by field, and fails on or reports other fields and types.
+for (const httpMethod of ['POST', 'GET']) {
+  test(`graphs, tables and heat maps by ${httpMethod}`, async () => {
+    const source = dataSource(base, {httpMethod, queryTimeout: '120s'}, {pod: pods})
+    const expr = 'sum(last_over_time(pod_up{pod=~"$pod"}[1h]))'
+    const [graph, table] = await panel(source, {expr, range: true, instant: true})
+    assert.deepEqual([graph.data.resultType, table.data.resultType], ['matrix', 'vector'])
+    const [time, value] = graph.data.result[0].values.at(-1)
+    assert.deepEqual([time % 15, value, table.data.result[0].value[1]], [0, '3000', '3000'])
+
+    const shop = [{key: 'app.kubernetes.io/name', operator: '=', value: 'shop'}]
+    const [filtered] = await panel(source, {expr: 'sum(last_over_time(jobs_total[1h]))', instant: true}, shop)
+    assert.equal(filtered.data.result[0].value[1], '3')
+
+    const [heatMap, exemplars] = await panel(source, {expr: 'last_over_time(waits[1h])', range: true, exemplar: true, format: 'heatmap'})
+    assert.deepEqual(heatMap.data.result[0].histograms.at(-1)[1], {count: '3', sum: '8', buckets: [[0, '1', '2', '1'], [0, '2', '4', '2']]})
+    const exemplar = {labels: {trace_id: TRACE}, value: '3', timestamp: writtenSeconds}
+    assert.deepEqual(exemplars.data, [{seriesLabels: {__name__: 'waits'}, exemplars: [exemplar]}])
+  })
+}
+
+test('panels get errors and notices that they can show', async () => {
+  const source = dataSource(base)
+  const [{status, errorType, error}] = await panel(source, {expr: 'sum(', range: true})
+  assert.deepEqual([status, errorType, /parse error/.test(error)], ['error', 'bad_data', true])
+  assert.match((await panel(source, {expr: 'quantile(2, vector(1))', range: true}))[0].warnings[0], /should be between 0 and 1/)
+})
+
+test('"Save & test" succeeds', async () => {
+  const health = await fetch(`${base}/api/v1/query`, {method: 'POST', body: new URLSearchParams({query: '1+1', time: '4'})})
+  assert.deepEqual((await health.json()).data, {resultType: 'scalar', result: [4, '2']})
+  assert.match((await (await fetch(`${base}/api/v1/status/buildinfo`)).json()).data.version, /^3\.\d+\.\d+$/)
+})
+
+// So that a new call in a later version of the library fails this file. `/suggestions` is not one: Grafana's server turns it into the label calls.
+test('the tests above have made every call that the library has', () => {
+  const sources = dirname(require.resolve('@grafana/prometheus'))
+  const files = fs.readdirSync(sources, {recursive: true}).filter(name => name.endsWith('.cjs'))
+  const library = files.map(name => fs.readFileSync(`${sources}/${name}`, 'utf8')).join()
+  const paths = new Set(library.match(/api\/v1\/\w+/g))
+  assert(paths.size >= 9, [...paths].join())
+  const answered = new Set(calls.filter(({status}) => status === 200).map(({path}) => path.split('/').slice(1, 4).join('/')))
+  assert.deepEqual([...paths].filter(path => !answered.has(path)), [])
 })
 
 test('switches nothing off while there is no majority', async () => {
