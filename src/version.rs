@@ -4,4 +4,4 @@
 pub const TERN: &str = env!("CARGO_PKG_VERSION");
 
 /// The Prometheus API level that clients such as Grafana switch features on.
-pub const PROMETHEUS_API: &str = "3.14.0";
+pub const PROMETHEUS_API: &str = "3.15.0";

@@ -50,7 +50,7 @@ macro_rules! functions {
     };
 }
 
-// name, argument types, variadic, result, maturity: as of Prometheus 3.14.
+// name, argument types, variadic, result, maturity: as of Prometheus 3.15.
 #[rustfmt::skip]
 functions! {
     Abs: "abs" [Vector] 0 Vector Stable,
