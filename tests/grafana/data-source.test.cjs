@@ -42,7 +42,8 @@ async function until(what, holds) {
 before(async () => {
   const addresses = (await freePorts(6)).map(port => `127.0.0.1:${port}`)
   const peers = [1, 2, 3].map(id => `${id}=${addresses[id + 2]}/${addresses[id - 1]}`).join(',')
-  fs.writeFileSync(`${folder}/rules.yml`, 'groups: [{name: g, rules: [{record: "job:jobs:rate5m", expr: "rate(jobs_total[5m])"}]}]')
+  // The rule records nothing, so the list of metrics does not depend on whether it has run.
+  fs.writeFileSync(`${folder}/rules.yml`, 'groups: [{name: g, rules: [{record: "job:jobs:rate5m", expr: "rate(retired_jobs_total[5m])"}]}]')
   for (const id of [1, 2, 3]) {
     const place = ['--data-dir', `${folder}/${id}`, '--node-id', id, '--http', addresses[id - 1], '--grpc', addresses[id + 2], '--peers', peers]
     nodes.push(spawn(process.env.TERN, ['server', ...place, '--features', 'search-api', '--rules-files', `${folder}/rules.yml`], {stdio: 'ignore'}))
@@ -73,7 +74,7 @@ after(async () => {
 test('finds recording rules and exemplars when it starts', async () => {
   const source = dataSource(base)
   await source.loadRules()
-  assert.equal(source.ruleMappings['job:jobs:rate5m'][0].query, 'rate(jobs_total[5m])')
+  assert.equal(source.ruleMappings['job:jobs:rate5m'][0].query, 'rate(retired_jobs_total[5m])')
   assert.equal(await source.areExemplarsAvailable(), true)
 })
 
