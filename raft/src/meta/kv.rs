@@ -132,11 +132,6 @@ impl Kv {
     /// A full store still accepts a value that is no larger than the one it replaces, so that existing keys can be updated. A key that is
     /// put twice counts twice, so the store never exceeds its limit.
     fn check_growth(&self, changes: &[KvChange]) -> Result<(), KvRefusal> {
-        // Far from the limit, no key has to be looked up.
-        let written = |change: &KvChange| if let KvChange::Put { key, value } = change { key.len() + value.len() } else { 0 };
-        if self.bytes + changes.iter().map(written).sum::<usize>() <= TOTAL_BYTES_MAX {
-            return Ok(());
-        }
         let growth: usize = changes
             .iter()
             .map(|change| match change {
@@ -154,9 +149,8 @@ impl Kv {
     }
 
     fn put(&mut self, version: u64, key: String, value: Vec<u8>) {
+        self.delete(&key);
         self.bytes += key.len() + value.len();
-        // Replacing an entry in place spares the tree a removal and its rebalancing.
-        self.bytes -= self.entries.get(&key).map_or(0, |old| key.len() + old.value.len());
         self.entries.insert_mut(key, Arc::new(KvEntry { version, value }));
     }
 

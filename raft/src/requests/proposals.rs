@@ -125,10 +125,6 @@ impl Proposals {
     /// Asks one node to propose, until it has answered or another one leads.
     async fn attempt(&self, group: GroupId, proposal: Proposal, target: Option<NodeId>, deadline: Instant) -> Result<Applied, Rejected> {
         let target = target.ok_or(Rejected::NotLeader(None))?;
-        if target == self.common.node && group == META_GROUP {
-            // This node has just encoded the command, so it need not be decoded to be checked.
-            return self.open_groups.propose(group, proposal).await;
-        }
         if target == self.common.node {
             return self.propose_here(group, proposal).await;
         }
