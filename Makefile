@@ -22,7 +22,7 @@ QUICK := --config .config/quick.toml
 # Says how far RocksDB is, the first time.
 CARGO := deploy/progress.sh cargo
 
-.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench flood programs programs-failover compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
+.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench bench-alerts flood programs programs-failover compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets package image hosts
 
 help:
 	@echo 'make cluster        three nodes that scrape this machine, and a load balancer'
@@ -36,6 +36,7 @@ help:
 	@echo 'make verify         clippy, documentation, dependencies'
 	@echo 'make ui             builds the web page (needs Node); make ui-dev serves it while you write; make ui-test tests it in Chromium, make ui-budgets measures it'
 	@echo 'make bench          Tern, VictoriaMetrics and Prometheus side by side (BENCH_ARGUMENTS=…)'
+	@echo 'make bench-alerts   20 000 alerts for Tern and for Alertmanager, side by side (BENCH_ARGUMENTS=…)'
 	@echo 'make flood          floods every route of one node on loopback for four minutes; others must still be served (FLOOD_ARGUMENTS=…)'
 	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names)'
 	@echo 'make programs-failover   real senders write for MINUTES=10 while nodes are killed; nothing acknowledged may be missing, nothing twice (PROGRAMS=names)'
@@ -136,6 +137,13 @@ bench:
 	bench/peers.sh $(CARGO_TARGET_DIR)/peers
 	PATH="$(CARGO_TARGET_DIR)/peers/usr/bin:$$PATH" $(CARGO_TARGET_DIR)/release/tern-bench $(BENCH_ARGUMENTS) --tern $(CARGO_TARGET_DIR)/release/tern
 
+# TERN=FILE measures a binary that is there already.
+bench-alerts:
+	@deploy/install.sh prometheus-alertmanager
+	@[ -n "$(TERN)" ] || $(MAKE) build
+	tests/differential/todays-peers.sh $(CARGO_TARGET_DIR)/todays-peers
+	python3 -B bench/alerts.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) $(CARGO_TARGET_DIR)/todays-peers/usr/bin/prometheus-alertmanager $(BENCH_ARGUMENTS)
+
 # TERN=FILE floods a binary that is there already.
 flood:
 	@deploy/install.sh python3-yaml
@@ -195,11 +203,10 @@ compare:
 	PATH=$(CARGO_TARGET_DIR)/todays-peers/usr/bin:$$PATH TERN_DIFFERENTIAL_QUERIES=6000 TERN_DIFFERENTIAL_CONFIGURATIONS=20 TERN_DIFFERENTIAL_SEED=$(SEED) \
 	  $(CARGO) $(QUICK) test --release --locked --workspace --test tests -- --nocapture prometheus_and_tern_answer_the_same alertmanager_and_tern_notify_the_same
 
-# Needs Node 20.19 or newer. TERN=FILE tests a binary that is there already.
+# Needs npm. TERN=FILE tests a binary that is there already. CI runs it after `make test`.
 grafana-test:
 	@[ -n "$(TERN)" ] || $(MAKE) build
-	cd tests/grafana && npm ci --legacy-peer-deps --ignore-scripts --no-audit --no-fund
-	TERN=$(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) node tests/grafana/data-source.test.cjs
+	TERN=$(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) tests/grafana/test.sh
 
 # Needs cargo-fuzz (cargo install cargo-fuzz). On stable, so without sanitizers; what was found in earlier runs is kept in fuzz/corpus.
 # A query may take time and memory, the reading of 4096 bytes may not.
