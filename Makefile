@@ -37,7 +37,7 @@ help:
 	@echo 'make ui             builds the web page (needs Node); make ui-dev serves it while you write; make ui-test tests it in Chromium, make ui-budgets measures it'
 	@echo 'make bench          Tern, VictoriaMetrics and Prometheus side by side (BENCH_ARGUMENTS=…)'
 	@echo 'make flood          floods every route of one node on loopback for four minutes; others must still be served (FLOOD_ARGUMENTS=…)'
-	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names)'
+	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names, or --quick for those of CI)'
 	@echo 'make programs-failover   real senders write for MINUTES=10 while nodes are killed; nothing acknowledged may be missing, nothing twice (PROGRAMS=names)'
 	@echo "make compare        the same samples, over 9 000 queries and the same alerts for Tern and for today's Prometheus and Alertmanager; lists the differences"
 	@echo "make grafana-test   Grafana's own Prometheus data source from npm against three nodes"
@@ -142,7 +142,7 @@ flood:
 	@[ -n "$(TERN)" ] || $(MAKE) build
 	/usr/bin/python3 -B bench/flood/flood.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) $(FLOOD_ARGUMENTS)
 
-# Needs Python 3.11, curl, node with npm, and micromamba for Go, k6 and Traefik.
+# Needs Python 3.11, curl, node with npm, and micromamba for Go, k6, Traefik, Caddy and SeaweedFS.
 programs:
 	@deploy/install.sh python3-venv
 	@[ -n "$(TERN)" ] || $(MAKE) build

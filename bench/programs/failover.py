@@ -11,7 +11,8 @@ disturbs says it. All three nodes are asked, and the worst answer counts:
     missing   acknowledged, and not stored with that time and value
     extra     stored twice, or never sent
 
-Pushed groups have no times and are written again by design: each acknowledged value must be stored, and none may come back after a later one.
+Pushed groups have no times and are written again by design. A real Pushgateway reads one rising metric from each push: each acknowledged value
+must be stored, and none may come back after a later one.
 Exits with 1 if anything is missing, extra or refused, or if a sender that retries has unacknowledged samples.
 """
 
@@ -41,6 +42,8 @@ OF_ONE_CONNECTION = {"connection", "content-length", "transfer-encoding", "date"
 NANOSECONDS = {"s": 10**9, "ms": 10**6, "us": 10**3, "u": 10**3, "ns": 1, "n": 1}
 # Time for senders to repeat what failed, before they are ended.
 CALM_SECONDS = 15
+# Time for senders to send their first request. Go compiles its libraries first.
+START_SECONDS = 900
 
 
 class Recorder(http.server.ThreadingHTTPServer):
@@ -134,8 +137,15 @@ def as_snappy(zstd):
 class Reference:
     """Stores that are given recorded requests."""
 
-    def __init__(self, prometheus, tern):
+    def __init__(self, prometheus, tern, gateway):
         self.doors, self.known = {"remote write": (prometheus, "/api/v1/write"), "otlp": (tern, "/v1/metrics")}, set()
+        self.gateway = gateway
+
+    def pushed_value(self, request, metric):
+        push = urllib.request.Request(f"http://{self.gateway}/metrics/job/one", request.body, request.headers, method="PUT")
+        WEB.open(push, timeout=30).close()
+        (group,) = json.loads(get(self.gateway, "/api/v1/metrics"))["data"]
+        return float(group[metric]["metrics"][0]["value"])
 
     def new_samples(self, protocol, requests):
         if protocol == "influx":
@@ -155,15 +165,16 @@ class Reference:
 
 @contextlib.contextmanager
 def references(binary, folder, environment):
-    prometheus, tern, grpc = (f"127.0.0.1:{port}" for port in free_ports(3))
+    prometheus, gateway, tern, grpc = (f"127.0.0.1:{port}" for port in free_ports(4))
     script = f"""
         echo 'storage: {{tsdb: {{out_of_order_time_window: 1d}}}}' > prometheus.yml
         prometheus --config.file prometheus.yml --storage.tsdb.path prometheus --web.listen-address {prometheus} --web.enable-remote-write-receiver &
+        prometheus-pushgateway --web.listen-address {gateway} --persistence.file= &
         '{binary}' server --data-dir tern --http {tern} --grpc {grpc}"""
     with running(script, folder / "references", environment):
-        for address in prometheus, tern:
+        for address in prometheus, gateway, tern:
             eventually(lambda: get(address, "/-/ready"))
-        yield Reference(prometheus, tern)
+        yield Reference(prometheus, tern, gateway)
 
 
 def judge_samples(acked, unacked, samples):
@@ -173,9 +184,9 @@ def judge_samples(acked, unacked, samples):
     return acked - own.keys(), list((own - collections.Counter(sent)).elements()), series
 
 
-def judge_pushes(name, acked, unacked, samples):
-    own = [sample for sample in samples if f'"job": "{name}"' in sample[0]]
-    values = [float(value) for key, _, value in own if '"push_number"' in key]
+def judge_pushes(job, metric, acked, unacked, samples):
+    own = [sample for sample in samples if f'"job": "{job}"' in sample[0]]
+    values = [float(value) for key, _, value in own if f'"{metric}"' in key]
     came_back = [later for earlier, later in itertools.pairwise(values) if later < earlier and later in acked]
     return acked - set(values), came_back + list(set(values) - acked - unacked), {key for key, _, _ in own}
 
@@ -238,9 +249,10 @@ def report(senders, recorders, reference, answers):
     for name, sender in senders.items():
         requests = recorders[name].requests
         if sender["protocol"] == "push":
-            acked = {number for number, request in enumerate(requests, 1) if request.is_acknowledged()}
-            unacked = set(range(1, len(requests) + 1)) - acked
-            verdicts = [judge_pushes(name, acked, unacked, samples) for samples in answers]
+            values = [(reference.pushed_value(request, sender["rising"]), request.is_acknowledged()) for request in requests]
+            acked = {value for value, is_acknowledged in values if is_acknowledged}
+            unacked = {value for value, _ in values} - acked
+            verdicts = [judge_pushes(sender.get("job", name), sender["rising"], acked, unacked, samples) for samples in answers]
         else:
             acked = reference.new_samples(sender["protocol"], [request for request in requests if request.is_acknowledged()])
             unacked = reference.new_samples(sender["protocol"], [request for request in requests if not request.is_acknowledged()]) - acked
@@ -275,10 +287,11 @@ def main():
     recorders = {name: Recorder(cluster.balancer) for name in senders}
     with cluster.serving():
         with contextlib.ExitStack() as stack:
-            for name, port in zip(senders, free_ports(len(senders))):
-                given = {"NAME": name, "PORT": str(port), "URL": f"http://127.0.0.1:{recorders[name].server_port}", "SENDERS": str(HERE / "senders")}
+            for name in senders:
+                given = {"NAME": name, "URL": f"http://127.0.0.1:{recorders[name].server_port}", "SENDERS": str(HERE / "senders")}
+                given |= dict(zip(("PORT", "PORT2"), map(str, free_ports(2))))
                 stack.enter_context(running(senders[name]["run"], folder / name, environments[name] | given))
-            eventually(lambda: expect_requests(recorders, folder))
+            eventually(lambda: expect_requests(recorders, folder), START_SECONDS)
             kills = cluster.kill_until(time.monotonic() + 60 * arguments.minutes, list(recorders.values()))
             time.sleep(CALM_SECONDS)
         time.sleep(5)

@@ -26,8 +26,7 @@ class Installer:
 
     def environment(self, program):
         """Installs what is missing, and answers with the environment in which the program is found."""
-        roots = [self.debian("sid", package) for package in program.get("sid", [])]
-        roots += [self.debian("stable", package) for package in with_dependencies(program.get("stable", []))]
+        roots = self.debian("sid", program.get("sid", [])) + self.debian("stable", with_dependencies(program.get("stable", [])))
         roots += [self.registry(kind, program[kind]) for kind in ("pypi", "conda", "npm") if kind in program]
 
         def folders(*names):
@@ -38,7 +37,7 @@ class Installer:
             "LD_LIBRARY_PATH": folders("usr/lib/x86_64-linux-gnu", "lib/x86_64-linux-gnu"),
             "GOPATH": folders("usr/share/gocode"),
             "NODE_PATH": folders("node_modules"),
-            "PERL5LIB": folders("usr/share/perl5"),
+            "PERL5LIB": folders("usr/share/perl5", "usr/lib/x86_64-linux-gnu/perl5/5.36"),
             "GOCACHE": str(self.cache / "go-build"),
             "AS_USER": "unshare --map-user=65534 --map-group=65534" if os.geteuid() == 0 else "",
             "ROOT": str(roots[0]) if roots else "",
@@ -47,18 +46,25 @@ class Installer:
     def wanted(self, package):
         return package.split("=")[0] if self.takes_newest else package
 
-    def debian(self, suite, package):
-        """The folder into which a package is unpacked. Those of sid are programs in Go or sources, which run on any Debian."""
-        package = self.wanted(package)
-        root = self.cache / suite / package.replace(":", "_")
-        if not root.exists():
+    def debian(self, suite, packages):
+        """The folders into which these packages are unpacked. Those of sid are programs in Go or sources, which run on any Debian."""
+        roots = {package: self.cache / suite / package.replace(":", "_") for package in map(self.wanted, packages)}
+        if missing := [package for package, root in roots.items() if not root.exists()]:
             options = self.sid_options() if suite == "sid" else []
+            (self.cache / suite).mkdir(exist_ok=True)
             with tempfile.TemporaryDirectory(dir=self.cache) as download:
-                output("apt-get", *options, "-o", "APT::Sandbox::User=root", "-qq", "download", package, cwd=download)
-                output("dpkg", "-x", *Path(download).glob("*.deb"), f"{download}/root")
-                root.parent.mkdir(exist_ok=True)
-                os.rename(f"{download}/root", root)
-        return root
+                output("apt-get", *options, "-o", "APT::Sandbox::User=root", "-qq", "download", *missing, cwd=download)
+                for package in missing:
+                    output("dpkg", "-x", *Path(download).glob(f"{package.split('=')[0]}_*.deb"), f"{download}/root")
+                    os.rename(f"{download}/root", roots[package])
+        return list(roots.values())
+
+    def pip(self):
+        """One pip installs into all environments: giving each its own takes longer than most packages."""
+        pip = self.cache / "pip/bin/pip"
+        if not pip.exists():
+            output(sys.executable, "-m", "venv", self.cache / "pip")
+        return pip
 
     def sid_options(self):
         apt = self.cache / "apt"
@@ -78,10 +84,10 @@ class Installer:
         root = self.cache / kind / "+".join(packages).replace("=", "-").replace("/", "-")
         if not (root / "complete").exists():
             if kind == "pypi":
-                output(sys.executable, "-m", "venv", root)
-                output(root / "bin/pip", "install", "--quiet", "--disable-pip-version-check", *packages)
+                output(sys.executable, "-m", "venv", "--without-pip", root)
+                output(self.pip(), "--python", root / "bin/python", "install", "--quiet", "--no-compile", "--disable-pip-version-check", *packages)
             elif kind == "npm":
-                output("npm", "install", "--silent", "--ignore-scripts", "--prefix", root, *(package.replace("=", "@") for package in packages))
+                output("npm", "install", "--silent", "--ignore-scripts", "--no-audit", "--prefix", root, *(package.replace("=", "@") for package in packages))
             else:
                 output("micromamba", "create", "--yes", "--quiet", "--prefix", root, "--channel", "conda-forge", *packages)
             (root / "complete").touch()
