@@ -39,6 +39,8 @@ pub struct Settings {
 
     /// The head of a shard is sealed to disk when it holds this many samples,
     pub seal_samples: u64,
+    /// provided that these are at least this many for each series: a seal costs by series, however few samples each has;
+    pub seal_samples_per_series: u64,
     /// or this many bytes (up to four times as many, if there are millions of series),
     pub seal_bytes: u64,
     /// or when the log that a restart would have to replay has grown to this many bytes,
@@ -108,6 +110,7 @@ impl Default for Settings {
             log_cache_bytes_max: 16 << 20,
             log_batch_bytes_max: 16 << 20,
             seal_samples: 8_000_000,
+            seal_samples_per_series: 60,
             seal_bytes: 256 << 20,
             seal_log_bytes: 1 << 30,
             seal_interval: Duration::from_secs(15 * 60),

@@ -82,6 +82,7 @@ fn settings(chance: &mut Chance) -> Settings {
         append_bytes_max: *chance.pick(&[1 << 9, 1 << 12, 4 << 20]).unwrap_or(&(1 << 12)),
         log_cache_bytes_max: *chance.pick(&[0, 1 << 12, 16 << 20]).unwrap_or(&0),
         seal_samples: chance.between(5, 400),
+        seal_samples_per_series: 0,
         seal_log_bytes: chance.between(1 << 10, 1 << 16),
         seal_interval: chance.milliseconds(500, 30_000),
         seal_check_interval: chance.milliseconds(100, 1_000),

@@ -137,7 +137,8 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             let bytes = (shard.head_bytes_min() / 4 * 5).clamp(settings.seal_bytes, 4 * settings.seal_bytes);
             let has_paused = history.grown.0.elapsed() >= settings.quiet_time;
             let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;
-            shard.head_samples() >= settings.seal_samples || shard.head_bytes() >= bytes || is_backfill && has_paused
+            let is_full = shard.head_samples() >= samples_max(settings, shard.series_count());
+            is_full || shard.head_bytes() >= bytes || is_backfill && has_paused
         }
         // The image is the whole store. Small writes must not write a large one again and again.
         None => {
@@ -145,6 +146,11 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             group.id == META_GROUP && behind_image(group, group.applied()) >= settings.meta_seal_entries && is_worth_it()
         }
     }
+}
+
+/// The number of samples from which the head of a shard with this many series is sealed.
+fn samples_max(settings: &Settings, series: u64) -> u64 {
+    settings.seal_samples.max(series * settings.seal_samples_per_series)
 }
 
 async fn seal(context: &NodeContext, group: &Group, history: &mut History) -> Result<(), NodeError> {
@@ -233,6 +239,13 @@ mod tests {
             }
             assert_eq!(was_quiet, is_quiet, "after {backfill_bytes} bytes");
         }
+    }
+
+    #[test]
+    fn a_shard_with_millions_of_series_is_not_sealed_after_a_few_scrapes() {
+        let settings = Settings::default();
+        assert_eq!(samples_max(&settings, 10_000), 8_000_000);
+        assert_eq!(samples_max(&settings, 3_000_000) / 3_000_000, 60);
     }
 
     #[test]
