@@ -150,7 +150,7 @@ impl TargetLoop {
             target = Some(Arc::clone(&assignment.target));
             let planned_ms = next_scrape_time(&assignment.target, last.map(|(planned_ms, _)| planned_ms), clock::now_ms());
             tokio::select! {
-                () = sleep_until(planned_ms) => {}
+                () = sleep_until(assignment.target.start_ms(planned_ms)) => {}
                 changed = commands.changed() => match changed {
                     Ok(()) => continue,
                     Err(_) => return,

@@ -24,6 +24,8 @@ pub struct Target {
 
 /// How late a scrape may begin and still get the scheduled timestamp: regular intervals compress better.
 const TOLERANCE_MIN_MS: i64 = 10;
+/// The longest distance between two times at which scrapes begin; see [`Target::start_ms`].
+const TICK_MAX_MS: i64 = 50;
 
 impl Target {
     /// FNV-1a over the hash of all labels that are left after relabelling, and the URL, as Prometheus does.
@@ -46,6 +48,14 @@ impl Target {
         let interval = self.interval_ms();
         let since = after_ms.saturating_sub(self.phase_ms()).rem_euclid(interval);
         after_ms.saturating_add(interval - since)
+    }
+
+    /// When a scheduled scrape should begin: at the next tick, which is well within the tolerance of [`Self::sample_time_ms`] and the
+    /// timeout. With thousands of targets several scrapes then share one wake-up of the threads.
+    pub fn start_ms(&self, planned_ms: i64) -> i64 {
+        let timeout_ms = i64::try_from(self.timeout.as_millis()).unwrap_or(i64::MAX);
+        let tick_ms = (self.interval_ms() / 250).min(timeout_ms / 100).clamp(1, TICK_MAX_MS);
+        planned_ms.saturating_add(planned_ms.wrapping_neg().rem_euclid(tick_ms))
     }
 
     /// The timestamp of the samples: the scheduled time if the scrape began at most 1 % of the interval (or 10 ms) after it, otherwise the
@@ -83,7 +93,19 @@ mod tests {
         assert_eq!(target.sample_time_ms(1000, 990), 990);
     }
 
+    #[test]
+    fn scrapes_begin_together_at_ticks() {
+        let target = target(1, Duration::from_secs(15));
+        assert_eq!([1000, 1001, 1049, 1050, 1051].map(|planned_ms| target.start_ms(planned_ms)), [1000, 1050, 1050, 1050, 1100]);
+    }
+
     proptest! {
+        #[test]
+        fn waiting_for_a_tick_keeps_the_timestamp(interval_ms in 1..1_000_000u64, planned_ms in 0..1i64 << 42) {
+            let target = target(1, Duration::from_millis(interval_ms));
+            prop_assert_eq!(target.sample_time_ms(planned_ms, target.start_ms(planned_ms) + 5), planned_ms);
+        }
+
         #[test]
         fn moments_are_an_interval_apart(hash: u64, seconds in 1..100u64, now in 0..1i64 << 42) {
             let target = target(hash, Duration::from_secs(seconds));
