@@ -209,7 +209,7 @@ impl Writer {
         let batches = routed.encode(rules.conflicts, topology, |metadata| !self.sent_metadata.knows(metadata));
         self.metrics.ingest.route.observe_since(start);
         let report = self.commit(&routed, batches, &exemplars, rules, deadline).await;
-        if let Ok(report) = &report {
+        if report.is_ok() {
             self.sent_metadata.remember(&routed.columns().metadata);
             if routed.cache_misses() <= REMEMBERED_MAX {
                 routed.remember_new(&self.cache, |shard, hashes, ids| {
