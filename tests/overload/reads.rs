@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tern_jepsen::client::{Answer, Client};
+use tern_jepsen::cluster::Cluster;
 use tern_jepsen::remote_read::{CONTENT_TYPE, Match, Query, encode_request};
 
 use super::attention::{Watch, peak_mib};
