@@ -2,21 +2,17 @@
 //!
 //! Almost all series appear in the body in a form that the write path accepts directly, so their labels are not parsed here.
 
-use formats::columns::{KeyForm, SERIES_MAX, SampleColumns};
-use formats::decode_error::{DecodeError, excerpt};
-use scraping::exposition::{Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, read};
+use formats::columns::{KeyForm, SampleColumns};
+use formats::decode_error::DecodeError;
+use scraping::exposition::{Format, HistogramOptions, ReadError, Sample, SeriesMemory, Sink, Value, read};
 use scraping::labels::Labels;
 use storage::{Metadata, MetricType};
 
 /// Stages all samples of a body; those without a timestamp get `now_ms`. Lines that cannot be read are listed in `columns.refused`. After an error nothing that was staged may be used.
 pub fn decode(format: Format, body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    let mut import = Import { body, now_ms, columns, place: 0, is_full: false };
+    let mut import = Import { body, now_ms, columns, place: 0, limit: None };
     let result = read(format, body, HistogramOptions::default(), &mut SeriesMemory::new(0), &mut import);
-    let is_full = import.is_full;
-    result.map_err(|error| match is_full {
-        true => DecodeError::TooManySeries(SERIES_MAX),
-        false => DecodeError::Text { line: error.place, reason: error.problem.to_string() },
-    })
+    result.map_err(|error| import.limit.unwrap_or_else(|| DecodeError::Text { line: error.place, reason: error.problem.to_string() }))
 }
 
 struct Import<'a> {
@@ -25,13 +21,13 @@ struct Import<'a> {
     columns: &'a mut SampleColumns,
     /// The offset of the current series in the body.
     place: usize,
-    is_full: bool,
+    /// The limit of the columns that has ended the reading.
+    limit: Option<DecodeError>,
 }
 
 impl Import<'_> {
     fn begun(&mut self, result: Result<(), DecodeError>) -> Result<(), String> {
-        self.is_full = result.is_err();
-        result.map_err(|error| error.to_string())
+        result.map_err(|error| self.limit.insert(error).to_string())
     }
 }
 
@@ -39,7 +35,7 @@ impl Sink for Import<'_> {
     /// Not needed: each sample directly follows its series.
     type Handle = ();
     const SEES_TEXTS: bool = true;
-    const SKIPS_LINES: bool = true;
+    const IS_SCRAPE: bool = false;
 
     fn see_text(&mut self, text: &[u8], is_plain: bool) -> Result<Option<()>, String> {
         // The text is a part of the body.
@@ -81,10 +77,12 @@ impl Sink for Import<'_> {
         Ok(())
     }
 
-    fn skip_line(&mut self, number: usize, line: &[u8], problem: &dyn std::fmt::Display) -> bool {
+    fn skip_malformed(&mut self, error: &dyn Fn() -> ReadError) -> bool {
         self.columns.drop_empty_series();
-        self.is_full = self.columns.refuse_malformed(1, || format!("line {number}: {problem}: {}", excerpt(line))).is_err();
-        !self.is_full
+        if self.limit.is_none() {
+            self.limit = self.columns.refuse_malformed(1, || error().to_string()).err();
+        }
+        self.limit.is_none()
     }
 
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
@@ -119,6 +117,15 @@ mod tests {
     }
 
     #[test]
+    fn comments_do_not_buy_room_for_labels() {
+        let buckets: Vec<String> = (0..5000).map(|bound| format!("{bound}:1")).collect();
+        let line = format!("h{{x=\"{}\"}} {{count:1,sum:1,quantile:[{}]}}\n", "x".repeat(15_000), buckets.join(","));
+        let body = format!("{}# EOF\n{}", line.repeat(5), "\n".repeat(20 << 20));
+        let error = decode(Format::OpenMetrics, body.as_bytes(), NOW, &mut SampleColumns::new()).expect_err("too large");
+        assert!(matches!(error, DecodeError::TooLarge { .. }), "{error}");
+    }
+
+    #[test]
     fn good_lines_are_staged_beside_bad_ones() {
         let body = b"# TYPE a counter\na 1\nb many\nc{d=\"open 3\n{\"e.f\"} x\ng{h=\"i\"} 5\n";
         let mut columns = SampleColumns::new();
@@ -126,7 +133,7 @@ mod tests {
         assert_eq!((columns.series_count(), columns.values.as_slice(), columns.metadata.len()), (2, &[1.0, 5.0][..], 1));
         assert_eq!(columns.line(body, 1), Some(6));
         let reasons: Vec<&str> = columns.refused.iter().map(|refused| refused.reason.as_str()).collect();
-        assert!(reasons.len() == 3 && reasons[1].starts_with("line 4: ") && reasons[1].ends_with("c{d=\"open 3"), "{reasons:?}");
+        assert!(reasons.len() == 3 && reasons[1].starts_with("line 4: ") && reasons[1].ends_with("`c{d=\"open 3`"), "{reasons:?}");
     }
 
     /// Every sample as a line that a person can compare.

@@ -4,15 +4,16 @@ use storage::Metadata;
 
 use crate::labels::Labels;
 
-use super::problem::Problem;
+use super::problem::{Problem, ReadError};
 use super::sample::{Exemplar, Sample, Sink};
 use super::series_memory::{Context, Recall, SeriesMemory};
 
 /// The labels of all series may take this many times the size of the body: a histogram with hundreds of buckets has its labels once in the
 /// body, but each of its series has all of them.
 const LABELS_FACTOR: usize = 64;
-/// The minimum limit on label bytes, for small bodies.
+/// The least and the greatest limit on label bytes, whatever the size of the body: comments can make it large.
 const LABELS_BYTES_MIN: usize = 1 << 20;
+const LABELS_BYTES_MAX: usize = 512 << 20;
 
 pub struct Feed<'f, S: Sink> {
     pub recall: Recall<'f, S::Handle>,
@@ -24,7 +25,7 @@ pub struct Feed<'f, S: Sink> {
 
 impl<'f, S: Sink> Feed<'f, S> {
     pub fn new(memory: &'f mut SeriesMemory<S::Handle>, sink: &'f mut S, body_bytes: usize) -> Self {
-        let labels_left = body_bytes.saturating_mul(LABELS_FACTOR).max(LABELS_BYTES_MIN);
+        let labels_left = body_bytes.saturating_mul(LABELS_FACTOR).clamp(LABELS_BYTES_MIN, LABELS_BYTES_MAX);
         Feed { recall: Recall::new(memory), sink, key: Vec::new(), labels_left }
     }
 
@@ -84,9 +85,22 @@ impl<'f, S: Sink> Feed<'f, S> {
         self.sink.sample(handle, sample).map_err(Problem::Refused)
     }
 
-    /// See [`Sink::skip_line`].
-    pub fn skip_line(&mut self, number: usize, line: &[u8], problem: &Problem) -> bool {
-        !matches!(problem, Problem::Refused(_) | Problem::LabelsTooLarge) && self.sink.skip_line(number, line, problem)
+    /// See [`Sink::skip_malformed`]. Exceeded limits are never skipped.
+    pub fn skip_malformed(&mut self, problem: Problem, error: impl Fn(Problem) -> ReadError) -> Result<(), Problem> {
+        let is_limit = matches!(problem, Problem::Refused(_) | Problem::LabelsTooLarge);
+        if !is_limit && self.sink.skip_malformed(&|| error(problem.clone())) { Ok(()) } else { Err(problem) }
+    }
+
+    /// See [`Sink::leave_out`].
+    pub fn leave_out(&mut self, reason: impl Fn() -> String) {
+        self.sink.leave_out(&reason);
+    }
+
+    /// Reports a classic histogram that has no form with custom buckets.
+    pub fn leave_out_histogram(&mut self, name: &str) {
+        self.leave_out(|| {
+            format!("the histogram {name:.200} cannot be converted to custom buckets: its counts fall, or its last bucket is not its count")
+        });
     }
 
     /// The body was read to its end.
