@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Starts three nodes that scrape a node_exporter and themselves, and a load balancer; then an alert that fires into a receiver. What runs already
-# stays as it is.
+# Starts three nodes that scrape a node_exporter and themselves, and a load balancer; then an alert rule for targets that are down, and a test
+# notification to a receiver. What runs already stays as it is.
 set -euo pipefail
 . "$(dirname "$0")/common.sh"
 mkdir -p "$run_dir"
@@ -12,7 +12,7 @@ PATH=$PATH:/usr/sbin
 query_url=http://$balancer/api/v1/query
 first_query='node_load1{job="node"}'
 rules_url=http://$balancer/alerts/rules
-first_alert='node_exporter answers'
+test_alert='Test notification'
 notifications=$run_dir/notifications
 
 grpc_of() { echo "127.0.0.1:$((${1##*:} + 100))"; }
@@ -40,17 +40,22 @@ start_exporter() {
 
 answers() { curl -fsS --max-time 2 "http://$1/-/ready"; }
 
-ask() { curl -fsS --max-time 5 --get "$query_url" --data-urlencode "query=$first_query"; }
+ask() { curl -fsS --max-time 5 --get "$query_url" --data-urlencode "query=$1"; }
 
-has_samples() { ask | grep -q '"value":'; }
+# Most graphs of the page are rates, which need two samples.
+has_two_scrapes() { ask 'count_over_time(node_load1{job="node"}[30s]) > 1' | grep -q '"value":'; }
 
-# It fires as long as the cluster scrapes node_exporter.
-make_first_alert() {
-  curl -fsS --max-time 5 "$rules_url" | grep -q "$first_alert" ||
-    curl -fsS --max-time 5 "$rules_url" -d "{\"name\": \"$first_alert\", \"expr\": \"up{job='node'}\", \"threshold\": 0, \"notify\": \"http://$receiver/\"}" >/dev/null
+rule_id() { curl -fsS --max-time 5 "$rules_url" | grep -o "\"name\":\"$1\"[^}]*\"ruleId\":\"[^\"]*" | sed 's/.*"//'; }
+
+# add_rule NAME FIELDS: unless there is one of that name.
+add_rule() {
+  rule_id "$1" >/dev/null || curl -fsS --max-time 5 "$rules_url" -d "{\"name\": \"$1\", $2, \"notify\": \"http://$receiver/\"}" >/dev/null ||
+    fail "the rule '$1' was refused. See $run_dir/node1.log"
 }
 
-first_notification() { grep -m 1 "\"alertname\":\"$first_alert\"" "$notifications"; }
+remove_test_alert() { curl -fsS --max-time 5 -X DELETE "$rules_url/$(rule_id "$test_alert")" >/dev/null; }
+
+test_notification() { grep -m 1 "\"alertname\":\"$test_alert\"" "$notifications"; }
 
 # wait_ready NAME ADDRESS
 wait_ready() {
@@ -65,23 +70,27 @@ start_nodes
 for number in 1 2 3; do wait_ready "node$number" "${nodes[number - 1]}"; done
 start_balancer
 wait_ready haproxy "$balancer"
-wait_for "the first scrape" 60 has_samples || fail "no samples came. See $run_dir/node1.log and $run_dir/node_exporter.log"
+wait_for "two scrapes" 60 has_two_scrapes || fail "no samples came. See $run_dir/node1.log and $run_dir/node_exporter.log"
 
 cat <<END
 
-Tern      http://$balancer   (balancer; writes and queries)
+Tern      http://$balancer   (balancer: the web page, writes and queries)
 nodes     ${nodes[*]/#/http://}
 scraped   the nodes themselves, and node_exporter at http://$node_exporter (deploy/prometheus.yml)
 
 A first query:
   curl --get $query_url --data-urlencode 'query=$first_query'
-  $(ask)
+  $(ask "$first_query")
 
 Stop with 'make cluster-down'; data stays in $run_dir until 'make clean-cluster'.
 
-An alert that fires at once (it waits half a minute for others of its group):
+A test alert (it waits half a minute for others of its group):
 END
-make_first_alert || fail "the alert was refused. See $run_dir/node1.log"
-wait_for "its notification" 90 first_notification || fail "nobody was told. See $run_dir/node*.log"
-say "  http://$receiver was told:" "  $(first_notification)"
-say "  See it at http://$balancer/; others like it are made by one call, see 'You want to be told' in README.md."
+add_rule 'Target down' '"expr": "up == 0", "for": "15s"'
+if ! test_notification >/dev/null 2>&1; then
+  add_rule "$test_alert" '"expr": "vector(1) > 0", "annotations": {"summary": "Nothing is wrong. make cluster removes this alert once it is delivered."}'
+  trap remove_test_alert EXIT
+  wait_for "its notification" 90 test_notification || fail "nobody was told. See $run_dir/node*.log"
+fi
+say "  http://$receiver was told:" "  $(test_notification)"
+say "  The test alert is removed. The rule 'Target down' stays, and fires when you kill a node. For your own, see 'You want to be told' in README.md."

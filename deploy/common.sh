@@ -82,14 +82,15 @@ stop() {
   local name=$1 seconds=$2 id waited=0
   if is_running "$name"; then
     read -r id _ <"$run_dir/$name.pid"
-    kill -TERM "$id"
+    # It may end by itself at any moment.
+    kill -TERM "$id" 2>/dev/null || true
     while is_running "$name" && [ "$waited" -lt $((seconds * 5)) ]; do
       sleep 0.2
       waited=$((waited + 1))
     done
     if is_running "$name"; then
       say "  $name did not stop within $seconds s: killed"
-      kill -KILL "$id"
+      kill -KILL "$id" 2>/dev/null || true
     else
       say "  $name stopped"
     fi
