@@ -31,6 +31,7 @@ export interface NodeView {
   mismatches?: {group: number}[]
   /** Parts of its configuration files that are not in force. */
   fileProblems?: string[]
+  certificates?: {setting: string, expiresMs: number}[]
   /** Older nodes do not tell the next four. */
   diskFreeBytes?: number | null
   diskBytes?: number | null

@@ -1,65 +1,88 @@
-// What is wrong with the cluster, each with what to do about it. `tern admin status` reports the same.
+// What is wrong with the cluster, each with what to do about it. `tern admin status` reports the same problems; a test checks that every
+// sentence of a remedy here is also one of its (src/operator/status_report.rs).
 import {type NodeView, cluster} from '../live.ts'
 import {Notice, type State} from '../parts/pieces.tsx'
 import {agoText} from '../parts/time.ts'
 
-export interface Problem {state: State, text: string, cure: string, command?: string}
+export interface Problem {state: State, text: string, remedy: string}
 
 const FREE_SHARE_MIN = 0.1
+/** A replica lags when it is this many entries behind the newest that any node knows. */
+const LAG_MAX = 10_000
+const EXPIRY_WARNING_MS = 30 * 86_400_000
 
-const groupName = (group: number) => group ? `shard ${group - 1}` : 'the meta group'
+export const REMEDIES = {
+  silent: 'Look there: systemctl status tern; journalctl -u tern. If it will not come back: tern admin replace {id} NEW',
+  noLeader: 'A majority of their replicas has to answer: bring nodes back that are silent. If they have moved, write their addresses into `peers` and restart. '
+    + 'If they are lost for good: tern recover (TernShardWithoutLeader in the runbook).',
+  notReady: 'It is starting, or has lost touch with the others; its log says which.',
+  diskFull: 'Enlarge the disk, or remove other files from it. It takes writes again by itself when there is room.',
+  diskNearlyFull: 'Enlarge it or remove other files, or keep less: see TernDiskFull in the runbook.',
+  damaged: 'It fetches them from other nodes by itself. If that comes again, replace the disk.',
+  mismatch: 'This is shown for an hour. See TernReplicasDiffer in the runbook.',
+  behind: 'It catches up by itself unless its disk or network is too slow.',
+  certificate: 'Run `tern init --renew` and the commands that it prints, or replace the file; no restart is needed.',
+  configuration: 'Correct the file and reload (SIGHUP). Until then its last good version is used, if there was one.',
+  versions: 'Finish the upgrade, one node after the other: tern admin upgrade-check says which is next.',
+}
 
-function ofNode(node: NodeView, hasMajority: boolean): Problem[] {
+const groupNames = (groups: number[]) => groups.map(group => group ? `shard ${group - 1}` : 'the meta group').join(', ')
+const warning = (text: string, remedy: string): Problem => ({state: 'warning', text, remedy})
+const critical = (text: string, remedy: string): Problem => ({state: 'critical', text, remedy})
+
+/** `newest` is the highest committed index of each group. */
+function ofNode(node: NodeView, hasMajority: boolean, newest: Map<number, number>): (Problem | false)[] {
   const {id, diskFreeBytes: free, diskBytes: all} = node
   if (!node.answers) {
     const text = `Node ${id} at ${node.http} does not answer${node.lastHeardMs ? `; it did ${agoText(node.lastHeardMs)}` : ''}.`
-    return [hasMajority
-      ? {state: 'warning', text: `${text} The others go on.`, cure: 'Start it again. If it will not come back, start a new node and run', command: `tern admin replace ${id} NEW`}
-      : {state: 'critical', text, cure: 'Start it again. Its log says why it stopped:', command: 'journalctl -u tern'}]
+    // Replacing a node needs a majority.
+    return [hasMajority ? warning(`${text} The others go on.`, REMEDIES.silent.replace('{id}', String(id))) : critical(text, REMEDIES.silent.split(' If ')[0])]
   }
-  const found: (Problem | false | undefined)[] = [
-    hasMajority && node.ready === false && {state: 'warning', text: `Node ${id} is not ready.`, cure: 'It is starting, or cannot reach the others; its log says which.'},
-    node.diskFull ? {state: 'critical', text: `Node ${id} takes no writes: its disk is full.`, cure: 'Make room, or shorten storage.retention on all nodes. It then takes writes again by itself.'}
-      : typeof free === 'number' && !!all && free < all * FREE_SHARE_MIN
-        && {state: 'warning', text: `The disk of node ${id} is nearly full.`, cure: 'Make room, or shorten storage.retention on all nodes.'},
-    !!node.damagedGroups?.length && {
-      state: 'warning', text: `Node ${id} found damaged files of ${node.damagedGroups.map(groupName).join(', ')}.`,
-      cure: 'It fetches them from other nodes by itself. If that happens again, replace the disk.',
-    },
-    !!node.mismatches?.length && {
-      state: 'critical', text: `Node ${id} reports that replicas of ${node.mismatches.map(({group}) => groupName(group)).join(', ')} differed.`,
-      cure: 'See TernReplicasDiffer in the runbook.',
-    },
+  const late = node.groups?.filter(({group, voters, appliedIndex}) => voters.includes(id) && newest.get(group)! - appliedIndex > LAG_MAX) ?? []
+  return [
+    hasMajority && node.ready === false && warning(`Node ${id} is not ready.`, REMEDIES.notReady),
+    node.diskFull ? critical(`Node ${id} takes no writes: its disk is full.`, `${REMEDIES.diskFull} \`tern admin status\` says what else frees room there.`)
+      : typeof free === 'number' && !!all && free < all * FREE_SHARE_MIN && warning(`The disk of node ${id} is nearly full.`, REMEDIES.diskNearlyFull),
+    !!node.damagedGroups?.length && warning(`Node ${id} found damaged files of ${groupNames(node.damagedGroups)}.`, REMEDIES.damaged),
+    !!node.mismatches?.length && critical(`Node ${id} reports that replicas of ${groupNames(node.mismatches.map(({group}) => group))} differed.`, REMEDIES.mismatch),
+    late.length > 0 && warning(`Node ${id} is behind: ${groupNames(late.map(({group}) => group))}.`, REMEDIES.behind),
   ]
-  return found.filter(problem => !!problem)
+}
+
+/** Nodes that share a certificate are named together. */
+function expiring(nodes: NodeView[], nowMs: number): Problem[] {
+  const all = nodes.flatMap(({id, certificates}) => certificates?.map(certificate => ({id, ...certificate})) ?? [])
+  return all.flatMap(one => {
+    const same = all.filter(({setting, expiresMs}) => setting === one.setting && expiresMs === one.expiresMs)
+    if (same[0] !== one || one.expiresMs - nowMs >= EXPIRY_WARNING_MS) return []
+    const [what, time] = [`The certificate of node ${same.map(({id}) => id).join(', ')} (${one.setting})`, `${new Date(one.expiresMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`]
+    return one.expiresMs < nowMs ? critical(`${what} has expired, at ${time}.`, REMEDIES.certificate) : warning(`${what} expires at ${time}.`, REMEDIES.certificate)
+  })
 }
 
 /** The worst first. */
-export function problemsOf(all: NodeView[]): Problem[] {
+export function problemsOf(all: NodeView[], nowMs = Date.now()): Problem[] {
   const nodes = all.filter(node => node.state !== 'removed')
   const hasMajority = nodes.filter(node => node.answers).length * 2 > nodes.length
   const replicas = nodes.flatMap(node => node.groups ?? [])
-  const leaderless = [...new Set(replicas.map(({group}) => group))].filter(group => !replicas.some(one => one.group === group && one.leader !== null))
+  const newest = new Map(replicas.toSorted((one, other) => one.committedIndex - other.committedIndex).map(({group, committedIndex}) => [group, committedIndex]))
+  const isLed = (group: number) => nodes.some(({id, groups}) => groups?.some(one => one.group === group && one.leader === id))
+  const leaderless = [...newest.keys()].filter(group => !isLed(group)).sort((one, other) => one - other)
   const versions = [...new Set(nodes.flatMap(node => node.version ?? []))]
-  const found: (Problem | false)[] = [
-    nodes.length > 0 && !hasMajority && {
-      state: 'critical', text: 'Most nodes do not answer. Until they do, nothing can be written, no rule is evaluated, and nobody is told of alerts.',
-      cure: 'Start them again. If their disks are lost, see TernShardWithoutLeader in the runbook.',
-    },
-    hasMajority && leaderless.length > 0 && {
-      state: 'critical', text: `No leader for ${leaderless.map(groupName).join(', ')}: writes to them are refused, and senders keep them.`,
-      cure: 'An election takes seconds. If this stays, bring back the nodes that hold their replicas.',
-    },
-    ...nodes.flatMap(node => ofNode(node, hasMajority)),
-    ...[...new Set(nodes.flatMap(node => node.fileProblems ?? []))].map((problem): Problem => ({
-      state: 'warning', text: `The configuration is not in force as written: ${problem}`, cure: 'Correct the file and reload it (SIGHUP).',
-    })),
-    versions.length > 1 && {state: 'warning', text: `Nodes have different versions: ${versions.join(', ')}.`, cure: 'Finish the upgrade. Which node is next:', command: 'tern admin upgrade-check'},
+  const found = [
+    // An expired certificate is the cause of what follows.
+    ...expiring(nodes, nowMs),
+    nodes.length > 0 && !hasMajority
+      && critical('Most nodes do not answer. Until they do, no shard has a leader: nothing can be written, no rule is evaluated, and nobody is told of alerts.', REMEDIES.noLeader),
+    hasMajority && leaderless.length > 0 && critical(`No leader for ${groupNames(leaderless)}: writes to them are refused, and senders keep them. An election takes seconds.`, REMEDIES.noLeader),
+    ...nodes.flatMap(node => ofNode(node, hasMajority, newest)),
+    ...[...new Set(nodes.flatMap(node => node.fileProblems ?? []))].map(problem => warning(`The configuration is not in force as written: ${problem}`, REMEDIES.configuration)),
+    versions.length > 1 && warning(`Nodes have different versions: ${versions.join(', ')}.`, REMEDIES.versions),
   ]
   return found.filter(problem => !!problem).sort((one, other) => Number(other.state === 'critical') - Number(one.state === 'critical'))
 }
 
 export function Problems() {
-  return <>{problemsOf(cluster.value?.nodes ?? []).map(({state, text, cure, command}, at) =>
-    <Notice key={at} state={state}><strong>{text}</strong> {cure} {command && <code>{command}</code>}</Notice>)}</>
+  return <>{problemsOf(cluster.value?.nodes ?? []).map(({state, text, remedy}, at) =>
+    <Notice key={at} state={state}><strong>{text}</strong> {remedy.split('`').map((part, at) => at % 2 ? <code key={at}>{part}</code> : part)}</Notice>)}</>
 }
