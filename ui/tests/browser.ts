@@ -9,9 +9,11 @@ import {expect} from 'vitest'
 const SHOTS = join(import.meta.dirname, 'shots')
 const AXE = createRequire(import.meta.url).resolve('axe-core/axe.min.js')
 
+const HEADLINE = /^(Needs attention:|No alert is firing)/
+
 /** Addresses below the server's root as they may be opened directly, and the heading that shows that the page is there. */
 export const EVERY_PAGE: [string, RegExp][] = [
-  ['', /answers?\./], ['ui', /answers?\./], ['ui/', /answers?\./], ['ui/explore', /^Explore$/], ['ui/alerts', /^Alerts$/], ['ui/alerts?tab=rules', /^Alerts$/],
+  ['', HEADLINE], ['ui', HEADLINE], ['ui/', HEADLINE], ['ui/explore', /^Explore$/], ['ui/alerts', /^Alerts$/], ['ui/alerts?tab=rules', /^Alerts$/],
   ['ui/alerts?tab=silences', /^Alerts$/], ['ui/alerts?tab=routes', /^Alerts$/], ['ui/alerts/17', /not known/], ['ui/dashboards', /^Dashboards$/],
   ['ui/dashboards?job=', /^Without a job$/], ['ui/targets', /targets/], ['ui/cluster', /^Cluster$/],
 ]

@@ -1,13 +1,18 @@
-// The budgets of time and memory, on the built page in front of three nodes: first paint, editor, graphs, "What changed?", an idle page.
-// (`ui/pack.ts` checks those of size.) Times are medians of nine, and are judged only where nothing else keeps the processors busy: `make ui-budgets`.
-import {cpus} from 'node:os'
+// The budgets of time and memory, on the built page in front of three nodes: the first view after `make cluster`, first paint, editor,
+// graphs, "What changed?", an idle page. Each is measured with this machine's processor, and with one that is four times slower, as a phone's is.
+// (`ui/pack.ts` checks those of size.) Times are medians, and are judged only where nothing else keeps the processors busy: `make ui-budgets`.
+import {execFileSync, spawn} from 'node:child_process'
+import {once} from 'node:events'
+import {mkdtempSync, rmSync} from 'node:fs'
+import {cpus, tmpdir} from 'node:os'
+import {join} from 'node:path'
 
 import type {Browser, CDPSession, Page} from 'playwright-core'
-import {afterAll, beforeAll, expect, test} from 'vitest'
+import {afterAll, beforeAll, describe, expect, test} from 'vitest'
 
 import {launch, open} from './browser.ts'
-import {Cluster} from './cluster.ts'
-import {loadMany} from './data.ts'
+import {Cluster, TERN, until} from './cluster.ts'
+import {loadMany, loadSystem} from './data.ts'
 
 const ROUNDS = 9
 /** Of all processors. */
@@ -17,15 +22,30 @@ let cluster: Cluster
 let browser: Browser
 let range: Awaited<ReturnType<typeof loadMany>>
 
-beforeAll(async () => {
-  cluster = await Cluster.start()
-  range = await loadMany(cluster)
-  browser = await launch()
-})
-afterAll(async () => {
-  await browser?.close()
-  await cluster?.stop()
-})
+beforeAll(async () => { browser = await launch() })
+afterAll(() => browser?.close())
+
+/** `allowance` multiplies the time that Explore may take to load and to draw, which is all the processor's. The other limits are the same for all. */
+interface Device {name: string, slowdown: number, allowance: number}
+/** Four times slower is what Lighthouse takes for a mid-range phone. The screen stays large, so that the phone has no less to draw. */
+const DEVICES: Device[] = [{name: 'a computer', slowdown: 1, allowance: 1}, {name: 'a phone', slowdown: 4, allowance: 3}]
+
+const allowed = ({allowance}: Device, limits: Figures): Figures => Object.fromEntries(Object.entries(limits).map(([name, ms]) => [name, ms * allowance]))
+
+/** In a new browser profile, with nothing in its cache. */
+async function newPage({slowdown}: Device): Promise<Page> {
+  const context = await browser.newContext({viewport: {width: 1680, height: 900}})
+  const page = await context.newPage()
+  await (await context.newCDPSession(page)).send('Emulation.setCPUThrottlingRate', {rate: slowdown})
+  await page.addInitScript(note)
+  return page
+}
+
+/** When the page first showed these, in ms since the navigation began. */
+async function seen(page: Page, ...names: string[]): Promise<Figures> {
+  await page.waitForFunction(names => names.every(name => (window as any).seen?.[name] > 0), names, {polling: 100})
+  return page.evaluate(() => (window as any).seen)
+}
 
 const pause = (ms: number) => new Promise(resolve => setTimeout(resolve, ms))
 const median = (values: number[]) => values.toSorted((one, other) => one - other)[Math.floor(values.length / 2)]
@@ -52,23 +72,25 @@ async function holds(limits: Figures, measure: () => Promise<Figures>, count = R
     const medians = Object.keys(limits).map(name => [name, median(rounds.map(figures => figures[name]))] as const)
     const best = (name: string) => Math.min(...rounds.map(figures => figures[name])).toFixed(1)
     console.log([
+      expect.getState().currentTestName,
       busy ? 'The machine is busy with other things, so this is not judged.' : '',
       ...medians.map(([name, value]) => `${name}: ${value.toFixed(1)} (best ${best(name)}), at most ${limits[name]}`),
-    ].join('\n'))
+    ].filter(line => line).join('\n'))
     const above = medians.filter(([name, value]) => value > limits[name])
     if (busy || !above.length) return
     if (attempt) throw new Error(`above the budget twice: ${above.map(([name]) => name).join(', ')}`)
   }
 }
 
-/** Runs before the page's own code: notes when the editor and the graph are there, in ms since the navigation began. */
+/** Runs before the page's own code: notes when each part is there, in ms since the navigation began. */
 function note(): void {
   const seen: Record<string, number> = {}
   Object.assign(window, {seen})
-  const wanted = {editor: '.cm-content', graph: '.legend tbody tr'}
+  // Each with the number of its elements. A tile has a value beside its title only when it has data.
+  const wanted = {editor: ['.cm-content', 1], graph: ['.legend tbody tr', 1], machine: ['[aria-label="Job node"] .tile:has(h3 strong) .uplot', 12]} as const
   new MutationObserver(() => {
-    for (const [name, selector] of Object.entries(wanted)) {
-      if (name in seen || !document.querySelector(selector)) continue
+    for (const [name, [selector, count]] of Object.entries(wanted)) {
+      if (name in seen || document.querySelectorAll(selector).length < count) continue
       seen[name] = 0
       // What was added now is on the screen after the next frame.
       requestAnimationFrame(() => setTimeout(() => { seen[name] = performance.now() }))
@@ -100,59 +122,122 @@ const frames = (page: Page, action: 'redraw' | 'point') => page.evaluate(async a
   return took.sort((one, other) => one - other)[4]
 }, action)
 
-/** Each time in a new browser profile, with nothing in its cache. */
-async function graph(query: string, series: number): Promise<Figures> {
-  const context = await browser.newContext({viewport: {width: 1680, height: 900}})
-  const page = await context.newPage()
-  await page.addInitScript(note)
+async function graph(device: Device, query: string, series: number): Promise<Figures> {
+  const page = await newPage(device)
+  const context = page.context()
   await page.goto(explore(query))
-  await page.waitForFunction(() => (window as any).seen?.editor > 0 && (window as any).seen.graph > 0)
-  const seen: Figures = await page.evaluate(() => (window as any).seen)
+  const {editor, graph} = await seen(page, 'editor', 'graph')
   const [paint] = await page.evaluate(() => performance.getEntriesByName('first-contentful-paint').map(entry => entry.startTime))
   expect(await page.locator('.legend tbody tr').count()).toBe(Math.min(series, 100))
   const figures = {
-    'first paint, ms': paint, 'editor ready, ms': seen.editor, 'graph, ms': seen.graph,
+    'first paint, ms': paint, 'editor ready, ms': editor, 'graph, ms': graph,
     'drawing, ms': await frames(page, 'redraw'), 'pointer move, ms': await frames(page, 'point'), 'heap, MB': await heap(await context.newCDPSession(page)),
   }
   await context.close()
   return figures
 }
 
-test('a graph of 100 series with 1000 points', () => holds(
-  {'first paint, ms': 300, 'editor ready, ms': 900, 'graph, ms': 1000, 'drawing, ms': 150, 'pointer move, ms': 33, 'heap, MB': 40},
-  () => graph('many{part="0"}', 100)))
+/** Runs what `make cluster` runs, on its fixed ports. */
+describe('a fresh `make cluster`', () => {
+  const script = (name: string) => join(import.meta.dirname, '../../deploy', name)
 
-test('a graph of 1000 series with 1000 points', () => holds({'graph, ms': 3000, 'heap, MB': 200}, () => graph('many', 1000)))
-
-test('"What changed?" over 12 000 series', async () => {
-  const {page, isClean} = await open(browser, explore('sum(changing)', `${range.fault}..${range.end}`))
-  await page.locator('.legend tbody tr').first().waitFor()
-  await holds({'"What changed?", ms': 2000}, async () => {
-    const start = performance.now()
-    await page.getByRole('button', {name: 'What changed?'}).click()
-    await page.locator('.changed[aria-busy=false]').waitFor()
-    const figures = {'"What changed?", ms': performance.now() - start}
-    expect(await page.locator('.changed tbody button').first().textContent()).toBe('version="2.4.1"')
-    await page.getByRole('button', {name: 'Close'}).click()
-    return figures
+  test.for(DEVICES)('twelve graphs of the machine on $name', async device => {
+    const env = {...process.env, TERN, TERN_RUN_DIR: mkdtempSync(join(tmpdir(), 'tern-ui-'))}
+    const up = spawn(script('cluster-up.sh'), {env, stdio: ['ignore', 'pipe', 'inherit']})
+    const ended = once(up, 'exit')
+    let output = ''
+    up.stdout.on('data', text => { output += text })
+    const address = () => /^Tern +(http\S+)/m.exec(output)?.[1]
+    const measure = async () => {
+      const page = await newPage(device)
+      await page.goto(address()!)
+      const {machine} = await seen(page, 'machine')
+      await page.context().close()
+      return machine
+    }
+    try {
+      await until('the script names the address', 120, async () => !!address() || up.exitCode !== null)
+      expect(address(), output).toBeDefined()
+      const first = await measure()
+      await holds({'opened at once, ms': 3000, 'opened again, ms': 3000}, async () => ({'opened at once, ms': first, 'opened again, ms': await measure()}), 5)
+    } finally {
+      up.kill()
+      await ended
+      execFileSync(script('cluster-down.sh'), {env})
+      rmSync(env.TERN_RUN_DIR, {recursive: true})
+    }
   })
-  isClean()
-  await page.context().close()
 })
 
-test('an open page that nobody uses asks at most once in five seconds', async () => {
-  const {page, isClean} = await open(browser, `http://${cluster.balancer}/ui/`)
-  await page.waitForLoadState('networkidle')
-  let asked = 0
-  page.on('request', () => asked++)
-  const session = await page.context().newCDPSession(page)
-  await session.send('Performance.enable')
-  const worked = async () => (await session.send('Performance.getMetrics')).metrics.find(({name}) => name === 'TaskDuration')!.value
-  await holds({'requests in 30 s': 6, '% of a processor': 1}, async () => {
-    const [before, askedBefore] = [await worked(), asked]
-    await pause(30_000)
-    return {'requests in 30 s': asked - askedBefore, '% of a processor': (await worked() - before) / 30 * 100}
-  }, 3)
-  isClean()
-  await page.context().close()
+describe('Explore', () => {
+  beforeAll(async () => {
+    cluster = await Cluster.start()
+    range = await loadMany(cluster)
+  })
+  afterAll(() => cluster?.stop())
+
+  test.for(DEVICES)('a graph of 100 series with 1000 points on $name', device => holds(
+    {...allowed(device, {'first paint, ms': 300, 'editor ready, ms': 900, 'graph, ms': 1000, 'drawing, ms': 150}), 'pointer move, ms': 33, 'heap, MB': 40},
+    () => graph(device, 'many{part="0"}', 100)))
+
+  test.for(DEVICES)('a graph of 1000 series with 1000 points on $name', device => holds(
+    {...allowed(device, {'graph, ms': 3000}), 'heap, MB': 200}, () => graph(device, 'many', 1000), 3))
+
+  test.for(DEVICES)('"What changed?" over 12 000 series on $name', async device => {
+    const page = await newPage(device)
+    await page.goto(explore('sum(changing)', `${range.fault}..${range.end}`))
+    await seen(page, 'graph')
+    await holds({'"What changed?", ms': 2000}, () => whatChanged(page, '.changed', 'tbody button', 'version="2.4.1"'))
+    await page.context().close()
+  })
+
+  test('an open page that nobody uses asks at most once in five seconds', async () => {
+    const {page, isClean} = await open(browser, `http://${cluster.balancer}/ui/`)
+    await page.waitForLoadState('networkidle')
+    let asked = 0
+    page.on('request', () => asked++)
+    const session = await page.context().newCDPSession(page)
+    await session.send('Performance.enable')
+    const worked = async () => (await session.send('Performance.getMetrics')).metrics.find(({name}) => name === 'TaskDuration')!.value
+    await holds({'requests in 30 s': 6, '% of a processor': 1}, async () => {
+      const [before, askedBefore] = [await worked(), asked]
+      await pause(30_000)
+      return {'requests in 30 s': asked - askedBefore, '% of a processor': (await worked() - before) / 30 * 100}
+    }, 3)
+    isClean()
+    await page.context().close()
+  })
 })
+
+describe('a system of 200 000 series', () => {
+  beforeAll(async () => {
+    cluster = await Cluster.start()
+    range = await loadSystem(cluster)
+  })
+  afterAll(() => cluster?.stop())
+
+  test.for(DEVICES)('"What changed?" on $name', async device => {
+    const page = await newPage(device)
+    await page.goto(`http://${cluster.balancer}/ui/?t=${range.fault}..${range.end}`)
+    await page.locator('.tile .uplot').first().waitFor()
+    await holds({'"What changed?", ms': 2000}, () => whatChanged(page, '.moved', '.cause .label', 'instance="host-77"'), 5)
+    await page.context().close()
+  })
+})
+
+/** From the click to the answer in `panel`, whose first `label` must name the planted cause. */
+async function whatChanged(page: Page, panel: string, label: string, cause: string): Promise<Figures> {
+  const button = await page.getByRole('button', {name: 'What changed?'}).elementHandle()
+  const took = await page.evaluate(([button, panel]) => new Promise<number>(resolve => {
+    const start = performance.now()
+    new MutationObserver((_, observer) => {
+      if (!document.querySelector(`${panel}[aria-busy=false]`)) return
+      observer.disconnect()
+      requestAnimationFrame(() => setTimeout(() => resolve(performance.now() - start)))
+    }).observe(document, {attributeFilter: ['aria-busy'], childList: true, subtree: true})
+    ;(button as HTMLElement).click()
+  }), [button, panel] as const)
+  expect(await page.locator(`${panel} ${label}`).first().textContent()).toBe(cause)
+  await page.getByRole('button', {name: 'Close'}).click()
+  return {'"What changed?", ms': took}
+}

@@ -79,6 +79,30 @@ export async function loadMany(cluster: Cluster): Promise<ReturnType<typeof time
   return range
 }
 
+/** For the budgets: 200 noisy counters and gauges on each of 1000 hosts, for 15 minutes. Five minutes before the end, 30 of `host-77` triple. */
+export async function loadSystem(cluster: Cluster): Promise<ReturnType<typeof times>> {
+  const end = Math.floor(Date.now() / 60_000) * 60 - 60
+  const range = {start: end - 900, fault: end - 300, end}
+  const seconds = Array.from({length: 900 / STEP_S + 1}, (_, at) => range.start + at * STEP_S)
+  const timestamps = JSON.stringify(seconds.map(time => time * 1000))
+  const random = noise(1)
+  for (let from = 0; from < 1000; from += 25) {
+    const lines = Array.from({length: 25 * 200}, (_, at) => {
+      const [host, metric] = [from + Math.floor(at / 200), at % 200]
+      const isCounter = metric % 2 === 0
+      let count = 0
+      const values = seconds.map(time => {
+        const level = Math.round((100 + metric) * (0.9 + random() / 5) * (host === 77 && metric < 30 && time > range.fault ? 3 : 1))
+        return isCounter ? count += level : level
+      })
+      const labels = {__name__: `service_${metric}${isCounter ? '_total' : ''}`, job: `job-${host % 10}`, instance: `host-${host}`}
+      return `{"metric":${JSON.stringify(labels)},"values":[${values}],"timestamps":${timestamps}}`
+    })
+    await cluster.post('/api/v1/import', lines.join('\n'))
+  }
+  return range
+}
+
 /** Names that nobody looks for, one series each. */
 export async function loadNames(cluster: Cluster): Promise<void> {
   const now = Date.now()

@@ -78,12 +78,28 @@ test('a machine has twelve graphs without a click, and what is beyond a limit is
   await machine.locator('.uplot').nth(12).waitFor()
   expect(await machine.getByRole('heading', {level: 2}).textContent()).toBe('zoo')
   const marked = await machine.locator('.tile[data-tone] h3').allTextContents()
-  expect(marked).toEqual(['CPU busy■ 98 %, critical', 'Load per CPU■ 4, critical', 'Inodes used■ 99 %, critical'])
+  expect(marked).toEqual(['CPU busylast ■ 98 %, critical', 'Load per CPUlast ■ 4, critical', 'Inodes usedon / ■ 99 %, critical'])
+  expect(await tile(page, 'CPU by mode').locator('h3 strong').textContent()).toBe('user 98 %')
   await shot(page, 'overview')
   expect(await accessibility(page)).toEqual([])
   await tile(page, 'Memory used').getByRole('link').click()
   await page.getByRole('heading', {name: 'Explore', level: 1}).waitFor({state: 'attached'})
   await page.locator('.legend tbody tr', {hasText: '0.25'}).or(page.locator('.legend tbody tr', {hasText: '25 %'})).waitFor()
+}))
+
+test('on a phone the headline names what is too high below the screen, and leads to it', async () => {
+  const {page, isClean} = await open(browser, `http://${cluster.balancer}/ui/?${RANGE}`, {viewport: {width: 390, height: 700}})
+  await page.getByRole('heading', {name: 'Needs attention: 3 values are too high.'}).waitFor()
+  const inodes = tile(page, 'Inodes used')
+  expect((await inodes.boundingBox())!.y).toBeGreaterThan(1400)
+  await page.getByRole('button', {name: 'Inodes used (on /): 99 % in job zoo'}).click()
+  expect((await inodes.boundingBox())!.y).toBeLessThan(700)
+  isClean()
+  await page.context().close()
+})
+
+test('the headline says that nothing is too high once every graph with a warning level has answered', () => on(`?t=${start}..${fault}&f=job%3D%22k8s%22`, async page => {
+  await page.getByRole('heading', {name: 'No alert is firing, and no graph on this page is above its warning level.'}).waitFor()
 }))
 
 test('a refresh asks for many graphs in one request', () => on('?f=job%3D%22zoo%22', async page => {

@@ -10,6 +10,7 @@ import {agoText, dateTimeText} from '../parts/time.ts'
 import {type Alert, acknowledge, refresh} from './alerts.ts'
 import {SilenceForm, author} from './silence-form.tsx'
 import {endSilence} from './silences.ts'
+import './alerts.css'
 
 export function severityOf(labels: Labels = {}): State {
   return /critical|page|error/.test(labels.severity ?? '') ? 'critical' : 'warning'
@@ -58,8 +59,8 @@ export function AlertRows({alerts}: {alerts: Alert[]}) {
       <Status state={stateOf(alert)}>{stateText(alert)}</Status>
       <span class="what"><a href={to(`alerts/${alert.id}`)}><strong>{alert.labels.alertname}</strong></a> {alert.annotations.summary
         ?? alert.annotations.description} <LabelList labels={alert.labels} without={{alertname: '', severity: ''}} /></span>
-      <span class="faint receivers">{alert.receivers.join(', ')}</span>
-      <time title={dateTimeText(alert.sinceMs, isUtc.value)}>{agoText(alert.sinceMs)}</time>
+      <span class="faint receivers">{alert.receivers.length > 0 && `notifies ${alert.receivers.join(', ')}`}</span>
+      <time title={dateTimeText(alert.sinceMs, isUtc.value)}>began {agoText(alert.sinceMs)}</time>
       <Acts alert={alert} onSilence={() => setSilencing(alert)} onFault={setFault} />
     </li>)}</ul>
     {silencing && <SilenceForm labels={silencing.labels} onClose={() => setSilencing(null)} />}

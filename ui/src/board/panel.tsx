@@ -46,7 +46,12 @@ interface PanelProps {
   isTile?: boolean
   /** Of a tile: it is shown only while its value is beyond a threshold. */
   isReserve?: boolean
+  /** Of a tile: is told its newest value; null without data, undefined without an answer. With it, the tile also asks while off the screen. */
+  onNewest?: (newest: Newest | null | undefined) => void
 }
+
+/** `line` names the line that has the value, and is empty where there is only an unnamed one. Only a value beyond a threshold has a tone. */
+export interface Newest {text: string, line: string, tone?: 'warning' | 'critical'}
 
 export const zoom: Zoom = (startMs, endMs) => change({t: fixedRange(startMs, Math.max(endMs, startMs + 1000))})
 
@@ -78,12 +83,13 @@ export function PanelView(props: PanelProps) {
   const box = useRef<HTMLElement>(null)
   const isSeen = useSeen(box)
   const obstacle = obstacleOf(panel)
-  const {answered, fault} = useAnswers(props, isSeen && panel.kind !== 'text' && !obstacle && panel.queries.length > 0)
+  const {answered, fault} = useAnswers(props, (isSeen || !!props.onNewest) && panel.kind !== 'text' && !obstacle && panel.queries.length > 0)
   const place = isTile ? undefined : {gridColumn: `${panel.x + 1} / span ${panel.width}`, gridRow: `${panel.y + 1} / span ${panel.height}`}
   const queries = answered?.queries ?? panel.queries.map(({expr}) => filled(expr, variables, intervals(range, 60)))
   const title = named(panel.title, variables)
   const ignored = panel.transformations.map(({id}) => id).filter(id => panel.kind !== 'table' || !TABLE_TRANSFORMATIONS.includes(id))
-  const newest = isTile && answered && !fault ? newestOf(panel, answered) : null
+  const newest = isTile && answered && !fault ? newestOf(panel, answered) : undefined
+  useEffect(() => props.onNewest?.(newest), [JSON.stringify(newest)])
   const doubt = answered && (fault ? `Not up to date: ${fault}` : answered.freshness?.consistency === 'eventual' && 'No majority: the newest samples may be missing.')
   if (props.isReserve && !newest?.tone) return <section class="reserve" ref={box} />
   return <section class={`panel board-panel${isTile ? ' tile' : ''}`} ref={box} style={place} aria-label={title || panel.type} data-kind={panel.kind ?? 'none'} data-tone={newest?.tone}
@@ -91,7 +97,7 @@ export function PanelView(props: PanelProps) {
     {title && <h3 title={panel.description || undefined}>
       {queries.length ? <a href={to('explore', {q: queries, ...range.startMs !== chosenRange.value.startMs && {t: fieldOfRange(range)}})}>{title}</a> : title}
       {doubt && <span class="doubt" title={doubt}><Status state="warning">{fault ? 'old' : 'incomplete'}</Status></span>}
-      {newest && <strong>{newest.tone ? <Status state={newest.tone}>{newest.text}<span class="hidden">, {newest.tone}</span></Status> : newest.text}</strong>}
+      {newest && <strong><small title={newest.line}>{newest.line || (range.isLive ? 'now' : 'last')}</small> {newest.tone ? <Status state={newest.tone}>{newest.text}<span class="hidden">, {newest.tone}</span></Status> : newest.text}</strong>}
     </h3>}
     {!obstacle && ignored.length > 0 && <p class="warning">Shown without its transformation “{ignored.join('”, “')}”.</p>}
     {panel.kind === 'text' ? <p class="prose">{named(panel.text, variables)}</p>
@@ -120,15 +126,16 @@ const isUndefined = ({values, histograms}: Series) => !histograms && values.ever
 
 const fieldOfRange = ({startMs, endMs, isLive}: Range) => isLive ? `${Math.floor(startMs / 1000)}..now` : fixedRange(startMs, endMs)
 
-/** The highest line at the last step, or the sum of stacked ones. Only a value beyond a threshold has a tone. */
-function newestOf(panel: Panel, {series, queries}: Answers): {text: string, tone?: 'warning' | 'critical'} | null {
-  const values = series.flat().map(({values}) => values.at(-1) ?? NaN).filter(value => Number.isFinite(value))
-  if (!values.length) return null
-  const value = panel.isStacked ? values.reduce((sum, value) => sum + value) : Math.max(...values)
+/** At the last step: the sum of stacked lines; else the highest line, which without thresholds is of the first query, as later ones are often limits. */
+function newestOf(panel: Panel, {series, queries}: Answers): Newest | null {
+  const lines = series.flatMap((all, query) => all.map(({metric, values}) => ({query, name: legendOf(panel.queries[query].legend, metric), value: values.at(-1) ?? NaN})))
+    .filter(({value}) => Number.isFinite(value)).sort((one, other) => (panel.field.thresholds ? 0 : one.query - other.query) || other.value - one.value)
+  if (!lines.length) return null
+  const {name, value} = panel.isStacked && lines.length > 1 ? {name: 'total', value: lines.reduce((sum, {value}) => sum + value, 0)} : lines[0]
   const {measure, factor} = measureIn(panel.field.unit ?? '') ?? {measure: measureOf(queries[0]), factor: 1}
   const {tone} = shown(panel.field, value, measure)
   const rounded = measure.unit === '%' ? Math.round(value * factor * 1e4) / 1e4 : value * factor
-  return {text: valueText(rounded, measure, 3), tone: tone === 'ok' ? undefined : tone}
+  return {text: valueText(rounded, measure, 3), line: name === panel.title ? '' : name, tone: tone === 'ok' ? undefined : tone}
 }
 
 /** Why a panel cannot be drawn. */

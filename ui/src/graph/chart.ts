@@ -34,7 +34,7 @@ export interface Picture {
   threshold?: number | null
   colours: Colours
   height: number
-  /** Small and one of many: no date where the time tells it, and a grey threshold. */
+  /** Small and one of many: no date where the time tells it, and a grey threshold with a caption. */
   isTile?: boolean
 }
 
@@ -62,6 +62,8 @@ const REACH_PX = 24
 const AXIS_PX = 56
 const DIGIT_PX = 7
 const TIMES_PX = 40
+/** Seconds between the times below a tile. uPlot's own steps jump from one minute to five, which can leave a single time. */
+const TILE_STEPS = [1, 5, 15, 30, 60, 120, 300, 600, 1200, 1800, 3600, 7200, 14400, 28800, 43200]
 const FONT = '12px system-ui, sans-serif'
 
 export class Chart {
@@ -149,7 +151,10 @@ export class Chart {
         y: {range: vertical, distr: isLogarithmic ? 3 : 1},
       },
       axes: [
-        {...axis, size: this.hasDates ? TIMES_PX : 24, space: 76, lineGap: 1.3, values: (_, splits, __, ___, step) => this.timeTexts(splits, step)},
+        {
+          ...axis, ...this.hasDates ? {size: TIMES_PX, space: 76} : {size: 24, space: 60, incrs: TILE_STEPS}, lineGap: 1.3,
+          values: (_, splits, __, ___, step) => this.timeTexts(splits, step),
+        },
         {
           ...axis, size: (_, texts) => Math.max(AXIS_PX, 12 + DIGIT_PX * Math.max(0, ...(texts ?? []).map(text => text?.length ?? 0))), gap: 4, space: 32,
           incrs: picture.measure.unit === 'B' ? binarySteps() : undefined,
@@ -329,6 +334,10 @@ export class Chart {
       const y = plot.valToPos(threshold, 'y', true)
       ctx.strokeRect(bbox.left - 10, y, bbox.width + 20, bbox.height * 9)
       ctx.setLineDash([])
+      if (this.picture.isTile) {
+        Object.assign(ctx, {font: FONT.replace('12', String(11 * ratio)), fillStyle: colours.text, textAlign: 'left', textBaseline: 'middle'})
+        ctx.fillText(`warning at ${valueText(threshold, this.vertical)}`, bbox.left + 4 * ratio, y + (y - bbox.top > 16 * ratio ? -8 : 9) * ratio)
+      }
     }
     for (const mark of marks) {
       const [x, y] = this.markPlace(mark)

@@ -1,16 +1,17 @@
 // The graphs of the first page: for each job the few that matter.
-import type {ComponentChildren} from 'preact'
+import type {ComponentChildren, RefObject} from 'preact'
 import {useEffect, useMemo, useRef, useState} from 'preact/hooks'
 
 import {change, params, to} from '../address.ts'
 import type {Target} from '../alert/targets.ts'
-import {readBoard} from '../board/model.ts'
-import {PanelView, useRefresh, useSeen, zoom} from '../board/panel.tsx'
+import {type Panel, readBoard} from '../board/model.ts'
+import {type Newest, PanelView, useRefresh, useSeen, zoom} from '../board/panel.tsx'
 import {later} from '../parts/later.tsx'
 import {Button, Notice, Status} from '../parts/pieces.tsx'
 import {isUtc, range, rangeField} from '../parts/settings.ts'
 import {timeText} from '../parts/time.ts'
 import {dashboardOf} from '../programs/boards.ts'
+import {type High, checked} from './headline.tsx'
 import {isYoung, jobTitle, useJob, useLoaded} from './job.ts'
 import {jobNames} from './jobs.ts'
 
@@ -20,6 +21,8 @@ const REFRESH_MS = 30_000
 /** While a job has its first samples. */
 const REFRESH_YOUNG_MS = 5_000
 const JOBS_SHOWN = 20
+/** Jobs below the screen wait so long, for those on it to be drawn first. */
+const UNSEEN_WAIT_MS = 3_000
 
 export function Overview({targets}: {targets: Target[] | null}) {
   const [young, setYoung] = useState<string[]>([])
@@ -56,20 +59,50 @@ interface JobProps {
   children: ComponentChildren
 }
 
+const keyOf = (panel: Panel) => `${panel.title} ${panel.description} ${panel.queries[0].expr}`
+const hasLevel = (panel: Panel) => (panel.field.thresholds?.steps?.length ?? 0) > 1
+
+/** Tells the headline which of a job's graphs are too high. Returns the function by which each graph reports its newest value. */
+function useChecked(job: string, panels: Panel[] | null, box: RefObject<HTMLElement | null>): (panel: Panel, newest: Newest | null | undefined) => void {
+  // Not state: a report must not render all tiles again.
+  const reported = useRef(new Map<string, Newest | null | undefined>()).current
+  const publish = () => {
+    const watched = panels?.filter(hasLevel) ?? []
+    const high = watched.flatMap((panel): High[] => {
+      const {title} = panel
+      const newest = reported.get(keyOf(panel))
+      const show = () => box.current?.querySelector(`.tile[data-tone][aria-label="${CSS.escape(title)}"]`)?.scrollIntoView({block: 'center'})
+      return newest?.tone ? [{...newest, tone: newest.tone, job: jobTitle(job), title, show}] : []
+    })
+    checked.value = new Map(checked.peek()).set(job, {high, isComplete: !!panels && watched.every(panel => reported.get(keyOf(panel)) !== undefined)})
+  }
+  useEffect(publish, [panels])
+  useEffect(() => () => { checked.value = new Map([...checked.peek()].filter(([name]) => name !== job)) }, [])
+  return (panel, newest) => {
+    reported.set(keyOf(panel), newest)
+    publish()
+  }
+}
+
 function JobCharts({name, targets, onAge, children}: JobProps) {
   const box = useRef<HTMLElement>(null)
   const isSeen = useSeen(box)
-  const [wasSeen, setWasSeen] = useState(false)
-  useEffect(() => { if (isSeen) setWasSeen(true) }, [isSeen])
+  const [isWanted, setWanted] = useState(false)
+  useEffect(() => {
+    if (isSeen) return setWanted(true)
+    const timer = setTimeout(() => setWanted(true), UNSEEN_WAIT_MS)
+    return () => clearTimeout(timer)
+  }, [isSeen])
   const down = targets.filter(target => target.health === 'down').length
   // A target that comes up may bring the job's first metrics.
   const isDead = down > 0 && down === targets.length
-  const {job, fault, shown} = useJob(name, 'first', wasSeen, String(isDead))
+  const {job, fault, shown} = useJob(name, 'first', isWanted, String(isDead))
   const isNew = isSeen && isYoung(job)
   useEffect(() => { onAge(name, isNew); return () => onAge(name, false) }, [isNew])
   const panels = useMemo(() => job ? readBoard(dashboardOf(name, job.parts)).sections.flatMap(section => section.panels) : [], [job])
+  const report = useChecked(name, job && panels, box)
   const facts = job && [
-    job.programs.join(', '), job.instances > 1 && `${job.instances} instances`, panels.length > 0 && shown.startMs > range.value.startMs && `since ${timeText(job.beginMs!, isUtc.value)}`,
+    job.programs.join(', '), job.instances > 1 && `${job.instances} instances`, panels.length > 0 && shown.startMs > range.value.startMs && `first sample at ${timeText(job.beginMs!, isUtc.value)}`,
   ].filter(fact => fact).join(' · ')
   return <section class={job || fault ? 'job' : 'job waiting'} ref={box} aria-label={`Job ${jobTitle(name)}`}>
     <header class="row">
@@ -81,7 +114,7 @@ function JobCharts({name, targets, onAge, children}: JobProps) {
     {fault && !job && <Notice state="warning">{fault}</Notice>}
     {job && !panels.length && <p class="faint">It has no metrics to draw in this range.</p>}
     <div class="tiles">{panels.map((panel, at) =>
-      <PanelView key={`${panel.title} ${panel.description} ${panel.queries[0].expr}`} panel={panel} variables={[]} range={shown} spacing={job!.spacing} onZoom={zoom}
-        isTile isReserve={at >= job!.parts[0].first} />)}</div>
+      <PanelView key={keyOf(panel)} panel={panel} variables={[]} range={shown} spacing={job!.spacing} onZoom={zoom}
+        isTile isReserve={at >= job!.parts[0].first} onNewest={hasLevel(panel) ? newest => report(panel, newest) : undefined} />)}</div>
   </section>
 }

@@ -5,17 +5,17 @@ import {change, go, to} from '../address.ts'
 import {type Alert, type SentGroup, alerting, useAlerting} from '../alert/alerts.ts'
 import {placeOf} from '../alert/links.ts'
 import {AlertRows} from '../alert/rows.tsx'
-import {type Target, answering, reason, useTargets} from '../alert/targets.ts'
+import {type Target, reason, useTargets} from '../alert/targets.ts'
 import {type Episode, history, undelivered} from '../alert/history.ts'
 import {ask} from '../ask.ts'
-import {changes, nodesAnswering} from '../live.ts'
+import {changes} from '../live.ts'
+import {Headline} from '../overview/headline.tsx'
 import {Overview} from '../overview/overview.tsx'
 import {Problems} from '../overview/problems.tsx'
 import {LabelList, Notice, Status} from '../parts/pieces.tsx'
 import {passes} from '../parts/filters.ts'
 import {isUtc} from '../parts/settings.ts'
 import {timeText} from '../parts/time.ts'
-import {valueText} from '../parts/unit.ts'
 import {Browser} from '../query/browser.tsx'
 import {recent} from '../query/saved.ts'
 import {FirstSamples} from './first-samples.tsx'
@@ -55,13 +55,7 @@ export function Now() {
   const taken = alerting.value?.alerts.filter(alert => alert.state === 'acknowledged' && passes(alert.labels)) ?? []
   const failing = alerting.value?.groups.flatMap(group => group.rules).filter(rule => rule.health === 'err') ?? []
   return <>
-    <h1 class="sentence">{[
-      firing && (firing.length ? `${firing.length} alert${firing.length > 1 ? 's fire' : ' fires'}.` : taken.length ? '' : 'No alerts fire.'),
-      taken.length > 0 && `${taken.length} alert${taken.length > 1 ? 's are' : ' is'} acknowledged.`,
-      targets && targets.length > 0 && answering(targets),
-      nodesAnswering.value ? nodesAnswering.value.all === 1 ? 'The one node answers.' : `${nodesAnswering.value.up} of ${nodesAnswering.value.all} nodes answer.` : 'Asking the cluster…',
-      series !== null && `${valueText(series)} series.`,
-    ].filter(part => part).join(' ')}</h1>
+    <Headline alerts={firing && {firing: firing.length, acknowledged: taken.length, failingRules: failing.length}} targets={targets} refusals={refusals.length} series={series} />
     <Problems />
     <Untold episodes={episodes} />
     {firing && firing.length > 0 && <Firing alerts={firing} sent={alerting.value!.sent} />}
@@ -88,7 +82,7 @@ function Firing({alerts, sent}: {alerts: Alert[], sent: SentGroup[]}) {
   }).filter(part => part.own.length).sort((one, other) => other.own[0].sinceMs - one.own[0].sinceMs)
   const shown = new Set<string>()
   const unsent = alerts.filter(alert => !parts.some(part => part.own.includes(alert)))
-  return <section class="panel"><h2>Firing</h2>
+  return <section class="panel"><h2>Firing alerts</h2>
     {parts.map(({group, own}) => {
       // An alert that takes several routes stands at the first one.
       const first = own.filter(alert => !shown.has(alert.id))
