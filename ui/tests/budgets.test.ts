@@ -25,7 +25,7 @@ let range: Awaited<ReturnType<typeof loadMany>>
 beforeAll(async () => { browser = await launch() })
 afterAll(() => browser?.close())
 
-/** `allowance` multiplies the time that Explore may take to load and to draw, which is all the processor's. The other limits are the same for all. */
+/** `allowance` multiplies the time that a page may take to load and to draw, which is mostly the processor's. The other limits are the same for all. */
 interface Device {name: string, slowdown: number, allowance: number}
 /** Four times slower is what Lighthouse takes for a mid-range phone. The screen stays large, so that the phone has no less to draw. */
 const DEVICES: Device[] = [{name: 'a computer', slowdown: 1, allowance: 1}, {name: 'a phone', slowdown: 4, allowance: 3}]
@@ -159,7 +159,7 @@ describe('a fresh `make cluster`', () => {
       await until('the script names the address', 120, async () => !!address() || up.exitCode !== null)
       expect(address(), output).toBeDefined()
       const first = await measure()
-      await holds({'opened at once, ms': 3000, 'opened again, ms': 3000}, async () => ({'opened at once, ms': first, 'opened again, ms': await measure()}), 5)
+      await holds(allowed(device, {'opened at once, ms': 3000, 'opened again, ms': 3000}), async () => ({'opened at once, ms': first, 'opened again, ms': await measure()}), 5)
     } finally {
       up.kill()
       await ended

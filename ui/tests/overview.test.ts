@@ -102,8 +102,10 @@ test('the headline says that nothing is too high once every graph with a warning
   await page.getByRole('heading', {name: 'No alert is firing, and no graph on this page is above its warning level.'}).waitFor()
 }))
 
-test('a refresh asks for many graphs in one request', () => on('?f=job%3D%22zoo%22', async page => {
+test('a small job asks for many graphs in one request, at first and at a refresh', () => on('?f=job%3D%22zoo%22', async page => {
   await page.locator('.tile .uplot').nth(11).waitFor()
+  const asked = await page.evaluate(() => performance.getEntriesByType('resource').map(({name}) => name))
+  expect(asked.filter(url => url.includes('columns=') && !url.includes('query=')).length).toBeGreaterThan(0)
   const joined = page.waitForResponse(response => response.request().method() === 'POST')
   await page.keyboard.press('r')
   const {data} = await (await joined).json()

@@ -57,10 +57,10 @@ export const zoom: Zoom = (startMs, endMs) => change({t: fixedRange(startMs, Mat
 
 /** Moves a range that ends now, while the page is visible. */
 export function useRefresh(everyMs: number): void {
+  const refresh = () => { if (!document.hidden && chosenRange.peek().isLive) now.value = Date.now() }
+  const catchUp = () => { if (Date.now() - now.peek() > 1000) refresh() }
+  useEffect(catchUp, [])
   useEffect(() => {
-    const refresh = () => { if (!document.hidden && chosenRange.peek().isLive) now.value = Date.now() }
-    const catchUp = () => { if (Date.now() - now.peek() > 1000) refresh() }
-    catchUp()
     const timer = setInterval(refresh, everyMs)
     document.addEventListener('visibilitychange', catchUp)
     return () => { clearInterval(timer); document.removeEventListener('visibilitychange', catchUp) }

@@ -1,8 +1,8 @@
 // Asks the range queries of panels. When many panels refresh at once, their queries travel as one, so that an open page costs the server one
 // request a refresh.
 //
-// A query is first asked alone: then panels appear one by one, and each has its own error. Only one that has had a small answer is joined with
-// others. If the joined query fails or is cut, each is asked alone again.
+// A query is first asked alone: then panels appear one by one, and each has its own error. Only one that has had a small answer, or is
+// expected to, is joined with others. If the joined query fails or is cut, each is asked alone again.
 import {type Answer, type Fields, read} from '../ask.ts'
 import type {RawSeries} from '../graph/matrix.ts'
 
@@ -19,19 +19,26 @@ const PLACE = '__query__'
 
 interface Waiting {query: string, signal: AbortSignal, resolve: (answer: Matrix | null) => void}
 
-const small = new Set<string>()
+/** Whether the last answer was small, by query. */
+const small = new Map<string, boolean>()
+const smallMatchers = new Set<string>()
 /** By the other parameters, which all queries of a request have in common. */
 const gathering = new Map<string, Waiting[]>()
 
+/** Queries with this matcher are joined from the first time on. A browser sends only six requests at a time. */
+export function expectSmall(matcher: string): void {
+  smallMatchers.add(matcher)
+}
+
 /** The answer of `api/v1/query_range`; `fields` are its parameters but for the query. */
 export async function askRange(query: string, fields: Fields, signal: AbortSignal): Promise<Matrix> {
-  const joined = small.has(query) ? await new Promise<Matrix | null>(resolve => gather({query, signal, resolve}, fields)) : null
+  const isSmall = small.get(query) ?? [...smallMatchers].some(matcher => query.includes(`{${matcher}`))
+  const joined = isSmall ? await new Promise<Matrix | null>(resolve => gather({query, signal, resolve}, fields)) : null
   const answer = joined ?? await read<Matrix['data']>('api/v1/query_range', {...fields, query, limit: SERIES_MAX}, {signal})
   if (small.size >= REMEMBERED_MAX) small.clear()
   // A scalar has no labels, and cannot be joined.
   const {result} = answer.data
-  if (result.length <= SMALL_SERIES_MAX && !/^[\s\d.+*/()-]*(scalar\(|time\(\)[\s\d.+*/()-]*$|$)/.test(query)) small.add(query)
-  else small.delete(query)
+  small.set(query, result.length <= SMALL_SERIES_MAX && !/^[\s\d.+*/()-]*(scalar\(|time\(\)[\s\d.+*/()-]*$|$)/.test(query))
   return answer
 }
 

@@ -1,5 +1,5 @@
 // The head of the first page: whether anything needs attention, and what.
-import {signal} from '@preact/signals'
+import {computed, signal} from '@preact/signals'
 
 import type {Target} from '../alert/targets.ts'
 import type {Newest} from '../board/panel.tsx'
@@ -21,6 +21,8 @@ export interface High extends Required<Newest> {
 
 /** By job. `isComplete`: all its graphs that have a warning level were answered. */
 export const checked = signal<ReadonlyMap<string, {high: High[], isComplete: boolean}>>(new Map())
+
+export const isAnyChecked = computed(() => [...checked.value.values()].some(job => job.isComplete))
 
 const HIGH_SHOWN = 6
 

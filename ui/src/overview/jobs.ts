@@ -1,5 +1,6 @@
 // Finds out which jobs have samples, and what to draw for each.
 import {read} from '../ask.ts'
+import {expectSmall} from '../board/ranges.ts'
 import type {RawSeries} from '../graph/matrix.ts'
 import {extraFilters} from '../parts/filters.ts'
 import {type Labels, matcher, quote, selector} from '../parts/labels.ts'
@@ -13,6 +14,8 @@ import {describe} from '../query/client.ts'
 const JOBS_MAX = 1000
 const NAMES_MAX = 5000
 const INSTANCES_MAX = 1000
+/** The graphs of a job with so few instances are asked in one request. */
+const FEW_INSTANCES = 10
 /** Metadata may have to be asked for metric by metric. */
 const DESCRIBED_MAX = 300
 /** Of one metric: enough to see which labels vary. */
@@ -57,6 +60,7 @@ export async function jobNames(range: Range, signal: AbortSignal): Promise<strin
 /** `extent`: the few charts of the first page, or all. */
 export async function jobOf(name: string, extent: 'first' | 'all', range: Range, signal: AbortSignal): Promise<Job> {
   const [names, instances] = await Promise.all([values('__name__', ofJob(name), range, NAMES_MAX, signal), values('instance', ofJob(name), range, INSTANCES_MAX, signal)])
+  if (instances.length <= FEW_INSTANCES) expectSmall(matcher('job', name))
   const found = recognise(names, matcher('job', name))
   const [programs, runtimes] = [found.programs, found.runtimes].map(parts => instances.length > 1 ? parts.map(withInstances) : parts)
   const [times, own] = await Promise.all([

@@ -11,7 +11,7 @@ import {Button, Notice, Status} from '../parts/pieces.tsx'
 import {isUtc, range, rangeField} from '../parts/settings.ts'
 import {timeText} from '../parts/time.ts'
 import {dashboardOf} from '../programs/boards.ts'
-import {type High, checked} from './headline.tsx'
+import {type High, checked, isAnyChecked} from './headline.tsx'
 import {isYoung, jobTitle, useJob, useLoaded} from './job.ts'
 import {jobNames} from './jobs.ts'
 
@@ -21,8 +21,18 @@ const REFRESH_MS = 30_000
 /** While a job has its first samples. */
 const REFRESH_YOUNG_MS = 5_000
 const JOBS_SHOWN = 20
-/** Jobs below the screen wait so long, for those on it to be drawn first. */
-const UNSEEN_WAIT_MS = 3_000
+/** The rest of the page waits until the first job's graphs are answered and a moment more, but no longer than `max`. */
+const BELOW_WAIT_MS = {after: 500, max: 5_000}
+
+/** Whether it is time to load what is below the first job. */
+export function useIsLater(): boolean {
+  const [isLater, setLater] = useState(false)
+  useEffect(() => {
+    const timer = setTimeout(() => setLater(true), isAnyChecked.value ? BELOW_WAIT_MS.after : BELOW_WAIT_MS.max)
+    return () => clearTimeout(timer)
+  }, [isAnyChecked.value])
+  return isLater
+}
 
 export function Overview({targets}: {targets: Target[] | null}) {
   const [young, setYoung] = useState<string[]>([])
@@ -41,7 +51,7 @@ export function Overview({targets}: {targets: Target[] | null}) {
     {changed && <Moved field={changed} />}
     {fault && !names && <Notice state="warning">The graphs cannot be shown yet: {fault}</Notice>}
     {names?.length === 0 && <Notice>No series has samples in this range.</Notice>}
-    {names?.slice(0, shown).map((name, at) => <JobCharts key={name} name={name} targets={scraped.get(name) ?? []} onAge={onAge}>{at === 0 && !changed && compare}</JobCharts>)}
+    {names?.slice(0, shown).map((name, at) => <JobCharts key={name} name={name} targets={scraped.get(name) ?? []} isFirst={at === 0} onAge={onAge}>{at === 0 && !changed && compare}</JobCharts>)}
     {names && names.length > shown && <p><Button onClick={() => setShown(shown + JOBS_SHOWN)}>Show more of the {names.length} jobs</Button></p>}
   </>
 }
@@ -55,6 +65,8 @@ function byJob(targets: Target[]): Map<string, Target[]> {
 interface JobProps {
   name: string
   targets: Target[]
+  /** The others load after it. */
+  isFirst: boolean
   onAge: (name: string, isYoung: boolean) => void
   children: ComponentChildren
 }
@@ -84,15 +96,12 @@ function useChecked(job: string, panels: Panel[] | null, box: RefObject<HTMLElem
   }
 }
 
-function JobCharts({name, targets, onAge, children}: JobProps) {
+function JobCharts({name, targets, isFirst, onAge, children}: JobProps) {
   const box = useRef<HTMLElement>(null)
   const isSeen = useSeen(box)
-  const [isWanted, setWanted] = useState(false)
-  useEffect(() => {
-    if (isSeen) return setWanted(true)
-    const timer = setTimeout(() => setWanted(true), UNSEEN_WAIT_MS)
-    return () => clearTimeout(timer)
-  }, [isSeen])
+  const [isWanted, setWanted] = useState(isFirst)
+  const isLater = useIsLater()
+  useEffect(() => { if (isLater) setWanted(true) }, [isLater])
   const down = targets.filter(target => target.health === 'down').length
   // A target that comes up may bring the job's first metrics.
   const isDead = down > 0 && down === targets.length

@@ -10,7 +10,7 @@ import {type Episode, history, undelivered} from '../alert/history.ts'
 import {ask} from '../ask.ts'
 import {changes} from '../live.ts'
 import {Headline} from '../overview/headline.tsx'
-import {Overview} from '../overview/overview.tsx'
+import {Overview, useIsLater} from '../overview/overview.tsx'
 import {Problems} from '../overview/problems.tsx'
 import {LabelList, Notice, Status} from '../parts/pieces.tsx'
 import {passes} from '../parts/filters.ts'
@@ -30,6 +30,7 @@ export function Now() {
   const [notified, setNotified] = useState<Notification[]>([])
   const [episodes, setEpisodes] = useState<Episode[]>([])
   const [wasEmpty, setWasEmpty] = useState(false)
+  const isLater = useIsLater()
   useAlerting()
   const refusals = useRefusals()
   const targets = useTargets(60_000)?.filter(target => passes(target.labels)) ?? null
@@ -69,7 +70,7 @@ export function Now() {
     <LastHour episodes={episodes} />
     {recent.value.length > 0 && !wasEmpty && <section class="panel"><h2>Recent queries</h2><ul class="choices">{recent.value.slice(0, 8).map(queries =>
       <li key={queries.join()}><a class="mono" href={to('explore', {q: queries})}>{queries.join('   ')}</a></li>)}</ul></section>}
-    {!!series && <Browser onChoose={queries => go(to('explore', {q: queries}))} onEmpty={() => change({}, 'replace')} />}
+    {!!series && isLater && <Browser onChoose={queries => go(to('explore', {q: queries}))} onEmpty={() => change({}, 'replace')} />}
   </>
 }
 
