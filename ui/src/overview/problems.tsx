@@ -1,5 +1,5 @@
-// What is wrong with the cluster, each with what to do about it. `tern admin status` reports the same problems; a test checks that every
-// sentence of a remedy here is also one of its (src/operator/status_report.rs).
+// What is wrong with the cluster, each with what to do about it. `tern admin status` reports these problems too; a test checks that every
+// sentence of `REMEDIES` stands in its source (src/operator/status_report.rs).
 import {type NodeView, cluster} from '../live.ts'
 import {Notice, type State} from '../parts/pieces.tsx'
 import {agoText} from '../parts/time.ts'
@@ -12,7 +12,8 @@ const LAG_MAX = 10_000
 const EXPIRY_WARNING_MS = 30 * 86_400_000
 
 export const REMEDIES = {
-  silent: 'Look there: systemctl status tern; journalctl -u tern. If it will not come back: tern admin replace {id} NEW',
+  silent: 'Look there: systemctl status tern; journalctl -u tern.',
+  replace: 'tern admin replace {id} NEW',
   noLeader: 'A majority of their replicas has to answer: bring nodes back that are silent. If they have moved, write their addresses into `peers` and restart. '
     + 'If they are lost for good: tern recover (TernShardWithoutLeader in the runbook).',
   notReady: 'It is starting, or has lost touch with the others; its log says which.',
@@ -36,7 +37,9 @@ function ofNode(node: NodeView, hasMajority: boolean, newest: Map<number, number
   if (!node.answers) {
     const text = `Node ${id} at ${node.http} does not answer${node.lastHeardMs ? `; it did ${agoText(node.lastHeardMs)}` : ''}.`
     // Replacing a node needs a majority.
-    return [hasMajority ? warning(`${text} The others go on.`, REMEDIES.silent.replace('{id}', String(id))) : critical(text, REMEDIES.silent.split(' If ')[0])]
+    if (!hasMajority) return [critical(text, REMEDIES.silent)]
+    const command = REMEDIES.replace.replace('{id}', String(id))
+    return [warning(`${text} The others go on.`, `${REMEDIES.silent} If it will not come back, start an empty node with --join and run \`${command}\``)]
   }
   const late = node.groups?.filter(({group, voters, appliedIndex}) => voters.includes(id) && newest.get(group)! - appliedIndex > LAG_MAX) ?? []
   return [
