@@ -135,10 +135,15 @@ impl SeriesStream {
         self.advance(0).map(Some)
     }
 
+    /// Whether another piece follows the one that [`Self::next`] has just returned.
+    pub fn continues(&self, series: &StoredSeries) -> bool {
+        self.heads.first().is_some_and(|(next, _)| next.labels == series.labels)
+    }
+
     /// The next series with its pieces joined. Fails if it takes more than `bytes_max`.
     pub fn next_joined(&mut self, bytes_max: usize) -> Result<Option<StoredSeries>, QueryFailure> {
         let Some(mut series) = self.next()? else { return Ok(None) };
-        while self.heads.first().is_some_and(|(next, _)| next.labels == series.labels) {
+        while self.continues(&series) {
             if series.bytes() > bytes_max {
                 let labels = &series.labels;
                 return Err(QueryFailure::Execution(format!(

@@ -28,8 +28,13 @@ impl FrameWriter {
 
     /// Appends the frames of one series to `out`.
     pub fn write(&mut self, series: &StoredSeries, external: &Labels, out: &mut Vec<u8>) {
+        self.write_piece(series, external, out);
+        self.put_frame(out);
+    }
+
+    /// Like [`Self::write`] for a piece of a series that is not its last. The frame stays open: Prometheus takes each frame for a series.
+    pub fn write_piece(&mut self, series: &StoredSeries, external: &Labels, out: &mut Vec<u8>) {
         self.labels.clear();
-        self.chunks.clear();
         put_labels(&mut self.labels, 1, &with_external(&series.labels, external));
         let room = self.frame_bytes.saturating_sub(self.labels.len());
         for run in chunks_of(series) {
@@ -45,7 +50,6 @@ impl FrameWriter {
                 self.chunks = rest;
             }
         }
-        self.put_frame(out);
     }
 
     /// `ChunkedReadResponse { repeated ChunkedSeries chunked_series = 1; int64 query_index = 2; }`,

@@ -10,7 +10,6 @@ use formats::federation::family::{Newest, families, sort_by_family};
 use formats::federation::format::{Format, Page};
 use formats::federation::text::TextFormat;
 use formats::federation::{protobuf, text};
-use promql::labels::Labels;
 
 use crate::clock;
 use crate::config::BulkReadSettings;
@@ -52,13 +51,10 @@ pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
 /// Families are sorted by name, so all samples are held until the last one is read: at most `bytes_max` of them.
 fn newest(mut selected: SeriesStream, settings: &BulkReadSettings, bytes_max: usize) -> Result<Vec<Newest>, QueryFailure> {
     let (mut samples, mut bytes) = (Vec::new(), 0);
-    let mut before = (Labels::empty(), 0);
     while let Some(series) = selected.next()? {
-        // A later piece of the same series.
-        if series.labels == before.0 {
-            samples.truncate(before.1);
+        if selected.continues(&series) {
+            continue;
         }
-        before = (series.labels.clone(), samples.len());
         let mut of_series = Newest::of(&series, &settings.external_labels);
         bytes += of_series.iter().map(Newest::bytes).sum::<usize>();
         samples.append(&mut of_series);

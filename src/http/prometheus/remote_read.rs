@@ -113,7 +113,10 @@ async fn chunks(read: Read, series: WholeSeries, selections: Selections) -> Resu
             let mut frames = FrameWriter::new(position, settings.frame_bytes);
             let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms, &out.deadline)?;
             while let Some(series) = selected.next()? {
-                frames.write(&series, &settings.external_labels, &mut buffer);
+                match selected.continues(&series) {
+                    true => frames.write_piece(&series, &settings.external_labels, &mut buffer),
+                    false => frames.write(&series, &settings.external_labels, &mut buffer),
+                }
                 out.write_all(&buffer)?;
                 buffer.clear();
             }

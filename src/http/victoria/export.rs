@@ -53,19 +53,26 @@ pub async fn digest(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
     let (engine, history_ms) = (Arc::clone(&app.engine), app.settings.storage.history().as_millis() as i64);
     let retention_ms = app.settings.storage.retention.as_millis() as i64;
     let write = move |out: &mut dyn Write, mut selected: SeriesStream| {
-        let (mut hash, mut samples, mut bytes) = (Xxh3::new(), 0, Vec::new());
-        while let Some(mut series) = selected.next()? {
+        // Floats and histograms have a hash each, so that it makes no difference where a long series is cut into pieces.
+        let (mut hash, mut floats, mut histograms) = (Xxh3::new(), Xxh3::new(), Xxh3::new());
+        let (mut samples, mut bytes) = (0, Vec::new());
+        while let Some(series) = selected.next()? {
             samples += series.timestamps.len() + series.histograms.len();
             bytes.clear();
-            bytes.extend((series.timestamps.len() as u64).to_le_bytes());
-            bytes.extend(series.timestamps.drain(..).flat_map(i64::to_le_bytes));
-            bytes.extend(series.values.drain(..).flat_map(f64::to_le_bytes));
-            // Floats are not worth being printed; labels and histograms are few.
-            write!(bytes, "{}", series.labels)?;
-            if !series.histograms.is_empty() {
-                write_series(&mut bytes, &series, ROWS_DEFAULT)?;
+            for (time_ms, value) in series.timestamps.iter().zip(&series.values) {
+                bytes.extend(time_ms.to_le_bytes());
+                bytes.extend(value.to_le_bytes());
             }
-            hash.update(&bytes);
+            floats.update(&bytes);
+            for (time_ms, histogram) in &series.histograms {
+                histograms.update(&time_ms.to_le_bytes());
+                histograms.update(&histogram.encoded());
+            }
+            if !selected.continues(&series) {
+                hash.update(format!("{}{:x} {:x}", series.labels, floats.digest128(), histograms.digest128()).as_bytes());
+                floats.reset();
+                histograms.reset();
+            }
         }
         // After the reading: samples may have aged meanwhile.
         let oldest_ms = engine.expired_ms().max(clock::now_ms().saturating_sub(history_ms));

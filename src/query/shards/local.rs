@@ -18,7 +18,7 @@ use crate::self_metrics::SelfMetrics;
 /// For ranges of at least this length (or steps, without a range), downsampled data is read from the one-hour aggregates.
 const HOURS_SUFFICE_MS: i64 = 12 * 3_600_000;
 /// The memory of one series in the range of a query, 16 million samples. The engine counts a series only after it was read.
-const SERIES_BYTES_MAX: usize = 256 << 20;
+pub const SERIES_BYTES_MAX: usize = 256 << 20;
 
 /// Reads the selected series in disk order.
 pub struct LocalCursor {

@@ -18,13 +18,16 @@ use storage::{Reader, SeriesMatcher, Shard, StorageError};
 use crate::query::admission::Deadline;
 use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
-use crate::query::shards::local::{read_failed, select_any_until};
+use crate::query::shards::local::{SERIES_BYTES_MAX, read_failed, select_any_until};
 use crate::self_metrics::SelfMetrics;
 
 /// The approximate size of the read-ahead.
 const AHEAD_BYTES: usize = 4 << 20;
 /// A batch that grows beyond this is dropped and read again in smaller ones.
 const AHEAD_BYTES_MAX: usize = 4 * AHEAD_BYTES;
+/// A piece shorter than this may be as large as a series in a query: rolled-up histograms are read with their neighbours, so that halving
+/// the range may not help.
+const SHORT_PIECE_MS: u64 = 60_000;
 /// Series per batch: initially, while their size is unknown, and at most.
 const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
@@ -79,7 +82,7 @@ impl OrderedCursor {
         }
         waiting.sort_unstable_by(|left, right| left.labels.cmp(&right.labels));
         Ok(OrderedCursor {
-            reader: shard.reader().with_rollups(Resolution::FiveMinutes).at_most(AHEAD_BYTES),
+            reader: shard.reader().with_rollups(Resolution::FiveMinutes),
             start_ms,
             end_ms,
             waiting: waiting.into(),
@@ -143,6 +146,7 @@ impl OrderedCursor {
     fn read(&mut self, labels: &Labels, id: SeriesId, (first_ms, last_ms): (i64, i64)) -> Result<StoredSeries, StorageError> {
         let mut series = StoredSeries { labels: labels.clone(), ..StoredSeries::default() };
         let (timestamps, values) = (&mut series.timestamps, &mut series.values);
+        self.reader.set_bytes_max(if first_ms.abs_diff(last_ms) < SHORT_PIECE_MS { SERIES_BYTES_MAX } else { AHEAD_BYTES });
         self.reader.read(id, first_ms, last_ms, timestamps, values)?;
         series.histograms = histograms::take_out(self.reader.histograms(), timestamps, values);
         if !self.reader.thinned().is_empty() {

@@ -123,8 +123,13 @@ impl Reader {
 
     /// Makes `read` fail before a series takes much more memory than this. Samples that do not change take next to nothing on disk.
     pub fn at_most(mut self, bytes: usize) -> Self {
-        self.found.bytes_max = Some(bytes);
+        self.set_bytes_max(bytes);
         self
+    }
+
+    /// Changes the limit of [`Self::at_most`].
+    pub fn set_bytes_max(&mut self, bytes: usize) {
+        self.found.bytes_max = Some(bytes);
     }
 
     /// Makes `read` include rollups, in this resolution where it is kept. Rolled-up histograms are returned as samples, with the nearest
