@@ -183,17 +183,12 @@ async fn the_files_of_a_node_that_joins_are_in_force_only_once_they_change() -> 
         std::fs::write(folder.path().join(format!("{node}.yml")), format!("scrape_configs: [{{job_name: {name}}}]"))
     };
     write(1, "established")?;
-    write(2, "stale")?;
+    write(2, "its_own")?;
     let [rules, scraping] = ["{node}.rules.yml", "{node}.yml"].map(|name| folder.path().join(name).display().to_string());
     let arguments = ["--rules-files", &rules, "--prometheus-config", &scraping, "--web-lifecycle", "true"];
     let mut cluster = Cluster::start_with(TERN, 1, &arguments).await?;
-    let in_force_after_reload = async |client: Client, name: &str| {
-        wait::until("a reload", LIMIT, || async {
-            let answer = client.post("/-/reload", &[], "").await.map_err(|error| error.to_string())?;
-            if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
-        })
-        .await?;
-        for path in ["/api/v1/rules", "/api/v1/status/config"] {
+    let until_in_force = async |client: Client, name: &str| {
+        for path in ["/api/v1/rules", "/api/v1/scrape_pools"] {
             wait::until(path, LIMIT, || async {
                 let text = client.get(path, &[]).await.map_err(|error| error.to_string())?.text();
                 if text.contains(name) { Ok(()) } else { Err(text) }
@@ -202,10 +197,19 @@ async fn the_files_of_a_node_that_joins_are_in_force_only_once_they_change() -> 
         }
         anyhow::Ok(())
     };
-    in_force_after_reload(cluster.client(1), "established").await?;
+    until_in_force(cluster.client(1), "established").await?;
     let joined = cluster.join(1).await?;
-    in_force_after_reload(cluster.client(joined), "established").await?;
-    write(2, "edited")?;
-    in_force_after_reload(cluster.client(joined), "edited").await?;
+    wait::until("the new node to read both files", LIMIT, || async {
+        let lines = cluster.log_lines("this new node's files differ").map_err(|error| error.to_string())?;
+        if lines.len() >= 2 { Ok(()) } else { Err(format!("{lines:?}")) }
+    })
+    .await?;
+    until_in_force(cluster.client(joined), "established").await?;
+    wait::until("a reload", LIMIT, || async {
+        let answer = cluster.client(joined).post("/-/reload", &[], "").await.map_err(|error| error.to_string())?;
+        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+    })
+    .await?;
+    until_in_force(cluster.client(1), "its_own").await?;
     cluster.finish()
 }

@@ -2,7 +2,7 @@
 //!
 //! `tern/published/NAME` records a digest of what each node published last, and a node publishes only files that differ from its own record.
 //! So the files that were edited last are in force, and a node that restarts with old files does not roll them back.
-//! Nor does a node that joins: its first files are only recorded. Otherwise replacing a node would remove every rule and scrape job that
+//! Nor does a node that joins: its first files are only recorded, until it is reloaded. Otherwise replacing a node would remove every rule and scrape job that
 //! its files lack.
 
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ impl Publisher {
 
     /// Calls `read` on a blocking thread and publishes the result. The error has one line for each problem.
     pub async fn reload<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Send + 'static) -> Result<(), String> {
-        self.record(self.read_and_publish(read).await)
+        self.record(self.read_and_publish(read, Occasion::Reload).await)
     }
 
     /// Like [`Self::reload`], but waits for the cluster to form, and retries while there is no quorum.
@@ -75,7 +75,7 @@ impl Publisher {
             while !(self.node.hears_majority() && self.node.meta().is_bootstrapped()) {
                 tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
             }
-            match self.read_and_publish(read.clone()).await {
+            match self.read_and_publish(read.clone(), Occasion::Start).await {
                 result @ (Ok(()) | Err(StoreError::Refused(_))) => return drop(self.record(result)),
                 Err(error) => tracing::debug!(files = self.name, %error, "publish the configuration"),
             }
@@ -96,11 +96,15 @@ impl Publisher {
         result
     }
 
-    async fn read_and_publish<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Send + 'static) -> Result<(), StoreError> {
+    async fn read_and_publish<C: ConfigFiles>(
+        &self,
+        read: impl FnOnce() -> Result<C, String> + Send + 'static,
+        occasion: Occasion,
+    ) -> Result<(), StoreError> {
         let reading = spawn_blocking(move || read().and_then(|files| Ok((digest(&files.content()?), files))));
         let (digest, files) = reading.await.unwrap_or_else(|error| Err(error.to_string())).map_err(StoreError::Refused)?;
         for attempt in 1.. {
-            match self.publish(&files, &digest).await {
+            match self.publish(&files, &digest, occasion).await {
                 Err(StoreError::Conflict(_)) if attempt < ATTEMPTS => {}
                 Err(error) => return Err(error),
                 Ok(()) => break,
@@ -109,7 +113,7 @@ impl Publisher {
         if files.problems().is_empty() { Ok(()) } else { Err(StoreError::Refused(files.problems().join("\n"))) }
     }
 
-    async fn publish(&self, files: &impl ConfigFiles, digest: &str) -> Result<(), StoreError> {
+    async fn publish(&self, files: &impl ConfigFiles, digest: &str, occasion: Occasion) -> Result<(), StoreError> {
         let (node, key) = (&*self.node, format!("tern/published/{}", self.name));
         let kv = store::read(node, store::deadline()).await?;
         if !node.meta().is_bootstrapped() {
@@ -117,19 +121,21 @@ impl Publisher {
         }
         let mut digests: BTreeMap<NodeId, String> = store::json(&kv, &key).unwrap_or_default();
         let is_newcomer = !digests.contains_key(&node.id()) && node.meta().member(node.id()).is_none_or(|own| !own.token.is_empty());
-        if is_newcomer && (digest.is_empty() || digests.values().any(|other| !other.is_empty())) {
-            digests.insert(node.id(), digest.to_owned());
+        let is_start = occasion == Occasion::Start;
+        if is_newcomer && is_start && (digest.is_empty() || digests.values().any(|other| !other.is_empty())) {
+            digests.insert(node.id(), if digest.is_empty() { String::new() } else { format!("{NOT_PUBLISHED}{digest}") });
             Epoch::of(&kv, &key).advance(node, &digests, Vec::new(), store::deadline()).await?;
             if !digest.is_empty() && !real_changes(files, &kv).is_ok_and(|changes| changes.is_empty()) {
                 tracing::warn!(
                     files = self.name,
                     "this new node's files differ from the cluster's configuration, which stays in force; give all nodes the same \
-                     files, and reload one whose files have changed"
+                     files, or reload this node to put its own in force"
                 );
             }
             return Ok(());
         }
-        if digests.get(&node.id()).map_or("", String::as_str) == digest {
+        let recorded = digests.get(&node.id()).map_or("", String::as_str);
+        if recorded == digest || (is_start && recorded.strip_prefix(NOT_PUBLISHED) == Some(digest)) {
             return Ok(());
         }
         let changes = real_changes(files, &kv).map_err(StoreError::Refused)?;
@@ -145,6 +151,16 @@ impl Publisher {
         Ok(())
     }
 }
+
+/// Why a node reads its files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    Start,
+    Reload,
+}
+
+/// Stands before the digest of the files with which a node has joined. A restart leaves them unpublished; a reload publishes them.
+const NOT_PUBLISHED: &str = "joined:";
 
 /// The changes of `files` without those that change nothing: a new version of a key restarts whatever follows it.
 fn real_changes(files: &impl ConfigFiles, kv: &Kv) -> Result<Vec<KvChange>, String> {

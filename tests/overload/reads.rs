@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tern_jepsen::client::{Answer, Client};
 use tern_jepsen::cluster::Cluster;
-use tern_jepsen::remote_read::{CONTENT_TYPE, Match, Query, encode_request};
+use tern_jepsen::remote_read::{CONTENT_TYPE, Match, Query, decode_frames, encode_request, series_of_frames};
 
 use super::attention::{Watch, peak_mib};
 use crate::support::*;
@@ -183,6 +183,11 @@ async fn a_long_series_is_exported_and_federated_once() -> TestResult {
     }
     assert!(exported == [&times[..], &times[..1]].concat(), "{} samples", exported.len());
     assert_eq!(client.get("/federate", &selectors[..1]).await?.text(), format!("# TYPE long untyped\nlong{{instance=\"\"}} 1 {last_ms}\n"));
+    // Prometheus takes each frame for a series.
+    let query = Query { start_ms: 0, end_ms: last_ms, matchers: vec![(Match::Equal, "__name__", "long")] };
+    let streamed = client.post("/api/v1/read", &[("content-type", CONTENT_TYPE)], encode_request(&[query], &[1])).await?;
+    let frames = decode_frames(&streamed.body)?;
+    assert_eq!((frames.len(), series_of_frames(&frames, 0)?[0].samples.len()), (1, times.len()));
     cluster.finish()?;
     Ok(())
 }
