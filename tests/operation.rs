@@ -175,7 +175,7 @@ async fn a_closed_pipe_changes_no_exit_code_and_a_full_disk_is_an_error() -> Tes
 }
 
 #[tokio::test]
-async fn the_files_of_a_node_that_joins_are_in_force_only_once_they_change() -> TestResult {
+async fn the_files_of_a_node_that_joins_are_in_force_only_after_a_reload() -> TestResult {
     let folder = tempfile::tempdir()?;
     let write = |node: u64, name: &str| {
         let rules = format!("groups: [{{name: {name}, rules: [{{record: a, expr: vector(1)}}]}}]");

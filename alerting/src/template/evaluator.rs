@@ -235,7 +235,7 @@ impl<'a> Evaluator<'a> {
                 };
                 let owner = self.owner(scope, first, fields, dot)?;
                 let arguments = self.arguments(scope, &command.arguments, dot, piped)?;
-                field(&owner, last, &arguments).map_err(|why| failure(scope, first.place, why))
+                self.field(&owner, last, &arguments).map_err(|why| failure(scope, first.place, why))
             }
         }
     }
@@ -282,7 +282,7 @@ impl<'a> Evaluator<'a> {
             OperandKind::Pipeline(inner) => self.level(scope, operand.place, |scope| self.pipeline(scope, inner, dot))?,
         };
         for name in fields {
-            value = field(&value, name, &[]).map_err(|why| failure(scope, operand.place, why))?;
+            value = self.field(&value, name, &[]).map_err(|why| failure(scope, operand.place, why))?;
         }
         Ok(value)
     }
@@ -291,7 +291,17 @@ impl<'a> Evaluator<'a> {
         let function = self.templates.functions.get(name).ok_or_else(|| format!("function \"{name}\" not defined"))?;
         let expand = |text: &str| self.expand(text);
         let call = Call { name, arguments, context: self.context, data: self.data, work: self.work, expand: &expand };
-        let value = function(&call).map_err(|why| format!("error calling {name}: {why}"))?;
+        self.counted(function(&call).map_err(|why| format!("error calling {name}: {why}"))?)
+    }
+
+    /// A field shares its text; a method with arguments, and `String`, make a new one.
+    fn field(&self, owner: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
+        let value = field(owner, name, arguments)?;
+        if arguments.is_empty() && name != "String" { Ok(value) } else { self.counted(value) }
+    }
+
+    /// Checks a value that was just made against the limits, and charges it.
+    fn counted(&self, value: Value) -> Result<Value, String> {
         if value.depth() > VALUE_DEPTH_MAX {
             return Err(format!("more than {VALUE_DEPTH_MAX} lists and maps inside each other"));
         }

@@ -164,17 +164,23 @@ struct Directive {
     precision: Option<usize>,
 }
 
+/// Verbs with an index in one format. Each reads its argument again, and may write nothing.
+const INDEXED_MAX: usize = 100;
+
 /// `fmt.Sprintf`. Mismatched arguments are reported in the output, as in Go: `%!d(string=hi)`.
 pub fn sprintf(format: &str, arguments: &[Value], bytes_max: usize) -> Result<String, TooLong> {
     let mut out = Bounded::new(bytes_max);
-    let (mut next, mut is_reordered) = (0, false);
+    let (mut next, mut indexed) = (0, 0);
     let mut rest = format;
     while let Some((before, behind)) = rest.split_once('%') {
         out.push(before)?;
         let (directive, behind) = directive(behind, arguments, &mut next);
         // `%[2]s` takes the second argument, and the following verbs go on from there.
         let index = argument_index(behind).filter(|(at, _)| *at < arguments.len());
-        is_reordered |= index.is_some();
+        indexed += usize::from(index.is_some());
+        if indexed > INDEXED_MAX {
+            return Err(TooLong);
+        }
         let (at, behind) = index.unwrap_or((next, behind));
         next = at;
         let Some(verb) = behind.chars().next() else {
@@ -194,7 +200,7 @@ pub fn sprintf(format: &str, arguments: &[Value], bytes_max: usize) -> Result<St
         next += 1;
     }
     out.push(rest)?;
-    if next < arguments.len() && !is_reordered {
+    if next < arguments.len() && indexed == 0 {
         out.push("%!(EXTRA ")?;
         for (index, argument) in arguments[next..].iter().enumerate() {
             out.push(if index > 0 { ", " } else { "" })?;

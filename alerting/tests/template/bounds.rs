@@ -10,6 +10,8 @@ fn what_would_not_end_is_ended() {
         ("{{ define \"t\" }}{{ template \"t\" }}{{ end }}{{ template \"t\" }}", "does \"t\" call itself?"),
         ("{{ range 100000 }}{{ range 100000 }}{{ end }}{{ end }}", "steps"),
         ("{{ $x := \"aaaaaaaaaa\" }}{{ range 100 }}{{ $x = print $x $x }}{{ end }}", "is longer than"),
+        ("{{ $x := \"x\" }}{{ range 30 }}{{ $x = (toTime 0).AppendFormat $x $x }}{{ end }}", "is longer than"),
+        ("{{ $f := \"%.0[1]s\" }}{{ range 10 }}{{ $f = print $f $f }}{{ end }}{{ printf $f \"a\" }}", "is longer than"),
         ("{{ $x := args 1 }}{{ range 100000 }}{{ $x = args $x $x }}{{ end }}", "inside each other"),
         ("{{ $x := args 1 }}{{ range 40 }}{{ $x = args $x $x }}{{ end }}{{ $x }}", "is longer than"),
         ("{{ range 1000 }}{{ printf \"%9999d\" 1 }}{{ end }}", "is longer than"),

@@ -113,17 +113,18 @@ impl Filter {
         let passes = |rule: &Rule| {
             self.is_alert.is_none_or(|is_alert| is_alert == rule.definition.is_alert())
                 && is_named(&self.names, &rule.definition.name)
-                && (self.selectors.is_empty() || self.selectors.iter().any(|selector| has_labels(rule, selector)))
+                && (self.selectors.is_empty() || has_labels(rule, &self.selectors))
         };
         group.rules.iter().enumerate().filter(|(_, rule)| passes(rule)).map(|(index, _)| index).collect()
     }
 }
 
-fn has_labels(rule: &Rule, selector: &[Matcher]) -> bool {
+fn has_labels(rule: &Rule, selectors: &[Vec<Matcher>]) -> bool {
     // As they are shown: otherwise a reader could guess a secret, one character after the other.
     let mut labels = rule.definition.labels.clone();
     shown::hide_address(&mut labels);
-    selector.iter().all(|matcher| matcher.matches(labels.get(&*matcher.name).map_or("", String::as_str)))
+    let passes = |matcher: &Matcher| matcher.matches(labels.get(&*matcher.name).map_or("", String::as_str));
+    selectors.iter().any(|selector| selector.iter().all(passes))
 }
 
 /// Pagination of rule groups.

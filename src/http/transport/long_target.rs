@@ -35,17 +35,25 @@ pub struct QueryInBody {
 pub struct Rest {
     bytes: Vec<u8>,
     blocks: Vec<SemaphorePermit<'static>>,
+    /// How many bytes were pushed, dropped ones included.
+    pushed: usize,
     /// Set when a byte had to be dropped.
     refusal: Option<(StatusCode, &'static str)>,
 }
 
 impl Rest {
     pub fn push(&mut self, byte: u8) {
+        self.pushed += 1;
         if self.refusal.is_none()
             && let Err(refusal) = self.make_room().map(|()| self.bytes.push(byte))
         {
-            *self = Rest { refusal: Some(refusal), ..Rest::default() };
+            *self = Rest { pushed: self.pushed, refusal: Some(refusal), ..Rest::default() };
         }
+    }
+
+    /// Whether the target is so long that the connection is closed without waiting for its end.
+    pub fn is_endless(&self) -> bool {
+        self.pushed > 3 * REST_BYTES_MAX
     }
 
     fn make_room(&mut self) -> Result<(), (StatusCode, &'static str)> {
@@ -87,7 +95,7 @@ impl LongTargets {
 }
 
 /// Makes the whole query string the body of `request`.
-pub fn complete(request: &mut Request, Rest { mut bytes, blocks, refusal }: Rest) -> Result<(), PlainFailure> {
+pub fn complete(request: &mut Request, Rest { mut bytes, blocks, refusal, .. }: Rest) -> Result<(), PlainFailure> {
     if let Some((status, text)) = refusal {
         return Err(PlainFailure::new(status, text));
     }

@@ -45,6 +45,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for EscapedTargets<S> {
             let unchanged = before + this.framing.pass(&buffer.filled()[before..]);
             this.waiting = this.framing.escape(&buffer.filled()[unchanged..]).into();
             buffer.set_filled(unchanged);
+            if this.framing.rest.as_ref().is_some_and(Rest::is_endless) {
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "the URL is too long")));
+            }
         }
         let bytes = this.waiting.len().min(buffer.remaining());
         buffer.put_slice(&this.waiting[..bytes]);

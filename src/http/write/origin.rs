@@ -31,7 +31,12 @@ pub async fn track(State(app): State<Arc<App>>, mut request: Request, next: Next
     if !is_final(response.status()) || origin.last_refusal(Duration::MAX).is_some() {
         return response;
     }
-    record(&app, &origin, response).await
+    let cause = match response.status() {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RefusalCause::Denied,
+        StatusCode::PAYLOAD_TOO_LARGE => RefusalCause::TooLarge,
+        _ => RefusalCause::Malformed,
+    };
+    record(&app, &origin, cause, response).await
 }
 
 /// Middleware around all routes: records the writes that do not pass the gate, as for lack of an account or for another tenant.
@@ -48,7 +53,8 @@ pub async fn track_denied(State(app): State<Arc<App>>, request: Request, next: N
     if !is_final(response.status()) || response.extensions().get::<Admitted>().is_some() {
         return response;
     }
-    record(&app, &origin, response).await
+    // Anybody can cause these. The record keeps few entries of this cause, so that strangers do not push out those of real senders.
+    record(&app, &origin, RefusalCause::Denied, response).await
 }
 
 /// The protocol of each route that takes samples.
@@ -78,14 +84,9 @@ fn is_final(status: StatusCode) -> bool {
 }
 
 /// Records a request with the text of its response as the example.
-async fn record(app: &App, origin: &Origin, response: Response) -> Response {
+async fn record(app: &App, origin: &Origin, cause: RefusalCause, response: Response) -> Response {
     let status = response.status();
     let (response, body) = with_body(response).await;
-    let cause = match status {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RefusalCause::Denied,
-        StatusCode::PAYLOAD_TOO_LARGE => RefusalCause::TooLarge,
-        _ => RefusalCause::Malformed,
-    };
     app.writer.refusals().record_request(origin, cause, &format!("{status}: {}", String::from_utf8_lossy(&body).trim()));
     response
 }
