@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy};
-use tern_storage::histogram::{Counts, Histogram, ResetHint, Span};
 use tern_storage::keys::BUCKET_MS;
 use tern_storage::{Engine, EngineOptions, HashKey, MemoryDisk, Shard, SnapshotImport, labels};
 
@@ -150,20 +149,9 @@ fn a_day_with_a_very_dense_series_keeps_its_buckets() {
     let (_engine, shard) = open(&MemoryDisk::new(), options());
     write_day(&shard);
     shard.compact_day(DAY, &|| true).unwrap();
-    // More than four million buckets in the day.
-    let histogram = Histogram {
-        reset_hint: ResetHint::Unknown,
-        schema: 8,
-        zero_threshold: 0.0,
-        sum: 0.0,
-        counts: Counts::Integer { count: 0, zero_count: 0, positive: vec![0; 1000], negative: vec![] },
-        positive_spans: vec![Span { offset: 0, length: 1000 }],
-        negative_spans: vec![],
-        custom_values: vec![],
-    };
-    let (mut builder, encoded) = (BatchBuilder::new(ConflictPolicy::Reject), histogram.encoded());
-    (0..4300).for_each(|at| builder.push_histogram(1, DAY * DAY_MS + 1 + at * 20_000, &encoded));
-    assert_eq!(apply(&shard, &mut builder), (4300, 0));
+    let (mut builder, samples) = (BatchBuilder::new(ConflictPolicy::Reject), 4 << 20);
+    (0..samples).for_each(|at| builder.push(1, DAY * DAY_MS + 1 + at * 20, 1.0));
+    assert_eq!(apply(&shard, &mut builder), (samples as u64, 0));
     seal(&shard);
     assert_eq!((shard.compact_day(DAY, &|| true).unwrap(), shard.tables().len()), (0, 13));
 }
