@@ -310,6 +310,8 @@ written=$(ask "$counted" "$now") || fail "no samples are there to be backed up"
 documented deploy/README.md 'tern backup' >/dev/null
 step "the samples are backed up"
 
+# The new cluster has other passwords, and `tern admin status` would rightly report that Prometheus is denied.
+ip netns pids tern-operator | xargs -r kill -KILL
 for host in 1 2 4; do on "$host" 'systemctl disable --now tern; rm -rf /var/lib/tern/* /etc/tern/*'; done
 mv "$lab/tern-cluster" "$lab/destroyed"
 operator tern init "${names[1]}" "${names[2]}" "${names[4]}" >"$lab/said"

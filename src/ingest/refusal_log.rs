@@ -59,10 +59,13 @@ pub struct RefusalLog {
     state: Mutex<State>,
 }
 
+/// By protocol, sender and cause.
+type EntriesOfClient = HashMap<(Protocol, String, RefusalCause), Entry>;
+
 #[derive(Default)]
 struct State {
     /// Denied requests share the key `None`, so that strangers with many addresses cannot push out the entries of others.
-    entries: HashMap<Option<Client>, HashMap<(Protocol, String, RefusalCause), Entry>>,
+    entries: HashMap<Option<Client>, EntriesOfClient>,
     /// The numbers of samples and of requests.
     totals: BTreeMap<(Protocol, RefusalCause), (u64, u64)>,
     /// The current minute since the Unix epoch, and the number of lines logged in it.
