@@ -1,9 +1,9 @@
 //! Replicas that could come to differ: nodes restored from copies of different ages, and days that are rolled up at different moments.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use serde_json::Value;
 use tern_jepsen::cluster::{Cluster, Ground};
 use tern_jepsen::wait;
@@ -168,14 +168,12 @@ async fn a_replica_that_rolls_up_later_deletes_and_imports_the_same() -> TestRes
     }
     cluster.set_arguments(&arguments("15d"));
     restart(&mut cluster, &[1, 2]).await?;
-    // After the retention was shortened, the leader waits ten minutes for a missing replica, whose disk may be full.
-    let (deadline, mut minutes) = (Instant::now() + LIMIT, 0);
-    while !has_logged(&cluster, 1, "rolled up old samples") {
-        ensure!(Instant::now() < deadline, "node 1 has not rolled up after {minutes} minutes of its clock");
-        minutes += 11;
-        cluster.numbers().into_iter().try_for_each(|node| cluster.set_clock(node, &format!("+{minutes}m x1.0")))?;
+    // After the retention was shortened, the leader waits a minute for a missing replica, whose disk may be full.
+    for minutes in 1..=3 {
         wait::pace(Duration::from_secs(2)).await;
+        cluster.numbers().into_iter().try_for_each(|node| cluster.set_clock(node, &format!("+{minutes}m x1.0")))?;
     }
+    wait_logged(&cluster, 1, "rolled up old samples").await?;
     let rolled = cluster.client(1).number(query, noon as f64).await?;
     assert!(raw.zip(rolled).is_some_and(|(raw, rolled)| (raw - rolled).abs() < 1e-6), "{raw:?} became {rolled:?}");
     let cut = cluster.client(1).number("increase(x[10m])", (start + 72 * 60) as f64).await?;

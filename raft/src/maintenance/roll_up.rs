@@ -36,13 +36,23 @@ const SETTLED_MS: i64 = 3_600_000;
 /// The days of one entry have raw samples of at most this part of the smallest free room. The disk may be full before the next are ordered.
 const ORDERED_PART: u64 = 8;
 /// After the retention was shortened, a replica that does not answer is waited for so long: it is being restarted, and may be the full one.
-const RESTART_MS: i64 = 600_000;
+/// A start with ten million series takes a fifth of this.
+const RESTART_MS: i64 = 60_000;
+
+/// What this process has seen of a shard's replicas.
+#[derive(Default)]
+struct SeenReplicas {
+    /// Whether one had a full disk. It stays set, or the later days would use up the room that the first have freed.
+    was_full: bool,
+    /// Since when old days have been waiting for one that does not answer, in Unix milliseconds.
+    absent_since_ms: Option<i64>,
+}
 
 /// Runs until the node closes.
 pub async fn run(context: Arc<NodeContext>) {
     let mut pause = INTERVAL;
     let mut merges = true;
-    let mut was_full_by_shard: BTreeMap<u32, bool> = BTreeMap::new();
+    let mut seen_by_shard: BTreeMap<u32, SeenReplicas> = BTreeMap::new();
     while context.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         pause = INTERVAL;
         let is_full = room(&context).is_some();
@@ -54,9 +64,9 @@ pub async fn run(context: Arc<NodeContext>) {
             }
         }
         for shard in context.common.engine.shards() {
-            let was_full = was_full_by_shard.entry(shard.id()).or_default();
-            *was_full |= is_full;
-            context.closing.run_until_cancelled(propose_old_days(&context, &shard, was_full)).await;
+            let seen = seen_by_shard.entry(shard.id()).or_default();
+            seen.was_full |= is_full;
+            context.closing.run_until_cancelled(propose_old_days(&context, &shard, seen)).await;
             if !shard.is_to_roll_up() {
                 continue;
             }
@@ -80,10 +90,7 @@ fn room(context: &NodeContext) -> Option<u64> {
 
 /// On the shard's leader: proposes the days that are past the retention of this node and of a majority of the replicas, so that a wrong
 /// `storage.retention` on one node does not delete the raw samples of the others. `None` when nothing was proposed.
-///
-/// `was_full`: whether this process has seen a full replica of this shard. It stays set, or the later days would use up the room that
-/// the first have freed.
-async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, was_full: &mut bool) -> Option<()> {
+async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, seen: &mut SeenReplicas) -> Option<()> {
     let group = context.groups.get(group_of(shard.id())).filter(|group| group.leads())?;
     let old_days = |now_ms: i64, age_ms: i64| Some(shard.raw_days_before(first_kept(now_ms, age_ms))).filter(|days| !days.is_empty());
     let own_ms = context.common.engine.roll_up_after_ms()?;
@@ -100,13 +107,14 @@ async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, was_fu
     let mut finest = Some(Resolution::FiveMinutes);
     let following: Vec<&wire::NodeStatus> = replicas.into_iter().filter(|status| follows(&group, status)).collect();
     let free = following.iter().filter_map(|status| status.disk_free_bytes).min().unwrap_or(u64::MAX);
-    *was_full |= following.iter().any(|status| status.disk_full);
+    seen.was_full |= following.iter().any(|status| status.disk_full);
     let is_shortened = days[0] < first_kept(shortened_ms, own_ms);
     let is_known = following.iter().filter(|status| status.disk_free_bytes.is_some()).count() == voters.len();
-    if is_shortened && !is_known && !*was_full && now_ms < shortened_ms.saturating_add(RESTART_MS) {
+    seen.absent_since_ms = (is_shortened && !is_known).then(|| seen.absent_since_ms.unwrap_or(now_ms).min(now_ms));
+    if !seen.was_full && seen.absent_since_ms.is_some_and(|since_ms| now_ms - since_ms < RESTART_MS) {
         return None;
     }
-    if is_shortened && *was_full {
+    if is_shortened && seen.was_full {
         days.truncate(1);
         let (measured, day, closing) = (Arc::clone(shard), days[0], context.closing.clone());
         let bytes = blocking(move || measured.day_bytes(day, now_ms, &|| !closing.is_cancelled())).await.ok()?;
