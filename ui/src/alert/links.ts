@@ -1,12 +1,15 @@
-// Notifications and people's templates link to places of Alertmanager's page: `#/alerts?filter={…}`, `#/silences/new?filter={…}`.
+// Notifications and people's templates link to places of Alertmanager's page: `#/alerts?filter={…}&receiver=…`, `#/silences/ID`,
+// `#/silences/new?filter={…}`.
 import {to} from '../address.ts'
 
 /** The same place on this page; null when the fragment names none. */
 export function placeOf(fragment: string): string | null {
   const [, place, rest, search] = /^#\/(alerts|silences|status)([^?]*)\??(.*)$/.exec(fragment) ?? []
   if (!place) return null
-  const filter = (new URLSearchParams(search).get('filter') ?? '').trim().replace(/^\{|\}$/g, '')
+  const query = new URLSearchParams(search)
+  const filter = (query.get('filter') ?? '').trim().replace(/^\{|\}$/g, '')
   if (rest === '/new') return to('alerts', {tab: 'silences', silence: filter})
   const matchers = [...filter.matchAll(/[\w.]+(?:=~|!~|!=|=)"(?:[^"\\]|\\.)*"/g)].map(([matcher]) => matcher)
-  return place === 'status' ? to('cluster') : to('alerts', {tab: place === 'silences' ? place : null, f: matchers})
+  if (place === 'silences') return to('alerts', {tab: place, f: matchers, id: rest!.split('/')[1] || null})
+  return place === 'status' ? to('cluster') : to('alerts', {f: matchers, receiver: query.get('receiver') || null})
 }

@@ -1,7 +1,7 @@
 // Alerts: what fires, what fired, and the tabs about rules, silences and routes.
 import {useEffect, useState} from 'preact/hooks'
 
-import {change, params, path, to} from '../address.ts'
+import {change, params, path, to, withParams} from '../address.ts'
 import {type Alert, alerting, alertingFault, useAlerting} from '../alert/alerts.ts'
 import {type Episode, history} from '../alert/history.ts'
 import {AlertRows} from '../alert/rows.tsx'
@@ -28,13 +28,15 @@ export function Alerts() {
   if (!state) return <><h1>Alerts</h1>{fault || <p class="faint">…</p>}</>
   if (id) return <Way key={id} id={id} />
   const tab = (params.value.get('tab') ?? 'alerts') as Tab
+  const receiver = params.value.get('receiver')
   return <>
     <h1 class="hidden">Alerts</h1>
     <Choice name="Show" value={tab} onChange={tab => change({tab: tab === 'alerts' ? null : tab})}
       options={[['alerts', 'Alerts'], ['rules', 'Rules'], ['silences', 'Silences'], ['routes', 'Routes']]} />
     {fault}
     {state.fault && <Notice state="warning">The alert manager does not answer: {state.fault} What the rules say is shown.</Notice>}
-    {tab === 'alerts' && <Active alerts={state.alerts.filter(alert => passes(alert.labels))} />}
+    {tab === 'alerts' && receiver && <p>Only the current alerts for the receiver {receiver}. <a href={withParams({receiver: null})}>Show all</a></p>}
+    {tab === 'alerts' && <Active isAll={!receiver} alerts={state.alerts.filter(alert => passes(alert.labels) && (!receiver || alert.receivers.includes(receiver)))} />}
     {tab === 'rules' && <Rules />}
     {tab === 'silences' && <Silences />}
     {tab === 'routes' && <Routes />}
@@ -44,17 +46,17 @@ export function Alerts() {
 const MUTED: Alert['state'][] = ['acknowledged', 'silenced', 'inhibited', 'muted']
 const DAY_MS = 86400e3
 
-function Active({alerts}: {alerts: Alert[]}) {
+function Active({alerts, isAll}: {alerts: Alert[], isAll: boolean}) {
   const [past, setPast] = useState<Episode[] | null>(null)
   useEffect(() => { history([], Date.now() - DAY_MS).then(setPast, () => {}) }, [changes.value])
-  const over = past?.filter(episode => episode.endsAt && passes(episode.labels)) ?? []
+  const over = past?.filter(episode => isAll && episode.endsAt && passes(episode.labels)) ?? []
   const part = (title: string, states: Alert['state'][]) => {
     const own = alerts.filter(alert => states.includes(alert.state))
     return own.length > 0 && <section class="panel"><h2>{own.length} {title}</h2><AlertRows alerts={own} /></section>
   }
   const isQuiet = !alerts.some(alert => alert.state === 'firing')
   return <>
-    {isQuiet && <Notice state="ok">No alerts fire.{over[0] && <> Last: <a href={to(`alerts/${over[0].fingerprint}`)}>{over[0].labels.alertname}</a>,
+    {isQuiet && <Notice state="ok">No alerts fire{isAll ? '' : ' for it'}.{over[0] && <> Last: <a href={to(`alerts/${over[0].fingerprint}`)}>{over[0].labels.alertname}</a>,
       resolved {agoText(Date.parse(over[0].endsAt!))}.</>}</Notice>}
     {part('firing', ['firing'])}{part('pending', ['pending'])}{part('that nobody is told of', MUTED)}
     {over.length > 0 && <section class="panel"><h2>{over.length} resolved in the last 24 hours</h2>

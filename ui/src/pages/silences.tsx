@@ -1,7 +1,7 @@
 // Silences: what each mutes now, and those that were forgotten.
 import {useState} from 'preact/hooks'
 
-import {change, params} from '../address.ts'
+import {change, params, withParams} from '../address.ts'
 import {alerting, refresh} from '../alert/alerts.ts'
 import {SilenceForm} from '../alert/silence-form.tsx'
 import {type Silence, endSilence, isAcknowledgement, matcherText} from '../alert/silences.ts'
@@ -13,7 +13,9 @@ import {dateTimeText, durationText} from '../parts/time.ts'
 const DAY_MS = 86400e3
 
 export function Silences() {
-  const {silences, alerts} = alerting.value!
+  const {silences: all, alerts} = alerting.value!
+  const id = params.value.get('id')
+  const silences = id ? all.filter(silence => silence.id === id) : all
   const [shown, setShown] = useState<Silence | 'new' | null>(null)
   const [fault, setFault] = useState('')
   const [current, over] = [silences.filter(silence => silence.status.state !== 'expired'), silences.filter(silence => silence.status.state === 'expired')]
@@ -38,11 +40,12 @@ export function Silences() {
     </tr>)}</tbody>
   </table></div>
   return <>
-    <div class="row"><p>{current.length ? `${current.length} silence${current.length > 1 ? 's' : ''}.` : 'There are no silences.'}</p>
+    <div class="row"><p>{id ? <>{silences.length ? 'Only the silence' : 'There is no silence'} {id}. <a href={withParams({id: null})}>Show all</a></>
+      : current.length ? `${current.length} silence${current.length > 1 ? 's' : ''}.` : 'There are no silences.'}</p>
       <span class="space" /><Button class="main" off={whyNoWrite.value} onClick={() => setShown('new')}>New silence</Button></div>
     {fault && <Notice state="critical">{fault}</Notice>}
     {current.length > 0 && <section class="panel">{table(current, false)}</section>}
-    {over.length > 0 && <details class="panel"><summary>{over.length} ended in the last 5 days</summary>{table(over, true)}</details>}
+    {over.length > 0 && <details class="panel" open={!!id || undefined}><summary>{over.length} ended in the last 5 days</summary>{table(over, true)}</details>}
     {params.value.has('silence') && <SilenceForm wanted={params.value.get('silence')!} onClose={() => change({silence: null}, 'replace')} />}
     {shown && <SilenceForm silence={shown === 'new' ? undefined : shown} onClose={() => setShown(null)} />}
   </>
