@@ -9,12 +9,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lettre::address::Envelope;
 use lettre::transport::smtp::authentication::{Credentials, Mechanism as Offered};
-use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
+use lettre::transport::smtp::client::AsyncSmtpConnection;
 use lettre::transport::smtp::extension::ClientId;
 use tokio::net::TcpStream;
 
 use super::client_config::tls_config;
-use super::mail_tls;
+use super::mail_session;
 use super::secret_files::SecretFiles;
 use crate::web_client::destinations::Destinations;
 
@@ -35,16 +35,15 @@ async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Dest
     let port = mail.port.parse().map_err(|_| format!("{:?} is no port of a mail server; write host:port with a number", mail.port))?;
     let addresses = destinations.resolve(&mail.host, port).await.map_err(|error| format!("look up {}: {error}", mail.host))?;
     let stream = TcpStream::connect(&addresses[..]).await.map_err(|error| format!("reach the mail server: {error}"))?;
-    let stream: Box<dyn AsyncTokioStream> = match mail.encryption {
-        Encryption::None => Box::new(stream),
-        Encryption::Implicit | Encryption::Required => Box::new(mail_tls::encrypt(stream, mail, &tls_config(tls, files)?).await?),
-    };
-    let connection = AsyncSmtpConnection::connect_with_transport(stream, &ClientId::Domain(mail.hello.clone())).await;
-    let mut connection = connection.map_err(|error| described("reach the mail server", &error))?;
+    let tls = (mail.encryption != Encryption::None).then(|| tls_config(tls, files)).transpose()?;
+    let session = mail_session::open(stream, mail, tls.as_ref()).await?;
+    let mechanisms = session.mechanisms.clone();
+    let connection = AsyncSmtpConnection::connect_with_transport(Box::new(session), &ClientId::Domain(mail.hello.clone())).await;
+    let mut connection = connection.map_err(|error| described("greet the mail server", &error))?;
     let mut deed = "hand the mail over";
     if let Some(login) = &mail.login {
         // As in Alertmanager: if the relay offers no authentication, the message is sent without it.
-        match offered(&mut connection, login, &mail.hello).await?.as_str() {
+        match mechanisms.as_str() {
             "" => deed = "hand the mail over without a login, as the server offers none (many do only with require_tls: true)",
             mechanisms => log_in(&mut connection, login, mechanisms).await?,
         }
@@ -82,20 +81,6 @@ async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms:
     answer.map(drop).map_err(|error| described("log in at the mail server", &error))
 }
 
-/// The authentication mechanisms that the server offers. The library reports only those that it knows, so EHLO is repeated for others.
-async fn offered(connection: &mut AsyncSmtpConnection, login: &Login, hello: &str) -> Result<String, String> {
-    let known = [(Offered::Plain, "PLAIN"), (Offered::Login, "LOGIN")];
-    let known = known.iter().filter(|(mechanism, _)| connection.server_info().supports_auth_mechanism(*mechanism));
-    let known: Vec<&str> = known.map(|(_, name)| *name).collect();
-    if login.secret.is_empty() && !known.is_empty() {
-        return Ok(known.join(" "));
-    }
-    let greeted = connection.command(format!("EHLO {hello}\r\n")).await.map_err(|error| described("greet the mail server", &error))?;
-    // The first line is the server's name.
-    let mechanisms = greeted.message().skip(1).find_map(|line| line.strip_prefix("AUTH ").map(|names| names.trim().to_owned()));
-    Ok(mechanisms.unwrap_or_default())
-}
-
 fn described(deed: &str, error: &lettre::transport::smtp::Error) -> String {
     format!("{deed}: {error}")
 }
@@ -118,6 +103,7 @@ mod tests {
                 (true, ".") => verdict,
                 (true, _) => continue,
                 (false, "EHLO") => greeting,
+                (false, "MAIL") if greeting.starts_with('5') && !commands.iter().any(|command| command == "HELO") => "503 greet first",
                 (false, "AUTH") => "235 welcome",
                 (false, "DATA") => "354 go on",
                 (false, _) => "250 fine",
@@ -154,6 +140,11 @@ mod tests {
         assert_eq!(send_with_password("250-relay\r\n250 STARTTLS", "250 taken").await, (Answer::MailTaken, false));
         let (answer, _) = send_with_password("250-relay\r\n250 AUTH NTLM", "250 taken").await;
         assert!(matches!(&answer, Answer::NoAnswer(cause) if cause.contains("NTLM")), "{answer:?}");
+    }
+
+    #[tokio::test]
+    async fn a_server_that_rejects_ehlo_is_greeted_with_helo() {
+        assert_eq!(send_with_password("502 not implemented", "250 taken").await, (Answer::MailTaken, false));
     }
 
     #[tokio::test]

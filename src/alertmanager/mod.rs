@@ -14,7 +14,7 @@ mod metrics;
 mod secret_files;
 mod client_config;
 mod receiver_clients;
-mod mail_tls;
+mod mail_session;
 mod mail_client;
 mod sender;
 mod configuration;
