@@ -1,6 +1,6 @@
 //! Named templates and the texts that use them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::error::TemplateError;
@@ -54,6 +54,29 @@ impl Templates {
     /// Whether there is a template of this name.
     pub fn has(&self, name: &str) -> bool {
         self.definitions.contains_key(name)
+    }
+
+    /// The templates that `template` calls, directly or through others, and that are not defined. Names in `seen` are skipped and the
+    /// others are added to it, so that many texts are checked in linear time.
+    pub fn undefined(&self, template: &Template, seen: &mut BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
+        let mut undefined = Vec::new();
+        let mut nodes: Vec<&Node> = template.definitions.values().chain([&template.main]).flat_map(|own| &own.body).collect();
+        while let Some(node) = nodes.pop() {
+            match node {
+                Node::If(choice) | Node::With(choice) => {
+                    nodes.extend(choice.cases.iter().flat_map(|(_, body)| body).chain(&choice.otherwise));
+                }
+                Node::Range { body, otherwise, .. } => nodes.extend(body.iter().chain(otherwise)),
+                Node::Template { name, .. } if !template.definitions.contains_key(name) && seen.insert(Arc::clone(name)) => {
+                    match self.definitions.get(name) {
+                        Some(definition) => nodes.extend(&definition.body),
+                        None => undefined.push(Arc::clone(name)),
+                    }
+                }
+                _ => {}
+            }
+        }
+        undefined
     }
 
     /// Reads a text. `name` is for messages.

@@ -24,6 +24,8 @@ fn valid_files_are_taken_and_print_as_valid_files() {
         let printed = config.print();
         let again = Config::parse("printed", &printed).unwrap_or_else(|error| panic!("{}: {error}\n{printed}", path.display()));
         assert_eq!(again.print(), printed, "{}", path.display());
+        let errors = config.template_errors(&default_templates([]).unwrap());
+        assert!(errors.iter().all(|error| !error.contains(".default.")), "{}: {errors:?}", path.display());
         for secret in ["mysecret", "asd132", "qwe456", "xoxb", "token123", "secret_ket", "XXXXXXXX", "xxxxxxxx"] {
             assert!(!printed.contains(secret), "{} shows {secret}:\n{printed}", path.display());
         }

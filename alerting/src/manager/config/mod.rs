@@ -16,7 +16,7 @@ mod inherit;
 pub mod integration;
 pub mod route;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde_yaml_ng::{Mapping, Value};
 use yaml::{Kind, Node, YamlError, load};
@@ -119,15 +119,16 @@ impl Config {
         std::iter::successors(self.receiver(name), |receiver| self.receiver(receiver.fallback_receiver.as_ref()?)).take(1 + FALLBACKS_MAX)
     }
 
-    /// The receivers' templates that fail to parse, with receiver and error. Alertmanager accepts such a file and fails only when it
-    /// notifies, so these are warnings.
+    /// The receivers' templates that fail to parse or call an undefined template, with receiver and error. An undefined template is listed
+    /// once. Alertmanager accepts such a file and fails only when it notifies, so these are warnings.
     pub fn template_errors(&self, templates: &Templates) -> Vec<String> {
-        let mut errors = Vec::new();
+        let (mut errors, mut seen) = (Vec::new(), BTreeSet::new());
         for receiver in &self.receivers {
-            let check = &mut |text: &str| {
-                if let Err(error) = templates.parse("text", text) {
-                    errors.push(format!("receiver {:?}: {error}", receiver.name));
-                }
+            let check = &mut |text: &str| match templates.parse("text", text) {
+                Ok(template) => errors.extend(templates.undefined(&template, &mut seen).iter().map(|name| {
+                    format!("receiver {:?}: template {name:?} not defined; correct the name, or add its file to `templates`", receiver.name)
+                })),
+                Err(error) => errors.push(format!("receiver {:?}: {error}", receiver.name)),
             };
             visit_templates(&receiver.print(), check);
         }
