@@ -25,7 +25,7 @@ pub struct Fields<'n> {
 pub struct UnknownFields {
     pub errors: Vec<YamlError>,
     /// Whether an unknown name is rather a mistake, such as a known field at the wrong level.
-    is_mistake: fn(&str) -> bool,
+    pub is_mistake: fn(&str) -> bool,
 }
 
 impl UnknownFields {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use alerting::manager::config::http::Tls;
+use alerting::manager::config::http::TlsConfig;
 use alerting::manager::receivers::exchange::Answer;
 use alerting::manager::receivers::mail::{Encryption, Login, Mail, Mechanism};
 use base64::Engine;
@@ -13,7 +13,6 @@ use lettre::transport::smtp::client::AsyncSmtpConnection;
 use lettre::transport::smtp::extension::ClientId;
 use tokio::net::TcpStream;
 
-use super::client_config::tls_config;
 use super::mail_session;
 use super::secret_files::SecretFiles;
 use crate::web_client::destinations::Destinations;
@@ -22,7 +21,7 @@ use crate::web_client::destinations::Destinations;
 const CONTENT_CODES: [&str; 3] = ["550", "552", "554"];
 
 /// Delivers one mail.
-pub async fn send(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Answer {
+pub async fn send(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Answer {
     match tokio::time::timeout(timeout, deliver(mail, tls, files, destinations)).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(cause)) => Answer::NoAnswer(cause),
@@ -30,12 +29,12 @@ pub async fn send(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Des
     }
 }
 
-async fn deliver(mail: &Mail, tls: &Tls, files: &SecretFiles, destinations: Destinations) -> Result<Answer, String> {
+async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations) -> Result<Answer, String> {
     let envelope = envelope(mail)?;
     let port = mail.port.parse().map_err(|_| format!("{:?} is no port of a mail server; write host:port with a number", mail.port))?;
     let addresses = destinations.resolve(&mail.host, port).await.map_err(|error| format!("look up {}: {error}", mail.host))?;
     let stream = TcpStream::connect(&addresses[..]).await.map_err(|error| format!("reach the mail server: {error}"))?;
-    let tls = (mail.encryption != Encryption::None).then(|| tls_config(tls, files)).transpose()?;
+    let tls = (mail.encryption != Encryption::None).then(|| files.tls_config(tls)).transpose()?;
     let session = mail_session::open(stream, mail, tls.as_ref()).await?;
     let mechanisms = session.mechanisms.clone();
     let connection = AsyncSmtpConnection::connect_with_transport(Box::new(session), &ClientId::Domain(mail.hello.clone())).await;
@@ -128,7 +127,7 @@ mod tests {
             to: vec!["b@example.org".into()],
             message: b"Subject: a\r\n\r\nb".to_vec(),
         };
-        let (tls, files, destinations) = (Tls::default(), SecretFiles::Refused, Destinations::Any);
+        let (tls, files, destinations) = (TlsConfig::default(), SecretFiles::Refused, Destinations::Any);
         let (answer, commands) =
             tokio::join!(send(&mail, &tls, &files, destinations, Duration::from_secs(60)), relay(listener, greeting, verdict));
         (answer, commands.iter().any(|command| command == "AUTH"))
@@ -195,7 +194,8 @@ mod tests {
             };
             tokio::spawn(serve(listener, tls::WebTls::open(certificate.clone(), key.clone(), None).expect("usable")));
             let answer =
-                send(&mail, &Tls { ca, ..Tls::default() }, &SecretFiles::Refused, Destinations::Any, Duration::from_secs(60)).await;
+                send(&mail, &TlsConfig { ca, ..TlsConfig::default() }, &SecretFiles::Refused, Destinations::Any, Duration::from_secs(60))
+                    .await;
             assert_eq!(answer == Answer::MailTaken, is_taken, "{answer:?}");
         }
     }

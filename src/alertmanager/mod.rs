@@ -12,7 +12,6 @@ mod reading;
 mod keys;
 mod metrics;
 mod secret_files;
-mod client_config;
 mod receiver_clients;
 mod mail_session;
 mod mail_client;

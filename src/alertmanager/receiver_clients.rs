@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alerting::manager::config::http::Http;
 use alerting::manager::receivers::exchange::{self, Answer, HttpAnswer, IDEMPOTENCY_HEADER};
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
 use parking_lot::Mutex;
 use scraping::prometheus_config::HttpConfig;
 
-use super::client_config::http_config;
 use super::secret_files::SecretFiles;
 use crate::web_client::answer::{Response, is_redirected, read_beginning};
 use crate::web_client::destinations::Destinations;
@@ -40,14 +38,14 @@ impl ReceiverClients {
     /// `None`.
     pub async fn send(
         &self,
-        http: &Http,
+        http: &HttpConfig,
         files: &SecretFiles,
         request: &exchange::Request,
         timeout: Duration,
         may_send: impl Fn() -> bool,
     ) -> Option<Answer> {
         let exchange = async {
-            let client = self.client(http_config(http, files)?);
+            let client = self.client(files.http_config(http)?);
             client.renew_token().await?;
             if !may_send() {
                 return Ok(None);
@@ -97,7 +95,8 @@ async fn read(mut response: Response) -> Result<HttpAnswer, String> {
 
 #[cfg(test)]
 mod tests {
-    use alerting::manager::config::http::{Oauth2, ProxyUrl, Tls};
+    use scraping::prometheus_config::http_config::{OAuth2, ProxyConfig, TlsConfig};
+    use scraping::prometheus_config::{FilePath, WebUrl};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -118,7 +117,7 @@ mod tests {
         (address, served)
     }
 
-    async fn send(http: &Http, request: &Request) -> Answer {
+    async fn send(http: &HttpConfig, request: &Request) -> Answer {
         let clients = ReceiverClients::new(Destinations::Notifications { allow_link_local: false });
         clients.send(http, &SecretFiles::Refused, request, Duration::from_secs(60), || true).await.expect("allowed")
     }
@@ -127,7 +126,7 @@ mod tests {
     async fn a_request_arrives_and_its_answer_comes_back() {
         let (address, served) = serve_once("HTTP/1.1 429 Slow Down\r\nRetry-After: 7\r\nContent-Length: 2\r\n\r\nno").await;
         let request = Request::json("POST", format!("http://{address}/secret"), &serde_json::json!({})).with_header("X-A", "b");
-        let Answer::Http(answer) = send(&Http::default(), &request).await else { panic!("an answer") };
+        let Answer::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
         assert_eq!((answer.status, answer.headers["retry-after"].as_str(), &answer.body[..]), (429, "7", &b"no"[..]));
         let asked = served.await.expect("served");
         assert!(asked.starts_with("POST /secret HTTP/1.1\r\n") && asked.contains("X-A: b\r\n"), "{asked}");
@@ -138,16 +137,16 @@ mod tests {
         let (address, _served) =
             serve_once("HTTP/1.1 307 There\r\nLocation: http://169.254.169.254/secret\r\nContent-Length: 0\r\n\r\n").await;
         for url in ["http://169.254.169.254/".to_string(), "http://2852039166/".to_string(), format!("http://{address}/")] {
-            let Answer::NoAnswer(cause) = send(&Http::default(), &Request::new("GET", url.clone())).await else { panic!("{url}") };
+            let Answer::NoAnswer(cause) = send(&HttpConfig::default(), &Request::new("GET", url.clone())).await else { panic!("{url}") };
             assert!(cause.contains("alertmanager.allow_link_local") && !cause.contains("secret"), "{url}: {cause}");
         }
     }
 
     #[tokio::test]
     async fn proxies_and_servers_of_tokens_are_guarded_too() {
-        let oauth2 = Oauth2 { token_url: "http://169.254.169.254/".to_owned(), ..Oauth2::default() };
-        let proxy_url = ProxyUrl("http://169.254.169.254".to_owned());
-        for http in [Http { oauth2: Some(oauth2), ..Http::default() }, Http { proxy_url, ..Http::default() }] {
+        let oauth2 = OAuth2 { token_url: WebUrl("http://169.254.169.254/".to_owned()), ..OAuth2::default() };
+        let proxy = ProxyConfig { proxy_url: WebUrl("http://169.254.169.254".to_owned()), ..ProxyConfig::default() };
+        for http in [HttpConfig { oauth2: Some(oauth2), ..HttpConfig::default() }, HttpConfig { proxy, ..HttpConfig::default() }] {
             let Answer::NoAnswer(cause) = send(&http, &Request::new("GET", "http://127.0.0.1:1/")).await else { panic!("no answer") };
             assert!(cause.contains("alertmanager.allow_link_local"), "{cause}");
         }
@@ -155,9 +154,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_configuration_that_came_over_http_names_no_files() {
-        let oauth2 = Oauth2 { client_secret_file: "/etc/passwd".to_owned(), ..Oauth2::default() };
-        let tls = Tls { key_file: "/etc/passwd".to_owned(), ..Tls::default() };
-        for http in [Http { oauth2: Some(oauth2), ..Http::default() }, Http { tls_config: Some(tls), ..Http::default() }] {
+        let oauth2 = OAuth2 { client_secret_file: FilePath("/etc/passwd".into()), ..OAuth2::default() };
+        let tls = TlsConfig { key_file: FilePath("/etc/passwd".into()), ..TlsConfig::default() };
+        for http in [HttpConfig { oauth2: Some(oauth2), ..HttpConfig::default() }, HttpConfig { tls_config: tls, ..HttpConfig::default() }]
+        {
             let Answer::NoAnswer(cause) = send(&http, &Request::new("GET", "https://127.0.0.1:1/")).await else { panic!("no answer") };
             assert!(cause.contains("cannot name files"), "{cause}");
         }
@@ -165,7 +165,7 @@ mod tests {
 
     #[tokio::test]
     async fn errors_do_not_show_the_address() {
-        let Answer::NoAnswer(cause) = send(&Http::default(), &Request::new("GET", "http://127.0.0.1:1/secret")).await else {
+        let Answer::NoAnswer(cause) = send(&HttpConfig::default(), &Request::new("GET", "http://127.0.0.1:1/secret")).await else {
             panic!("nobody listens there")
         };
         assert!(cause.contains("refused") && !cause.contains("secret"), "{cause}");

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use promql::literal::parse_duration_ms;
 use promql::time_text::format_duration_ms;
+use yaml::setting::{Context, Setting, scalar};
+use yaml::{Node, YamlError};
 
 /// Reads a duration: whole numbers with units, largest first, each unit once. `None` for anything else, and
 /// beyond 292 years.
@@ -14,6 +16,29 @@ pub fn parse(text: &str) -> Option<Duration> {
 /// Writes a duration as Prometheus does: years and weeks only if they divide it exactly.
 pub fn format(duration: Duration) -> String {
     format_duration_ms(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// The `Owner` of [`Setting`] for [`Duration`].
+pub enum PrometheusDuration {}
+
+impl Setting<PrometheusDuration> for Duration {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
+        let text = scalar(node, "a duration")?;
+        let message = || format!("expected a duration such as 15s or 1h30m (whole numbers, largest unit first), found {text:?}");
+        parse(text).ok_or_else(|| node.error(message()))
+    }
+
+    fn zero() -> Self {
+        Duration::ZERO
+    }
+
+    fn is_zero(&self) -> bool {
+        Duration::is_zero(self)
+    }
+
+    fn write(&self) -> Node {
+        Node::from_text(format(*self))
+    }
 }
 
 #[cfg(test)]

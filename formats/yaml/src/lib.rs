@@ -4,6 +4,8 @@
 //! strings until a number is requested, as in Go's YAML library (`regex: 1` is the string `1`). Duplicate keys, too deep nesting and
 //! aliases that would blow up the document are rejected.
 //!
+//! [`section!`] declares a section of a configuration, and [`http_config`] is the one that Prometheus' and Alertmanager's files share.
+//!
 //! Modules are listed bottom-up: each imports only those above it.
 
 mod error;
@@ -13,6 +15,10 @@ mod dialect;
 mod read;
 mod typed;
 mod write;
+pub mod setting;
+pub mod section;
+pub mod web_url;
+pub mod http_config;
 
 pub use dialect::decode;
 pub use error::{Position, YamlError};

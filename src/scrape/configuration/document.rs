@@ -155,7 +155,7 @@ fn plain_group(target: &PlainTarget, all: &[PlainTarget]) -> Value {
 }
 
 fn needs_signed_token(job: &ScrapeConfig) -> bool {
-    job.http_config.oauth2.as_ref().is_some_and(|oauth2| oauth2.grant_type.ends_with("jwt-bearer"))
+    job.http_config.oauth2.as_ref().is_some_and(|oauth2| oauth2.uses_jwt())
 }
 
 /// Lists the sections that are validated but ignored, with what to use instead.

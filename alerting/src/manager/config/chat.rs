@@ -1,7 +1,7 @@
 //! Receivers with Slack-style attachments: Slack, Mattermost and Rocket.Chat.
 
 use super::global::SLACK_APP_URL;
-use super::http::Http;
+use super::http::HttpConfig;
 use super::setting::{GoDuration, Secret, fine, one_of, settings, template};
 use super::url::{SecretUrl, Url};
 
@@ -9,7 +9,7 @@ settings! {
     /// `slack_configs`.
     Slack, "slack_configs", check_slack, {
         send_resolved: bool = false,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_url: Option<SecretUrl> = None,
         api_url_file: String = String::new(),
         channel: String = String::new(),
@@ -116,7 +116,7 @@ settings! {
         one_of("token_id", rocketchat.token_id.is_some(), &rocketchat.token_id_file)
     }, {
         send_resolved: bool = false,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_url: Option<Url> = None,
         token_id: Option<Secret> = None,
         token_id_file: String = String::new(),
@@ -171,7 +171,7 @@ settings! {
         one_of("webhook_url", mattermost.webhook_url.is_some(), &mattermost.webhook_url_file)
     }, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         webhook_url: Option<SecretUrl> = None,
         webhook_url_file: String = String::new(),
         channel: String = String::new(),

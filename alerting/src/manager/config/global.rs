@@ -1,6 +1,6 @@
 //! `global`: defaults for all receivers.
 
-use super::http::{Http, Tls};
+use super::http::{HttpConfig, TlsConfig};
 use super::setting::{DurationMs, Secret, one_of, settings};
 use super::url::{HostPort, SecretUrl, Url};
 
@@ -15,7 +15,7 @@ settings! {
     /// `global`.
     Global, "global", check, {
         resolve_timeout: DurationMs = DurationMs(300_000),
-        http_config: Http = Http::default(),
+        http_config: HttpConfig = HttpConfig::default(),
         smtp_from: String = String::new(),
         smtp_hello: String = "localhost".to_owned(),
         smtp_smarthost: HostPort = HostPort::default(),
@@ -42,7 +42,7 @@ settings! {
     } newer {
         jira_api_url: Option<Url> = None,
         smtp_auth_secret_file: String = String::new(),
-        smtp_tls_config: Option<Tls> = None,
+        smtp_tls_config: Option<TlsConfig> = None,
         smtp_force_implicit_tls: Option<bool> = None,
         slack_app_token: Secret = Secret::default(),
         slack_app_token_file: String = String::new(),

@@ -1,10 +1,11 @@
 //! Fills in an integration's unset fields from `global`.
 
 use serde_json::Value;
+use yaml::setting::FilePath;
 
 use super::chat::{Mattermost, RocketChat, Slack};
 use super::global::Global;
-use super::http::{Authorization, Http};
+use super::http::{Authorization, HttpConfig};
 use super::kinds::{Discord, Email, MsTeams, MsTeamsV2, Pushover, Telegram, WeChat, Webex, header_name};
 use super::services::{IncidentIo, Jira, NO_INCIDENTIO_TOKEN, OpsGenie, PAGERDUTY_DETAILS, PagerDuty, Sns, VictorOps, Webhook};
 use super::setting::{Secret, template};
@@ -15,7 +16,7 @@ pub trait Inherit {
     fn inherit(&mut self, global: &Global) -> Result<(), String>;
 
     /// Its HTTP client settings.
-    fn http(&self) -> Option<&Http>;
+    fn http(&self) -> Option<&HttpConfig>;
 }
 
 /// Implements `Inherit` for kinds with `http_config`: they inherit the global one, and then run their own step.
@@ -29,7 +30,7 @@ macro_rules! inherit {
                 Ok(())
             }
 
-            fn http(&self) -> Option<&Http> {
+            fn http(&self) -> Option<&HttpConfig> {
                 self.http_config.as_ref()
             }
         })*
@@ -51,10 +52,10 @@ inherit! {
     };
     MsTeamsV2 |teams, global| {
         if let Some(http) = &mut teams.http_config
-            && http.proxy_url.0.is_empty()
-            && !http.proxy_from_environment
+            && http.proxy.proxy_url.0.is_empty()
+            && !http.proxy.proxy_from_environment
         {
-            http.proxy_url = global.http_config.proxy_url.clone();
+            http.proxy.proxy_url = global.http_config.proxy.proxy_url.clone();
         }
         Ok(())
     };
@@ -204,7 +205,7 @@ fn inherit_slack(slack: &mut Slack, global: &Global) -> Result<(), String> {
     }
     http.authorization = Some(Authorization {
         credentials: std::mem::take(&mut slack.app_token),
-        credentials_file: std::mem::take(&mut slack.app_token_file),
+        credentials_file: FilePath(std::mem::take(&mut slack.app_token_file).into()),
         ..Authorization::default()
     });
     slack.api_url = slack.app_url.take().or_else(|| global.slack_app_url.clone()).map(SecretUrl);
@@ -245,7 +246,7 @@ impl Inherit for Email {
         Ok(())
     }
 
-    fn http(&self) -> Option<&Http> {
+    fn http(&self) -> Option<&HttpConfig> {
         None
     }
 }

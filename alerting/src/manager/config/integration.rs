@@ -5,7 +5,7 @@ use yaml::{Node, YamlError};
 
 use super::chat::{Mattermost, RocketChat, Slack};
 use super::global::Global;
-use super::http::Http;
+use super::http::HttpConfig;
 use super::inherit::Inherit;
 use super::kinds::{Discord, Email, MsTeams, MsTeamsV2, Pushover, Telegram, WeChat, Webex};
 use super::services::{IncidentIo, Jira, OpsGenie, PagerDuty, Sns, VictorOps, Webhook};
@@ -37,7 +37,7 @@ macro_rules! kinds {
             }
 
             /// Its HTTP client settings; `None` for email.
-            pub fn http(&self) -> Option<&Http> {
+            pub fn http(&self) -> Option<&HttpConfig> {
                 match self {
                     $(Settings::$kind(settings) => settings.http(),)*
                 }

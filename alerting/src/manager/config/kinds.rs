@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::http::{Http, Tls};
+use super::http::{HttpConfig, TlsConfig};
 use super::setting::{GoDuration, Secret, fine, one_of, settings, template};
 use super::url::{HostPort, SecretUrl, Url};
 
@@ -30,7 +30,7 @@ settings! {
         html: String = template("email.default.html"),
         text: String = String::new(),
         require_tls: Option<bool> = None,
-        tls_config: Option<Tls> = None,
+        tls_config: Option<TlsConfig> = None,
     } newer {
         auth_secret_file: String = String::new(),
         force_implicit_tls: Option<bool> = None,
@@ -80,7 +80,7 @@ settings! {
     /// `discord_configs`.
     Discord, "discord_configs", |discord: &Discord| webhook_url(discord.webhook_url.is_some(), &discord.webhook_url_file), {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         webhook_url: Option<SecretUrl> = None,
         title: String = template("discord.default.title"),
         message: String = template("discord.default.message"),
@@ -96,7 +96,7 @@ settings! {
     /// `msteams_configs`: Office 365 connectors, which Microsoft is retiring.
     MsTeams, "msteams_configs", |teams: &MsTeams| webhook_url(teams.webhook_url.is_some(), &teams.webhook_url_file), {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         webhook_url: Option<SecretUrl> = None,
         webhook_url_file: String = String::new(),
         title: String = template("msteams.default.title"),
@@ -110,7 +110,7 @@ settings! {
     /// `msteamsv2_configs`: workflows of Microsoft Teams.
     MsTeamsV2, "msteamsv2_configs", |teams: &MsTeamsV2| webhook_url(teams.webhook_url.is_some(), &teams.webhook_url_file), {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         webhook_url: Option<SecretUrl> = None,
         webhook_url_file: String = String::new(),
         title: String = template("msteamsv2.default.title"),
@@ -123,7 +123,7 @@ settings! {
     /// `telegram_configs`.
     Telegram, "telegram_configs", check_telegram, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_url: Option<Url> = None,
         bot_token: Secret = Secret::default(),
         chat_id: i64 = 0,
@@ -153,7 +153,7 @@ settings! {
     /// `pushover_configs`.
     Pushover, "pushover_configs", check_pushover, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         user_key: Secret = Secret::default(),
         token: Secret = Secret::default(),
         title: String = template("pushover.default.title"),
@@ -201,7 +201,7 @@ settings! {
         Ok(())
     }, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_url: Option<Url> = None,
         message: String = template("webex.default.message"),
         room_id: String = String::new(),
@@ -218,7 +218,7 @@ settings! {
         one_of("api_secret", !wechat.api_secret.is_empty(), &wechat.api_secret_file)
     }, {
         send_resolved: bool = false,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_secret: Secret = Secret::default(),
         corp_id: String = String::new(),
         message: String = template("wechat.default.message"),

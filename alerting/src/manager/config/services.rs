@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use yaml::{Kind, Node, YamlError};
 
-use super::http::Http;
+use super::http::HttpConfig;
 use super::setting::{DurationMs, GoDuration, Secret, Setting, fine, one_of, settings, template};
 use super::url::{TemplateUrl, Url};
 use crate::fields::UnknownFields;
@@ -19,7 +19,7 @@ settings! {
         one_of("url", !webhook.url.0.is_empty(), &webhook.url_file)
     }, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         url: TemplateUrl = TemplateUrl::default(),
         max_alerts: usize = 0,
     } newer {
@@ -33,7 +33,7 @@ settings! {
     /// `incidentio_configs`.
     IncidentIo, "incidentio_configs", check_incidentio, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         url: Option<Url> = None,
         url_file: String = String::new(),
         alert_source_token: Secret = Secret::default(),
@@ -68,7 +68,7 @@ settings! {
     /// `pagerduty_configs`. A `service_key` means version 1 of the Events API.
     PagerDuty, "pagerduty_configs", check_pagerduty, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         service_key: Secret = Secret::default(),
         service_key_file: String = String::new(),
         routing_key: Secret = Secret::default(),
@@ -132,7 +132,7 @@ settings! {
     /// `opsgenie_configs`.
     OpsGenie, "opsgenie_configs", |opsgenie: &OpsGenie| one_of("api_key", !opsgenie.api_key.is_empty(), &opsgenie.api_key_file), {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_key: Secret = Secret::default(),
         api_key_file: String = String::new(),
         api_url: Option<Url> = None,
@@ -175,7 +175,7 @@ settings! {
     /// `victorops_configs`, now Splunk On-Call.
     VictorOps, "victorops_configs", check_victorops, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_key: Secret = Secret::default(),
         api_key_file: String = String::new(),
         api_url: Option<Url> = None,
@@ -214,7 +214,7 @@ settings! {
         Err("must provide either a Target ARN, Topic ARN, or Phone Number for SNS config".to_owned())
     }, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_url: String = String::new(),
         sigv4: SigV4 = SigV4::default(),
         topic_arn: String = String::new(),
@@ -261,7 +261,7 @@ settings! {
         Ok(())
     }, {
         send_resolved: bool = true,
-        http_config: Option<Http> = None,
+        http_config: Option<HttpConfig> = None,
         api_url: Option<Url> = None,
         api_type: String = "auto".to_owned(),
         project: String = String::new(),

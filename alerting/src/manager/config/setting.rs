@@ -1,11 +1,11 @@
 //! Fields of the configuration: how each type is read, checked and printed.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use promql::time_text::format_duration_ms;
 use serde::Deserialize;
 use serde_yaml_ng::Value;
+pub use yaml::setting::Secret;
 use yaml::{Node, YamlError};
 
 use crate::fields::{UnknownFields, duration_ms};
@@ -112,22 +112,6 @@ pub fn one_of(name: &str, inline: bool, file: &str) -> Result<(), String> {
 /// The default text of a field: a call of the template of that name.
 pub fn template(name: &str) -> String {
     format!("{{{{ template \"{name}\" . }}}}")
-}
-
-/// A string that is never shown.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Secret(pub String);
-
-impl Secret {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(if self.is_empty() { "" } else { HIDDEN })
-    }
 }
 
 impl Setting for Secret {

@@ -4,9 +4,9 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
+use yaml::setting::{FilePath, Setting};
 
-use crate::manager::config::http::Http;
-use crate::manager::config::setting::Secret;
+use crate::manager::config::http::HttpConfig;
 use crate::manager::flush::Outcome;
 use crate::manager::labels::LabelSet;
 use crate::manager::notification::Notification;
@@ -89,28 +89,22 @@ impl<'a> Texts<'a> {
     }
 
     /// The headers that `http_config` asks for. The HTTP client adds the token of `oauth2`.
-    pub fn http_headers(&self, http: &Http) -> Result<Vec<(String, String)>, Outcome> {
+    pub fn http_headers(&self, http: &HttpConfig) -> Result<Vec<(String, String)>, Outcome> {
+        let secret = |inline: &str, file: &FilePath| self.secret(inline, &file.0.to_string_lossy());
         let mut headers = Vec::new();
         if let Some(auth) = &http.basic_auth {
-            let (user, password) = (self.secret(&auth.username, &auth.username_file)?, self.secret(&auth.password.0, &auth.password_file)?);
+            let (user, password) = (secret(&auth.username, &auth.username_file)?, secret(&auth.password.0, &auth.password_file)?);
             headers.push(("Authorization".to_owned(), format!("Basic {}", super::base64(format!("{user}:{password}").as_bytes()))));
         }
-        let none = Secret::default();
-        let bearer = http.authorization.as_ref().map(|authorization| {
-            let kind = if authorization.kind.trim().is_empty() { "Bearer" } else { authorization.kind.trim() };
-            (kind, &authorization.credentials, authorization.credentials_file.as_str())
-        });
-        let old_bearer = (!http.bearer_token.is_empty() || !http.bearer_token_file.is_empty()).then_some((
-            "Bearer",
-            &http.bearer_token,
-            http.bearer_token_file.as_str(),
-        ));
-        let (kind, credentials, file) = bearer.or(old_bearer).unwrap_or(("", &none, ""));
-        if !credentials.is_empty() || !file.is_empty() {
-            headers.push(("Authorization".to_owned(), format!("{kind} {}", self.secret(&credentials.0, file)?)));
+        let (kind, credentials, file) = match &http.authorization {
+            Some(given) => (given.r#type.as_str(), &given.credentials, &given.credentials_file),
+            None => ("Bearer", &http.bearer_token, &http.bearer_token_file),
+        };
+        if !credentials.is_zero() || !file.is_zero() {
+            headers.push(("Authorization".to_owned(), format!("{kind} {}", secret(&credentials.0, file)?)));
         }
         for (name, header) in &http.http_headers {
-            let files = header.files.iter().map(|file| self.secret("", file)).collect::<Result<Vec<_>, _>>()?;
+            let files = header.files.iter().map(|file| secret("", file)).collect::<Result<Vec<_>, _>>()?;
             let secrets = header.secrets.iter().map(|secret| secret.0.clone());
             headers.extend(header.values.iter().cloned().chain(secrets).chain(files).map(|value| (name.clone(), value)));
         }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use crate::relabel::Rule;
-use yaml::YamlError;
+use yaml::http_config::HttpConfig;
+use yaml::section::{Check, Fields};
+use yaml::setting::Context;
+use yaml::{YamlError, section, words};
 
-use super::http_config::HttpConfig;
 use super::remote::SigV4;
 use super::scrape_config::{Scheme, check_static_targets};
-use super::section::{Check, Fields, section, words};
 use super::service_discovery::ServiceDiscovery;
-use super::setting::Context;
 
 section! {
     /// The section `alerting`.

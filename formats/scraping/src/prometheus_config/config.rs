@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use yaml::section::Fields;
+use yaml::setting::{Context, FilePath, Setting, read_or_zero};
 use yaml::{Kind, Node, Position, YamlError};
 
 use crate::labels::NameValidation;
@@ -14,9 +16,17 @@ use super::global::Global;
 use super::left_out::{ConfigError, LeftOut, Part};
 use super::remote::{RemoteRead, RemoteWrite};
 use super::scrape_config::ScrapeConfig;
-use super::section::Fields;
 use super::server_sections::{Otlp, Runtime, Storage, Tracing};
-use super::setting::{Context, FilePath, Setting, read_or_zero};
+
+/// Known fields that decide what is scraped or sent, and how securely. In a section that does not have them they are treated as wrongly
+/// indented, not as fields of a later version.
+const NEVER_LEFT_OUT: &str = "global alerting alertmanagers rule_files scrape_configs scrape_config_files remote_write remote_read \
+    external_labels job_name scheme metrics_path params url headers http_headers static_configs file_sd_configs http_sd_configs dns_sd_configs \
+    kubernetes_sd_configs consul_sd_configs docker_sd_configs dockerswarm_sd_configs ec2_sd_configs targets labels files honor_labels \
+    honor_timestamps scrape_interval scrape_timeout evaluation_interval sample_limit body_size_limit relabel_configs metric_relabel_configs \
+    write_relabel_configs alert_relabel_configs source_labels target_label regex replacement action separator modulus tls_config ca ca_file cert \
+    cert_file key key_file server_name min_version insecure_skip_verify basic_auth authorization oauth2 sigv4 username password password_file \
+    credentials credentials_file bearer_token bearer_token_file proxy_url follow_redirects";
 
 /// Prometheus' configuration, checked, with all defaults filled in.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -206,7 +216,10 @@ struct Reader<'p> {
 impl<'p> Reader<'p> {
     fn new(path: &'p Path, names: NameValidation) -> Reader<'p> {
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        Reader { path, context: Context { folder, names, unknown_fields: Some(Rc::default()) }, left_out: Vec::new() }
+        let is_mistake = |name: &str| NEVER_LEFT_OUT.split(' ').any(|known| known == name);
+        let legacy_names = names == NameValidation::Legacy;
+        let context = Context { folder, legacy_names, unknown_fields: Some(Rc::default()), is_mistake, ..Context::default() };
+        Reader { path, context, left_out: Vec::new() }
     }
 
     fn config(&mut self, tree: &Node) -> Result<Config, YamlError> {
@@ -217,7 +230,7 @@ impl<'p> Reader<'p> {
         let global = take("global");
         let has_evaluation_interval = global.get("evaluation_interval").is_some();
         let mut config = Config { global: self.global(global), has_evaluation_interval, ..Config::default() };
-        self.context.names = config.global.metric_name_validation_scheme;
+        self.context.legacy_names = config.global.metric_name_validation_scheme == NameValidation::Legacy;
         config.runtime = self.section(Part::Unused, take("runtime"));
         config.rule_files = self.or_left_out(Part::Shared, patterns(take("rule_files"), &self.context));
         config.scrape_config_files = self.or_left_out(Part::UnnamedJobs, patterns(take("scrape_config_files"), &self.context));
@@ -230,7 +243,7 @@ impl<'p> Reader<'p> {
         config.tracing = self.section(Part::Unused, take("tracing"));
         config.otlp = self.section(Part::Unused, take("otlp"));
         let keeps_utf8 = config.otlp.as_ref().is_some_and(|otlp| !otlp.translation_strategy.escapes());
-        if keeps_utf8 && self.context.names == NameValidation::Legacy {
+        if keeps_utf8 && self.context.legacy_names {
             let message = "this translation_strategy keeps names that metric_name_validation_scheme legacy refuses; change one of the two";
             self.leave_out(Part::Unused, fields.error("otlp", message));
             config.otlp = None;

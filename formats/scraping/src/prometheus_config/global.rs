@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use crate::exposition::{Escaping, ScrapeProtocol};
 use crate::labels::NameValidation;
-use yaml::{Node, YamlError};
-
-use super::section::{Check, Fields, section, word_setting};
-use super::setting::{ByteSize, Context, FilePath, Setting};
+use yaml::section::{Check, Fields};
+use yaml::setting::{ByteSize, Context, FilePath, Setting};
+use yaml::{Node, YamlError, section, word_setting};
 
 section! {
     /// The section `global`. A limit of 0 means no limit.

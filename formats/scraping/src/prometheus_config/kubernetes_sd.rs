@@ -2,12 +2,11 @@
 
 use std::collections::HashSet;
 
-use yaml::YamlError;
-
-use super::http_config::HttpConfig;
-use super::section::{Check, Fields, section, words};
-use super::setting::{Context, FilePath, Setting};
-use super::web_url::WebUrl;
+use yaml::http_config::HttpConfig;
+use yaml::section::{Check, Fields};
+use yaml::setting::{Context, FilePath, Setting};
+use yaml::web_url::WebUrl;
+use yaml::{YamlError, section, words};
 
 words! {
     /// Which objects become targets.

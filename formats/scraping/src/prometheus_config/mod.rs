@@ -9,16 +9,12 @@
 //! }
 //! # Ok::<(), scraping::prometheus_config::ConfigError>(())
 //! ```
-//! Every section is one list of fields (`section`); a field's type knows how it is read and written
+//! Every section is one list of fields ([`yaml::section!`]); a field's type knows how it is read and written
 //! ([`setting`]). An error names file, line and what to change. Files with secrets and certificates are not
 //! read here: they are read for every request.
 
-pub mod setting;
-mod section;
-mod web_url;
 mod files;
 mod relabel_rule;
-pub mod http_config;
 pub mod kubernetes_sd;
 pub mod service_discovery;
 pub mod global;
@@ -32,9 +28,9 @@ mod config;
 pub use config::Config;
 pub use files::{Disk, Files};
 pub use global::Global;
-pub use http_config::HttpConfig;
 pub use left_out::{ConfigError, LeftOut, Part};
 pub use scrape_config::ScrapeConfig;
 pub use service_discovery::ServiceDiscovery;
-pub use setting::{ByteSize, FilePath, Secret, Setting};
-pub use web_url::WebUrl;
+pub use yaml::http_config::{self, HttpConfig};
+pub use yaml::setting::{self, ByteSize, FilePath, Secret, Setting};
+pub use yaml::web_url::WebUrl;

@@ -3,10 +3,9 @@
 use crate::labels::NameValidation;
 use crate::relabel::{Action, Rule, RuleFields};
 use crate::target_group::TargetGroup;
+use yaml::section::Fields;
+use yaml::setting::{Context, Setting, read_or_zero};
 use yaml::{Node, YamlError};
-
-use super::section::Fields;
-use super::setting::{Context, Setting, read_or_zero};
 
 impl Setting for Rule {
     fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
@@ -28,7 +27,8 @@ impl Setting for Rule {
             rule.action = action(node)?;
         }
         fields.finish()?;
-        Rule::new(rule, context.names).map_err(|problem| node.error(problem.to_string()))
+        let names = if context.legacy_names { NameValidation::Legacy } else { NameValidation::Utf8 };
+        Rule::new(rule, names).map_err(|problem| node.error(problem.to_string()))
     }
 
     /// Never used: an empty list element is rejected earlier.

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::relabel::Rule;
-use yaml::YamlError;
-
-use super::http_config::{HttpConfig, is_reserved_header};
-use super::section::{Check, Fields, section, words};
-use super::setting::{Context, FilePath, Secret, Setting};
-use super::web_url::WebUrl;
+use yaml::http_config::{HttpConfig, is_reserved_header};
+use yaml::section::{Check, Fields};
+use yaml::setting::{Context, FilePath, Secret, Setting};
+use yaml::web_url::WebUrl;
+use yaml::{YamlError, section, words};
 
 words! {
     /// The message of a request.

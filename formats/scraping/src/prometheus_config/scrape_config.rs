@@ -7,13 +7,13 @@ use crate::exposition::{Escaping, ScrapeProtocol, protocol};
 use crate::labels::NameValidation;
 use crate::relabel::Rule;
 use crate::target_group::ADDRESS;
-use yaml::{Node, YamlError};
+use yaml::http_config::HttpConfig;
+use yaml::section::{Check, Fields};
+use yaml::setting::{ByteSize, Context, FilePath, Setting};
+use yaml::{Node, YamlError, section, words};
 
 use super::global::{Global, check_escaping, check_protocols, default_escaping};
-use super::http_config::HttpConfig;
-use super::section::{Check, Fields, section, words};
 use super::service_discovery::ServiceDiscovery;
-use super::setting::{ByteSize, Context, FilePath, Setting};
 
 words! {
     /// The URL scheme.
@@ -97,7 +97,7 @@ impl ScrapeConfig {
         // Rules are checked while they are read, so the scheme must be known before.
         let own = node.get("metric_name_validation_scheme").filter(|node| !node.is_null());
         let names = own.map_or(Ok(global.metric_name_validation_scheme), |node| NameValidation::read(node, context))?;
-        let mut job = <Self as Setting>::read(node, &Context { names, ..context.clone() })?;
+        let mut job = <Self as Setting>::read(node, &Context { legacy_names: names == NameValidation::Legacy, ..context.clone() })?;
         job.inherit(global, &Fields::new(node)?)?;
         Ok(job)
     }

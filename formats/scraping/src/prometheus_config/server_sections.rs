@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
-use yaml::YamlError;
+use yaml::http_config::TlsConfig;
+use yaml::section::{Check, Fields};
+use yaml::setting::{ByteSize, Context};
+use yaml::{YamlError, section, words};
 
-use super::http_config::TlsConfig;
 use super::remote::check_headers;
-use super::section::{Check, Fields, section, words};
-use super::setting::{ByteSize, Context};
 
 section! {
     /// Settings of Prometheus' local storage.

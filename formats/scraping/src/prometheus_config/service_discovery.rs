@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::target_group::TargetGroup;
-use yaml::YamlError;
+use yaml::http_config::HttpConfig;
+use yaml::section::{Check, Fields};
+use yaml::setting::{Context, Secret, Setting};
+use yaml::web_url::WebUrl;
+use yaml::{YamlError, section, word_setting, words};
 
-use super::http_config::HttpConfig;
 use super::kubernetes_sd::KubernetesSd;
-use super::section::{Check, Fields, section, word_setting, words};
-use super::setting::{Context, Secret, Setting};
-use super::web_url::WebUrl;
 
 section! {
     /// All service discovery settings of one job. A job may have several kinds, or none.
@@ -79,7 +79,7 @@ section! {
     /// Files with lists of targets, JSON or YAML.
     pub struct FileSd {
         /// Paths; the last part may have `*`.
-        files: Vec<super::setting::FilePath> = Vec::new(),
+        files: Vec<yaml::setting::FilePath> = Vec::new(),
         refresh_interval: Duration = Duration::from_secs(300),
     }
 }

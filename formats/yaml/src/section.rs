@@ -1,20 +1,10 @@
 //! A configuration section: a fixed set of named fields with defaults.
 //!
-//! [`section!`] makes the type, its defaults, its reader and its writer from one list, so that each field is declared once.
+//! [`section!`](crate::section!) makes the type, its defaults, its reader and its writer from one list, so that each field is declared once.
 
-use yaml::{Key, Node, YamlError};
-
+use super::error::YamlError;
+use super::node::{Key, Node};
 use super::setting::Context;
-
-/// Known fields that decide what is scraped or sent, and how securely. In a section that does not have them they are treated as wrongly
-/// indented, not as fields of a later version.
-const NEVER_LEFT_OUT: &str = "global alerting alertmanagers rule_files scrape_configs scrape_config_files remote_write remote_read \
-    external_labels job_name scheme metrics_path params url headers http_headers static_configs file_sd_configs http_sd_configs dns_sd_configs \
-    kubernetes_sd_configs consul_sd_configs docker_sd_configs dockerswarm_sd_configs ec2_sd_configs targets labels files honor_labels \
-    honor_timestamps scrape_interval scrape_timeout evaluation_interval sample_limit body_size_limit relabel_configs metric_relabel_configs \
-    write_relabel_configs alert_relabel_configs source_labels target_label regex replacement action separator modulus tls_config ca ca_file cert \
-    cert_file key key_file server_name min_version insecure_skip_verify basic_auth authorization oauth2 sigv4 username password password_file \
-    credentials credentials_file bearer_token bearer_token_file proxy_url follow_redirects";
 
 /// The written fields of a section while it is read.
 pub struct Fields<'n> {
@@ -54,30 +44,22 @@ impl<'n> Fields<'n> {
 
     /// Rejects fields that were not taken.
     pub fn finish(&self) -> Result<(), YamlError> {
-        self.unknown().next().map_or(Ok(()), |key| Err(self.refusal(key)))
+        self.finish_in(&Context::default())
     }
 
     /// Like `finish`, unless the context collects unknown fields. Then only misspelt and misplaced fields are rejected, because their
     /// section would not work as intended.
     pub fn finish_in(&self, context: &Context) -> Result<(), YamlError> {
-        let Some(collected) = &context.unknown_fields else { return self.finish() };
-        let is_mistake = |key: &&Key| key.misspells(&self.known).is_some() || NEVER_LEFT_OUT.split(' ').any(|name| name == key.name);
+        let error = |key: &Key| key.error((context.unknown_message)(&key.name, &self.known));
+        let Some(collected) = &context.unknown_fields else { return self.unknown().next().map_or(Ok(()), |key| Err(error(key))) };
+        let is_mistake = |key: &&Key| key.misspells(&self.known).is_some() || (context.is_mistake)(&key.name);
         let (misspelt, others): (Vec<&Key>, Vec<&Key>) = self.unknown().partition(is_mistake);
-        collected.borrow_mut().extend(others.into_iter().map(|key| self.refusal(key)));
-        misspelt.first().map_or(Ok(()), |key| Err(self.refusal(key)))
+        collected.borrow_mut().extend(others.into_iter().map(error));
+        misspelt.first().map_or(Ok(()), |key| Err(error(key)))
     }
 
     fn unknown(&self) -> impl Iterator<Item = &'n Key> {
         self.node.entries().unwrap_or_default().iter().map(|(key, _)| key).filter(|key| !self.known.contains(&key.name.as_str()))
-    }
-
-    fn refusal(&self, key: &Key) -> YamlError {
-        let near = self.known.iter().map(|known| (strsim::levenshtein(known, &key.name), *known)).min();
-        let cure = match near {
-            Some((steps, known)) if steps <= 2 => format!("did you mean {known}?"),
-            _ => format!("known here are {}", self.known.join(", ")),
-        };
-        key.error(format!("the field {:?} is unknown in this section; {cure}", key.name))
     }
 }
 
@@ -108,6 +90,7 @@ pub trait Inline: Check {
 /// }
 /// ```
 /// `Check` must be implemented beside it.
+#[macro_export]
 macro_rules! section {
     (
         $(#[$meta:meta])* pub struct $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty = $default:expr),* $(,)? }
@@ -126,34 +109,34 @@ macro_rules! section {
             }
         }
 
-        impl $crate::prometheus_config::section::Inline for $name {
+        impl $crate::section::Inline for $name {
             fn take(
                 &mut self,
-                fields: &mut $crate::prometheus_config::section::Fields<'_>,
-                context: &$crate::prometheus_config::setting::Context,
-            ) -> Result<(), yaml::YamlError> {
+                fields: &mut $crate::section::Fields<'_>,
+                context: &$crate::setting::Context,
+            ) -> Result<(), $crate::YamlError> {
                 $(if let Some(node) = fields.take(stringify!($field).trim_start_matches("r#")) {
-                    self.$field = $crate::prometheus_config::setting::read_or_zero(node, context)?;
+                    self.$field = $crate::setting::read_or_zero(node, context)?;
                 })*
-                $($($crate::prometheus_config::section::Inline::take(&mut self.$inline, fields, context)?;)*)?
-                $crate::prometheus_config::section::Check::check(self, fields, context)
+                $($($crate::section::Inline::take(&mut self.$inline, fields, context)?;)*)?
+                $crate::section::Check::check(self, fields, context)
             }
 
-            fn put(&self, entries: &mut Vec<(&'static str, yaml::Node)>) {
-                use $crate::prometheus_config::setting::Setting;
+            fn put(&self, entries: &mut Vec<(&'static str, $crate::Node)>) {
+                use $crate::setting::Setting;
                 let _default = Self::default();
                 $(if !self.$field.is_zero() || !_default.$field.is_zero() {
                     entries.push((stringify!($field).trim_start_matches("r#"), self.$field.write()));
                 })*
-                $($($crate::prometheus_config::section::Inline::put(&self.$inline, entries);)*)?
+                $($($crate::section::Inline::put(&self.$inline, entries);)*)?
             }
         }
 
-        impl $crate::prometheus_config::setting::Setting for $name {
-            fn read(node: &yaml::Node, context: &$crate::prometheus_config::setting::Context) -> Result<Self, yaml::YamlError> {
-                let mut fields = $crate::prometheus_config::section::Fields::new(node)?;
+        impl $crate::setting::Setting for $name {
+            fn read(node: &$crate::Node, context: &$crate::setting::Context) -> Result<Self, $crate::YamlError> {
+                let mut fields = $crate::section::Fields::new(node)?;
                 let mut section = Self::default();
-                $crate::prometheus_config::section::Inline::take(&mut section, &mut fields, context)?;
+                $crate::section::Inline::take(&mut section, &mut fields, context)?;
                 fields.finish_in(context)?;
                 Ok(section)
             }
@@ -166,16 +149,17 @@ macro_rules! section {
                 *self == Self::default()
             }
 
-            fn write(&self) -> yaml::Node {
+            fn write(&self) -> $crate::Node {
                 let mut entries = Vec::new();
-                $crate::prometheus_config::section::Inline::put(self, &mut entries);
-                yaml::Node::from_entries(entries)
+                $crate::section::Inline::put(self, &mut entries);
+                $crate::Node::from_entries(entries)
             }
         }
     };
 }
 
 /// Declares an enum that is written as one of a fixed set of words. A constant of its `Setting` may follow.
+#[macro_export]
 macro_rules! words {
     ($(#[$meta:meta])* pub enum $name:ident { $($(#[$word_meta:meta])* $variant:ident = $word:literal),* $(,)? } $($constant:item)?) => {
         $(#[$meta])*
@@ -196,17 +180,18 @@ macro_rules! words {
             }
         }
 
-        $crate::prometheus_config::section::word_setting!($name $(, $constant)?);
+        $crate::word_setting!($name $(, $constant)?);
     };
 }
 
 /// The same for a type that defines its own `ALL`, `as_str` and `parse`. It has no empty value, so it is always printed.
+#[macro_export]
 macro_rules! word_setting {
     ($name:ident $(, $constant:item)?) => {
-        impl $crate::prometheus_config::setting::Setting for $name {
+        impl $crate::setting::Setting for $name {
             $($constant)?
 
-            fn read(node: &yaml::Node, _: &$crate::prometheus_config::setting::Context) -> Result<Self, yaml::YamlError> {
+            fn read(node: &$crate::Node, _: &$crate::setting::Context) -> Result<Self, $crate::YamlError> {
                 let known = || $name::ALL.iter().map(|known| known.as_str()).collect::<Vec<_>>().join(", ");
                 let message = || format!("expected one of {}, found {}", known(), node.describe());
                 let word = node.as_text().map(|word| if Self::IGNORES_CASE { word.to_lowercase() } else { word.to_owned() });
@@ -221,13 +206,9 @@ macro_rules! word_setting {
                 false
             }
 
-            fn write(&self) -> yaml::Node {
-                yaml::Node::from_text(self.as_str())
+            fn write(&self) -> $crate::Node {
+                $crate::Node::from_text(self.as_str())
             }
         }
     };
 }
-
-pub(super) use section;
-pub(super) use word_setting;
-pub(super) use words;

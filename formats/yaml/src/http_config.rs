@@ -1,15 +1,16 @@
-//! `http_config`: HTTP client settings. Its fields appear inline in scrape configs, discovery, remote write and others.
+//! `http_config`: HTTP client settings. Its fields appear inline in scrape configs, discovery, remote write and others, and as a section in
+//! Alertmanager's receivers.
 //!
 //! Source: <https://prometheus.io/docs/prometheus/latest/configuration/configuration/#http_config> and
 //! prometheus/common `config`.
 
 use std::collections::BTreeMap;
 
-use yaml::YamlError;
-
-use super::section::{Check, Fields, section, words};
+use super::error::YamlError;
+use super::section::{Check, Fields};
 use super::setting::{Context, FilePath, Secret, Setting};
 use super::web_url::WebUrl;
+use crate::{section, words};
 
 section! {
     /// All settings of a request except its URL.
@@ -159,7 +160,7 @@ pub fn is_reserved_header(name: &str) -> bool {
 /// Rejects a value that is given both inline and as a file.
 fn one_of(fields: &Fields<'_>, text: &'static str, text_given: bool, file: &'static str, file_given: bool) -> Result<(), YamlError> {
     let both = text_given && file_given;
-    if both { Err(fields.error(file, format!("{text} and {file} are both given; keep one"))) } else { Ok(()) }
+    if both { Err(fields.error(file, format!("at most one of {text} & {file} must be configured; remove one of the two"))) } else { Ok(()) }
 }
 
 impl HttpConfig {
@@ -175,6 +176,13 @@ impl HttpConfig {
     }
 }
 
+impl OAuth2 {
+    /// Whether the token is requested with a signed JWT (RFC 7523). Tern reads these settings but cannot use them.
+    pub fn uses_jwt(&self) -> bool {
+        self.grant_type.ends_with("jwt-bearer")
+    }
+}
+
 impl Check for HttpConfig {
     fn check(&mut self, fields: &Fields<'_>, _: &Context) -> Result<(), YamlError> {
         let has_token = (!self.bearer_token.is_zero(), !self.bearer_token_file.is_zero());
@@ -187,10 +195,13 @@ impl Check for HttpConfig {
         ];
         let given: Vec<&str> = ways.into_iter().filter(|(_, given)| *given).map(|(name, _)| name).collect();
         if given.len() > 1 {
-            return Err(fields.error(given[1], format!("{} are given together; a request can carry only one of them", given.join(" and "))));
+            return Err(fields.error(
+                given[1],
+                format!("at most one of basic_auth, oauth2 & authorization must be configured; found {}", given.join(" and ")),
+            ));
         }
         match self.http_headers.keys().find(|name| is_reserved_header(name)) {
-            Some(name) => Err(fields.error("http_headers", format!("the header {name} is set by the client itself; delete it here"))),
+            Some(name) => Err(fields.error("http_headers", format!("setting header {name:?} is not allowed; the client sets it itself"))),
             None => Ok(()),
         }
     }
@@ -204,7 +215,7 @@ impl Check for ProxyConfig {
             return Err(fields.error("proxy_from_environment", message));
         }
         if !self.no_proxy.is_empty() && !has_url {
-            return Err(fields.error("no_proxy", "no_proxy makes exceptions from a proxy_url, which is missing"));
+            return Err(fields.error("no_proxy", "if no_proxy is configured, proxy_url must also be configured"));
         }
         if !self.proxy_connect_header.is_empty() && !has_url && !self.proxy_from_environment {
             return Err(fields.error("proxy_connect_header", "proxy_connect_header needs proxy_url or proxy_from_environment"));
@@ -229,7 +240,7 @@ impl Check for Authorization {
         }
         let is_basic = self.r#type.eq_ignore_ascii_case("basic");
         if is_basic {
-            Err(fields.error("type", "the type basic has a section of its own; write basic_auth instead of authorization"))
+            Err(fields.error("type", "authorization type cannot be set to \"basic\", use \"basic_auth\" instead"))
         } else {
             Ok(())
         }
@@ -263,7 +274,9 @@ impl Check for TlsConfig {
         let has_certificate = !self.cert.is_empty() || !self.cert_file.is_zero();
         let has_key = !self.key.is_zero() || !self.key_file.is_zero();
         if has_certificate != has_key {
-            return Err(fields.error("", "a certificate and its key belong together; cert_file or key_file is missing"));
+            let (missing, given) = if has_key { ("cert", "key") } else { ("key", "certificate") };
+            let message = format!("exactly one of {missing} or {missing}_file must be configured when a client {given} is configured");
+            return Err(fields.error("", message));
         }
         Ok(())
     }

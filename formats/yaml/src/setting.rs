@@ -4,25 +4,41 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::Duration;
 
-use crate::duration;
-use crate::labels::NameValidation;
-use yaml::{Node, YamlError};
+use super::error::YamlError;
+use super::node::{Kind, Node};
 
 /// The context that a value's meaning depends on.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Context {
     /// The file's directory, against which relative paths are resolved.
     pub folder: PathBuf,
-    /// Which names rules may write.
-    pub names: NameValidation,
+    /// Whether `metric_name_validation_scheme` is `legacy`.
+    pub legacy_names: bool,
     /// Collects the unknown fields that were left out. `None`: they are errors.
     pub unknown_fields: Option<Rc<RefCell<Vec<YamlError>>>>,
+    /// Whether an unknown field is an error all the same, such as a known one that is wrongly indented.
+    pub is_mistake: fn(&str) -> bool,
+    /// The message for an unknown field, from its name and the known ones.
+    pub unknown_message: fn(&str, &[&str]) -> String,
 }
 
-/// A type that a field may have.
-pub trait Setting: Sized {
+impl Default for Context {
+    fn default() -> Context {
+        Context { folder: PathBuf::new(), legacy_names: false, unknown_fields: None, is_mistake: |_| false, unknown_message }
+    }
+}
+
+fn unknown_message(name: &str, known: &[&str]) -> String {
+    let cure = match known.iter().map(|known| (strsim::levenshtein(known, name), *known)).min() {
+        Some((steps, known)) if steps <= 2 => format!("did you mean {known}?"),
+        _ => format!("known here are {}", known.join(", ")),
+    };
+    format!("the field {name:?} is unknown in this section; {cure}")
+}
+
+/// A type that a field may have. To implement it for a type of the standard library, another crate names one of its own types as `Owner`.
+pub trait Setting<Owner = ()>: Sized {
     /// Reads what is written; the node is not null.
     fn read(node: &Node, context: &Context) -> Result<Self, YamlError>;
 
@@ -51,11 +67,12 @@ pub trait Setting: Sized {
 }
 
 /// Reads a field: an empty value means the zero value, not the default.
-pub fn read_or_zero<T: Setting>(node: &Node, context: &Context) -> Result<T, YamlError> {
+pub fn read_or_zero<Owner, T: Setting<Owner>>(node: &Node, context: &Context) -> Result<T, YamlError> {
     if node.is_null() { Ok(T::zero()) } else { T::read(node, context) }
 }
 
-fn scalar<'n>(node: &'n Node, expected: &str) -> Result<&'n str, YamlError> {
+/// The text of a scalar. `expected` is for the error: `a path`.
+pub fn scalar<'n>(node: &'n Node, expected: &str) -> Result<&'n str, YamlError> {
     node.as_text().ok_or_else(|| node.error(format!("expected {expected}, found {}", node.describe())))
 }
 
@@ -129,27 +146,7 @@ macro_rules! number_setting {
 
 number_setting!(u64: "a whole number from 0", u16: "a port from 0 to 65535", i64: "a whole number", f64: "a number");
 
-impl Setting for Duration {
-    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
-        let text = scalar(node, "a duration")?;
-        let message = || format!("expected a duration such as 15s or 1h30m (whole numbers, largest unit first), found {text:?}");
-        duration::parse(text).ok_or_else(|| node.error(message()))
-    }
-
-    fn zero() -> Self {
-        Duration::ZERO
-    }
-
-    fn is_zero(&self) -> bool {
-        Duration::is_zero(self)
-    }
-
-    fn write(&self) -> Node {
-        Node::from_text(duration::format(*self))
-    }
-}
-
-impl<T: Setting> Setting for Option<T> {
+impl<Owner, T: Setting<Owner>> Setting<Owner> for Option<T> {
     fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
         T::read(node, context).map(Some)
     }
@@ -163,11 +160,11 @@ impl<T: Setting> Setting for Option<T> {
     }
 
     fn write(&self) -> Node {
-        self.as_ref().map_or(yaml::Kind::Null.into(), T::write)
+        self.as_ref().map_or(Kind::Null.into(), T::write)
     }
 }
 
-impl<T: Setting> Setting for Vec<T> {
+impl<Owner, T: Setting<Owner>> Setting<Owner> for Vec<T> {
     fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
         let elements = node
             .elements()
@@ -190,7 +187,7 @@ impl<T: Setting> Setting for Vec<T> {
     }
 }
 
-impl<T: Setting> Setting for BTreeMap<String, T> {
+impl<Owner, T: Setting<Owner>> Setting<Owner> for BTreeMap<String, T> {
     fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
         let entries = node.entries().ok_or_else(|| node.error(format!("expected name: value lines, found {}", node.describe())))?;
         entries.iter().map(|(key, value)| Ok((key.name.clone(), read_or_zero(value, context)?))).collect()
@@ -236,9 +233,15 @@ impl Setting for FilePath {
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Secret(pub String);
 
+impl Secret {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 impl std::fmt::Debug for Secret {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(if self.0.is_empty() { "no secret" } else { "<secret>" })
+        formatter.write_str(if self.is_empty() { "no secret" } else { "<secret>" })
     }
 }
 

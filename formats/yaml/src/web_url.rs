@@ -1,7 +1,7 @@
 //! A URL in the configuration. A password in it is never shown.
 
-use yaml::{Node, YamlError};
-
+use super::error::YamlError;
+use super::node::Node;
 use super::setting::{Context, Setting};
 
 /// A URL as it was written; empty if it was not.
@@ -29,11 +29,11 @@ impl WebUrl {
 
     /// With `xxxxx` for a password.
     pub fn redacted(&self) -> String {
-        let Some((scheme, rest)) = self.0.split_once("://") else { return self.0.clone() };
+        let (scheme, rest) = self.0.split_at(self.0.find("://").map_or(0, |at| at + 3));
         let authority = &rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())];
         let password = authority.rsplit_once('@').and_then(|(user, _)| user.split_once(':'));
         match password {
-            Some((user, password)) => format!("{scheme}://{user}:xxxxx{}", &rest[user.len() + 1 + password.len()..]),
+            Some((user, password)) => format!("{scheme}{user}:xxxxx{}", &rest[user.len() + 1 + password.len()..]),
             None => self.0.clone(),
         }
     }
@@ -74,6 +74,7 @@ mod tests {
         let shown = |url: &str| WebUrl(url.to_owned()).redacted();
         assert_eq!(shown("http://a:b@c:1/d@e"), "http://a:xxxxx@c:1/d@e");
         assert_eq!(shown("http://a:p@q@c"), "http://a:xxxxx@c");
+        assert_eq!(shown("a:b@c"), "a:xxxxx@c");
         assert_eq!(shown("https://c/x:y@z"), "https://c/x:y@z");
         assert_eq!(WebUrl("http://a:b@c:1/d".into()).authority(), "c:1");
     }
