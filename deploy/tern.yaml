@@ -263,7 +263,7 @@ query:
   series_max: 1000000
   # Queries that take longer are logged with their text and stages. 0s: none.
   slow_log: 5s
-  # The size of the range query result cache, and how long a query must take to be cached. When a dashboard repeats a query, only new steps
+  # The size of the results cache for range queries, and how long one must take to be cached. When a dashboard repeats a query, only new steps
   # and those changed by late samples or deletions are evaluated. nocache=1 bypasses the cache. 0: disabled.
   remembered_bytes: 64MiB
   remembered_after: 5ms

@@ -131,7 +131,7 @@ pub struct QueryMetrics {
     pub queries: Counter,
     pub failed: Counter,
     pub canceled: Counter,
-    pub remembered: Counter,
+    pub cache_hits: Counter,
     pub slow: Counter,
     pub samples_read: Counter,
     pub waiting: DurationHistogram,
@@ -315,7 +315,11 @@ impl QueryMetrics {
         page.gauge("tern_query_in_flight", "Queries under way.", self.in_flight.get() as f64);
         page.counter("tern_query_total", "Queries received.", self.queries.get());
         page.counter("tern_query_failed_total", "Queries that ended with an error.", self.failed.get());
-        page.counter("tern_query_remembered_total", "Range queries of which some steps were known.", self.remembered.get());
+        page.counter(
+            "tern_query_remembered_total",
+            "Range queries of which some steps came from the results cache.",
+            self.cache_hits.get(),
+        );
         page.counter("tern_query_canceled_total", "Queries whose client went away.", self.canceled.get());
         page.counter("tern_query_slow_total", "Queries slower than query.slow_log.", self.slow.get());
         page.counter("tern_query_samples_read_total", "Samples read from shards for queries.", self.samples_read.get());

@@ -8,9 +8,9 @@
 
 mod answer;
 mod data;
-mod in_parts;
+mod split;
 mod random;
-mod remembered;
+mod results_cache;
 mod rules;
 mod templates;
 mod version_3;

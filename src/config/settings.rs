@@ -151,9 +151,9 @@ pub struct QuerySettings {
     pub text_bytes: usize,
     pub series_max: usize,
     pub slow_log: Duration,
-    /// The size of the range query cache, and the minimum duration of a query that is cached.
-    pub remembered_bytes: usize,
-    pub remembered_after: Duration,
+    /// The size of the results cache, and the minimum duration of a query that is cached.
+    pub results_cache_bytes: usize,
+    pub results_cache_after: Duration,
     /// How many finished queries are kept for the list of top queries.
     pub history: usize,
 }
@@ -386,8 +386,8 @@ fn read_query(layers: &Layers) -> Result<QuerySettings, ConfigError> {
         text_bytes: layers.read("query.text_bytes", value::size_above_zero)?,
         series_max: layers.read("query.series_max", value::count)?,
         slow_log: layers.read("query.slow_log", value::duration)?,
-        remembered_bytes: layers.read("query.remembered_bytes", value::parse_size)?,
-        remembered_after: layers.read("query.remembered_after", value::duration)?,
+        results_cache_bytes: layers.read("query.remembered_bytes", value::parse_size)?,
+        results_cache_after: layers.read("query.remembered_after", value::duration)?,
         history: layers.read("query.history", value::count)?,
     })
 }

@@ -1,8 +1,8 @@
 //! Reading: PromQL and labels over all shards of the cluster.
 //!
-//! A query passes through: [`admission`] → [`runner`] (parse, read barrier) → `promql`'s engine → (trait `Source`) [`shards::source`] → for
-//! each shard `local` or `remote` → storage. [`peer_service`] is the other end of `remote`, where [`evaluate`] runs parts of other nodes'
-//! queries.
+//! A query passes through: [`admission`] → [`runner`] (parse, read barrier, `results_cache`, `split`) → `promql`'s engine → (trait `Source`)
+//! [`shards::source`] → for each shard `local` or `remote` → storage. [`peer_service`] is the other end of `remote`, where [`pushdown`]
+//! evaluates parts of other nodes' queries.
 //!
 //! Modules are listed bottom-up: each imports only those above it.
 
@@ -16,14 +16,13 @@ pub mod shards;
 pub mod tracking;
 mod parsed;
 pub mod patterns;
-mod step_wise;
-mod in_parts;
-mod remembered;
+mod split;
+mod results_cache;
 pub mod runner;
 pub mod label_queries;
 pub mod exemplars;
 pub mod whole_series;
 pub mod top_series;
 pub mod movement;
-pub mod evaluate;
+pub mod pushdown;
 pub mod peer_service;

@@ -24,9 +24,9 @@ use crate::config::QuerySettings;
 use crate::fairness::FairSemaphore;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::query::admission::{Cancel, Deadline};
-use crate::query::evaluate::{ShardSource, send_evaluated};
 use crate::query::exemplars::{metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuestion, labels_of_replica};
+use crate::query::pushdown::{ShardSource, send_evaluated};
 use crate::query::replicas::{fresh_replica, full_replica};
 use crate::query::shards::convert::{
     canonical_from_disk, canonical_from_language, conditions_from_wire, matchers_from_wire, subplan_from_wire,

@@ -9,6 +9,7 @@ use promql::ast::Expr;
 use promql::engine::{Engine, EngineOptions, QueryOptions, QueryOutput, StatsDetail};
 use promql::matcher::Matcher;
 use promql::subplan::QueryText;
+use promql::value::Value;
 use raft::Node;
 use tokio::runtime::Handle;
 
@@ -17,14 +18,14 @@ use crate::config::{Consistency, Features, QuerySettings};
 use crate::peers::Peers;
 use crate::query::admission::{Admitted, Cancel, Deadline};
 use crate::query::failure::QueryFailure;
-use crate::query::in_parts;
 use crate::query::inline_execution::InlineExecution;
 use crate::query::parsed::ParsedQueries;
 use crate::query::patterns::PatternBudget;
 use crate::query::progress::Progress;
-use crate::query::remembered::{Question, Recall, RememberedAnswers};
 use crate::query::replicas::Replicas;
+use crate::query::results_cache::{CacheLookup, CacheRequest, ResultsCache};
 use crate::query::shards::source::ClusterSource;
+use crate::query::split;
 use crate::query::tracking::active::{ActiveQueries, Entry};
 use crate::query::tracking::history::QueryHistory;
 use crate::query::tracking::name_use::NameUse;
@@ -47,7 +48,7 @@ pub struct Query {
     /// See [`QueryOptions::count_first_value`].
     pub count_first_value: bool,
     pub stats: StatsDetail,
-    /// Whether to bypass the result cache.
+    /// Whether to bypass the results cache.
     pub no_cache: bool,
     /// The client's address, for the list of active queries.
     pub client: Option<SocketAddr>,
@@ -90,7 +91,7 @@ pub struct Runner {
     names: NameUse,
     parsed: ParsedQueries,
     inline: InlineExecution,
-    remembered: RememberedAnswers,
+    cache: ResultsCache,
     settings: QuerySettings,
     /// The age of the oldest data that queries can return.
     retention: Duration,
@@ -124,7 +125,7 @@ impl Runner {
             names: NameUse::default(),
             parsed: ParsedQueries::default(),
             inline: InlineExecution::default(),
-            remembered: RememberedAnswers::new(settings.remembered_bytes, settings.remembered_after),
+            cache: ResultsCache::new(settings.results_cache_bytes, settings.results_cache_after),
             node,
             peers,
             settings,
@@ -191,8 +192,8 @@ impl Runner {
         let deadline = cancel.deadline(admitted.deadline_within(query.timeout));
         let canceled = CountCanceled { metrics: &self.metrics, is_done: false };
         let subquery_step_ms = ((self.subquery_step)().as_millis() as i64).max(1);
-        let work = Work { query, subquery_step_ms, progress, deadline, admitted: admitted.clone(), _active: entry };
-        let result = self.run_stages(Arc::new(work), &admitted, replicas).await;
+        let work = Work { query, subquery_step_ms, progress, deadline, admitted, _active: entry };
+        let result = self.run_stages(Arc::new(work), replicas).await;
         canceled.done();
         if let Err(failure) = &result {
             self.metrics.query.failed.add(1);
@@ -203,7 +204,7 @@ impl Runner {
         result
     }
 
-    async fn run_stages(&self, work: Arc<Work>, admitted: &Admitted, given: Option<Replicas>) -> Result<Answer, QueryFailure> {
+    async fn run_stages(&self, work: Arc<Work>, given: Option<Replicas>) -> Result<Answer, QueryFailure> {
         let consistency = work.query.consistency;
         let deadline = work.deadline.at;
         let start = Instant::now();
@@ -213,39 +214,37 @@ impl Runner {
             None => self.read_barrier(consistency, deadline).await?,
         };
         let barrier = start.elapsed();
-        let mut recall = self.recall(&work, &replicas);
-        self.metrics.query.remembered.add(u64::from(recall.as_ref().is_some_and(Recall::knows_some)));
-        let rest = recall.as_ref().map_or(Some(work.query.times), Recall::rest);
-        let mut output = match rest {
-            Some(times) => self.evaluate(&work, times, replicas.clone()).await.map(Some),
-            None => Ok(None),
+        let mut lookup = self.look_up(&work, &replicas);
+        self.metrics.query.cache_hits.add(u64::from(lookup.as_ref().is_some_and(CacheLookup::is_hit)));
+        let mut output = match lookup.as_ref().map_or(Some(work.query.times), CacheLookup::missing_steps) {
+            Some(times) => self.evaluate(&work, times, replicas.clone()).await,
+            None => Ok(QueryOutput { value: Value::Matrix(Vec::new()), annotations: Default::default(), stats: Default::default() }),
         };
         // This query was the first to read a damaged file. The replica is now marked as damaged, so the retry reads from peers. The file
         // may also hold other shards, which are found one at a time.
         while output.is_err() && !is_given && replicas.have_new_damage(&self.node) {
             (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
-            recall = None;
-            output = self.evaluate(&work, work.query.times, replicas.clone()).await.map(Some);
+            lookup = None;
+            output = self.evaluate(&work, work.query.times, replicas.clone()).await;
         }
         let evaluated = start.elapsed() - barrier;
         self.metrics.query.evaluate.observe(evaluated);
-        let output = match (recall, output?) {
-            (Some(recall), output) => self.remembered.complete(recall, output, evaluated),
-            (None, Some(output)) => output,
-            (None, None) => return Err(QueryFailure::Internal("nothing was evaluated".to_owned())),
+        let output = match lookup {
+            Some(lookup) => self.cache.complete(lookup, output?, evaluated),
+            None => output?,
         };
-        Ok(Answer { output, warnings, waited: admitted.waited, barrier, evaluated })
+        Ok(Answer { output, warnings, waited: work.admitted.waited, barrier, evaluated })
     }
 
-    /// Looks up the result cache. Queries with enforced matchers, `no_cache` or `count_first_value` bypass it.
-    fn recall(&self, work: &Work, replicas: &Replicas) -> Option<Recall> {
+    /// Looks up the results cache. Queries with enforced matchers, `no_cache` or `count_first_value` bypass it.
+    fn look_up(&self, work: &Work, replicas: &Replicas) -> Option<CacheLookup> {
         let Work { query, subquery_step_ms, .. } = work;
         let Query { text, expression, times, lookback_ms, .. } = query;
         let lookback_ms = lookback_ms.unwrap_or(self.settings.lookback.as_millis() as i64);
-        let question =
-            Question { text, expression, times: *times, lookback_ms, subquery_step_ms: *subquery_step_ms, oldest_ms: self.oldest_ms() };
-        let may_recall = !query.no_cache && !query.count_first_value && query.conditions.is_empty();
-        may_recall.then(|| self.remembered.recall(&question, replicas)).flatten()
+        let request =
+            CacheRequest { text, expression, times: *times, lookback_ms, subquery_step_ms: *subquery_step_ms, oldest_ms: self.oldest_ms() };
+        let is_cacheable = !query.no_cache && !query.count_first_value && query.conditions.is_empty();
+        is_cacheable.then(|| self.cache.look_up(&request, replicas)).flatten()
     }
 
     async fn evaluate(&self, work: &Arc<Work>, times: Times, replicas: Replicas) -> Result<QueryOutput, QueryFailure> {
@@ -270,11 +269,17 @@ impl Runner {
         // One match of `label_replace` can take seconds, and cannot be interrupted.
         let may_be_inline = source.replicas.are_all_local() && !query.text.contains("label_replace");
         let (deadline, work) = (work.deadline.at, Arc::clone(work));
-        let evaluate = move |until| {
+        let attempt = move |until| {
             source.deadline.at = until;
-            evaluate(&engine, &source, (&work.query.expression, times), QueryOptions { deadline: Some(until), ..options.clone() })
+            let (expression, options) = (&work.query.expression, QueryOptions { deadline: Some(until), ..options.clone() });
+            Ok(match times {
+                Times::At(time_ms) => engine.instant(&source, expression, time_ms, &options)?,
+                Times::Range { start_ms, end_ms, step_ms } => {
+                    split::evaluate_range(&engine, &source, expression, (start_ms, end_ms, step_ms), &options)?
+                }
+            })
         };
-        self.inline.run(name, may_be_inline, deadline, evaluate).await
+        self.inline.run(name, may_be_inline, deadline, attempt).await
     }
 
     /// Calls [`Replicas::read_barrier`], limited by the query's deadline.
@@ -355,21 +360,6 @@ fn parser_options(settings: &QuerySettings, features: Features) -> ParserOptions
         text_bytes_max: settings.text_bytes,
         ..ParserOptions::default()
     }
-}
-
-fn evaluate(
-    engine: &Engine,
-    source: &ClusterSource,
-    (expression, times): (&Expr, Times),
-    options: QueryOptions,
-) -> Result<QueryOutput, QueryFailure> {
-    let output = match times {
-        Times::At(time_ms) => engine.instant(source, expression, time_ms, &options),
-        Times::Range { start_ms, end_ms, step_ms } => {
-            in_parts::evaluate_range(engine, source, expression, (start_ms, end_ms, step_ms), &options)
-        }
-    };
-    Ok(output?)
 }
 
 /// Counts a query whose future was dropped.

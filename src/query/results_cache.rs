@@ -1,4 +1,4 @@
-//! A cache of range query results: a dashboard that shows an hour repeats its query every minute with one new step.
+//! The results cache for range queries: a dashboard that shows an hour repeats its query every minute with one new step.
 //!
 //! A result is cached with a change mark from each shard. When the query is repeated, the shards report the earliest timestamp that has
 //! changed since ([`storage::Shard::changed_since`]). Earlier steps come from the cache and only the rest is evaluated. So late samples and
@@ -14,18 +14,17 @@ use promql::engine::QueryOutput;
 use promql::value::{Series, Value};
 use storage::ChangeMark;
 
-use crate::query::in_parts::{self, bytes_of};
 use crate::query::replicas::Replicas;
-use crate::query::step_wise;
+use crate::query::split::{self, bytes_of};
 use crate::query::tracking::times::Times;
 
 /// One result may use at most one part in this many of the cache.
 const SHARE_MAX: usize = 8;
 /// Memory overhead of a result, apart from its query text and series.
-const ANSWER_BYTES: usize = 1024;
+const RESULT_BYTES: usize = 1024;
 
 /// Everything about a query that its result depends on.
-pub struct Question<'a> {
+pub struct CacheRequest<'a> {
     pub text: &'a str,
     pub expression: &'a Expr,
     pub times: Times,
@@ -37,7 +36,7 @@ pub struct Question<'a> {
 
 /// The cache key: queries with the same key have aligned steps.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Name {
+struct CacheKey {
     text: Arc<str>,
     step_ms: i64,
     /// The first step modulo the step size. Steps align when this is equal.
@@ -48,7 +47,7 @@ struct Name {
     subquery_step_ms: i64,
 }
 
-struct Answer {
+struct CachedResult {
     /// The first and the last step.
     start_ms: i64,
     end_ms: i64,
@@ -59,151 +58,145 @@ struct Answer {
 }
 
 #[derive(Default)]
-struct Known {
+struct Entries {
     /// Each result with the value of `uses` at its last use.
-    answers: HashMap<Name, (Arc<Answer>, u64)>,
-    by_use: BTreeMap<u64, Name>,
+    results: HashMap<CacheKey, (Arc<CachedResult>, u64)>,
+    by_use: BTreeMap<u64, CacheKey>,
     bytes: usize,
     uses: u64,
 }
 
-/// The result cache; one per node.
-pub struct RememberedAnswers {
-    known: Mutex<Known>,
+/// The results cache; one per node.
+pub struct ResultsCache {
+    entries: Mutex<Entries>,
     bytes_max: usize,
     /// Results that took less time to evaluate are not worth caching.
     took_min: Duration,
 }
 
 /// The cache state of one running query: the cached part of its result, and what is needed to cache the new result.
-pub struct Recall {
-    name: Name,
+pub struct CacheLookup {
+    key: CacheKey,
     times: (i64, i64),
     marks: Vec<ChangeMark>,
     /// The cached result, and its last step that is still valid.
-    known: Option<(Arc<Answer>, i64)>,
+    cached: Option<(Arc<CachedResult>, i64)>,
 }
 
-impl RememberedAnswers {
+impl ResultsCache {
     /// A `bytes_max` of 0 disables the cache.
-    pub fn new(bytes_max: usize, took_min: Duration) -> RememberedAnswers {
-        RememberedAnswers { known: Mutex::default(), bytes_max, took_min }
+    pub fn new(bytes_max: usize, took_min: Duration) -> ResultsCache {
+        ResultsCache { entries: Mutex::default(), bytes_max, took_min }
     }
 
     /// Looks up a query after its read barrier. `None` if the query cannot be cached.
-    pub fn recall(&self, question: &Question, replicas: &Replicas) -> Option<Recall> {
-        let Times::Range { start_ms, end_ms, step_ms } = question.times else { return None };
+    pub fn look_up(&self, request: &CacheRequest, replicas: &Replicas) -> Option<CacheLookup> {
+        let Times::Range { start_ms, end_ms, step_ms } = request.times else { return None };
         if self.bytes_max == 0 || step_ms <= 0 {
             return None;
         }
-        let first_ms = start_ms.checked_sub(step_wise::reach_ms(question.expression, question.lookback_ms)?)?;
+        let first_ms = start_ms.checked_sub(split::reach_ms(request.expression, request.lookback_ms)?)?;
         let shards = (0..replicas.shards()).map(|shard| replicas.local(shard).filter(|replica| !replica.is_remainder()));
         let shards: Vec<_> = shards.collect::<Option<_>>()?;
         // Where samples are expiring or have been downsampled, a step depends on its neighbours and on the time of the query.
-        if first_ms < question.oldest_ms || shards.iter().any(|shard| shard.has_rollups_since(first_ms)) {
+        if first_ms < request.oldest_ms || shards.iter().any(|shard| shard.has_rollups_since(first_ms)) {
             return None;
         }
         let marks = shards.iter().map(|shard| shard.change_mark()).collect();
         let phase_ms = start_ms.rem_euclid(step_ms);
         let span_ms = end_ms - start_ms;
-        let name = Name {
-            text: question.text.into(),
+        let key = CacheKey {
+            text: request.text.into(),
             step_ms,
             phase_ms,
             span_ms,
-            lookback_ms: question.lookback_ms,
-            subquery_step_ms: question.subquery_step_ms,
+            lookback_ms: request.lookback_ms,
+            subquery_step_ms: request.subquery_step_ms,
         };
-        let answer = self
-            .use_answer(&name)
-            .filter(|answer| (answer.start_ms..=answer.end_ms).contains(&start_ms) && answer.marks.len() == shards.len());
-        let known = answer.and_then(|answer| {
-            let changed = shards.iter().zip(&answer.marks).filter_map(|(shard, mark)| shard.changed_since(*mark)).min();
-            let last_ms = answer.end_ms.min(changed.map_or(i64::MAX, |changed| changed.saturating_sub(1))).min(end_ms);
+        let result =
+            self.get(&key).filter(|result| (result.start_ms..=result.end_ms).contains(&start_ms) && result.marks.len() == shards.len());
+        let cached = result.and_then(|result| {
+            let changed = shards.iter().zip(&result.marks).filter_map(|(shard, mark)| shard.changed_since(*mark)).min();
+            let last_ms = result.end_ms.min(changed.map_or(i64::MAX, |changed| changed.saturating_sub(1))).min(end_ms);
             let last_step_ms = start_ms + (last_ms.checked_sub(start_ms)?.div_euclid(step_ms)) * step_ms;
-            (last_step_ms >= start_ms).then_some((answer, last_step_ms))
+            (last_step_ms >= start_ms).then_some((result, last_step_ms))
         });
-        Some(Recall { name, times: (start_ms, end_ms), marks, known })
+        Some(CacheLookup { key, times: (start_ms, end_ms), marks, cached })
     }
 
-    fn use_answer(&self, name: &Name) -> Option<Arc<Answer>> {
-        let mut known = self.known.lock();
-        let Known { answers, by_use, uses, .. } = &mut *known;
-        let (answer, used) = answers.get_mut(name)?;
+    fn get(&self, key: &CacheKey) -> Option<Arc<CachedResult>> {
+        let mut entries = self.entries.lock();
+        let Entries { results, by_use, uses, .. } = &mut *entries;
+        let (result, used) = results.get_mut(key)?;
         *uses += 1;
         by_use.remove(used);
-        by_use.insert(*uses, name.clone());
+        by_use.insert(*uses, key.clone());
         *used = *uses;
-        Some(Arc::clone(answer))
+        Some(Arc::clone(result))
     }
 
-    /// Appends the evaluated steps to the cached ones and caches the result. `output` is `None` if nothing had to be evaluated.
-    pub fn complete(&self, recall: Recall, output: Option<QueryOutput>, took: Duration) -> QueryOutput {
-        let Recall { name, times: (start_ms, end_ms), marks, known } = recall;
-        let is_whole = output.is_none();
-        let mut output = output.unwrap_or_else(|| QueryOutput {
-            value: Value::Matrix(Vec::new()),
-            annotations: Default::default(),
-            stats: Default::default(),
-        });
+    /// Puts the cached steps before the evaluated ones in `output`, and caches the result.
+    pub fn complete(&self, lookup: CacheLookup, mut output: QueryOutput, took: Duration) -> QueryOutput {
+        let is_whole = lookup.missing_steps().is_none();
+        let CacheLookup { key, times: (start_ms, end_ms), marks, cached } = lookup;
         let Value::Matrix(series) = &mut output.value else { return output };
-        let was_known = known.is_some();
-        if let Some((answer, last_ms)) = known {
-            *series = joined(&answer.series, (start_ms, last_ms), std::mem::take(series));
+        let is_hit = cached.is_some();
+        if let Some((result, last_ms)) = cached {
+            *series = extended(&result.series, (start_ms, last_ms), std::mem::take(series));
         }
         // Results with annotations are not cached: it is unknown which steps caused them.
-        if !is_whole && output.annotations.is_empty() && (was_known || took >= self.took_min) {
-            self.remember(name, (start_ms, end_ms), marks, series);
+        if !is_whole && output.annotations.is_empty() && (is_hit || took >= self.took_min) {
+            self.insert(key, (start_ms, end_ms), marks, series);
         }
         output
     }
 
-    fn remember(&self, name: Name, (start_ms, end_ms): (i64, i64), marks: Vec<ChangeMark>, series: &[Series]) {
-        let bytes = ANSWER_BYTES + 2 * name.text.len() + series.iter().map(bytes_of).sum::<usize>();
+    fn insert(&self, key: CacheKey, (start_ms, end_ms): (i64, i64), marks: Vec<ChangeMark>, series: &[Series]) {
+        let bytes = RESULT_BYTES + 2 * key.text.len() + series.iter().map(bytes_of).sum::<usize>();
         if bytes > self.bytes_max / SHARE_MAX {
             return;
         }
-        let answer = Arc::new(Answer { start_ms, end_ms, marks, series: series.to_vec(), bytes });
-        let mut known = self.known.lock();
-        let Known { answers, by_use, bytes: all_bytes, uses } = &mut *known;
+        let result = Arc::new(CachedResult { start_ms, end_ms, marks, series: series.to_vec(), bytes });
+        let mut entries = self.entries.lock();
+        let Entries { results, by_use, bytes: all_bytes, uses } = &mut *entries;
         *uses += 1;
-        by_use.insert(*uses, name.clone());
+        by_use.insert(*uses, key.clone());
         *all_bytes += bytes;
-        if let Some((replaced, used)) = answers.insert(name, (answer, *uses)) {
+        if let Some((replaced, used)) = results.insert(key, (result, *uses)) {
             by_use.remove(&used);
             *all_bytes -= replaced.bytes;
         }
         while *all_bytes > self.bytes_max
-            && let Some((_, name)) = by_use.pop_first()
+            && let Some((_, key)) = by_use.pop_first()
         {
-            *all_bytes -= answers.remove(&name).map_or(0, |(answer, _)| answer.bytes);
+            *all_bytes -= results.remove(&key).map_or(0, |(result, _)| result.bytes);
         }
     }
 }
 
-impl Recall {
-    pub fn knows_some(&self) -> bool {
-        self.known.is_some()
+impl CacheLookup {
+    pub fn is_hit(&self) -> bool {
+        self.cached.is_some()
     }
 
     /// The steps that still have to be evaluated; `None` if all are cached.
-    pub fn rest(&self) -> Option<Times> {
+    pub fn missing_steps(&self) -> Option<Times> {
         let (start_ms, end_ms) = self.times;
-        let step_ms = self.name.step_ms;
-        let start_ms = self.known.as_ref().map_or(start_ms, |(_, last_ms)| last_ms + step_ms);
+        let step_ms = self.key.step_ms;
+        let start_ms = self.cached.as_ref().map_or(start_ms, |(_, last_ms)| last_ms + step_ms);
         (start_ms <= end_ms).then_some(Times::Range { start_ms, end_ms, step_ms })
     }
 }
 
 /// The steps of `before` from `first_ms` to `last_ms`, followed by `after`.
-fn joined(before: &[Series], (first_ms, last_ms): (i64, i64), after: Vec<Series>) -> Vec<Series> {
+fn extended(before: &[Series], (first_ms, last_ms): (i64, i64), after: Vec<Series>) -> Vec<Series> {
     let cut = before.iter().map(|one| Series {
         labels: one.labels.clone(),
         floats: between(&one.floats, first_ms, last_ms).to_vec(),
         histograms: between(&one.histograms, first_ms, last_ms).to_vec(),
     });
     let kept = cut.filter(|series| !series.floats.is_empty() || !series.histograms.is_empty());
-    in_parts::joined(kept.collect(), after)
+    split::concat(kept.collect(), after)
 }
 
 fn between<T>(points: &[(i64, T)], first_ms: i64, last_ms: i64) -> &[(i64, T)] {
@@ -219,19 +212,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answers_used_last_stay_within_the_bound() {
-        let remembered = RememberedAnswers::new(400_000, Duration::ZERO);
-        let name = |number: i64| Name { text: "q".into(), step_ms: 1, phase_ms: number, span_ms: 5, lookback_ms: 5, subquery_step_ms: 5 };
+    fn the_results_used_last_stay_within_the_bound() {
+        let cache = ResultsCache::new(400_000, Duration::ZERO);
+        let key =
+            |number: i64| CacheKey { text: "q".into(), step_ms: 1, phase_ms: number, span_ms: 5, lookback_ms: 5, subquery_step_ms: 5 };
         for number in 0..1000 {
-            remembered.remember(name(number), (0, 5), Vec::new(), &[series(&"x".repeat(1000), 0..5)]);
-            assert!(remembered.use_answer(&name(0)).is_some());
+            cache.insert(key(number), (0, 5), Vec::new(), &[series(&"x".repeat(1000), 0..5)]);
+            assert!(cache.get(&key(0)).is_some());
         }
-        assert!(remembered.use_answer(&name(999)).is_some() && remembered.use_answer(&name(500)).is_none());
-        remembered.remember(name(7), (0, 5), Vec::new(), &[series(&"x".repeat(60_000), 0..5)]);
-        assert!(remembered.use_answer(&name(7)).is_none(), "more than its share");
-        let known = remembered.known.lock();
-        assert!((100..200).contains(&known.answers.len()) && known.bytes <= 400_000, "{}", known.answers.len());
-        assert_eq!(known.answers.len(), known.by_use.len());
+        assert!(cache.get(&key(999)).is_some() && cache.get(&key(500)).is_none());
+        cache.insert(key(7), (0, 5), Vec::new(), &[series(&"x".repeat(60_000), 0..5)]);
+        assert!(cache.get(&key(7)).is_none(), "more than its share");
+        let entries = cache.entries.lock();
+        assert!((100..200).contains(&entries.results.len()) && entries.bytes <= 400_000, "{}", entries.results.len());
+        assert_eq!(entries.results.len(), entries.by_use.len());
     }
 
     fn series(name: &str, times: std::ops::Range<i64>) -> Series {
@@ -242,8 +236,8 @@ mod tests {
     #[test]
     fn new_steps_stand_behind_the_known_ones() {
         let before = [series("b", 0..10), series("c", 0..3), series("d", 5..10)];
-        let joined = joined(&before, (4, 8), vec![series("a", 9..11), series("b", 9..11), series("e", 9..10)]);
-        let shape: Vec<_> = joined.iter().map(|one| (one.labels.get("a").to_owned(), one.floats[0].0, one.floats.len())).collect();
+        let extended = extended(&before, (4, 8), vec![series("a", 9..11), series("b", 9..11), series("e", 9..10)]);
+        let shape: Vec<_> = extended.iter().map(|one| (one.labels.get("a").to_owned(), one.floats[0].0, one.floats.len())).collect();
         let expected = [("a", 9, 2), ("b", 4, 7), ("d", 5, 4), ("e", 9, 1)];
         assert_eq!(shape, expected.map(|(name, first, count)| (name.to_owned(), first, count)));
     }

@@ -1,0 +1,184 @@
+//! Splits a range query by time and concatenates the results. This is done for the results cache, and for queries that would use too much
+//! memory: a binary operation holds the series of both sides at all steps, so half of the steps need about half of the memory.
+//!
+//! A query is *splittable* if each step depends only on its own timestamp and on earlier samples. In case of doubt it is not, and is
+//! evaluated as a whole. That includes every query whose series could lose the labels that distinguish them: like Prometheus, the engine
+//! checks for such duplicates across all steps of a range.
+
+use promql::ast::{Expr, Extension, Span, VectorSelector};
+use promql::engine::{Engine, QueryError, QueryOptions, QueryOutput};
+use promql::function_signatures::Function;
+use promql::labels::METRIC_NAME;
+use promql::matcher::MatchOp;
+use promql::operator::{AggregateOp, BinaryOp};
+use promql::source::Source;
+use promql::value::{Series, Value};
+
+/// Approximate memory of a series and of a point in a result.
+const SERIES_BYTES: usize = 256;
+const POINT_BYTES: usize = 16;
+
+/// Evaluates all steps from `start_ms` to `end_ms`, in halves and halves of those if memory requires it. `TooMuchMemory` means that a
+/// single step, or the result itself, exceeds the engine's limit.
+pub fn evaluate_range(
+    engine: &Engine,
+    source: &dyn Source,
+    expression: &Expr,
+    (start_ms, end_ms, step_ms): (i64, i64, i64),
+    options: &QueryOptions,
+) -> Result<QueryOutput, QueryError> {
+    let mut output: Option<QueryOutput> = None;
+    // A stack of the remaining ranges, with the earliest on top.
+    let mut ranges = vec![(start_ms, end_ms)];
+    let mut phase = "";
+    while let Some((start_ms, end_ms)) = ranges.pop() {
+        let part = engine.range(source, expression, start_ms, end_ms, step_ms, options);
+        let more_steps = (end_ms - start_ms) / step_ms.max(1);
+        if let Err(QueryError::TooMuchMemory(found)) = part
+            && more_steps > 0
+            && reach_ms(expression, 0).is_some()
+        {
+            phase = found;
+            let middle_ms = start_ms + (more_steps - 1) / 2 * step_ms;
+            ranges.extend([(middle_ms + step_ms, end_ms), (start_ms, middle_ms)]);
+            continue;
+        }
+        let part = part?;
+        let Some(before) = &mut output else {
+            output = Some(part);
+            continue;
+        };
+        if let (Value::Matrix(series), Value::Matrix(later)) = (&mut before.value, part.value) {
+            *series = concat(std::mem::take(series), later);
+            if series.iter().map(bytes_of).sum::<usize>() > engine.options().memory_bytes_max {
+                return Err(QueryError::TooMuchMemory(phase));
+            }
+        }
+        before.annotations.merge(part.annotations);
+        before.stats.add_later_steps(part.stats);
+    }
+    output.ok_or_else(|| QueryError::Execution("nothing was evaluated".to_owned()))
+}
+
+/// Approximate memory of one series of a result.
+pub fn bytes_of(series: &Series) -> usize {
+    let labels: usize = series.labels.iter().map(|label| label.name.len() + label.value.len()).sum();
+    let histograms: usize = series.histograms.iter().map(|(_, histogram)| histogram.size_in_samples() * POINT_BYTES).sum();
+    SERIES_BYTES + labels + series.floats.len() * POINT_BYTES + histograms
+}
+
+/// Appends the steps of `after` to those of `before`. Both are sorted by labels, and so is the result.
+pub fn concat(before: Vec<Series>, after: Vec<Series>) -> Vec<Series> {
+    let mut all = Vec::with_capacity(before.len().max(after.len()));
+    let mut after = after.into_iter().peekable();
+    for mut series in before {
+        while let Some(other) = after.next_if(|other| other.labels < series.labels) {
+            all.push(other);
+        }
+        if let Some(other) = after.next_if(|other| other.labels == series.labels) {
+            series.floats.extend(other.floats);
+            series.histograms.extend(other.histograms);
+        }
+        all.push(series);
+    }
+    all.extend(after);
+    all
+}
+
+/// An upper bound, in milliseconds, on how far back a step reads samples; `None` if the query is not splittable.
+pub fn reach_ms(expression: &Expr, lookback_ms: i64) -> Option<i64> {
+    let mut reach_ms = Some(0_i64);
+    let mut unions = 0;
+    expression.walk(&mut |part| {
+        let own = match part {
+            Expr::Vector(selector) => selector_offset_ms(selector).map(|reach| reach + lookback_ms),
+            Expr::Matrix(matrix) => {
+                selector_offset_ms(&matrix.selector).zip(constant_ms(&matrix.range)).map(|(reach, range)| reach + range + lookback_ms)
+            }
+            Expr::Subquery(subquery) if subquery.at.is_none() && subquery.step.as_ref().is_none_or(|step| constant_ms(step).is_some()) => {
+                constant_ms(&subquery.offset).zip(constant_ms(&subquery.range)).map(|(offset, range)| offset + range)
+            }
+            Expr::Subquery(_) => None,
+            Expr::Call(call) => (!prevents_splitting(call.function)).then_some(0),
+            // `limitk` takes the first series of the whole range, and `count_values` makes labels that may collide.
+            Expr::Aggregate(aggregate) => {
+                (!matches!(aggregate.op, AggregateOp::LimitK | AggregateOp::LimitRatio | AggregateOp::CountValues)).then_some(0)
+            }
+            Expr::Binary(binary) => {
+                unions += usize::from(binary.op == BinaryOp::Or);
+                Some(0)
+            }
+            _ => Some(0),
+        };
+        // Sums all ranges, even those that are not nested, which overestimates safely.
+        reach_ms = reach_ms.zip(own).and_then(|(all, own)| all.checked_add(own));
+    });
+    reach_ms.filter(|_| unions == outer_unions(expression))
+}
+
+fn selector_offset_ms(selector: &VectorSelector) -> Option<i64> {
+    let is_metric =
+        selector.matchers.iter().any(|matcher| *matcher.name == *METRIC_NAME && matcher.op == MatchOp::Equal && !matcher.value.is_empty());
+    let is_plain = selector.at.is_none() && selector.extension == Extension::None && is_metric;
+    constant_ms(&selector.offset).filter(|_| is_plain)
+}
+
+/// The span in milliseconds, if it is constant and not negative.
+fn constant_ms(span: &Span) -> Option<i64> {
+    span.millis().filter(|millis| (0..=i64::MAX / 1024).contains(millis))
+}
+
+/// Functions that depend on the query's range, compare series across all steps, or change labels.
+fn prevents_splitting(function: Function) -> bool {
+    use Function::*;
+    matches!(function, Start | End | Range | Step | Info | LabelReplace | LabelJoin | Sort | SortDesc | SortByLabel | SortByLabelDesc)
+}
+
+/// Counts the `or` operators at the top of the expression. Below an operation that drops the metric name, series from both sides could
+/// become identical.
+fn outer_unions(expression: &Expr) -> usize {
+    match expression {
+        Expr::Paren(paren) => outer_unions(&paren.expr),
+        Expr::Binary(binary) if binary.op == BinaryOp::Or => 1 + outer_unions(&binary.left) + outer_unions(&binary.right),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_depends_on_other_steps_is_refused() {
+        let options = promql::ParserOptions { experimental_functions: true, extended_range_selectors: true, ..Default::default() };
+        for (text, expected) in [
+            ("sum(rate(a[5m])) / b offset 1h", Some(60 + 5 + 10)),
+            ("max_over_time(rate(a[5m])[1h:1m])", Some(5 + 60 + 5)),
+            ("sum by (x) (a) or (vector(0) or b)", Some(10)),
+            ("sum(a) or vector(0)", Some(5)),
+            ("abs(a or b)", None),
+            ("(a or b) * 2", None),
+            ("a offset -1m", None),
+            ("a offset step()", None),
+            ("a @ 5", None),
+            ("rate(a[5m] @ end())", None),
+            ("max_over_time(a[1h:1m] offset -1m)", None),
+            ("max_over_time(a[1h:1m] @ 5)", None),
+            ("sum(a @ start()) + 1", None),
+            ("rate(a[5m] smoothed)", None),
+            ("a + range()", None),
+            ("a * step()", None),
+            ("a - end()", None),
+            ("info(a)", None),
+            ("sort(a)", None),
+            ("limitk(1, sum by (x) (a))", None),
+            ("-count_values(\"__name__\", a)", None),
+            ("label_replace(a, \"x\", \"$1\", \"y\", \"(.*)\")", None),
+            ("sum_over_time({__name__=~\"a|b\"}[1m])", None),
+            ("count({job=\"x\"})", None),
+        ] {
+            let expression = promql::parse(text, options).expect(text);
+            assert_eq!(reach_ms(&expression, 5 * 60_000), expected.map(|minutes| minutes * 60_000), "{text}");
+        }
+    }
+}
