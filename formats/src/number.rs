@@ -48,22 +48,7 @@ fn push_fraction(out: &mut Vec<u8>, value: f64) -> bool {
 
 /// Appends `value` in Go's `'e'` layout with the shortest digits: `1e+00`, `-2.5e-07`.
 pub fn push_exponent(out: &mut Vec<u8>, value: f64) {
-    if !value.is_finite() {
-        return push_value(out, value);
-    }
-    let start = out.len();
-    let _ = write!(out, "{value:e}");
-    let Some(mark) = out[start..].iter().position(|&byte| byte == b'e') else { return };
-    let digits = out.split_off(start + mark + 1);
-    let (sign, digits) = match digits.strip_prefix(b"-") {
-        Some(rest) => (b'-', rest),
-        None => (b'+', &digits[..]),
-    };
-    out.push(sign);
-    if digits.len() < 2 {
-        out.push(b'0');
-    }
-    out.extend_from_slice(digits);
+    out.extend_from_slice(promql::number::scientific(value).as_bytes());
 }
 
 /// Appends a timestamp in seconds: milliseconds appear only when there are any (`1435781451`, `1435781451.781`).

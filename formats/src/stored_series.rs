@@ -1,13 +1,7 @@
 //! A series as it is stored: what remote read, federation and exports write out.
 
 use promql::labels::Labels;
-use storage::Histogram;
 use storage::histogram::chunk::Sample;
-
-/// The approximate memory of a native histogram.
-pub fn histogram_bytes(histogram: &Histogram) -> usize {
-    256 + 8 * (histogram.bucket_count() + histogram.custom_values.len() + histogram.positive_spans.len() + histogram.negative_spans.len())
-}
 
 /// A series with all its samples in a range. Timestamps are strictly increasing in each list, and none is in both.
 #[derive(Clone, Debug, Default)]
@@ -32,7 +26,7 @@ pub struct HasHistograms {
 impl StoredSeries {
     /// The approximate memory of the samples.
     pub fn bytes(&self) -> usize {
-        self.timestamps.len() * 16 + self.histograms.iter().map(|(_, histogram)| histogram_bytes(histogram)).sum::<usize>()
+        self.timestamps.len() * 16 + self.histograms.iter().map(|(_, histogram)| histogram.memory_bytes()).sum::<usize>()
     }
 
     pub fn is_empty(&self) -> bool {

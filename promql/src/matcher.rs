@@ -8,8 +8,8 @@ use crate::labels::write_label_name;
 use crate::quote::quote;
 use crate::regex::{AnchoredRegex, RegexError};
 
-/// How a label's value is compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// How a label's value is compared. Alertmanager sorts matchers with equal names and values in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MatchOp {
     /// `=`
     Equal,
@@ -22,6 +22,23 @@ pub enum MatchOp {
 }
 
 impl MatchOp {
+    pub fn new(is_equal: bool, is_regex: bool) -> Self {
+        match (is_equal, is_regex) {
+            (true, false) => Self::Equal,
+            (false, false) => Self::NotEqual,
+            (true, true) => Self::Regex,
+            (false, true) => Self::NotRegex,
+        }
+    }
+
+    pub fn is_regex(self) -> bool {
+        matches!(self, Self::Regex | Self::NotRegex)
+    }
+
+    pub fn is_equal(self) -> bool {
+        matches!(self, Self::Equal | Self::Regex)
+    }
+
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Equal => "=",
@@ -78,17 +95,6 @@ impl Matcher {
     /// `name = value`.
     pub fn equal(name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Self {
         Self { name: name.into(), op: MatchOp::Equal, value: value.into(), regex: None }
-    }
-
-    /// The matcher that passes exactly what this one does not.
-    pub fn negated(&self) -> Self {
-        let op = match self.op {
-            MatchOp::Equal => MatchOp::NotEqual,
-            MatchOp::NotEqual => MatchOp::Equal,
-            MatchOp::Regex => MatchOp::NotRegex,
-            MatchOp::NotRegex => MatchOp::Regex,
-        };
-        Self { op, ..self.clone() }
     }
 
     /// Whether a label with this value (empty: no such label) passes.
@@ -148,19 +154,10 @@ mod tests {
     }
 
     #[test]
-    fn a_negated_matcher_passes_the_others() {
-        for op in [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex] {
-            let (plain, negated) = (matcher(op, "a|b"), matcher(op, "a|b").negated());
-            assert!(["", "a", "b", "a|b"].iter().all(|value| plain.matches(value) != negated.matches(value)), "{plain} {negated}");
-            assert_eq!(negated.negated(), plain);
-        }
-    }
-
-    #[test]
     fn a_source_prepares_a_pattern_once() {
         let (pattern, plain) = (matcher(MatchOp::Regex, "a.*"), matcher(MatchOp::Equal, "a"));
         let prepare = |matcher: &Matcher, number: u32| *matcher.prepared(|| Ok::<_, ()>(number)).expect("made");
-        assert_eq!((prepare(&pattern, 1), prepare(&pattern.clone(), 2), prepare(&pattern.negated(), 3)), (1, 1, 1));
+        assert_eq!((prepare(&pattern, 1), prepare(&pattern.clone(), 2)), (1, 1));
         assert_eq!((prepare(&plain, 1), prepare(&plain, 2)), (1, 2));
         assert_eq!(*pattern.prepared(|| Ok::<_, ()>("another source")).expect("made"), "another source");
         assert!(matcher(MatchOp::Regex, "b").prepared(|| Err::<u32, _>("refused")).is_err());

@@ -2,17 +2,18 @@
 
 /// Shortest digits that read back the same, with an exponent below 1e-4 and from 1e6 on (Go's `%g`).
 pub fn general(value: f64) -> String {
+    if value == 0.0 || (1e-4..1e6).contains(&value.abs()) { plain(value) } else { scientific(value) }
+}
+
+/// Shortest digits that read back the same, always with an exponent (Go's `'e', -1`): `2e+01`.
+pub fn scientific(value: f64) -> String {
     if let Some(special) = special(value) {
         return special.to_owned();
     }
-    let scientific = format!("{value:e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    if value == 0.0 || (-4..6).contains(&exponent) {
-        return format!("{value}");
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{digits}e{sign}{:02}", exponent.abs())
+    let text = format!("{value:e}");
+    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
+    let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |exponent| ('-', exponent));
+    format!("{digits}e{sign}{exponent:0>2}")
 }
 
 /// Shortest digits that read back the same, never with an exponent (Go's `'f', -1`).

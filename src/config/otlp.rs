@@ -11,12 +11,12 @@ pub(super) fn read(layers: &Layers) -> Result<OtlpSettings, ConfigError> {
     Ok(OtlpSettings {
         strategy: layers.read("otlp.translation_strategy", strategy)?,
         promoted: read_promoted(layers)?,
-        keep_identifying_resource_attributes: layers.read("otlp.keep_identifying_resource_attributes", value::truth)?,
-        convert_histograms_to_nhcb: layers.read("otlp.convert_histograms_to_nhcb", value::truth)?,
-        promote_scope_metadata: layers.read("otlp.promote_scope_metadata", value::truth)?,
-        label_name_underscore_sanitization: layers.read("otlp.label_name_underscore_sanitization", value::truth)?,
-        label_name_preserve_multiple_underscores: layers.read("otlp.label_name_preserve_multiple_underscores", value::truth)?,
-        accept_delta: layers.read("otlp.accept_delta", value::truth)?,
+        keep_identifying_resource_attributes: layers.read("otlp.keep_identifying_resource_attributes", value::flag)?,
+        convert_histograms_to_nhcb: layers.read("otlp.convert_histograms_to_nhcb", value::flag)?,
+        promote_scope_metadata: layers.read("otlp.promote_scope_metadata", value::flag)?,
+        label_name_underscore_sanitization: layers.read("otlp.label_name_underscore_sanitization", value::flag)?,
+        label_name_preserve_multiple_underscores: layers.read("otlp.label_name_preserve_multiple_underscores", value::flag)?,
+        accept_delta: layers.read("otlp.accept_delta", value::flag)?,
     })
 }
 
@@ -26,7 +26,7 @@ fn strategy(text: &str) -> Result<TranslationStrategy, String> {
 }
 
 fn read_promoted(layers: &Layers) -> Result<PromotedAttributes, ConfigError> {
-    let all = layers.read("otlp.promote_all_resource_attributes", value::truth)?;
+    let all = layers.read("otlp.promote_all_resource_attributes", value::flag)?;
     let only = layers.read("otlp.promote_resource_attributes", |text| {
         let keys = attribute_names(text)?;
         let both = all && !keys.is_empty();

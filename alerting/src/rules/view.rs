@@ -1,5 +1,6 @@
 //! Rules and alerts as `/api/v1/rules` and `/api/v1/alerts` show them.
 
+use promql::number::scientific;
 use promql::time_text::rfc3339;
 use serde_json::{Value, json};
 
@@ -67,15 +68,4 @@ pub fn rule_json_without_alerts(rule: &Rule, state: &RuleState, evaluation_secon
 #[allow(clippy::cast_precision_loss)]
 fn seconds(millis: i64) -> Value {
     if millis % 1000 == 0 { (millis / 1000).into() } else { (millis as f64 / 1000.0).into() }
-}
-
-/// `2e+01`: always with an exponent.
-fn scientific(value: f64) -> String {
-    if !value.is_finite() {
-        return promql::number::plain(value);
-    }
-    let text = format!("{value:e}");
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    format!("{digits}e{}{:02}", if exponent < 0 { '-' } else { '+' }, exponent.abs())
 }

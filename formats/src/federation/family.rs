@@ -8,7 +8,7 @@ use promql::sample::is_stale;
 use storage::Histogram;
 use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint};
 
-use crate::stored_series::{StoredSeries, histogram_bytes};
+use crate::stored_series::StoredSeries;
 
 /// The label that a scraper would otherwise fill with this node's own address.
 const INSTANCE: &str = "instance";
@@ -86,7 +86,7 @@ impl Newest {
     pub fn bytes(&self) -> usize {
         let value = match &self.value {
             NewestValue::Float(_) => 0,
-            NewestValue::Histogram(histogram) => histogram_bytes(histogram),
+            NewestValue::Histogram(histogram) => histogram.memory_bytes(),
         };
         size_of::<Newest>() + size_of_val(&self.labels[..]) + self.name.len() + value
     }

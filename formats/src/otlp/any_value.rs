@@ -15,6 +15,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use scraping::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 
 use crate::decode_error::DecodeError;
@@ -63,7 +65,7 @@ fn text(value: Value) -> Result<Cow<str>, DecodeError> {
         Value::Int(number) => number.to_string(),
         Value::Double(number) if number.is_finite() => double(number),
         Value::Double(number) => format!("json: unsupported value: {}", double(number)),
-        Value::Bytes(bytes) => base64(bytes),
+        Value::Bytes(bytes) => STANDARD.encode(bytes),
         Value::List(_) | Value::Map(_) => {
             let mut json = String::new();
             push_json(value, 0, &mut json)?;
@@ -124,7 +126,7 @@ fn push_json(value: Value, depth: usize, out: &mut String) -> Result<(), DecodeE
         // Writing to a String cannot fail.
         Value::Int(number) => write!(out, "{number}").unwrap_or_default(),
         Value::Double(number) => out.push_str(&double(number)),
-        Value::Bytes(bytes) => push_quoted(&base64(bytes), out),
+        Value::Bytes(bytes) => push_quoted(&STANDARD.encode(bytes), out),
         Value::List(list) => push_list(list, depth, out)?,
         Value::Map(map) => push_map(map, depth, out)?,
     }
@@ -211,20 +213,6 @@ fn double(number: f64) -> String {
     }
 }
 
-/// Standard base64 with padding (RFC 4648, section 4).
-fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for part in bytes.chunks(3) {
-        let bits = part.iter().fold(0u32, |bits, &byte| bits << 8 | u32::from(byte)) << (8 * (3 - part.len()));
-        for place in 0..4 {
-            let digit = ALPHABET[(bits >> (18 - 6 * place)) as usize & 63];
-            out.push(if place <= part.len() { char::from(digit) } else { '=' });
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -272,12 +260,5 @@ mod tests {
         assert!(shown(&nested(20)).is_ok());
         let error = shown(&nested(DEPTH_MAX + 1)).unwrap_err();
         assert!(error.contains("nested too deeply"), "{error}");
-    }
-
-    #[test]
-    fn base64_has_padding() {
-        for (bytes, expected) in [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg==")] {
-            assert_eq!(base64(bytes.as_bytes()), expected);
-        }
     }
 }

@@ -10,8 +10,12 @@
 
 use std::fmt;
 
+use base64::Engine;
+use base64::alphabet::{STANDARD, URL_SAFE};
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use scraping::protobuf::{FIXED64, LENGTH, VARINT, tag};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use storage::varint;
 
 use crate::decode_error::{DecodeError, excerpt};
 #[cfg(test)]
@@ -97,8 +101,8 @@ impl Content<'_> {
             out.problems += 1;
             let text = if out.problems <= PROBLEMS_MAX { problem.as_bytes() } else { b"" };
             out.bytes.truncate(start);
-            push_varint(&mut out.bytes, u64::from(PROBLEM));
-            push_varint(&mut out.bytes, text.len() as u64);
+            varint::put(&mut out.bytes, u64::from(PROBLEM));
+            varint::put(&mut out.bytes, text.len() as u64);
             out.bytes.extend_from_slice(text);
         }
         Ok(())
@@ -268,7 +272,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
             return Err(A::Error::invalid_type(serde::de::Unexpected::Map, &self));
         };
         self.check_place()?;
-        push_varint(&mut self.out.bytes, u64::from(tag(self.field.number, LENGTH)));
+        varint::put(&mut self.out.bytes, u64::from(tag(self.field.number, LENGTH)));
         let start = self.out.bytes.len() + LENGTH_BYTES;
         self.out.bytes.resize(start, 0);
         match self.field.name {
@@ -359,45 +363,32 @@ impl FieldValue<'_> {
         let bits = number as u64;
         match self.field.kind {
             Kind::Fixed64 | Kind::Sfixed64 => self.fixed(bits),
-            Kind::Sint32 => self.varint(zigzag(number as i32)),
+            Kind::Sint32 => self.varint(varint::zigzag(i64::from(number as i32))),
             _ => self.varint(bits),
         }
     }
 
     fn varint<E: Error>(self, bits: u64) -> Result<(), E> {
         self.check_place()?;
-        push_varint(&mut self.out.bytes, u64::from(tag(self.field.number, VARINT)));
-        push_varint(&mut self.out.bytes, bits);
+        varint::put(&mut self.out.bytes, u64::from(tag(self.field.number, VARINT)));
+        varint::put(&mut self.out.bytes, bits);
         Ok(())
     }
 
     fn fixed<E: Error>(self, bits: u64) -> Result<(), E> {
         self.check_place()?;
-        push_varint(&mut self.out.bytes, u64::from(tag(self.field.number, FIXED64)));
+        varint::put(&mut self.out.bytes, u64::from(tag(self.field.number, FIXED64)));
         self.out.bytes.extend_from_slice(&bits.to_le_bytes());
         Ok(())
     }
 
     fn bytes<E: Error>(self, bytes: &[u8]) -> Result<(), E> {
         self.check_place()?;
-        push_varint(&mut self.out.bytes, u64::from(tag(self.field.number, LENGTH)));
-        push_varint(&mut self.out.bytes, bytes.len() as u64);
+        varint::put(&mut self.out.bytes, u64::from(tag(self.field.number, LENGTH)));
+        varint::put(&mut self.out.bytes, bytes.len() as u64);
         self.out.bytes.extend_from_slice(bytes);
         Ok(())
     }
-}
-
-fn push_varint(out: &mut Vec<u8>, mut bits: u64) {
-    while bits >= 0x80 {
-        out.push(bits as u8 | 0x80);
-        bits >>= 7;
-    }
-    out.push(bits as u8);
-}
-
-/// Zigzag encoding.
-fn zigzag(number: i32) -> u64 {
-    u64::from((number << 1 ^ number >> 31) as u32)
 }
 
 fn double(text: &str) -> Option<f64> {
@@ -417,26 +408,9 @@ fn hex(text: &str) -> Option<Vec<u8>> {
 
 /// Both alphabets, with or without padding.
 fn base64(text: &str) -> Option<Vec<u8>> {
-    let (mut bits, mut held) = (0u32, 0);
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    for byte in text.trim_end_matches('=').bytes() {
-        let digit = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' | b'-' => 62,
-            b'/' | b'_' => 63,
-            _ => return None,
-        };
-        bits = bits << 6 | u32::from(digit);
-        held += 6;
-        if held >= 8 {
-            held -= 8;
-            out.push((bits >> held) as u8);
-            bits &= (1 << held) - 1;
-        }
-    }
-    Some(out)
+    let engine =
+        GeneralPurpose::new(if text.contains(['-', '_']) { &URL_SAFE } else { &STANDARD }, NO_PAD.with_decode_allow_trailing_bits(true));
+    engine.decode(text.trim_end_matches('=')).ok()
 }
 
 #[cfg(test)]

@@ -11,12 +11,10 @@
 
 use storage::Histogram;
 use storage::histogram::{Counts, ResetHint};
-use storage::varint;
 
-use crate::remote_read::message::{put_differences, put_double, put_floats, put_integer, put_signed, put_spans, put_unsigned};
-
-const VARINT: u64 = 0;
-const FIXED64: u64 = 1;
+use crate::remote_read::message::{
+    put_differences, put_double, put_float, put_floats, put_integer, put_signed, put_spans, put_unsigned, put_whole,
+};
 
 /// Appends the content of the message.
 pub fn put_histogram(out: &mut Vec<u8>, timestamp_ms: i64, histogram: &Histogram) {
@@ -56,14 +54,4 @@ fn reset_hint(hint: ResetHint) -> u64 {
         ResetHint::Reset => 1,
         ResetHint::Gauge => 3,
     }
-}
-
-fn put_whole(out: &mut Vec<u8>, field: u64, value: u64) {
-    varint::put(out, field << 3 | VARINT);
-    varint::put(out, value);
-}
-
-fn put_float(out: &mut Vec<u8>, field: u64, value: f64) {
-    varint::put(out, field << 3 | FIXED64);
-    out.extend_from_slice(&value.to_le_bytes());
 }

@@ -10,33 +10,37 @@ const LENGTH: u64 = 2;
 
 /// A whole number; negative ones take ten bytes, as `int64` demands. Zero is the default and is left out.
 pub fn put_integer(out: &mut Vec<u8>, field: u64, value: i64) {
-    if value != 0 {
-        varint::put(out, field << 3 | VARINT);
-        varint::put(out, value as u64);
-    }
+    put_unsigned(out, field, value as u64);
 }
 
 /// A zigzag-encoded integer: `sint32`, `sint64`.
 pub fn put_signed(out: &mut Vec<u8>, field: u64, value: i64) {
-    if value != 0 {
-        varint::put(out, field << 3 | VARINT);
-        varint::put_signed(out, value);
-    }
+    put_unsigned(out, field, varint::zigzag(value));
 }
 
 pub fn put_unsigned(out: &mut Vec<u8>, field: u64, value: u64) {
     if value != 0 {
-        varint::put(out, field << 3 | VARINT);
-        varint::put(out, value);
+        put_whole(out, field, value);
     }
+}
+
+/// Writes zero too, as a member of a `oneof` must.
+pub fn put_whole(out: &mut Vec<u8>, field: u64, value: u64) {
+    varint::put(out, field << 3 | VARINT);
+    varint::put(out, value);
 }
 
 /// Positive zero is the default and is left out; a negative one is not the same bits and is written.
 pub fn put_double(out: &mut Vec<u8>, field: u64, value: f64) {
     if value.to_bits() != 0 {
-        varint::put(out, field << 3 | FIXED64);
-        out.extend_from_slice(&value.to_le_bytes());
+        put_float(out, field, value);
     }
+}
+
+/// Writes zero too.
+pub fn put_float(out: &mut Vec<u8>, field: u64, value: f64) {
+    varint::put(out, field << 3 | FIXED64);
+    out.extend_from_slice(&value.to_le_bytes());
 }
 
 pub fn put_bytes(out: &mut Vec<u8>, field: u64, bytes: &[u8]) {

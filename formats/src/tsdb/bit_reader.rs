@@ -58,7 +58,7 @@ impl<'a> BitReader<'a> {
     }
 
     pub fn take_signed_varint(&mut self) -> Option<i64> {
-        self.take_varint().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
+        self.take_varint().map(storage::varint::unzigzag)
     }
 
     pub fn take_varbit(&mut self) -> Option<u64> {

@@ -55,7 +55,7 @@ impl<'a> BitWriter<'a> {
 
     /// The same for signed numbers, zigzag-encoded.
     pub fn put_signed_varint(&mut self, value: i64) {
-        self.put_varint((value << 1 ^ value >> 63) as u64);
+        self.put_varint(storage::varint::zigzag(value));
     }
 
     /// A "varbit" number: 0 is one bit; others are written in the narrowest of [`VARBIT_WIDTHS`], after a prefix of ones that names it.

@@ -39,7 +39,7 @@ impl<'a> Cursor<'a> {
 
     /// The same for signed numbers, zigzag-encoded.
     pub fn signed_varint(&mut self) -> Option<i64> {
-        self.varint().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
+        self.varint().map(storage::varint::unzigzag)
     }
 
     pub fn length(&mut self) -> Option<usize> {

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::manager::labels::LabelSet;
-use crate::manager::matcher::{AlertMatcher, Operator, PatternBudget, TooMuchWork, Work, all_match, parse_matcher};
+use crate::manager::matcher::{AlertMatcher, MatchOp, PatternBudget, TooMuchWork, Work, all_match, parse_matcher};
 
 /// Limit on the size of a reply. The alerts of a full manager fit, unless each is in several groups.
 const BODY_BYTES_MAX: usize = 160 << 20;
@@ -115,7 +115,7 @@ impl Parameters {
         };
         let (filter, receiver_matchers) = (matchers("filter"), matchers("receiver_matchers"));
         let receiver = pairs.all("receiver").last().filter(|pattern| !pattern.is_empty());
-        let receiver = receiver.map(|text| patterns.compile(text, || AlertMatcher::new("", Operator::Regex, text))).transpose();
+        let receiver = receiver.map(|text| patterns.compile(text, || AlertMatcher::new("", MatchOp::Regex, text))).transpose();
         Parameters { pairs, filter, receiver, receiver_matchers }
     }
 

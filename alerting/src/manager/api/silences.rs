@@ -3,7 +3,7 @@
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::manager::matcher::{AlertMatcher, Operator, PatternBudget};
+use crate::manager::matcher::{AlertMatcher, MatchOp, PatternBudget};
 use crate::manager::room::Sender;
 use crate::manager::silence::{Silence, SilenceError, is_uuid};
 use crate::manager::snapshot::Snapshot;
@@ -77,7 +77,7 @@ pub fn read(body: &[u8], sender: Sender) -> Result<Silence, Reply> {
     let (mut matchers, mut patterns) = (Vec::new(), PatternBudget::default());
     for matcher in given.objects("matchers")? {
         let (name, value, is_regex) = (matcher.required_text("name")?, matcher.required_text("value")?, matcher.required_flag("isRegex")?);
-        let operator = Operator::new(matcher.flag("isEqual")?.unwrap_or(true), is_regex);
+        let operator = MatchOp::new(matcher.flag("isEqual")?.unwrap_or(true), is_regex);
         let refuse = |error: String| {
             Reply::refusal(400, format!("invalid silence: invalid label matcher: invalid regular expression {value:?}: {error}"))
         };

@@ -9,7 +9,7 @@ use yaml::{Node, Position, YamlError};
 use super::setting::{DurationMs, Setting};
 use crate::fields::{Fields, UnknownFields, duration_ms};
 use crate::manager::labels::LabelSet;
-use crate::manager::matcher::{AlertMatcher, Operator, parse_matchers};
+use crate::manager::matcher::{AlertMatcher, MatchOp, parse_matchers};
 use crate::manager::time_interval::{Location, MinuteRange, Span, TimeInterval, minute_text, weekday_name};
 
 /// By which labels the alerts of a route are grouped.
@@ -142,13 +142,13 @@ fn read_group_by(node: &Node) -> Result<GroupBy, YamlError> {
 /// Reads and sorts the matchers from a map of values, a map of regular expressions and a list.
 fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str; 3]) -> Result<Vec<AlertMatcher>, YamlError> {
     let mut matchers = Vec::new();
-    for (field, operator) in [(values, Operator::Equal), (expressions, Operator::Regex)] {
+    for (field, operator) in [(values, MatchOp::Equal), (expressions, MatchOp::Regex)] {
         for (key, value) in fields.take(field).map_or(Ok(&[][..]), Node::map)? {
             let name = key.name.as_str();
             if !is_classic_label_name(name) {
                 return Err(key.error(format!("invalid label name {name:?}; `{list}` takes any name")));
             }
-            if operator == Operator::Regex && value.is_null() {
+            if operator == MatchOp::Regex && value.is_null() {
                 return Err(value.error(format!("invalid regexp value for {name:?}; write an expression, or \"\" for a missing label")));
             }
             matchers.push(old_matcher(name, operator, value.text()?).map_err(|message| value.error(message))?);
@@ -162,7 +162,7 @@ fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str
 }
 
 /// Alertmanager stores a `match_re` expression anchored. That text is part of group keys, by which services identify incidents.
-fn old_matcher(name: &str, operator: Operator, value: &str) -> Result<AlertMatcher, String> {
+fn old_matcher(name: &str, operator: MatchOp, value: &str) -> Result<AlertMatcher, String> {
     let written = AlertMatcher::new(name, operator, value)?;
     if operator.is_regex() { AlertMatcher::new(name, operator, format!("^(?:{value})$")) } else { Ok(written) }
 }

@@ -1,6 +1,6 @@
 //! The classic syntax of matchers, which is lenient because users type it into forms and shells.
 
-use super::{Operator, PlainMatcher};
+use super::{MatchOp, PlainMatcher};
 
 /// The white space that Go's `\s` means.
 fn is_space(character: char) -> bool {
@@ -46,7 +46,7 @@ pub fn parse(input: &str) -> Result<PlainMatcher, String> {
         return Err(bad_format());
     }
     let rest = rest.trim_start_matches(is_space);
-    let operators = [("=~", Operator::Regex), ("!~", Operator::NotRegex), ("!=", Operator::NotEqual), ("=", Operator::Equal)];
+    let operators = [("=~", MatchOp::Regex), ("!~", MatchOp::NotRegex), ("!=", MatchOp::NotEqual), ("=", MatchOp::Equal)];
     let found = operators.iter().find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
     let (operator, raw) = found.ok_or_else(bad_format)?;
     Ok(PlainMatcher::new(name, operator, unescape(raw.trim_start_matches(is_space))?))

@@ -12,6 +12,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
+pub use promql::matcher::MatchOp;
 use promql::quote::quote;
 use promql::regex::AnchoredRegex;
 use serde::{Deserialize, Serialize};
@@ -24,43 +25,6 @@ use super::labels::{LabelSet, value};
 /// The cost of checking one label, in steps of [`Work`].
 const MATCHER_STEPS: usize = 16;
 
-/// How a matcher compares. The order is that in which Alertmanager sorts equal names and values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Operator {
-    Equal,
-    NotEqual,
-    Regex,
-    NotRegex,
-}
-
-impl Operator {
-    pub fn new(is_equal: bool, is_regex: bool) -> Self {
-        match (is_equal, is_regex) {
-            (true, false) => Operator::Equal,
-            (false, false) => Operator::NotEqual,
-            (true, true) => Operator::Regex,
-            (false, true) => Operator::NotRegex,
-        }
-    }
-
-    pub fn is_regex(self) -> bool {
-        matches!(self, Operator::Regex | Operator::NotRegex)
-    }
-
-    pub fn is_equal(self) -> bool {
-        matches!(self, Operator::Equal | Operator::Regex)
-    }
-
-    fn text(self) -> &'static str {
-        match self {
-            Operator::Equal => "=",
-            Operator::NotEqual => "!=",
-            Operator::Regex => "=~",
-            Operator::NotRegex => "!~",
-        }
-    }
-}
-
 /// Memory for the patterns of one request.
 const REQUEST_PATTERN_BYTES_MAX: usize = 16 << 20;
 
@@ -69,7 +33,7 @@ const REQUEST_PATTERN_BYTES_MAX: usize = 16 << 20;
 #[serde(try_from = "PlainMatcher", into = "PlainMatcher")]
 pub struct AlertMatcher {
     pub name: String,
-    pub operator: Operator,
+    pub operator: MatchOp,
     pub value: String,
     pattern: Option<Arc<Pattern>>,
 }
@@ -91,7 +55,7 @@ fn yes() -> bool {
 }
 
 impl PlainMatcher {
-    fn new(name: impl Into<String>, operator: Operator, value: String) -> Self {
+    fn new(name: impl Into<String>, operator: MatchOp, value: String) -> Self {
         Self { name: name.into(), value, is_regex: operator.is_regex(), is_equal: operator.is_equal() }
     }
 }
@@ -100,7 +64,7 @@ impl TryFrom<PlainMatcher> for AlertMatcher {
     type Error = String;
 
     fn try_from(plain: PlainMatcher) -> Result<Self, String> {
-        AlertMatcher::new(plain.name, Operator::new(plain.is_equal, plain.is_regex), plain.value)
+        AlertMatcher::new(plain.name, MatchOp::new(plain.is_equal, plain.is_regex), plain.value)
     }
 }
 
@@ -118,7 +82,7 @@ impl PartialEq for AlertMatcher {
 
 impl AlertMatcher {
     /// Creates a matcher. The errors are those of Go's `regexp`.
-    pub fn new(name: impl Into<String>, operator: Operator, value: impl Into<String>) -> Result<Self, String> {
+    pub fn new(name: impl Into<String>, operator: MatchOp, value: impl Into<String>) -> Result<Self, String> {
         let (name, value) = (name.into(), value.into());
         let regex = operator.is_regex().then(|| AnchoredRegex::for_matching(&value)).transpose().map_err(|error| error.to_string())?;
         Ok(Self { name, operator, value, pattern: regex.map(|regex| Arc::new(Pattern::new(regex))) })
@@ -126,7 +90,7 @@ impl AlertMatcher {
 
     /// A matcher for one exact value.
     pub fn equal(name: impl Into<String>, value: impl Into<String>) -> Self {
-        Self { name: name.into(), operator: Operator::Equal, value: value.into(), pattern: None }
+        Self { name: name.into(), operator: MatchOp::Equal, value: value.into(), pattern: None }
     }
 
     pub fn matches(&self, value: &str) -> bool {
@@ -179,7 +143,7 @@ impl AlertMatcher {
 
 impl fmt::Display for AlertMatcher {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operator = self.operator.text();
+        let operator = self.operator.as_str();
         if self.name.contains(utf8::is_reserved) {
             return write!(out, "{}{operator}{}", quote(&self.name), quote(&self.value));
         }
@@ -329,7 +293,7 @@ mod tests {
     proptest! {
         #[test]
         fn printed_matchers_mean_the_same(name in "[a-zäß🙂 ,=\"{}]{1,6}", value in any::<String>(), is_equal in any::<bool>()) {
-            let matcher = AlertMatcher::new(name, Operator::new(is_equal, false), value).unwrap();
+            let matcher = AlertMatcher::new(name, MatchOp::new(is_equal, false), value).unwrap();
             prop_assert_eq!(parse_matchers(&matchers_text(std::slice::from_ref(&matcher))), Ok(vec![matcher]));
         }
 
@@ -341,7 +305,7 @@ mod tests {
 
     #[test]
     fn matchers_survive_the_store() {
-        let matcher = AlertMatcher::new("a", Operator::NotRegex, "b|c").unwrap();
+        let matcher = AlertMatcher::new("a", MatchOp::NotRegex, "b|c").unwrap();
         let text = serde_json::to_string(&matcher).unwrap();
         assert_eq!(text, r#"{"name":"a","value":"b|c","isRegex":true,"isEqual":false}"#);
         assert_eq!(serde_json::from_str::<AlertMatcher>(&text).unwrap(), matcher);

@@ -1,6 +1,8 @@
 //! The UTF-8 syntax of matchers: any name and value, in double quotes as Go has them, or bare without reserved characters.
 
-use super::{Operator, PlainMatcher};
+use promql::literal::unquote;
+
+use super::{MatchOp, PlainMatcher};
 
 /// Characters that a bare name or value cannot contain.
 pub fn is_reserved(character: char) -> bool {
@@ -56,7 +58,7 @@ impl<'a> Scanner<'a> {
 
     fn matcher(&mut self) -> Result<PlainMatcher, String> {
         let name = self.word("expected label name")?;
-        let operators = [("=~", Operator::Regex), ("!~", Operator::NotRegex), ("!=", Operator::NotEqual), ("=", Operator::Equal)];
+        let operators = [("=~", MatchOp::Regex), ("!~", MatchOp::NotRegex), ("!=", MatchOp::NotEqual), ("=", MatchOp::Equal)];
         let operator = operators.iter().find(|(sign, _)| self.take(sign)).map(|(_, operator)| *operator);
         let operator = operator.ok_or_else(|| self.error("expected an operator such as '=', '!=', '=~' or '!~'"))?;
         let value = self.word("expected label value")?;
@@ -67,7 +69,7 @@ impl<'a> Scanner<'a> {
         let rest = self.rest();
         if rest.starts_with('"') {
             let length = quoted_length(rest).ok_or_else(|| self.error("missing end \""))?;
-            let text = unquote(&rest[1..length - 1]).ok_or_else(|| self.error("invalid input"))?;
+            let text = unquote(&rest[..length]).map_err(|_| self.error("invalid input"))?;
             self.at += length;
             return Ok(text);
         }
@@ -92,40 +94,6 @@ fn quoted_length(rest: &str) -> Option<usize> {
     None
 }
 
-/// Go's escapes within double quotes; `None` for others.
-fn unquote(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        if character != '\\' {
-            bytes.extend(character.encode_utf8(&mut [0; 4]).as_bytes());
-            continue;
-        }
-        let escaped = characters.next()?;
-        let simple = [('a', 7), ('b', 8), ('f', 12), ('n', 10), ('r', 13), ('t', 9), ('v', 11), ('\\', b'\\'), ('"', b'"')];
-        if let Some((_, byte)) = simple.iter().find(|(letter, _)| *letter == escaped) {
-            bytes.push(*byte);
-            continue;
-        }
-        let (digits, base) = match escaped {
-            'x' => (2, 16),
-            'u' => (4, 16),
-            'U' => (8, 16),
-            '0'..='7' => (3, 8),
-            _ => return None,
-        };
-        let mut code = if base == 8 { escaped.to_digit(8)? } else { 0 };
-        for _ in 0..digits - usize::from(base == 8) {
-            code = code.checked_mul(base)?.checked_add(characters.next()?.to_digit(base)?)?;
-        }
-        match escaped {
-            'u' | 'U' => bytes.extend(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes()),
-            _ => bytes.push(u8::try_from(code).ok()?),
-        }
-    }
-    String::from_utf8(bytes).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -143,8 +111,8 @@ mod tests {
 
     #[test]
     fn escapes_are_those_of_go() {
-        assert_eq!(unquote(r"a\n\x41\u00e4\101\\").as_deref(), Some("a\nAäA\\"));
-        assert_eq!(unquote(r"\xff"), None);
-        assert_eq!(unquote(r"\777"), None);
+        assert_eq!(unquote(r#""a\n\x41\u00e4\101\\""#).ok().as_deref(), Some("a\nAäA\\"));
+        assert_eq!(unquote(r#""\xff""#).ok(), None);
+        assert_eq!(unquote(r#""\777""#).ok(), None);
     }
 }

@@ -1,5 +1,6 @@
 //! Numbers as Go reads and writes them, because Prometheus does.
 
+pub use promql::number::{general as format_go, open_metrics as format_bound};
 use storage::histogram::NORMAL_NAN_BITS;
 
 /// A sample's value. `None` if the bytes are not a number.
@@ -34,38 +35,6 @@ fn parse_digits(bytes: &[u8]) -> Option<u64> {
 pub fn parse_seconds(bytes: &[u8]) -> Option<i64> {
     let seconds: f64 = std::str::from_utf8(bytes).ok()?.parse().ok()?;
     seconds.is_finite().then_some((seconds * 1000.0) as i64)
-}
-
-/// Go's `%g` with the fewest digits that read back: `0.5`, `1e+06`, `NaN`, `+Inf`. The exponent appears from
-/// a million on.
-pub fn format_go(value: f64) -> String {
-    if !value.is_finite() {
-        return if value.is_nan() {
-            "NaN"
-        } else if value > 0.0 {
-            "+Inf"
-        } else {
-            "-Inf"
-        }
-        .to_owned();
-    }
-    let scientific = format!("{value:e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    if value != 0.0 && !(-4..=5).contains(&exponent) {
-        let sign = if exponent < 0 { '-' } else { '+' };
-        return format!("{digits}e{sign}{:02}", exponent.abs());
-    }
-    format!("{value}")
-}
-
-/// A bucket's bound or a quantile as Prometheus writes it into a label: always with a dot or an exponent.
-pub fn format_bound(value: f64) -> String {
-    let mut text = format_go(value);
-    if value.is_finite() && !text.contains(['.', 'e']) {
-        text.push_str(".0");
-    }
-    text
 }
 
 #[cfg(test)]
