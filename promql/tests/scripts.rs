@@ -1,9 +1,11 @@
 //! Runs test scripts, with all series in one part and in several: the project's own, and Prometheus' when they are available (directory
 //! `TERN_PROMQLTEST`, by default `../shared/promqltest` beside the workspace).
 
+mod script_runner;
+
 use std::path::{Path, PathBuf};
 
-use promql::script_runner::run_script_in_parts;
+use script_runner::run_script_in_parts;
 
 #[test]
 fn own_scripts_pass() {

@@ -10,19 +10,21 @@
 //! ```
 //!
 //! A command ends at an empty line. [`parse_script`] reads a whole script; queries in it are left as text, because some are expected to be
-//! rejected. `script_runner` runs scripts.
+//! rejected. [`load()`] stores samples, also for rule tests. `tests/script_runner` runs scripts.
 
 mod error;
 mod expectation;
 mod load;
 mod eval;
 mod command;
+mod storage;
 
 pub use command::{Command, CommandKind};
 pub use error::ScriptError;
 pub use eval::{Eval, EvalTime};
 pub use expectation::{ExpectedAnnotations, ExpectedSeries, ExpectedValue, TextMatch};
 pub use load::{ClassicHistograms, Load, LoadedSample, LoadedSeries};
+pub use storage::load;
 
 use crate::parser::ParserOptions;
 

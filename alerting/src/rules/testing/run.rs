@@ -4,9 +4,8 @@ use promql::engine::QueryOptions;
 use promql::memory_source::MemorySource;
 use promql::parser::{ParserOptions, SequenceValue, parse};
 use promql::sample::SampleValue;
-use promql::script_runner::load;
 use promql::source::{SelectHints, SelectRequest, SeriesBuffer, SeriesCursor, Source};
-use promql::testlang::{ClassicHistograms, Load, LoadedSample, LoadedSeries};
+use promql::testlang::{ClassicHistograms, Load, LoadedSample, LoadedSeries, load};
 use promql::time_text::format_duration_ms;
 use promql::value::Sample;
 

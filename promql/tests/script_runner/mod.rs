@@ -4,7 +4,6 @@
 //! again with `@ <its time>` written into its selectors, at several other times, where it must give the same; and as a range
 //! query around its time, where the middle step must give the same.
 
-mod storage;
 mod pinned;
 mod compare;
 
@@ -12,14 +11,12 @@ use std::fmt;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use crate::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput};
-use crate::memory_source::MemorySource;
-use crate::parser::{ParserOptions, parse};
-use crate::sample::SampleValue;
-use crate::testlang::{CommandKind, Eval, EvalTime, ExpectedValue, ScriptError, TextMatch, parse_script};
-use crate::value::{Sample, Series, Value};
-
-pub use storage::load;
+use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput};
+use promql::memory_source::MemorySource;
+use promql::parser::{ParserOptions, parse};
+use promql::sample::SampleValue;
+use promql::testlang::{CommandKind, Eval, EvalTime, ExpectedValue, ScriptError, TextMatch, load, parse_script};
+use promql::value::{Sample, Series, Value};
 
 const MINUTE_MS: i64 = 60_000;
 
@@ -28,12 +25,6 @@ const MINUTE_MS: i64 = 60_000;
 pub struct Report {
     pub passed: usize,
     pub failures: Vec<Failure>,
-}
-
-impl Report {
-    pub fn total(&self) -> usize {
-        self.passed + self.failures.len()
-    }
 }
 
 /// An evaluation that did not give what the script expects.
@@ -63,12 +54,7 @@ pub fn script_engine() -> Engine {
     })
 }
 
-/// Runs a script. An error means that the script itself cannot be read.
-pub fn run_script(text: &str) -> Result<Report, ScriptError> {
-    run_script_in_parts(text, 1)
-}
-
-/// Runs a script whose series are in several parts, as on several shards.
+/// Runs a script whose series are in several parts, as on several shards. An error means that the script itself cannot be read.
 pub fn run_script_in_parts(text: &str, parts: usize) -> Result<Report, ScriptError> {
     let mut runner = Runner { engine: script_engine(), source: MemorySource::new().with_partitions(parts) };
     let mut report = Report::default();
@@ -78,7 +64,7 @@ pub fn run_script_in_parts(text: &str, parts: usize) -> Result<Report, ScriptErr
                 runner.source.clear();
                 continue;
             }
-            CommandKind::Load(load) => match storage::load(&mut runner.source, &load) {
+            CommandKind::Load(load) => match load(&mut runner.source, &load) {
                 Ok(()) => continue,
                 Err(reason) => Err((command.line, "load".to_owned(), reason)),
             },

@@ -1,10 +1,10 @@
 //! Comparing a result with what a script expects.
 
-use crate::histogram::FloatHistogram;
-use crate::parser::SequenceValue;
-use crate::sample::{SampleValue, is_stale};
-use crate::testlang::{Eval, ExpectedSeries, ExpectedValue};
-use crate::value::{Sample, Series, Value};
+use promql::histogram::FloatHistogram;
+use promql::parser::SequenceValue;
+use promql::sample::{SampleValue, is_stale};
+use promql::testlang::{Eval, ExpectedSeries, ExpectedValue};
+use promql::value::{Sample, Series, Value};
 
 /// The relative difference up to which floats are taken as equal.
 const TOLERANCE: f64 = 1e-6;

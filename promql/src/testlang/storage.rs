@@ -7,7 +7,7 @@ use crate::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, 
 use crate::labels::{BUCKET_LABEL, Labels, METRIC_NAME};
 use crate::memory_source::MemorySource;
 use crate::sample::{SampleValue, is_stale};
-use crate::testlang::{ClassicHistograms, Load, LoadedSeries};
+use crate::testlang::load::{ClassicHistograms, Load, LoadedSeries};
 
 /// The database starts a new chunk at every multiple of this.
 const CHUNK_RANGE_MS: i64 = 24 * 60 * 60 * 1000;

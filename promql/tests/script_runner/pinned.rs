@@ -1,8 +1,8 @@
 //! Writing the evaluation time into a query, so that it gives the same at any time.
 
-use crate::ast::{AtModifier, Expr};
-use crate::engine::plan::depends_on_evaluation_time;
-use crate::parser::{ParserOptions, parse};
+use promql::ast::{AtModifier, Expr};
+use promql::engine::plan::depends_on_evaluation_time;
+use promql::parser::{ParserOptions, parse};
 
 /// The query with `@ at_ms` on every selector that has none, and the times at which to run it. Nothing when the query
 /// depends on the evaluation time in other ways (or cannot be read).
