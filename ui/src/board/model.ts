@@ -60,7 +60,7 @@ export function panelOf(raw: RawPanel, top = 0): Panel {
     kind: Object.hasOwn(KINDS, raw.type) ? KINDS[raw.type] : null, type: raw.type, title: raw.title ?? '', description: raw.description ?? '',
     x, y: y - top, width: w, height: h, repeat: raw.repeat ? {variable: raw.repeat, perRow: raw.repeatDirection === 'v' ? 1 : raw.maxPerRow || 4} : null,
     queries: (raw.targets ?? []).filter(target => target.expr && !target.hide && !foreignSource(target)).map(target => ({
-      expr: target.expr!, legend: target.legendFormat ?? '', refId: target.refId ?? '', isInstant: !!target.instant && !target.range, interval: target.interval || '',
+      expr: target.expr!, legend: String(target.legendFormat || ''), refId: target.refId ?? '', isInstant: !!target.instant && !target.range, interval: target.interval || '',
       stepFactor: Number(target.intervalFactor) || 1, format: target.format ?? '',
     })),
     field, isStacked: ['normal', 'percent'].includes(field.custom?.stacking?.mode ?? ''), text: raw.options?.content ?? raw.content ?? '', raw,

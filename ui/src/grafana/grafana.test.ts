@@ -55,6 +55,8 @@ test('units, decimals, calculations, thresholds and mappings of a number', async
     [{options: {colorMode: 'none'}, ...defaults({mappings: [{type: 2, from: '1000', to: '', text: 'many'}]})}, 'many'],
     [{options: {colorMode: 'none'}, ...defaults({displayName: '${__field.labels.pod} of $v'})}, 'a of a.b|1500'],
     [{options: {colorMode: 'none', textMode: 'name'}, targets: [{expr: 'q', legendFormat: '{{pod}} $v'}]}, 'a a.b'],
+    [{options: {colorMode: 'none'}, ...defaults({unit: 'bps', decimals: -1})}, '2 kb/s'],
+    [{options: {colorMode: 'none'}, targets: [{expr: 'q', legendFormat: false}]}, '1500'],
   ]
   for (const [raw, expected] of cases) expect(await shown({type: 'stat', ...raw}, [[{pod: 'a'}, -5, 1500, NaN]])).toEqual([expected])
   expect(await shown({type: 'stat', ...defaults({noValue: 'idle'})}, [])).toEqual([`idle|${GREEN}`])

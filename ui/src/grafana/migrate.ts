@@ -121,9 +121,12 @@ function migration(old: Loose): (old: Loose) => Loose {
   return old.type === 'table' && !list(old.transformations).length && targets.length > 1 && targets.every(isUnnamed) ? joined : () => ({})
 }
 
-/** The first threshold has no bound, whatever it says; mappings of Grafana 7 get today's form. */
+const DECIMALS_MAX = 100
+
+/** The first threshold has no bound, whatever it says; decimals are as many as a number can have; mappings of Grafana 7 get today's form. */
 function currentValue(id: string, value: any): unknown {
   if (id === 'thresholds') return list(value?.steps).length ? {...value, steps: list(value.steps).map((step, at) => at ? step : {...step, value: -Infinity})} : undefined
+  if (id === 'decimals' && number(value) !== undefined) return Math.min(DECIMALS_MAX, Math.max(0, number(value)!))
   if (id !== 'mappings') return value
   return list(value).flatMap(old => old.options ? [old]
     : convertOldAngularValueMappings(old.type === 2 ? {rangeMaps: [{...old, from: old.from || -Infinity, to: old.to || Infinity}]} : {valueMaps: [old]})).filter(mapping => mapping)

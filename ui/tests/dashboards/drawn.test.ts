@@ -65,7 +65,7 @@ test('every panel is drawn or says why not', async () => {
     }, name)
     const states = await page.waitForFunction(drawn => {
       const states = [...document.querySelectorAll('.board:not(.before) .board-panel')]
-        .map(panel => panel.querySelector(drawn) ? 'drawn' : [...panel.children].findLast(child => child.tagName !== 'H3')?.textContent)
+        .map(panel => panel.querySelector(drawn) ? 'drawn' : [...panel.children].findLast(child => !child.matches('h3, .remark'))?.textContent)
       return states.length > 0 && states.every(state => state && state !== '…') && states as string[]
     }, DRAWN, {polling: 50, timeout: 120_000}).then(handle => handle.jsonValue(), () => false as const)
     if (!states) faults.push(`${name}: a panel stays empty`)

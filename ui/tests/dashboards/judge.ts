@@ -81,6 +81,8 @@ export function loaded(raw: Loose, migrated: Loose): {panel: Loose, isOwnMigrati
     panel.options = single.sharedSingleStatMigrationHandler(panel)
   }
   const {defaults = {}, overrides = []} = panel.fieldConfig ?? {}
+  // The library throws for negative decimals, which old files have.
+  if (defaults.decimals < 0) defaults.decimals = 0
   defaults.thresholds ??= {mode: 'absolute', steps: [{color: 'green'}, {color: 'red', value: 80}]}
   defaults.thresholds.steps ??= []
   if (!defaults.color?.mode) defaults.color = {mode: ['timeseries', 'piechart'].includes(panel.type) ? 'palette-classic' : 'thresholds'}
