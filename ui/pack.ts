@@ -11,7 +11,7 @@ const ROOTS = ['index.html', 'pack.ts', 'package-lock.json', 'package.json', 'sl
 const FIRST_BYTES_MAX = 60_000
 const ALL_BYTES_MAX = 400_000
 
-/** Chromium then compiles a file beside the main thread while it loads, instead of function by function when each is called first. Of the editor most is never called. */
+/** Chromium then compiles a file beside the main thread while it loads, instead of function by function when each is called first. Of other files most is never called. */
 const COMPILED_AT_ONCE = '//# allFunctionsCalledOnLoad\n'
 
 function packed(ui: string, name: string, isRunAtOnce: boolean): Buffer {
@@ -35,10 +35,11 @@ export function pack(ui: string): void {
   mkdirSync(dist)
   const assets = readdirSync(join(ui, '.out/assets')).sort()
   const named = (pattern: RegExp) => needed(ui, assets.filter(name => pattern.test(name)))
-  const first = named(/^(index|explore)-\w+\.(js|css)$/)
+  const first = named(/^index-\w+\.(js|css)$/)
+  const editor = named(/^editor-\w+\.js$/)
   let [all, firstBytes] = [0, 0]
   for (const name of assets) {
-    const content = packed(ui, name, first.has(name))
+    const content = packed(ui, name, first.has(name) || editor.has(name))
     all += content.length
     if (first.has(name)) firstBytes += content.length
     console.log(`${String(content.length).padStart(8)} ${name}`)
@@ -49,8 +50,8 @@ export function pack(ui: string): void {
   if (all > ALL_BYTES_MAX || firstBytes > FIRST_BYTES_MAX) throw new Error(`The page is too large: at most ${ALL_BYTES_MAX} bytes in all, ${FIRST_BYTES_MAX} up to the first graph`)
   const html = readFileSync(join(ui, '.out/index.html'), 'utf8')
   writeFileSync(join(dist, 'index.html'), html)
-  // Explore needs most of the code. Preloading it lets it download alongside the frame's code, in the order in which it is needed.
-  const more = [...first, ...named(/^editor-\w+\.js$/)].filter((name, at, list) => name.endsWith('.js') && !html.includes(name) && list.indexOf(name) === at)
+  // Preloading lets the editor download alongside the frame's code.
+  const more = [...editor].filter(name => !html.includes(name))
   const links = more.map(name => `  <link rel="modulepreload" crossorigin href="./assets/${name}">\n`).join('')
   writeFileSync(join(dist, 'explore.html'), html.replace('</head>', `${links}</head>`))
   const entries = assets.map(name => `    ("${name}", include_bytes!("${name}.gz")),\n`).join('')

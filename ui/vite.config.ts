@@ -26,6 +26,14 @@ function withoutUnused(code: string): string {
   }, code)
 }
 
+/** What the first view shares with other pages, in few files: each request costs a phone 10 ms. */
+const FILES = [
+  {name: 'index', tags: ['$initial' as const]},
+  {name: 'client', test: /src\/query\/client\./},
+  {name: 'alerting', test: /src\/(alert\/(alerts|history|rows|silences|targets)|overview\/problems)\./},
+  {name: 'boards', test: /src\/(programs\/|board\/(?!repeats|variables)|overview\/jobs?\.|query\/browser|pages\/first-samples)/},
+]
+
 export default defineConfig({
   base: './',
   build: {
@@ -33,7 +41,7 @@ export default defineConfig({
     target: 'es2023',
     assetsInlineLimit: 0,
     modulePreload: {polyfill: false},
-    rolldownOptions: {output: {hashCharacters: 'base36'}},
+    rolldownOptions: {output: {hashCharacters: 'base36', codeSplitting: {groups: FILES}}},
   },
   plugins: [slim(), {
     // The bar is in the HTML, so that it is visible and its links work before any code has loaded. The frame replaces it.

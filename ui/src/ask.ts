@@ -81,23 +81,32 @@ function isLines(response: Response): boolean {
   return /ndjson/.test(response.headers.get('content-type') ?? '')
 }
 
+const NEWLINE = 10
+
+function parsed(pieces: Uint8Array[]): any {
+  const all = new Uint8Array(pieces.reduce((sum, piece) => sum + piece.length, 0))
+  pieces.reduce((at, piece) => (all.set(piece, at), at + piece.length), 0)
+  return JSON.parse(new TextDecoder().decode(all))
+}
+
 /** Lines of progress, the freshness, and the answer. */
 async function followed<T>(response: Response, progress: (progress: Progress) => void): Promise<Answer<T>> {
-  const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader()
+  const reader = response.body!.getReader()
   let freshness: string | null = null
-  let rest = ''
+  // Bytes, which become text in one go: an answer may have tens of megabytes.
+  let pieces: Uint8Array[] = []
   for (let isAnswer = false; ;) {
-    const {done, value} = await reader.read()
-    rest += value ?? ''
-    if (done) break
-    while (!isAnswer && rest.includes('\n')) {
-      const line = JSON.parse(rest.slice(0, rest.indexOf('\n')))
-      rest = rest.slice(rest.indexOf('\n') + 1)
+    let {value: piece} = await reader.read()
+    if (!piece) break
+    for (let end; !isAnswer && (end = piece.indexOf(NEWLINE)) >= 0; piece = piece.subarray(end + 1)) {
+      const line = parsed([...pieces, piece.subarray(0, end)])
+      pieces = []
       if (line.progress) progress(line.progress)
       if ('freshness' in line) { freshness = line.freshness; isAnswer = true }
     }
+    pieces.push(piece)
   }
-  const body = JSON.parse(rest)
+  const body = parsed(pieces)
   const codes: Record<string, number> = {bad_data: 400, execution: 422}
   if (body.status === 'error') throw new Refusal(codes[body.errorType] ?? 503, body.errorType, body.error)
   return {data: body.data, warnings: body.warnings ?? [], infos: body.infos ?? [], freshness: freshnessIn(freshness)}

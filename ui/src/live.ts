@@ -142,7 +142,10 @@ function silence(): void {
   stream = null
 }
 
+let isWatching = false
 export function watch(): void {
+  if (isWatching) return
+  isWatching = true
   document.addEventListener('visibilitychange', () => {
     if (document.hidden) return silence()
     poll()

@@ -5,6 +5,7 @@ import {useEffect, useState} from 'preact/hooks'
 import {go, params, path, to} from './address.ts'
 import {silentSince} from './ask.ts'
 import {cluster, heardAt, isMajorityThere, nodesAnswering, watch} from './live.ts'
+import {Explore} from './pages/explore.tsx'
 import {pages} from './pages/list.ts'
 import {later} from './parts/later.tsx'
 import {Status} from './parts/pieces.tsx'
@@ -12,12 +13,10 @@ import {filters, removeFilter} from './parts/filters.ts'
 import {RangePicker, shift, stretch} from './parts/range.tsx'
 import {isUtc, now} from './parts/settings.ts'
 import {timeText} from './parts/time.ts'
-import {begin} from './query/run.ts'
 import 'uplot/dist/uPlot.min.css'
 import './style.css'
 
 const Now = later(() => import('./pages/now.tsx').then(({Now}) => Now))
-const Explore = later(() => import('./pages/explore.tsx').then(({Explore}) => Explore))
 const Alerts = later(() => import('./pages/alerts.tsx').then(({Alerts}) => Alerts))
 const Dashboards = later(() => import('./pages/dashboards.tsx').then(({Dashboards}) => Dashboards))
 const Targets = later(() => import('./pages/targets.tsx').then(({Targets}) => Targets))
@@ -122,11 +121,15 @@ function listen(open: (dialog: 'search' | 'keys' | null) => void): () => void {
   return () => removeEventListener('keydown', press)
 }
 
-// The graph's code and the editor's are most of the page: they and the answer are fetched while the rest is drawn.
-if (path.value.startsWith('explore')) {
-  if (!params.value.has('show')) begin(params.value.getAll('q').filter(query => query.trim()))
-  import('./pages/explore.tsx')
-  import('./query/editor.ts')
+const WATCH_LATEST_MS = 1000
+
+function start(): void {
+  render(<Frame />, document.getElementById('page')!)
+  // Explore begins to watch once its first graph is drawn.
+  if (path.value === 'explore' && params.value.has('q')) setTimeout(watch, WATCH_LATEST_MS)
+  else watch()
 }
-render(<Frame />, document.getElementById('page')!)
-watch()
+
+// The bar of the HTML is painted first, even if this code is there before it.
+if (document.hidden || performance.getEntriesByType('paint').length) start()
+else requestAnimationFrame(() => setTimeout(start))

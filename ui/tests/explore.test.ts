@@ -93,7 +93,7 @@ test('Enter runs a query that is whole, whatever the list offers after it', () =
 
 test('5: of 100 series the 8 largest are coloured, and the legend is sorted by the newest value', () =>
   with_(explore({q: 'rate(http_requests_total{job="api"}[5m])'}), async page => {
-    await rows(page).nth(99).waitFor()
+    await rows(page).nth(99).locator('.swatch').waitFor()
     const colours = (await legend(page)).map(([, colour]) => colour)
     expect(new Set(colours.slice(0, 8)).size).toBe(8)
     expect(new Set(colours.slice(8)).size).toBe(1)

@@ -1,12 +1,12 @@
-// Draws one graph with uPlot, and what uPlot has not: heatmaps, marks, the strip of what may be missing, and pointing at
-// a line without drawing all others again.
+// Draws one graph. uPlot has the axes, the cursor and stacks; drawn here are lines, heatmaps, marks, the strip of what may be
+// missing, and the line that is pointed at, without drawing all others again.
 import uPlot from 'uplot'
 
 import {dateTimeText} from '../parts/time.ts'
 import {type Measure, axisTexts, valueText} from '../parts/unit.ts'
 import {type Colours, type Look, colourOf, isDashed} from './colours.ts'
 import {type Heat, shade} from './heat.ts'
-import {type Grid, type Line, lonePoints, span, stacked, timesOf} from './matrix.ts'
+import {type Grid, type Line, corners, lonePoints, span, stacked, timesOf} from './matrix.ts'
 
 /** Something at a time: an exemplar (a diamond at its value) or an event (a triangle on the axis). */
 export interface Mark {
@@ -64,6 +64,8 @@ const DIGIT_PX = 7
 const TIMES_PX = 40
 /** Seconds between the times below a tile. uPlot's own steps jump from one minute to five, which can leave a single time. */
 const TILE_STEPS = [1, 5, 15, 30, 60, 120, 300, 600, 1200, 1800, 3600, 7200, 14400, 28800, 43200]
+/** By how many of the screen's pixels a line may miss a value. */
+const TOLERANCE_PX = 0.25
 const FONT = '12px system-ui, sans-serif'
 
 export class Chart {
@@ -80,8 +82,7 @@ export class Chart {
     this.vertical = picture.heat ? {...picture.measure, isRate: false} : picture.measure
     this.columns = picture.isStacked ? stacked(picture.lines) : picture.lines.map(line => line.values)
     host.replaceChildren()
-    // Context first, so that the colours lie above it; of those the largest last.
-    this.plot = new uPlot(this.options(host.clientWidth), [this.times, ...this.drawn().map(at => this.columns[at])], host)
+    this.plot = new uPlot(this.options(host.clientWidth), [this.times, ...this.layers().map(at => this.columns[at])], host)
     this.overlay.className = 'overlay'
     this.overlay.setAttribute('aria-hidden', 'true')
     this.plot.over.prepend(this.overlay)
@@ -129,9 +130,10 @@ export class Chart {
     this.plot.destroy()
   }
 
-  /** Indices into `lines` in the order of drawing. */
-  private drawn(): number[] {
-    return this.picture.lines.map((_, at) => this.picture.lines.length - 1 - at)
+  /** Of a stack: indices into `lines` in the order of drawing, the largest last. */
+  private layers(): number[] {
+    const {lines, isStacked} = this.picture
+    return isStacked ? lines.map((_, at) => lines.length - 1 - at) : []
   }
 
   private options(width: number): uPlot.Options {
@@ -140,7 +142,8 @@ export class Chart {
     const line = {stroke: colours.grid, width: 1}
     const axis = {stroke: colours.text, font: FONT, grid: line, ticks: {...line, size: 4}, border: {show: false}}
     const isLogarithmic = picture.isLogarithmic || heat !== null
-    const [lower, upper] = heat ? [heat.lower, heat.upper] : span([...this.columns, [picture.threshold ?? null]], picture.isStacked ? true : picture.fromZero)
+    const reached = picture.isStacked ? this.columns : picture.lines.map(line => line.bounds)
+    const [lower, upper] = heat ? [heat.lower, heat.upper] : span([...reached, [picture.threshold ?? null]], picture.isStacked ? true : picture.fromZero)
     const vertical: uPlot.Range.MinMax = isLogarithmic && !heat ? [Math.min(leastPositive(this.columns), upper / 10), upper] : [lower, upper]
     return {
       width: Math.max(200, width), height: picture.height, padding: [8, 28, 0, 0],
@@ -162,7 +165,7 @@ export class Chart {
           filter: isLogarithmic ? (_, splits) => sparse(splits) : undefined,
         },
       ],
-      series: [{}, ...this.drawn().map(at => this.series(at))],
+      series: [{}, ...this.layers().map(at => this.layer(at))],
       bands: picture.isStacked ? this.bands() : [],
       cursor: {
         points: {show: false}, y: false, drag: {x: true, y: false, setScale: false, dist: 4},
@@ -170,24 +173,47 @@ export class Chart {
       },
       hooks: {
         drawAxes: [plot => { if (heat) this.drawHeat(plot, heat) }],
-        draw: [plot => this.drawMarks(plot)],
+        draw: [plot => { if (!picture.isStacked) this.drawLines(plot) }, plot => this.drawMarks(plot)],
         setSelect: [plot => this.select(plot)],
         setCursor: [plot => this.point(plot)],
       },
     }
   }
 
-  private series(at: number): uPlot.Series {
-    const {lines, looks, colours, isStacked} = this.picture
+  private layer(at: number): uPlot.Series {
+    const {lines, looks, colours} = this.picture
     const look = looks.get(lines[at].id) ?? null
     const stroke = colourOf(look, colours)
     const alone = lonePoints(this.columns[at])
     return {
-      stroke, width: look === null ? 1 : this.picture.heat ? 2 : 1.5, dash: isDashed(look) ? [6, 4] : undefined, pxAlign: 0,
-      fill: isStacked && at === 0 ? `${stroke}40` : undefined,
+      stroke, width: look === null ? 1 : 1.5, dash: isDashed(look) ? [6, 4] : undefined, pxAlign: 0, fill: at === 0 ? `${stroke}40` : undefined,
       points: {show: alone.length > 0, filter: () => alone.length ? alone : null, size: 4, fill: stroke, width: 0},
-      paths: isStacked ? undefined : plot => ({stroke: wayOf(plot, this.columns[at])}),
     }
+  }
+
+  /** Context first, so that the colours lie above it; of those the largest last. */
+  private drawLines(plot: uPlot): void {
+    const {ctx, bbox} = plot
+    const {lines, looks, colours, heat} = this.picture
+    const ratio = devicePixelRatio
+    const draw = lineDrawer(plot, ctx)
+    ctx.save()
+    ctx.beginPath()
+    ctx.rect(bbox.left - 2 * ratio, bbox.top - 2 * ratio, bbox.width + 4 * ratio, bbox.height + 4 * ratio)
+    ctx.clip()
+    let before: Look | undefined
+    for (const line of lines.toReversed()) {
+      const look = looks.get(line.id) ?? null
+      if (look !== before) {
+        ctx.strokeStyle = ctx.fillStyle = colourOf(look, colours)
+        ctx.lineWidth = (look === null ? 1 : heat ? 2 : 1.5) * ratio
+        ctx.lineJoin = look === null ? 'bevel' : 'round'
+        ctx.setLineDash(isDashed(look) ? [6, 4] : [])
+      }
+      before = look
+      draw(line.values)
+    }
+    ctx.restore()
   }
 
   /** Between each line and the one below it. */
@@ -295,11 +321,11 @@ export class Chart {
       context.fillRect(0, 0, width, height)
     }
     const look = looks.get(lines[index].id) ?? null
-    context.strokeStyle = look === null ? colours.text : colourOf(look, colours)
+    context.strokeStyle = context.fillStyle = look === null ? colours.text : colourOf(look, colours)
     context.lineWidth = 2.5 * ratio
     context.lineJoin = context.lineCap = 'round'
     context.translate(-this.plot.bbox.left, -this.plot.bbox.top)
-    context.stroke(wayOf(this.plot, this.columns[index]))
+    lineDrawer(this.plot, context)(this.columns[index])
   }
 
   private drawHeat(plot: uPlot, heat: Heat): void {
@@ -378,24 +404,34 @@ function drawMark(ctx: CanvasRenderingContext2D, kind: Mark['kind'], x: number, 
   ctx.stroke()
 }
 
-/** A line over the canvas, for steps of equal length. uPlot's own path builder asks both scales for each point, which dominates the time for many lines. */
-function wayOf(plot: uPlot, column: (number | null)[]): Path2D {
+/** Draws lines with steps of equal length, in the context's style. A value between two gaps is a dot. */
+function lineDrawer(plot: uPlot, ctx: CanvasRenderingContext2D): (column: (number | null)[]) => void {
   const {x, y} = plot.scales
   const [left, right] = [x.min!, x.max!].map(time => plot.valToPos(time, 'x', true))
   const [bottom, top] = [y.min!, y.max!].map(value => plot.valToPos(value, 'y', true))
-  const [across, up] = [(right - left) / Math.max(1, column.length - 1), (top - bottom) / (y.max! - y.min!)]
-  const way = new Path2D()
-  let isGap = true
-  for (let at = 0; at < column.length; at++) {
-    const value = column[at]
-    if (value !== null) {
-      const height = y.distr === 3 ? plot.valToPos(value, 'y', true) : bottom + (value - y.min!) * up
-      if (isGap) way.moveTo(left + at * across, height)
-      way.lineTo(left + at * across, height)
+  const isLinear = y.distr !== 3
+  const up = isLinear ? (top - bottom) / (y.max! - y.min!) : 1
+  const [origin, least] = isLinear ? [bottom, y.min!] : [0, 0]
+  return column => {
+    const values = isLinear ? column : column.map(value => value === null ? null : plot.valToPos(value, 'y', true))
+    const steps = corners(values, TOLERANCE_PX / Math.abs(up))
+    const across = (right - left) / Math.max(1, column.length - 1)
+    let dots: Path2D | undefined
+    ctx.beginPath()
+    for (let at = 0, isGap = true; at < steps.length; isGap = steps[at++] === null) {
+      const step = steps[at]
+      if (step === null) continue
+      const x = left + step * across, y = origin + (values[step]! - least) * up
+      if (!isGap) ctx.lineTo(x, y)
+      else if (steps[at + 1]) ctx.moveTo(x, y)
+      else {
+        (dots ??= new Path2D()).moveTo(x, y)
+        dots.arc(x, y, 2 * devicePixelRatio, 0, 2 * Math.PI)
+      }
     }
-    isGap = value === null
+    ctx.stroke()
+    if (dots) ctx.fill(dots)
   }
-  return way
 }
 
 function leastPositive(columns: (number | null)[][]): number {

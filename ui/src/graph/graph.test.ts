@@ -3,7 +3,7 @@ import {expect, test} from 'vitest'
 import {looks} from './colours.ts'
 import {csvOfGraph} from './export.ts'
 import {isHeat, toHeat} from './heat.ts'
-import {type Line, type Series, bySize, lonePoints, onGrid, span, stacked, toLine} from './matrix.ts'
+import {type Line, type Series, bySize, corners, lonePoints, onGrid, span, stacked, toLine} from './matrix.ts'
 
 const grid = {start: 0, end: 30, step: 10}
 const raw = (metric: Record<string, string>, values: [number, string][]): Series => onGrid({metric, values}, grid)
@@ -13,14 +13,35 @@ const lines = (count: number): Line[] =>
 test('values stand at their step, and what is missing is a gap', () => {
   const line = toLine(raw({}, [[0, '1'], [20, 'NaN'], [30, '+Inf']]))
   expect(line.values).toEqual([1, null, null, Infinity])
-  expect([line.newest, line.mean]).toEqual([Infinity, 1])
+  expect([line.newest, line.max, line.mean, line.bounds]).toEqual([Infinity, Infinity, 1, [1, 1]])
   expect(lonePoints(line.values)).toEqual([0, 3])
 })
 
 test('a column is the same as times with texts', () => {
   expect(onGrid({metric: {}, start: 10, column: [1.5, null, '+Inf']}, grid)).toEqual(raw({}, [[10, '1.5'], [30, '+Inf']]))
   expect(onGrid({metric: {}, column: [1, 2, null, 4]}, grid)).toEqual(raw({}, [[0, '1'], [10, '2'], [30, '4']]))
+  expect(onGrid({metric: {}, column: [1, 'NaN', '-Inf', 4]}, grid).values).toEqual([1, NaN, -Infinity, 4])
   expect(onGrid({metric: {}}, grid).values).toEqual([])
+})
+
+test('a line has corners at its ends, its gaps and its peaks', () => {
+  expect(corners([0, 1, 2, 3, 4], 0.1)).toEqual([0, 4])
+  expect(corners([0, 0, 0, 9, 0, 0, 0], 0.1)).toEqual([0, 2, 3, 4, 6])
+  expect(corners([null, 1, null, null, 2, 2, 2, null, 3], 0.1)).toEqual([1, null, 4, 6, null, 8])
+  expect(corners([Infinity, 1, Infinity, 1, -Infinity], 0.1)).toEqual([1, 3])
+  expect(corners([null], 0.1)).toEqual([])
+})
+
+test.for([0.01, 0.5, 5])('straight lines between the corners miss no value by more than %s', tolerance => {
+  let [seed, level] = [1, 0]
+  const values = Array.from({length: 1000}, () => level += (seed = seed * 16807 % 2147483647) / 2147483647 - 0.5)
+  const steps = corners(values, tolerance) as number[]
+  expect([steps[0], steps.at(-1)]).toEqual([0, 999])
+  const missed = steps.slice(1).flatMap((to, piece) => {
+    const from = steps[piece]
+    return values.slice(from, to).map((value, at) => Math.abs(values[from] + (values[to] - values[from]) * at / (to - from) - value))
+  })
+  expect(Math.max(...missed)).toBeLessThanOrEqual(tolerance)
 })
 
 test('the axis begins at 0 when the least value is small beside the largest', () => {

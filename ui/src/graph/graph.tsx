@@ -2,6 +2,7 @@
 import {useLayoutEffect, useMemo, useRef, useState} from 'preact/hooks'
 
 import type {Freshness} from '../ask.ts'
+import {useAfter} from '../parts/later.tsx'
 import {LabelList, Notice} from '../parts/pieces.tsx'
 import {seriesName, shared} from '../parts/labels.ts'
 import {isDark, isUtc} from '../parts/settings.ts'
@@ -15,6 +16,8 @@ import {type Grid, type Line, type Series, bySize, toLine} from './matrix.ts'
 /** More lines would take over three seconds to draw. */
 export const LINES_MAX = 1000
 const ROWS_MAX = 100
+/** More rows than are seen without scrolling. The others would take longer than the graph, so they are filled in a moment after it. */
+const ROWS_FIRST = 10
 
 export interface GraphData {
   /** By query. */
@@ -190,6 +193,7 @@ interface LegendProps {
 
 function Legend({lines, queries, looks, hidden, names, measure, onHide, onPoint}: LegendProps) {
   const [all, setAll] = useState(false)
+  const filled = useAfter(lines.length > ROWS_FIRST) ? Infinity : ROWS_FIRST
   const palette = colours(isDark.value)
   const toggle = (line: Line, event: MouseEvent) => {
     const alone = `+${line.id}`
@@ -208,7 +212,8 @@ function Legend({lines, queries, looks, hidden, names, measure, onHide, onPoint}
           && <><span class="mono">{names.__name__}</span> <LabelList labels={names} /></>}</th>
         <th scope="col" class="number">now</th><th scope="col" class="number">max</th><th scope="col" class="number">mean</th>
       </tr></thead>
-      <tbody>{rows.map(line => {
+      <tbody>{rows.map((line, at) => {
+        if (at >= filled) return <tr key={line.id} />
         const look = looks.get(line.id) ?? null
         const isOff = !isShown(line, hidden)
         return <tr key={line.id} class={isOff ? 'off' : ''} onMouseEnter={() => onPoint(line.id)} onMouseLeave={() => onPoint(null)}>

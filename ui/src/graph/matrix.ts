@@ -35,6 +35,8 @@ export interface Line {
   newest: number | null
   max: number | null
   mean: number | null
+  /** The least and the largest finite value; empty without one. */
+  bounds: number[]
 }
 
 export const stepsOf = (grid: Grid): number => Math.floor((grid.end - grid.start) / grid.step) + 1
@@ -43,12 +45,15 @@ export function timesOf(grid: Grid): number[] {
   return Array.from({length: stepsOf(grid)}, (_, at) => grid.start + at * grid.step)
 }
 
+/** What a column holds as text, because JSON has no such numbers. */
+const NOT_FINITE = ['NaN', '+Inf', '-Inf']
+
 export function onGrid({metric, values, start, column, histograms}: RawSeries, grid: Grid): Series {
   if (!column && !values) return {metric, values: [], histograms}
   const at = (time: number) => Math.round((time - grid.start) / grid.step)
   const first = at(start ?? grid.start)
   // A complete column is used as it was parsed, without a copy.
-  const isWhole = column?.length === stepsOf(grid) && first === 0 && !column.some(value => typeof value === 'string')
+  const isWhole = column?.length === stepsOf(grid) && first === 0 && !NOT_FINITE.some(text => column.includes(text))
   if (isWhole) return {metric, values: column as (number | null)[], histograms}
   const all = new Array<number | null>(stepsOf(grid)).fill(null)
   const put = (index: number, value: number | string | null) => {
@@ -61,22 +66,30 @@ export function onGrid({metric, values, start, column, histograms}: RawSeries, g
 
 /** NaN is a gap; infinities stay, and are drawn at the edge. */
 export function toLine({metric, values, title}: Series, query = 0): Line {
-  let newest: number | null = null
-  let [max, sum, count, hasNaN] = [-Infinity, 0, 0, false]
-  for (const value of values) {
-    if (value === null) continue
-    if (Number.isNaN(value)) {
-      hasNaN = true
-      continue
-    }
-    newest = value
-    if (value > max) max = value
-    if (Number.isFinite(value)) { sum += value; count++ }
-  }
+  const {least, largest, sum, count, nulls} = summed(values)
+  const isFinite = count + nulls === values.length
+  const drawn = isFinite ? values : values.map(value => Number.isNaN(value) ? null : value)
+  const newest = drawn.findLast(value => value !== null) ?? null
   return {
-    id: identity(metric, query), labels: metric, title, query, newest, max: newest === null ? null : max, mean: count ? sum / count : null,
-    values: hasNaN ? values.map(value => Number.isNaN(value) ? null : value) : values,
+    id: identity(metric, query), labels: metric, title, query, values: drawn, newest, mean: count ? sum / count : null, bounds: count ? [least, largest] : [],
+    max: newest === null ? null : !isFinite && drawn.includes(Infinity) ? Infinity : largest,
   }
+}
+
+/** Of the finite values. Every value of a graph passes here, mostly before the browser has compiled the loop: so it calls nothing. */
+function summed(values: (number | null)[]) {
+  let least = Infinity, largest = -Infinity, sum = 0, count = 0, nulls = 0
+  for (let at = 0; at < values.length; at++) {
+    const value = values[at]
+    if (value === null) nulls++
+    else if (value - value === 0) {
+      if (value < least) least = value
+      if (value > largest) largest = value
+      sum += value
+      count++
+    }
+  }
+  return {least, largest, sum, count, nulls}
 }
 
 export function toNumber(text: string): number {
@@ -110,16 +123,42 @@ export function lonePoints(values: (number | null)[]): number[] {
   return alone
 }
 
-/** What everything drawn spans. From 0 when the least is below a quarter of the largest and none is negative. */
-export function span(columns: (number | null)[][], fromZero: boolean | null): [number, number] {
-  let [least, largest] = [Infinity, -Infinity]
-  for (const column of columns) {
-    for (const value of column) {
-      if (value === null || !Number.isFinite(value)) continue
-      if (value < least) least = value
-      if (value > largest) largest = value
+/**
+ * The steps at which a line bends or ends: straight lines between them miss no value by more than `tolerance`. Null parts the line at a gap.
+ * Most lines of a crowded graph are nearly straight, and drawing takes as long as a line has pieces. Infinities are passed over.
+ */
+export function corners(values: (number | null)[], tolerance: number): (number | null)[] {
+  const found: (number | null)[] = []
+  // The piece begins at `from`; with a slope between `low` and `high` it passes near all values up to `last`.
+  let from = -1, last = -1, base = 0, low = -Infinity, high = Infinity
+  for (let at = 0; at < values.length; at++) {
+    const value = values[at]
+    if (value === null) {
+      if (last > from) found.push(last)
+      if (last >= 0) found.push(null)
+      from = last = -1
+    } else if (value - value === 0) {
+      let slope = (value - base) / (at - from)
+      if (last < 0 || slope < low || slope > high) {
+        found.push(from = last < 0 ? at : last)
+        base = values[from]!
+        slope = (value - base) / (at - from)
+        low = -Infinity
+        high = Infinity
+      }
+      const room = tolerance / (at - from)
+      if (slope - room > low) low = slope - room
+      if (slope + room < high) high = slope + room
+      last = at
     }
   }
+  if (last > from) found.push(last)
+  return found
+}
+
+/** What everything drawn spans. From 0 when the least is below a quarter of the largest and none is negative. */
+export function span(columns: (number | null)[][], fromZero: boolean | null): [number, number] {
+  let {least, largest} = summed(columns.flat())
   if (least > largest) return [0, 1]
   const isFromZero = fromZero ?? (least >= 0 && least <= largest / 4)
   if (isFromZero) {

@@ -6,8 +6,8 @@ import {ask} from '../ask.ts'
 import {Graph, type GraphData, Worth} from '../graph/graph.tsx'
 import type {Mark} from '../graph/chart.ts'
 import {isHeat} from '../graph/heat.ts'
-import {changes} from '../live.ts'
-import {later} from '../parts/later.tsx'
+import {changes, watch} from '../live.ts'
+import {later, useAfter} from '../parts/later.tsx'
 import {Button, Choice, Notice} from '../parts/pieces.tsx'
 import {setRange} from '../parts/range.tsx'
 import {isUtc, now, range, traceAddress} from '../parts/settings.ts'
@@ -86,7 +86,10 @@ function Panel({queries, drafts, setDrafts, run, dialog, setDialog}: PanelProps)
     const found = measureOf(queries[0] ?? '')
     return unit === null ? found : {...found, unit}
   }, [queries.join('\0'), unit])
-  const [found, began] = [useMarks(queries, state, params.value.has('ex')), useAlerts(state)]
+  // What the first graph does not need comes after it.
+  const isAfter = useAfter(state.data !== null || state.running === null)
+  useEffect(() => { if (isAfter) watch() }, [isAfter])
+  const [found, began] = [useMarks(queries, state, params.value.has('ex')), useAlerts(state, isAfter)]
   const marks = useMemo(() => [...found, ...began], [found, began])
 
   // The graph refreshes while the page is visible.
@@ -117,7 +120,7 @@ function Panel({queries, drafts, setDrafts, run, dialog, setDialog}: PanelProps)
   const pulled = (value: number) => change({th: `${params.peek().get('th')?.[0] ?? '>'}${value}`}, 'replace')
   return <>
     {drafts.map((draft, at) => <div class="query-row" key={at}>
-      <EditorField value={draft} fault={at === Math.max(0, faulty) ? fault : null} autoFocus={at > 0 && !draft}
+      <EditorField value={draft} fault={at === Math.max(0, faulty) ? fault : null} autoFocus={at > 0 && !draft} knowsPromql={isAfter}
         onChange={text => { if (text !== drafts[at]) setDrafts(drafts.with(at, text)) }} onRun={() => run(drafts)} />
       {drafts.length > 1 && <Button class="plain" aria-label="Remove this query" onClick={() => run(drafts.toSpliced(at, 1))}>✕</Button>}
     </div>)}
@@ -217,11 +220,11 @@ function useMarks(queries: string[], run: Run, isWanted: boolean) {
 const EVENTS_MAX = 30
 
 /** Alerts that began within the drawn range. */
-function useAlerts(run: Run) {
+function useAlerts(run: Run, isAfter: boolean) {
   const [marks, setMarks] = useState<Mark[]>(NONE)
   const grid = run.data?.grid
   useEffect(() => {
-    if (!run.data) return setMarks(NONE)
+    if (!run.data || !isAfter) return setMarks(NONE)
     const control = new AbortController()
     const {answers, grid} = run.data
     const find = async () => {
@@ -235,7 +238,7 @@ function useAlerts(run: Run) {
     }
     find().catch(() => {})
     return () => control.abort()
-  }, [grid?.start, grid && Math.floor(grid.end / 60), run.data?.answers.length, changes.value])
+  }, [grid?.start, grid && Math.floor(grid.end / 60), run.data?.answers.length, changes.value, isAfter])
   return marks
 }
 

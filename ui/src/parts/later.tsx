@@ -1,6 +1,6 @@
-// Components whose code is loaded when they are first shown.
+// Components whose code is loaded when they are first shown, and work that waits until more urgent things are on the screen.
 import type {ComponentType} from 'preact'
-import {useLayoutEffect, useState} from 'preact/hooks'
+import {useEffect, useLayoutEffect, useState} from 'preact/hooks'
 
 import {Notice} from './pieces.tsx'
 
@@ -25,4 +25,16 @@ export function later<Props extends object>(load: () => Promise<ComponentType<Pr
     if (Loaded) return <Loaded {...props} />
     return state === 'failed' ? <Notice state="critical">This part of the page did not come. <a href={location.href} target="_self">Load the page again</a></Notice> : null
   }
+}
+
+const MOMENT_MS = 150
+
+/** Becomes true a moment after `isDue` was first drawn, and stays so. */
+export function useAfter(isDue: boolean): boolean {
+  const [isAfter, setAfter] = useState(false)
+  useEffect(() => {
+    const timer = isDue && !isAfter ? setTimeout(() => setAfter(true), MOMENT_MS) : 0
+    return () => clearTimeout(timer)
+  }, [isDue])
+  return isAfter
 }

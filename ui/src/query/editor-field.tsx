@@ -11,6 +11,8 @@ interface Props {
   /** What the server said about the query that was run. */
   fault: Fault | null
   autoFocus?: boolean
+  /** Without it, colours and completion are loaded only when the field is used. */
+  knowsPromql: boolean
 }
 
 /** `invalid parameter "query": 1:8: parse error: …` */
@@ -21,7 +23,7 @@ export function faultIn(text: string): Fault | null {
 
 const PAUSE_MS = 400
 
-export function EditorField({value, onChange, onRun, fault, autoFocus}: Props) {
+export function EditorField({value, onChange, onRun, fault, autoFocus, knowsPromql}: Props) {
   const host = useRef<HTMLDivElement>(null)
   const editor = useRef<Editor | null>(null)
   const latest = useRef({onChange, onRun})
@@ -58,6 +60,7 @@ export function EditorField({value, onChange, onRun, fault, autoFocus}: Props) {
     if (editor.current.text === value) underway.current.clear()
     else if (!underway.current.has(value)) editor.current.text = value
   }, [value, isReady])
+  useEffect(() => { if (knowsPromql) editor.current?.loadPromql() }, [knowsPromql, isReady])
   useEffect(() => { editor.current?.show(typed ?? fault) }, [typed, fault, isReady])
 
   // The server checks the query while it is typed.

@@ -2,7 +2,7 @@
 // nobody waits any more.
 import {useLayoutEffect, useRef, useState} from 'preact/hooks'
 
-import {type Answer, type Progress, Refusal, read} from '../ask.ts'
+import {type Progress, Refusal, read} from '../ask.ts'
 import type {GraphData} from '../graph/graph.tsx'
 import {type Grid, type RawSeries, onGrid} from '../graph/matrix.ts'
 import {extraFilters} from '../parts/filters.ts'
@@ -29,54 +29,24 @@ type Matrix = {resultType: string, result: RawSeries[]}
 /** While a shard has no majority the mark must go by itself soon after it is back. */
 const AGAIN_MS = 5000
 
-/** A query that was sent before the graph's code had loaded. */
-interface Begun {
-  answer: Promise<Answer<Matrix>>
-  control: AbortController
-  hear?: (progress: Progress) => void
-}
-
-const begun = new Map<string, Begun>()
-
-const fieldsOf = (query: string, grid: Grid) => ({query, ...grid, limit: 1000, keep: 'largest', columns: 'true', ...extraFilters.peek()})
+const begun = (): Running => ({sinceMs: Date.now(), progress: null})
 
 export const gridShown = (): Grid => gridOf(range.value, innerWidth - 120)
 
-/** Sends the queries while the graph's code is still loading; the first run of the same queries takes the answers. */
-export function begin(queries: string[]): void {
-  for (const query of queries) {
-    const fields = fieldsOf(query, gridShown())
-    const control = new AbortController()
-    const answer = read<Matrix>('api/v1/query_range', fields, {signal: control.signal, progress: progress => one.hear?.(progress)})
-    const one: Begun = {answer, control}
-    answer.catch(() => {})
-    begun.set(JSON.stringify(fields), one)
-  }
-}
-
-function answerTo(query: string, grid: Grid, signal: AbortSignal, hear: (progress: Progress) => void): Promise<Answer<Matrix>> {
-  const fields = fieldsOf(query, grid)
-  const key = JSON.stringify(fields)
-  const one = begun.get(key)
-  begun.delete(key)
-  if (!one) return read<Matrix>('api/v1/query_range', fields, {signal, progress: hear})
-  one.hear = hear
-  signal.addEventListener('abort', () => one.control.abort(), {once: true})
-  return one.answer
-}
-
 /** A new `askedMs` runs the same queries again. */
 export function useRun(queries: string[], grid: Grid | null, askedMs: number, again: () => void): Run {
-  const [state, setState] = useState<Omit<Run, 'stop'>>({data: null, warnings: [], infos: [], refusal: null, running: null, tookMs: null})
+  const [state, setState] = useState<Omit<Run, 'stop'>>({data: null, warnings: [], infos: [], refusal: null, running: queries.length && grid ? begun() : null, tookMs: null})
   const control = useRef<AbortController | null>(null)
   const filters = JSON.stringify(extraFilters.value)
   useLayoutEffect(() => {
     if (!queries.length || !grid) return
+    const isFirst = !control.current && state.running !== null
     const here = control.current = new AbortController()
     const start = performance.now()
-    setState(state => ({...state, running: {sinceMs: Date.now(), progress: null}}))
+    if (!isFirst) setState(state => ({...state, running: begun()}))
     const {signal} = here
-    const one = (query: string) => answerTo(query, grid, signal, progress => setState(state => ({...state, running: state.running && {...state.running, progress}})))
+    const progress = (progress: Progress) => setState(state => ({...state, running: state.running && {...state.running, progress}}))
+    const one = (query: string) => read<Matrix>('api/v1/query_range', {query, ...grid, limit: 1000, keep: 'largest', columns: 'true', ...extraFilters.peek()}, {signal, progress})
     let timer = 0
     Promise.all(queries.map(one)).then(answers => {
       const worst = answers.find(answer => answer.freshness?.consistency === 'eventual') ?? answers[0]
