@@ -68,7 +68,7 @@ impl AdminRequest {
 }
 
 /// Sends the request to the first node that answers, and returns the answer's `data`; an error answer is an error.
-pub async fn run(cluster: &Reached, request: &AdminRequest) -> anyhow::Result<Value> {
+pub async fn run(cluster: &ClusterClient, request: &AdminRequest) -> anyhow::Result<Value> {
     let client = &cluster.client;
     let (last, others) = cluster.addresses.split_last().context("no address")?;
     let mut skipped = String::new();
@@ -112,22 +112,22 @@ async fn call(address: &str, client: &WebClient, request: &AdminRequest, timeout
 
 async fn exchange(address: &str, client: &WebClient, request: &AdminRequest) -> anyhow::Result<(StatusCode, Bytes)> {
     let (method, path) = request.method_and_path();
-    let response = open(address, client, &Ask { method, path, body: Bytes::new() }).await?;
+    let response = open(address, client, &ApiRequest { method, path, body: Bytes::new() }).await?;
     let status = response.status();
     Ok((status, response.into_body().collect().await?.to_bytes()))
 }
 
 /// Any request, with its whole body.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct ApiRequest {
     pub method: Method,
     pub path: String,
     pub body: Bytes,
 }
 
-impl Ask {
-    pub fn get(path: impl Into<String>) -> Ask {
-        Ask { method: Method::GET, path: path.into(), body: Bytes::new() }
+impl ApiRequest {
+    pub fn get(path: impl Into<String>) -> ApiRequest {
+        ApiRequest { method: Method::GET, path: path.into(), body: Bytes::new() }
     }
 }
 
@@ -147,27 +147,27 @@ impl Refused {
 }
 
 /// The addresses of a cluster's nodes, and the credentials for them.
-pub struct Reached {
+pub struct ClusterClient {
     /// `HOST:PORT`, preceded by `https://` if the node uses TLS. A path after it is prefixed to that of each request.
     pub addresses: Vec<String>,
     client: Arc<WebClient>,
 }
 
-impl Reached {
+impl ClusterClient {
     /// `http_config` is a file as promtool takes it (`--http.config.file`).
-    pub fn new(addresses: Vec<String>, http_config: Option<&Path>) -> anyhow::Result<Reached> {
+    pub fn new(addresses: Vec<String>, http_config: Option<&Path>) -> anyhow::Result<ClusterClient> {
         let config = http_config.map(read_http_config).transpose()?.unwrap_or_default();
-        Ok(Reached { addresses, client: Arc::new(client(&config)) })
+        Ok(ClusterClient { addresses, client: Arc::new(client(&config)) })
     }
 
     /// The same client for just one of the nodes.
-    pub fn at(&self, address: String) -> Reached {
-        Reached { addresses: vec![address], client: Arc::clone(&self.client) }
+    pub fn at(&self, address: String) -> ClusterClient {
+        ClusterClient { addresses: vec![address], client: Arc::clone(&self.client) }
     }
 
     /// The response of the first node that accepts the request, with its body unread. [`Refused`] when all refuse, or one says that the
     /// request is invalid.
-    pub async fn ask(&self, ask: &Ask) -> anyhow::Result<Response<Incoming>> {
+    pub async fn ask(&self, ask: &ApiRequest) -> anyhow::Result<Response<Incoming>> {
         let mut failure = None;
         for address in &self.addresses {
             let answer = tokio::time::timeout(HEAD_TIMEOUT, open(address, &self.client, ask)).await;
@@ -199,7 +199,7 @@ fn client(config: &HttpConfig) -> WebClient {
     WebClient::with_limits(config, Limits { connect_timeout: CONNECT_TIMEOUT, silence_timeout: HEAD_TIMEOUT, ..Limits::default() })
 }
 
-async fn open(address: &str, client: &WebClient, ask: &Ask) -> anyhow::Result<Response<Incoming>> {
+async fn open(address: &str, client: &WebClient, ask: &ApiRequest) -> anyhow::Result<Response<Incoming>> {
     let scheme = if address.contains("://") { "" } else { "http://" };
     // It may have a path, as that of a VictoriaMetrics cluster: http://vmselect:8481/select/0/prometheus
     let url = format!("{scheme}{}{}", address.trim_end_matches('/'), ask.path);

@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use crate::admin_client::AdminRequest;
 use crate::config::{ConfigError, Layers, Manual};
 use crate::operator::{
-    Backup, BackupPlace, FoundCluster, GrowCluster, Import, MoveNodes, Part, Place, Recover, RenewCertificates, Restore, Top,
+    Backup, BackupLocation, FileLayout, FoundCluster, GrowCluster, Import, MoveNodes, Part, Recover, RenewCertificates, Restore, Top,
 };
 use crate::rule_tool::{CheckRules, TestRules};
 
@@ -157,7 +157,7 @@ fn layers(manual: Manual, flags: &ArgMatches, environment: impl Fn(&str) -> Opti
 fn init_invocation(flags: &ArgMatches) -> Invocation {
     let folder = flags.get_one::<PathBuf>("folder").cloned().unwrap_or_default();
     let aliases = flags.get_many::<String>("alias").into_iter().flatten().cloned().collect();
-    let place = if flags.get_flag("here") { Place::Here } else { Place::Host };
+    let place = if flags.get_flag("here") { FileLayout::Here } else { FileLayout::Host };
     match flags.get_one::<String>("add") {
         Some(host) => Invocation::GrowCluster(GrowCluster {
             folder,
@@ -173,8 +173,8 @@ fn init_invocation(flags: &ArgMatches) -> Invocation {
     }
 }
 
-fn place(flags: &ArgMatches) -> BackupPlace {
-    flags.get_one::<BackupPlace>("place").cloned().unwrap_or(BackupPlace::Folder(PathBuf::new()))
+fn place(flags: &ArgMatches) -> BackupLocation {
+    flags.get_one::<BackupLocation>("place").cloned().unwrap_or(BackupLocation::Folder(PathBuf::new()))
 }
 
 fn path(flags: &ArgMatches, name: &str) -> PathBuf {
@@ -423,8 +423,9 @@ fn part_arguments() -> [Arg; 3] {
 }
 
 fn backup_commands() -> [Command; 3] {
-    let place =
-        |help: &'static str| Arg::new("place").value_name("PLACE").required(true).value_parser(clap::value_parser!(BackupPlace)).help(help);
+    let place = |help: &'static str| {
+        Arg::new("place").value_name("PLACE").required(true).value_parser(clap::value_parser!(BackupLocation)).help(help)
+    };
     let backup = Command::new("backup")
         .about("Copy all samples of a running cluster into files, one a day; later only days that have changed")
         .arg(place("A folder, or s3://BUCKET/PREFIX; one with earlier backups goes on from them"))

@@ -46,7 +46,7 @@ pub mod fuzzing;
 
 use std::process::ExitCode;
 
-use admin_client::{AdminRequest, Reached};
+use admin_client::{AdminRequest, ClusterClient};
 use command_line::{AdminTarget, Invocation, Report};
 use operator::ClusterFolder;
 
@@ -97,7 +97,7 @@ fn invoke() -> anyhow::Result<()> {
 }
 
 /// The nodes that the command line selects.
-fn reach(target: &AdminTarget) -> anyhow::Result<Reached> {
+fn reach(target: &AdminTarget) -> anyhow::Result<ClusterClient> {
     let (addresses, http_config) = match target {
         AdminTarget::Address { address, http_config } => (vec![address.clone()], http_config.clone()),
         AdminTarget::Folder(folder) => {
@@ -106,7 +106,7 @@ fn reach(target: &AdminTarget) -> anyhow::Result<Reached> {
             (addresses, Some(folder.http_config()))
         }
     };
-    Reached::new(addresses, http_config.as_deref())
+    ClusterClient::new(addresses, http_config.as_deref())
 }
 
 fn wait_for<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {

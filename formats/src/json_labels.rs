@@ -14,14 +14,14 @@ pub enum Absent {
 }
 
 /// Reads a string into the arena.
-pub struct Text<'c> {
+pub struct TextVisitor<'c> {
     pub columns: &'c mut SampleColumns,
     /// For errors: `a label name`.
     pub what: &'static str,
     pub empty: Absent,
 }
 
-impl<'de> DeserializeSeed<'de> for Text<'_> {
+impl<'de> DeserializeSeed<'de> for TextVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
@@ -29,7 +29,7 @@ impl<'de> DeserializeSeed<'de> for Text<'_> {
     }
 }
 
-impl Visitor<'_> for Text<'_> {
+impl Visitor<'_> for TextVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, out: &mut fmt::Formatter) -> fmt::Result {
@@ -46,13 +46,13 @@ impl Visitor<'_> for Text<'_> {
 }
 
 /// Reads `{"service": "auth"}` into the arena.
-pub struct Labels<'c> {
+pub struct LabelsVisitor<'c> {
     pub columns: &'c mut SampleColumns,
     pub null: Absent,
     pub empty_names: Absent,
 }
 
-impl<'de> DeserializeSeed<'de> for Labels<'_> {
+impl<'de> DeserializeSeed<'de> for LabelsVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
@@ -60,7 +60,7 @@ impl<'de> DeserializeSeed<'de> for Labels<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Labels<'_> {
+impl<'de> Visitor<'de> for LabelsVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, out: &mut fmt::Formatter) -> fmt::Result {
@@ -72,9 +72,9 @@ impl<'de> Visitor<'de> for Labels<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let Labels { columns, empty_names: empty, .. } = self;
-        while map.next_key_seed(Text { columns: &mut *columns, what: "a label name", empty })?.is_some() {
-            map.next_value_seed(Text { columns: &mut *columns, what: "a label value", empty: Absent::Accepted })?;
+        let LabelsVisitor { columns, empty_names: empty, .. } = self;
+        while map.next_key_seed(TextVisitor { columns: &mut *columns, what: "a label name", empty })?.is_some() {
+            map.next_value_seed(TextVisitor { columns: &mut *columns, what: "a label value", empty: Absent::Accepted })?;
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use storage::histogram::NORMAL_NAN_BITS;
 
 use crate::columns::SampleColumns;
 use crate::decode_error::{DecodeError, excerpt};
-use crate::json_labels::{Absent, Labels, Text};
+use crate::json_labels::{Absent, LabelsVisitor, TextVisitor};
 use crate::label_forms::METRIC_NAME;
 use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 
@@ -166,10 +166,10 @@ impl<'de> Visitor<'de> for Element<'_> {
             match field {
                 Field::Name => {
                     columns.push_text(METRIC_NAME.as_bytes());
-                    map.next_value_seed(Text { columns: &mut *columns, what: "a metric name", empty: Absent::Refused })?;
+                    map.next_value_seed(TextVisitor { columns: &mut *columns, what: "a metric name", empty: Absent::Refused })?;
                 }
                 Field::Labels => {
-                    map.next_value_seed(Labels { columns: &mut *columns, null: Absent::Accepted, empty_names: Absent::Refused })?;
+                    map.next_value_seed(LabelsVisitor { columns: &mut *columns, null: Absent::Accepted, empty_names: Absent::Refused })?;
                 }
                 Field::Timestamp => timestamp_ms = map.next_value_seed(Timestamp { now_ms })?,
                 Field::Value => value = map.next_value_seed(SampleValue)?,

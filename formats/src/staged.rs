@@ -31,7 +31,7 @@ pub struct KeptLabels {
 
 /// One series of the request. Its samples end where those of the next series begin.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Series {
+pub(crate) struct StagedSeries {
     pub key_start: u32,
     pub key_end: u32,
     pub first_sample: u32,

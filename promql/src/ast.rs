@@ -185,7 +185,7 @@ pub struct VectorSelector {
     pub matchers: Vec<Matcher>,
     pub at: Option<AtModifier>,
     /// How far to look back from the evaluation time; negative looks ahead.
-    pub offset: Span,
+    pub offset: TimeSpan,
     pub extension: Extension,
     /// Set for the second argument of `info`, whose matchers may all match the empty value.
     pub may_match_everything: bool,
@@ -216,13 +216,13 @@ pub enum AtModifier {
 
 /// A length of time: known when parsed, or calculated when the query's range and step are known.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Span {
+pub enum TimeSpan {
     Millis(i64),
     Expr(Box<DurationExpr>),
 }
 
-impl Span {
-    pub const ZERO: Span = Span::Millis(0);
+impl TimeSpan {
+    pub const ZERO: TimeSpan = TimeSpan::Millis(0);
 
     /// The length when it is known without evaluation.
     pub fn millis(&self) -> Option<i64> {
@@ -238,7 +238,7 @@ impl Span {
     }
 }
 
-impl Default for Span {
+impl Default for TimeSpan {
     fn default() -> Self {
         Self::ZERO
     }
@@ -275,7 +275,7 @@ pub enum DurationKind {
 #[derive(Clone, Debug, PartialEq)]
 pub struct MatrixSelector {
     pub selector: VectorSelector,
-    pub range: Span,
+    pub range: TimeSpan,
     pub position: PositionRange,
 }
 
@@ -283,12 +283,12 @@ pub struct MatrixSelector {
 #[derive(Clone, Debug, PartialEq)]
 pub struct SubqueryExpr {
     pub expr: Box<Expr>,
-    pub range: Span,
+    pub range: TimeSpan,
     /// None: the engine's default evaluation interval.
-    pub step: Option<Span>,
+    pub step: Option<TimeSpan>,
     pub at: Option<AtModifier>,
     /// How far to look back from the evaluation time; negative looks ahead.
-    pub offset: Span,
+    pub offset: TimeSpan,
     pub position: PositionRange,
 }
 

@@ -13,12 +13,12 @@ use tokio::sync::{OnceCell, Semaphore};
 /// Lists that are built or fetched concurrently.
 pub const LISTINGS_MAX: usize = 2;
 
-type Answer = Result<ApiAnswer, String>;
+type Listing = Result<ApiAnswer, String>;
 
 pub struct Listings {
     places: Semaphore,
     /// Requests that have not started, by path and query.
-    waiting: Mutex<HashMap<String, Weak<OnceCell<Answer>>>>,
+    waiting: Mutex<HashMap<String, Weak<OnceCell<Listing>>>>,
 }
 
 /// Whether the response to a GET of this path grows with the number of alerts or silences.
@@ -32,7 +32,7 @@ impl Listings {
     }
 
     /// Returns the result of `fetch`, or of another request with the same key.
-    pub async fn get(&self, key: String, fetch: impl Future<Output = Answer>) -> Answer {
+    pub async fn get(&self, key: String, fetch: impl Future<Output = Listing>) -> Listing {
         let shared = self.join(&key);
         let in_turn = || async {
             let _place = self.places.acquire().await.map_err(|error| error.to_string())?;
@@ -42,7 +42,7 @@ impl Listings {
         shared.get_or_init(in_turn).await.clone()
     }
 
-    fn join(&self, key: &str) -> Arc<OnceCell<Answer>> {
+    fn join(&self, key: &str) -> Arc<OnceCell<Listing>> {
         let mut waiting = self.waiting.lock();
         waiting.retain(|_, shared| shared.strong_count() > 0);
         let shared = waiting.get(key).and_then(Weak::upgrade).unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use alerting::manager::config::http::TlsConfig;
-use alerting::manager::receivers::exchange::Answer;
+use alerting::manager::receivers::exchange::ReceiverResponse;
 use alerting::manager::receivers::mail::{Encryption, Login, Mail, Mechanism};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,15 +21,15 @@ use crate::web_client::destinations::Destinations;
 const CONTENT_CODES: [&str; 3] = ["550", "552", "554"];
 
 /// Delivers one mail.
-pub async fn send(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> Answer {
+pub async fn send(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> ReceiverResponse {
     match tokio::time::timeout(timeout, deliver(mail, tls, files, destinations)).await {
         Ok(Ok(answer)) => answer,
-        Ok(Err(cause)) => Answer::NoAnswer(cause),
-        Err(_) => Answer::NoAnswer(format!("the mail server did not take the mail within {timeout:?}")),
+        Ok(Err(cause)) => ReceiverResponse::NoAnswer(cause),
+        Err(_) => ReceiverResponse::NoAnswer(format!("the mail server did not take the mail within {timeout:?}")),
     }
 }
 
-async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations) -> Result<Answer, String> {
+async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations) -> Result<ReceiverResponse, String> {
     let envelope = envelope(mail)?;
     let port = mail.port.parse().map_err(|_| format!("{:?} is no port of a mail server; write host:port with a number", mail.port))?;
     let addresses = destinations.resolve(&mail.host, port).await.map_err(|error| format!("look up {}: {error}", mail.host))?;
@@ -49,11 +49,11 @@ async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations
     }
     if let Err(error) = connection.send(&envelope, &mail.message).await {
         let is_about_content = error.status().is_some_and(|code| CONTENT_CODES.contains(&code.to_string().as_str()));
-        return if is_about_content { Ok(Answer::MailRefused(described(deed, &error))) } else { Err(described(deed, &error)) };
+        return if is_about_content { Ok(ReceiverResponse::MailRefused(described(deed, &error))) } else { Err(described(deed, &error)) };
     }
     // The message is accepted, so the reply to QUIT does not matter.
     let _ = connection.quit().await;
-    Ok(Answer::MailTaken)
+    Ok(ReceiverResponse::MailTaken)
 }
 
 fn envelope(mail: &Mail) -> Result<Envelope, String> {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     /// Returns the result, and whether the client authenticated.
-    async fn send_with_password(greeting: &str, verdict: &str) -> (Answer, bool) {
+    async fn send_with_password(greeting: &str, verdict: &str) -> (ReceiverResponse, bool) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mail = Mail {
             host: "127.0.0.1".into(),
@@ -135,21 +135,21 @@ mod tests {
 
     #[tokio::test]
     async fn there_is_a_login_only_where_the_server_offers_one() {
-        assert_eq!(send_with_password("250-relay\r\n250 AUTH PLAIN", "250 taken").await, (Answer::MailTaken, true));
-        assert_eq!(send_with_password("250-relay\r\n250 STARTTLS", "250 taken").await, (Answer::MailTaken, false));
+        assert_eq!(send_with_password("250-relay\r\n250 AUTH PLAIN", "250 taken").await, (ReceiverResponse::MailTaken, true));
+        assert_eq!(send_with_password("250-relay\r\n250 STARTTLS", "250 taken").await, (ReceiverResponse::MailTaken, false));
         let (answer, _) = send_with_password("250-relay\r\n250 AUTH NTLM", "250 taken").await;
-        assert!(matches!(&answer, Answer::NoAnswer(cause) if cause.contains("NTLM")), "{answer:?}");
+        assert!(matches!(&answer, ReceiverResponse::NoAnswer(cause) if cause.contains("NTLM")), "{answer:?}");
     }
 
     #[tokio::test]
     async fn a_server_that_rejects_ehlo_is_greeted_with_helo() {
-        assert_eq!(send_with_password("502 not implemented", "250 taken").await, (Answer::MailTaken, false));
+        assert_eq!(send_with_password("502 not implemented", "250 taken").await, (ReceiverResponse::MailTaken, false));
     }
 
     #[tokio::test]
     async fn a_refusal_of_the_content_is_told_from_other_failures() {
-        assert!(matches!(send_with_password("250 relay", "552 too large").await.0, Answer::MailRefused(_)));
-        assert!(matches!(send_with_password("250 relay", "451 later").await.0, Answer::NoAnswer(_)));
+        assert!(matches!(send_with_password("250 relay", "552 too large").await.0, ReceiverResponse::MailRefused(_)));
+        assert!(matches!(send_with_password("250 relay", "451 later").await.0, ReceiverResponse::NoAnswer(_)));
     }
 
     /// Accepts one message, only after STARTTLS.
@@ -196,7 +196,7 @@ mod tests {
             let answer =
                 send(&mail, &TlsConfig { ca, ..TlsConfig::default() }, &SecretFiles::Refused, Destinations::Any, Duration::from_secs(60))
                     .await;
-            assert_eq!(answer == Answer::MailTaken, is_taken, "{answer:?}");
+            assert_eq!(answer == ReceiverResponse::MailTaken, is_taken, "{answer:?}");
         }
     }
 }

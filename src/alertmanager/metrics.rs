@@ -6,7 +6,7 @@ use std::time::Duration;
 use alerting::manager::api::VERSION;
 use alerting::manager::config::Config;
 use alerting::manager::notification::Notification;
-use alerting::manager::{AlertCounts, Figures, Outcome};
+use alerting::manager::{AlertCounts, CounterIncrements, Outcome};
 use parking_lot::Mutex;
 
 use crate::coordination::publish::Reload;
@@ -23,7 +23,7 @@ pub struct ManagerMetrics {
     pub commits_failed: Counter,
     /// By the kind of receiver.
     integrations: Mutex<BTreeMap<&'static str, IntegrationFigures>>,
-    figures: Mutex<Figures>,
+    figures: Mutex<CounterIncrements>,
     /// Receivers, integrations and inhibition rules of the configuration that this node ran last.
     configured: Mutex<[usize; 3]>,
 }
@@ -116,7 +116,7 @@ impl ManagerMetrics {
         }
     }
 
-    pub fn add(&self, more: Figures) {
+    pub fn add(&self, more: CounterIncrements) {
         self.figures.lock().add(more);
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alerting::manager::receivers::exchange::{self, Answer, HttpAnswer, IDEMPOTENCY_HEADER};
+use alerting::manager::receivers::exchange::{self, HttpResponse, IDEMPOTENCY_HEADER, ReceiverResponse};
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ impl ReceiverClients {
         request: &exchange::Request,
         timeout: Duration,
         may_send: impl Fn() -> bool,
-    ) -> Option<Answer> {
+    ) -> Option<ReceiverResponse> {
         let exchange = async {
             let client = self.client(files.http_config(http)?);
             client.renew_token().await?;
@@ -53,9 +53,9 @@ impl ReceiverClients {
             read(client.send(for_client(request)?).await?).await.map(Some)
         };
         match tokio::time::timeout(timeout, exchange).await {
-            Ok(Ok(answer)) => answer.map(Answer::Http),
-            Ok(Err(cause)) => Some(Answer::NoAnswer(cause)),
-            Err(_) => Some(Answer::NoAnswer(format!("no answer within {timeout:?}"))),
+            Ok(Ok(answer)) => answer.map(ReceiverResponse::Http),
+            Ok(Err(cause)) => Some(ReceiverResponse::NoAnswer(cause)),
+            Err(_) => Some(ReceiverResponse::NoAnswer(format!("no answer within {timeout:?}"))),
         }
     }
 
@@ -85,12 +85,12 @@ fn for_client(request: &exchange::Request) -> Result<Request, String> {
     Ok(Request::new(method, &request.url)?.with_headers(headers).with_body(request.body.clone()))
 }
 
-async fn read(mut response: Response) -> Result<HttpAnswer, String> {
+async fn read(mut response: Response) -> Result<HttpResponse, String> {
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.as_str().to_string(), value.to_str().ok()?.to_string()));
     let (status, headers) = (response.status(), response.headers().iter().filter_map(text).collect());
     // The body of a failure is quoted in its error.
     let bytes_max = if is_redirected(&response) && !status.is_success() { 0 } else { ANSWER_BYTES_MAX };
-    Ok(HttpAnswer { status: status.as_u16(), headers, body: read_beginning(&mut response, bytes_max).await? })
+    Ok(HttpResponse { status: status.as_u16(), headers, body: read_beginning(&mut response, bytes_max).await? })
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
         (address, served)
     }
 
-    async fn send(http: &HttpConfig, request: &Request) -> Answer {
+    async fn send(http: &HttpConfig, request: &Request) -> ReceiverResponse {
         let clients = ReceiverClients::new(Destinations::Notifications { allow_link_local: false });
         clients.send(http, &SecretFiles::Refused, request, Duration::from_secs(60), || true).await.expect("allowed")
     }
@@ -126,7 +126,7 @@ mod tests {
     async fn a_request_arrives_and_its_answer_comes_back() {
         let (address, served) = serve_once("HTTP/1.1 429 Slow Down\r\nRetry-After: 7\r\nContent-Length: 2\r\n\r\nno").await;
         let request = Request::json("POST", format!("http://{address}/secret"), &serde_json::json!({})).with_header("X-A", "b");
-        let Answer::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
+        let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
         assert_eq!((answer.status, answer.headers["retry-after"].as_str(), &answer.body[..]), (429, "7", &b"no"[..]));
         let asked = served.await.expect("served");
         assert!(asked.starts_with("POST /secret HTTP/1.1\r\n") && asked.contains("X-A: b\r\n"), "{asked}");
@@ -137,7 +137,9 @@ mod tests {
         let (address, _served) =
             serve_once("HTTP/1.1 307 There\r\nLocation: http://169.254.169.254/secret\r\nContent-Length: 0\r\n\r\n").await;
         for url in ["http://169.254.169.254/".to_string(), "http://2852039166/".to_string(), format!("http://{address}/")] {
-            let Answer::NoAnswer(cause) = send(&HttpConfig::default(), &Request::new("GET", url.clone())).await else { panic!("{url}") };
+            let ReceiverResponse::NoAnswer(cause) = send(&HttpConfig::default(), &Request::new("GET", url.clone())).await else {
+                panic!("{url}")
+            };
             assert!(cause.contains("alertmanager.allow_link_local") && !cause.contains("secret"), "{url}: {cause}");
         }
     }
@@ -147,7 +149,9 @@ mod tests {
         let oauth2 = OAuth2 { token_url: WebUrl("http://169.254.169.254/".to_owned()), ..OAuth2::default() };
         let proxy = ProxyConfig { proxy_url: WebUrl("http://169.254.169.254".to_owned()), ..ProxyConfig::default() };
         for http in [HttpConfig { oauth2: Some(oauth2), ..HttpConfig::default() }, HttpConfig { proxy, ..HttpConfig::default() }] {
-            let Answer::NoAnswer(cause) = send(&http, &Request::new("GET", "http://127.0.0.1:1/")).await else { panic!("no answer") };
+            let ReceiverResponse::NoAnswer(cause) = send(&http, &Request::new("GET", "http://127.0.0.1:1/")).await else {
+                panic!("no answer")
+            };
             assert!(cause.contains("alertmanager.allow_link_local"), "{cause}");
         }
     }
@@ -158,14 +162,17 @@ mod tests {
         let tls = TlsConfig { key_file: FilePath("/etc/passwd".into()), ..TlsConfig::default() };
         for http in [HttpConfig { oauth2: Some(oauth2), ..HttpConfig::default() }, HttpConfig { tls_config: tls, ..HttpConfig::default() }]
         {
-            let Answer::NoAnswer(cause) = send(&http, &Request::new("GET", "https://127.0.0.1:1/")).await else { panic!("no answer") };
+            let ReceiverResponse::NoAnswer(cause) = send(&http, &Request::new("GET", "https://127.0.0.1:1/")).await else {
+                panic!("no answer")
+            };
             assert!(cause.contains("cannot name files"), "{cause}");
         }
     }
 
     #[tokio::test]
     async fn errors_do_not_show_the_address() {
-        let Answer::NoAnswer(cause) = send(&HttpConfig::default(), &Request::new("GET", "http://127.0.0.1:1/secret")).await else {
+        let ReceiverResponse::NoAnswer(cause) = send(&HttpConfig::default(), &Request::new("GET", "http://127.0.0.1:1/secret")).await
+        else {
             panic!("nobody listens there")
         };
         assert!(cause.contains("refused") && !cause.contains("secret"), "{cause}");

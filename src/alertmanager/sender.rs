@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use alerting::manager::Outcome;
 use alerting::manager::config::integration::Settings;
 use alerting::manager::notification::Notification;
-use alerting::manager::receivers::exchange::{Answer, Request, Step};
+use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::step;
 use parking_lot::Mutex;
@@ -46,7 +46,7 @@ pub struct Sender {
 
 struct Token {
     request: Request,
-    answer: Answer,
+    answer: ReceiverResponse,
     until: Instant,
 }
 
@@ -74,7 +74,7 @@ impl Sender {
             false => None,
         };
         let _place = self.places.acquire(notification.receiver.clone()).await.ok()?;
-        let mut answers: Vec<Answer> = Vec::new();
+        let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
             let turn = if large.is_some() { self.large_rendering.acquire().await.ok() } else { None };
             let next = next_step(notification, &answers, &files).await;
@@ -109,7 +109,7 @@ impl Sender {
         request: Request,
         left: Duration,
         may_send: impl Fn() -> bool,
-    ) -> Option<Answer> {
+    ) -> Option<ReceiverResponse> {
         if let Some(answer) = self.known(&request) {
             return Some(answer);
         }
@@ -117,7 +117,7 @@ impl Sender {
         let timeout = own_timeout.unwrap_or(self.timeout).min(left);
         let http = notification.settings.http().cloned().unwrap_or_default();
         let answer = self.clients.send(&http, files, &request, timeout, may_send).await?;
-        let is_success = matches!(&answer, Answer::Http(answer) if answer.status == 200);
+        let is_success = matches!(&answer, ReceiverResponse::Http(answer) if answer.status == 200);
         if let Some(kept_ms) = u64::try_from(request.reusable_ms).ok().filter(|kept_ms| *kept_ms > 0 && is_success) {
             let mut tokens = self.tokens.lock();
             if tokens.len() >= TOKENS_MAX {
@@ -129,14 +129,14 @@ impl Sender {
     }
 
     /// The cached response to an equal request, if it has not expired. A request that may not be cached evicts it.
-    fn known(&self, request: &Request) -> Option<Answer> {
+    fn known(&self, request: &Request) -> Option<ReceiverResponse> {
         let mut tokens = self.tokens.lock();
         let same = |token: &Token| Request { reusable_ms: request.reusable_ms, ..token.request.clone() } == *request;
         tokens.retain(|token| token.until > Instant::now() && (request.reusable_ms > 0 || !same(token)));
         tokens.iter().find(|token| same(token)).map(|token| token.answer.clone())
     }
 
-    async fn mail(&self, notification: &Notification, files: &SecretFiles, mail: &Mail, left: Duration) -> Answer {
+    async fn mail(&self, notification: &Notification, files: &SecretFiles, mail: &Mail, left: Duration) -> ReceiverResponse {
         let tls = match &notification.settings {
             Settings::Email(email) => email.tls_config.clone().unwrap_or_default(),
             _ => Default::default(),
@@ -146,7 +146,7 @@ impl Sender {
 }
 
 /// Runs on a blocking thread, because it renders templates and reads secrets.
-async fn next_step(notification: &Arc<Notification>, answers: &[Answer], files: &SecretFiles) -> Step {
+async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse], files: &SecretFiles) -> Step {
     let (notification, answers, files) = (Arc::clone(notification), answers.to_vec(), files.clone());
     let rendered = spawn_blocking(move || step(&notification, &answers, &|file| files.read_text(file)));
     // A template that panics would panic again, so it is not retried.

@@ -66,7 +66,7 @@ impl Publisher {
 
     /// Calls `read` on a blocking thread and publishes the result. The error has one line for each problem.
     pub async fn reload<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Send + 'static) -> Result<(), String> {
-        self.record(self.read_and_publish(read, Occasion::Reload).await)
+        self.record(self.read_and_publish(read, PublishTrigger::Reload).await)
     }
 
     /// Like [`Self::reload`], but waits for the cluster to form, and retries while there is no quorum.
@@ -75,7 +75,7 @@ impl Publisher {
             while !(self.node.hears_majority() && self.node.meta().is_bootstrapped()) {
                 tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
             }
-            match self.read_and_publish(read.clone(), Occasion::Start).await {
+            match self.read_and_publish(read.clone(), PublishTrigger::Start).await {
                 result @ (Ok(()) | Err(StoreError::Refused(_))) => return drop(self.record(result)),
                 Err(error) => tracing::debug!(files = self.name, %error, "publish the configuration"),
             }
@@ -99,7 +99,7 @@ impl Publisher {
     async fn read_and_publish<C: ConfigFiles>(
         &self,
         read: impl FnOnce() -> Result<C, String> + Send + 'static,
-        occasion: Occasion,
+        occasion: PublishTrigger,
     ) -> Result<(), StoreError> {
         let reading = spawn_blocking(move || read().and_then(|files| Ok((digest(&files.content()?), files))));
         let (digest, files) = reading.await.unwrap_or_else(|error| Err(error.to_string())).map_err(StoreError::Refused)?;
@@ -113,7 +113,7 @@ impl Publisher {
         if files.problems().is_empty() { Ok(()) } else { Err(StoreError::Refused(files.problems().join("\n"))) }
     }
 
-    async fn publish(&self, files: &impl ConfigFiles, digest: &str, occasion: Occasion) -> Result<(), StoreError> {
+    async fn publish(&self, files: &impl ConfigFiles, digest: &str, occasion: PublishTrigger) -> Result<(), StoreError> {
         let (node, key) = (&*self.node, format!("tern/published/{}", self.name));
         let kv = store::read(node, store::deadline()).await?;
         if !node.meta().is_bootstrapped() {
@@ -121,7 +121,7 @@ impl Publisher {
         }
         let mut digests: BTreeMap<NodeId, String> = store::json(&kv, &key).unwrap_or_default();
         let is_newcomer = !digests.contains_key(&node.id()) && node.meta().member(node.id()).is_none_or(|own| !own.token.is_empty());
-        let is_start = occasion == Occasion::Start;
+        let is_start = occasion == PublishTrigger::Start;
         if is_newcomer && is_start && (digest.is_empty() || digests.values().any(|other| !other.is_empty())) {
             digests.insert(node.id(), if digest.is_empty() { String::new() } else { format!("{NOT_PUBLISHED}{digest}") });
             Epoch::of(&kv, &key).advance(node, &digests, Vec::new(), store::deadline()).await?;
@@ -154,7 +154,7 @@ impl Publisher {
 
 /// Why a node reads its files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Occasion {
+enum PublishTrigger {
     Start,
     Reload,
 }

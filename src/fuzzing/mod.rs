@@ -16,10 +16,10 @@ pub use raft_log::{log_record, meta_commands};
 pub use texts::{configuration, parameters};
 
 /// A target's name and what it calls.
-pub type Door = (&'static str, fn(&[u8]));
+pub type FuzzTarget = (&'static str, fn(&[u8]));
 
 /// The targets that take bytes and nothing else, by the names of their folders of seeds.
-pub const DOORS: [Door; 8] = [
+pub const DOORS: [FuzzTarget; 8] = [
     ("exposition", exposition),
     ("parameters", parameters),
     ("configuration", configuration),

@@ -31,14 +31,14 @@ pub struct Section {
 #[derive(Default)]
 struct Found {
     groups: Vec<Option<Arc<Vec<TargetGroup>>>>,
-    told: BTreeMap<String, Told>,
+    told: BTreeMap<String, SendLoop>,
     dropped: BTreeSet<String>,
     /// Alerts queued before discovery has answered. Alertmanagers that it finds get them too; otherwise they would get them a minute late.
     early: Queue<Bytes>,
 }
 
 /// An Alertmanager with the task that sends to it.
-struct Told {
+struct SendLoop {
     alertmanager: Arc<Alertmanager>,
     _task: AbortOnDropHandle<()>,
 }
@@ -92,11 +92,11 @@ impl Section {
         found.groups.len() == self.discoverers.len() && found.groups.iter().all(Option::is_some)
     }
 
-    fn told(&self, url: &str) -> Told {
+    fn told(&self, url: &str) -> SendLoop {
         let (alertmanager, client, timeout) = (Arc::new(Alertmanager::new(url.to_owned())), Arc::clone(&self.client), self.config.timeout);
         let sender = Arc::clone(&alertmanager);
         let task = tokio::spawn(async move { sender.send_all(&client, timeout).await });
-        Told { alertmanager, _task: AbortOnDropHandle::new(task) }
+        SendLoop { alertmanager, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Alerts as this section's Alertmanagers get them.

@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 
 use super::cluster_folder::{Access, ClusterFolder, Member};
 use super::moved_nodes::replace_addresses;
-use super::new_cluster::{Place, member, own_settings, setting_of, start_commands, write_certificates, write_members};
+use super::new_cluster::{FileLayout, member, own_settings, setting_of, start_commands, write_certificates, write_members};
 
 /// The settings in which nodes differ; [`own_settings`] writes them.
 const OWN_SETTINGS: [&str; 7] = ["http:", "grpc:", "advertise_http:", "advertise_grpc:", "node_id:", "peers:", "join:"];
@@ -54,7 +54,7 @@ impl GrowCluster {
         Ok(self.next_steps(&model, &new, place) + &if is_new_target { target_step(&new, dead) } else { String::new() })
     }
 
-    fn next_steps(&self, model: &Member, new: &Member, place: Place) -> String {
+    fn next_steps(&self, model: &Member, new: &Member, place: FileLayout) -> String {
         let (folder, id) = (self.folder.display(), new.id);
         let mut text = format!(
             "{folder}/node-{id} is a copy of node-{} with new addresses and certificates. First add to it what was changed only on the \
@@ -80,12 +80,12 @@ fn target_step(new: &Member, dead: Option<&Member>) -> String {
 }
 
 /// Copies the folder of `model`, and tells from its settings where nodes run.
-fn copy_node(folder: &ClusterFolder, model: &Member, new: &Member) -> anyhow::Result<Place> {
+fn copy_node(folder: &ClusterFolder, model: &Member, new: &Member) -> anyhow::Result<FileLayout> {
     let path = |member: &Member| std::path::absolute(folder.path().join(format!("node-{}", member.id)));
     let (from, to) = (path(model)?, path(new)?);
     let prefixes = [&from, &to].map(|path| format!("{}/", path.display()));
     copy_files(&from, &to, &prefixes).with_context(|| format!("copy {} to {}", from.display(), to.display()))?;
-    Ok(if folder.read(&format!("node-{}/tern.yaml", model.id))?.contains(&prefixes[0]) { Place::Here } else { Place::Host })
+    Ok(if folder.read(&format!("node-{}/tern.yaml", model.id))?.contains(&prefixes[0]) { FileLayout::Here } else { FileLayout::Host })
 }
 
 /// Copies all but a data directory, with the same permissions. In text files the first of `prefixes` is replaced by the second.
@@ -142,7 +142,7 @@ mod tests {
         let place = tempfile::tempdir().expect("folder");
         let path = place.path().join("cluster");
         let hosts = ["a.example", "b.example", "c.example"].map(str::to_owned).to_vec();
-        FoundCluster { folder: path.clone(), hosts, aliases: Vec::new(), place: Place::Here }.run().expect("written");
+        FoundCluster { folder: path.clone(), hosts, aliases: Vec::new(), place: FileLayout::Here }.run().expect("written");
         let folder = ClusterFolder::new(path.clone());
         let edited = folder.read("node-1/tern.yaml").expect("settings") + "storage:\n  retention: 100d\n";
         for (name, text) in [("tern.yaml", edited.as_str()), ("templates/team.tmpl", "kept"), ("data/identity", "not copied")] {

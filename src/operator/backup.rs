@@ -26,9 +26,9 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::admin_client::{Ask, Reached};
+use crate::admin_client::{ApiRequest, ClusterClient};
 use crate::clock;
-use crate::operator::backup_place::{BackupPlace, OpenPlace};
+use crate::operator::backup_place::{BackupLocation, OpenLocation};
 use crate::operator::manifest::{self, Entry, Manifest, SAMPLES};
 use crate::operator::without_majority::place_without_majority;
 
@@ -42,7 +42,7 @@ const NO_SERIES: &str = r#"{__name__="a",__name__="b"}"#;
 /// `tern backup`
 #[derive(Clone, Debug)]
 pub struct Backup {
-    pub place: BackupPlace,
+    pub place: BackupLocation,
 }
 
 /// The `data` of `/api/v1/export/digest`.
@@ -70,11 +70,11 @@ enum Found {
 
 /// One backup under way.
 struct Run<'a> {
-    cluster: &'a Reached,
+    cluster: &'a ClusterClient,
     consistency: &'a str,
     cluster_id: String,
-    shown: &'a BackupPlace,
-    place: OpenPlace,
+    shown: &'a BackupLocation,
+    place: OpenLocation,
     /// What was there at the beginning: bytes by name.
     files: BTreeMap<String, u64>,
     manifest: Manifest,
@@ -83,14 +83,14 @@ struct Run<'a> {
 
 impl Backup {
     /// Prints each file when it is there. Errs at the end if a file is lost that the cluster cannot replace; the other days are backed up then.
-    pub async fn run(&self, cluster: &Reached) -> anyhow::Result<()> {
+    pub async fn run(&self, cluster: &ClusterClient) -> anyhow::Result<()> {
         match place_without_majority(cluster, &self.place, &date(clock::now_ms().div_euclid(DAY_MS))).await {
             None => self.write(cluster, "strong").await,
             Some(place) => Backup { place }.write(cluster, "eventual").await,
         }
     }
 
-    async fn write(&self, cluster: &Reached, consistency: &str) -> anyhow::Result<()> {
+    async fn write(&self, cluster: &ClusterClient, consistency: &str) -> anyhow::Result<()> {
         let place = self.place.open()?;
         let files = place.files().await?;
         let manifest = Manifest::read(&place, &files).await?;
@@ -165,7 +165,7 @@ impl Run<'_> {
         let arrived_ms = (self.now_ms - ARRIVED_MS).max(day * DAY_MS);
         let arrived = if is_partial { Some((arrived_ms, self.digest_until(day, arrived_ms, ALL_SERIES).await?.samples)) } else { None };
         let unfinished = self.place.unfinished(&name)?;
-        let ask = Ask::get(self.request("/api/v1/export", day, (day + 1) * DAY_MS - 1, ALL_SERIES));
+        let ask = ApiRequest::get(self.request("/api/v1/export", day, (day + 1) * DAY_MS - 1, ALL_SERIES));
         retrying(self.cluster, async || fetch_once(self.cluster, &ask, &unfinished).await).await?;
         let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
         // Retention may have thinned the day while it was fetched.
@@ -187,7 +187,7 @@ impl Run<'_> {
     async fn find(&self, name: &str) -> anyhow::Result<Found> {
         let entry = self.manifest.files.get(name);
         let Some(&bytes) = self.files.get(name) else { return Ok(if entry.is_some() { Found::Lost } else { Found::Nothing }) };
-        if let Some(entry) = entry.filter(|entry| entry.bytes == bytes && matches!(self.place, OpenPlace::Bucket(..))) {
+        if let Some(entry) = entry.filter(|entry| entry.bytes == bytes && matches!(self.place, OpenLocation::Bucket(..))) {
             return Ok(Found::Known(entry.clone()));
         }
         let path = self.place.fetch(name).await?;
@@ -245,13 +245,13 @@ impl Run<'_> {
 }
 
 /// The `data` of an answer.
-async fn data(cluster: &Reached, path: &str) -> anyhow::Result<Value> {
-    let body = cluster.ask(&Ask::get(path)).await?.into_body().collect().await?.to_bytes();
+async fn data(cluster: &ClusterClient, path: &str) -> anyhow::Result<Value> {
+    let body = cluster.ask(&ApiRequest::get(path)).await?.into_body().collect().await?.to_bytes();
     Ok(serde_json::from_slice::<Value>(&body)?["data"].take())
 }
 
 /// A node that ends takes its answers along; another one goes on.
-async fn retrying<T>(cluster: &Reached, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+async fn retrying<T>(cluster: &ClusterClient, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     for _ in 1..cluster.addresses.len().max(3) {
         match attempt().await {
             Ok(done) => return Ok(done),
@@ -262,7 +262,7 @@ async fn retrying<T>(cluster: &Reached, attempt: impl AsyncFn() -> anyhow::Resul
     attempt().await
 }
 
-async fn fetch_once(cluster: &Reached, ask: &Ask, path: &Path) -> anyhow::Result<()> {
+async fn fetch_once(cluster: &ClusterClient, ask: &ApiRequest, path: &Path) -> anyhow::Result<()> {
     let mut body = cluster.ask(ask).await?.into_body();
     let file = File::create(path).with_context(|| format!("create {}", path.display()))?;
     let mut packed = GzEncoder::new(BufWriter::new(file), Compression::default());

@@ -8,77 +8,77 @@ use std::str::FromStr;
 use anyhow::Context;
 use tempfile::TempDir;
 
-use crate::operator::bucket::Bucket;
+use crate::operator::bucket::S3Bucket;
 
 /// As it is written on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BackupPlace {
+pub enum BackupLocation {
     Folder(PathBuf),
     /// What follows `s3://`.
     Bucket(String),
 }
 
 /// A location that is open for reading and writing.
-pub enum OpenPlace {
+pub enum OpenLocation {
     Folder(PathBuf),
     /// Files are staged in a local folder before an upload and after a download.
-    Bucket(Box<Bucket>, TempDir),
+    Bucket(Box<S3Bucket>, TempDir),
 }
 
-impl FromStr for BackupPlace {
+impl FromStr for BackupLocation {
     type Err = std::convert::Infallible;
 
-    fn from_str(text: &str) -> Result<BackupPlace, Self::Err> {
+    fn from_str(text: &str) -> Result<BackupLocation, Self::Err> {
         Ok(match text.strip_prefix("s3://") {
-            Some(location) => BackupPlace::Bucket(location.to_owned()),
-            None => BackupPlace::Folder(text.into()),
+            Some(location) => BackupLocation::Bucket(location.to_owned()),
+            None => BackupLocation::Folder(text.into()),
         })
     }
 }
 
-impl std::fmt::Display for BackupPlace {
+impl std::fmt::Display for BackupLocation {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            BackupPlace::Folder(folder) => write!(out, "{}", folder.display()),
-            BackupPlace::Bucket(location) => write!(out, "s3://{location}"),
+            BackupLocation::Folder(folder) => write!(out, "{}", folder.display()),
+            BackupLocation::Bucket(location) => write!(out, "s3://{location}"),
         }
     }
 }
 
-impl BackupPlace {
-    pub fn open(&self) -> anyhow::Result<OpenPlace> {
+impl BackupLocation {
+    pub fn open(&self) -> anyhow::Result<OpenLocation> {
         Ok(match self {
-            BackupPlace::Folder(folder) => OpenPlace::Folder(folder.clone()),
-            BackupPlace::Bucket(location) => {
-                let bucket = Bucket::new(location, |name| std::env::var(name).ok())?;
+            BackupLocation::Folder(folder) => OpenLocation::Folder(folder.clone()),
+            BackupLocation::Bucket(location) => {
+                let bucket = S3Bucket::new(location, |name| std::env::var(name).ok())?;
                 let here = tempfile::tempdir().context("make a folder for files on their way (TMPDIR)")?;
-                OpenPlace::Bucket(Box::new(bucket), here)
+                OpenLocation::Bucket(Box::new(bucket), here)
             }
         })
     }
 }
 
-impl OpenPlace {
+impl OpenLocation {
     /// The sizes of the files in bytes, by name; none when nothing was ever written.
     pub async fn files(&self) -> anyhow::Result<BTreeMap<String, u64>> {
         match self {
-            OpenPlace::Folder(folder) if !folder.exists() => Ok(BTreeMap::new()),
-            OpenPlace::Folder(folder) => {
+            OpenLocation::Folder(folder) if !folder.exists() => Ok(BTreeMap::new()),
+            OpenLocation::Folder(folder) => {
                 let entries = fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
                 Ok(entries
                     .flatten()
                     .filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?.len())))
                     .collect())
             }
-            OpenPlace::Bucket(bucket, _) => bucket.files().await,
+            OpenLocation::Bucket(bucket, _) => bucket.files().await,
         }
     }
 
     /// Where to write a file before [`Self::keep`].
     pub fn unfinished(&self, name: &str) -> anyhow::Result<PathBuf> {
         let folder = match self {
-            OpenPlace::Folder(folder) => folder,
-            OpenPlace::Bucket(_, here) => here.path(),
+            OpenLocation::Folder(folder) => folder,
+            OpenLocation::Bucket(_, here) => here.path(),
         };
         fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
         Ok(folder.join(format!("{name}.unfinished")))
@@ -87,11 +87,11 @@ impl OpenPlace {
     /// Stores a complete, synced file.
     pub async fn keep(&self, unfinished: &Path, name: &str) -> anyhow::Result<()> {
         match self {
-            OpenPlace::Folder(folder) => {
+            OpenLocation::Folder(folder) => {
                 fs::rename(unfinished, folder.join(name)).with_context(|| format!("write {name}"))?;
                 File::open(folder)?.sync_all()?;
             }
-            OpenPlace::Bucket(bucket, _) => {
+            OpenLocation::Bucket(bucket, _) => {
                 bucket.put(name, unfinished).await.with_context(|| format!("upload {name}"))?;
                 fs::remove_file(unfinished)?;
             }
@@ -102,8 +102,8 @@ impl OpenPlace {
     /// A local path of a file. From a bucket, only one is kept at a time.
     pub async fn fetch(&self, name: &str) -> anyhow::Result<PathBuf> {
         match self {
-            OpenPlace::Folder(folder) => Ok(folder.join(name)),
-            OpenPlace::Bucket(bucket, here) => {
+            OpenLocation::Folder(folder) => Ok(folder.join(name)),
+            OpenLocation::Bucket(bucket, here) => {
                 let path = here.path().join("fetched");
                 bucket.get(name, &path).await.with_context(|| format!("download {name}"))?;
                 Ok(path)

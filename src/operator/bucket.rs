@@ -27,7 +27,7 @@ const TRIES: u32 = 4;
 const DEFAULT_REGION: &str = "us-east-1";
 
 /// The objects of a bucket below a prefix.
-pub struct Bucket {
+pub struct S3Bucket {
     bucket: rusty_s3::Bucket,
     credentials: Credentials,
     /// Empty, or with a slash at its end.
@@ -36,9 +36,9 @@ pub struct Bucket {
     part_bytes: usize,
 }
 
-impl Bucket {
+impl S3Bucket {
     /// `location` is what follows `s3://`; `environment` answers the variables.
-    pub fn new(location: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::Result<Bucket> {
+    pub fn new(location: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::Result<S3Bucket> {
         let (name, prefix) = location.split_once('/').unwrap_or((location, ""));
         ensure!(!name.is_empty(), "write s3://BUCKET or s3://BUCKET/PREFIX");
         let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
@@ -58,7 +58,7 @@ impl Bucket {
         let prefix = prefix.trim_matches('/');
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
         let client = WebClient::new(&HttpConfig::default());
-        Ok(Bucket { bucket, credentials, prefix, client, part_bytes: PART_BYTES })
+        Ok(S3Bucket { bucket, credentials, prefix, client, part_bytes: PART_BYTES })
     }
 
     /// The sizes of all files in bytes, by name.
@@ -196,7 +196,7 @@ mod tests {
             ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
             ("AWS_ENDPOINT_URL", server.address()),
         ]);
-        let mut bucket = Bucket::new("copies/of/tern/", |name| variables.get(name).cloned()).unwrap();
+        let mut bucket = S3Bucket::new("copies/of/tern/", |name| variables.get(name).cloned()).unwrap();
         bucket.part_bytes = 1000;
         let folder = tempfile::tempdir().unwrap();
         let (source, copy) = (folder.path().join("source"), folder.path().join("copy"));
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn what_is_missing_is_said() {
-        let error = |location: &str| Bucket::new(location, |_| None).err().unwrap().to_string();
+        let error = |location: &str| S3Bucket::new(location, |_| None).err().unwrap().to_string();
         assert!(error("bucket").contains("AWS_ACCESS_KEY_ID"));
         assert!(error("/prefix").contains("s3://BUCKET"));
     }

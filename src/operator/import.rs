@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use formats::stored_series::StoredSeries;
 use formats::tsdb::BrokenBlock;
-use formats::tsdb::block_index::{BlockIndex, ChunkPlace};
+use formats::tsdb::block_index::{BlockIndex, ChunkMeta};
 use formats::tsdb::chunk_reader;
 use formats::tsdb::tombstones::Tombstones;
 use http_body_util::BodyExt;
@@ -21,10 +21,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use promql::labels::Labels;
 use serde_json::Value;
 
-use crate::admin_client::{Ask, Reached, Refused};
+use crate::admin_client::{ApiRequest, ClusterClient, Refused};
 use crate::clock;
 use crate::operator::backup::date;
-use crate::operator::part::{Part, Wanted};
+use crate::operator::part::{Part, ResolvedPart};
 
 const DAY_MS: i64 = 86_400_000;
 /// A day counts as complete this long after its end, to allow for late samples.
@@ -55,16 +55,16 @@ pub struct Import {
 /// An import that has begun.
 struct Importing<'a> {
     import: &'a Import,
-    cluster: &'a Reached,
-    wanted: Wanted,
+    cluster: &'a ClusterClient,
+    wanted: ResolvedPart,
     /// The prefix of the progress file's lines: target cluster, source and selection.
     name: String,
     failed: usize,
 }
 
 impl Import {
-    pub async fn run(&self, cluster: &Reached) -> anyhow::Result<()> {
-        let status = cluster.ask(&Ask::get("/api/v1/status/cluster")).await?.into_body().collect().await?.to_bytes();
+    pub async fn run(&self, cluster: &ClusterClient) -> anyhow::Result<()> {
+        let status = cluster.ask(&ApiRequest::get("/api/v1/status/cluster")).await?.into_body().collect().await?.to_bytes();
         let status: Value = serde_json::from_slice(&status)?;
         let Part { selector, start_ms, end_ms } = &self.part;
         let part = format!("{} {start_ms} {end_ms} {}", selector.as_deref().unwrap_or("-"), self.labels.join(","));
@@ -119,9 +119,9 @@ impl Importing<'_> {
     }
 
     async fn import_server(&mut self) -> anyhow::Result<()> {
-        let source = Reached::new(vec![self.import.source.clone()], self.import.source_config.as_deref())?;
+        let source = ClusterClient::new(vec![self.import.source.clone()], self.import.source_config.as_deref())?;
         // The only NaN that VictoriaMetrics stores is the stale marker, which it exports as `null`.
-        let ends = match source.ask(&Ask::get("/api/v1/status/cluster")).await {
+        let ends = match source.ask(&ApiRequest::get("/api/v1/status/cluster")).await {
             Ok(_) => false,
             Err(error) => match error.downcast_ref::<Refused>() {
                 Some(refused) if matches!(refused.status, StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST) => true,
@@ -144,7 +144,7 @@ impl Importing<'_> {
                 last_ms as f64 / 1000.0
             );
             let is_all = !self.wanted.leaves_out(day_ms) && now_ms >= next_ms + LATE_MS;
-            let result = self.import_lines(&source, &Ask::get(path), ends).await;
+            let result = self.import_lines(&source, &ApiRequest::get(path), ends).await;
             if result
                 .as_ref()
                 .err()
@@ -162,7 +162,7 @@ impl Importing<'_> {
     }
 
     /// `ends`: `null` stands for a stale marker.
-    async fn import_lines(&self, source: &Reached, ask: &Ask, ends: bool) -> anyhow::Result<usize> {
+    async fn import_lines(&self, source: &ClusterClient, ask: &ApiRequest, ends: bool) -> anyhow::Result<usize> {
         let mut body = source.ask(ask).await?.into_body();
         let mut storing = self.wanted.store(self.cluster, &self.import.labels);
         let mut rest: Vec<u8> = Vec::new();
@@ -266,7 +266,7 @@ impl BlockFolder {
         Ok(blocks)
     }
 
-    async fn import(&self, cluster: &Reached, wanted: &Wanted, labels: &[String]) -> anyhow::Result<usize> {
+    async fn import(&self, cluster: &ClusterClient, wanted: &ResolvedPart, labels: &[String]) -> anyhow::Result<usize> {
         let bytes = fs::read(self.path.join("index")).context("read the index")?;
         let index = BlockIndex::read(&bytes)?;
         let tombstones = match fs::read(self.path.join("tombstones")) {
@@ -304,7 +304,7 @@ impl BlockFolder {
 }
 
 /// Those samples that are wanted and not deleted.
-fn kept(mut read: StoredSeries, id: u64, wanted: &Wanted, tombstones: &Tombstones) -> StoredSeries {
+fn kept(mut read: StoredSeries, id: u64, wanted: &ResolvedPart, tombstones: &Tombstones) -> StoredSeries {
     let times = wanted.start_ms()..=wanted.end_ms();
     let is_kept = |time: i64| times.contains(&time) && !tombstones.is_deleted(id, time);
     let mut all = read.timestamps.iter();
@@ -331,7 +331,7 @@ impl ChunkFiles {
     }
 
     /// Appends the samples of a chunk.
-    fn decode(&mut self, place: ChunkPlace, series: &mut StoredSeries) -> anyhow::Result<()> {
+    fn decode(&mut self, place: ChunkMeta, series: &mut StoredSeries) -> anyhow::Result<()> {
         for size in [0, WINDOW_BYTES, CHUNK_BYTES_MAX] {
             if size > 0 {
                 self.fill(place, size)?;
@@ -346,14 +346,14 @@ impl ChunkFiles {
     }
 
     /// What is in the window from there on.
-    fn read_from(&self, place: ChunkPlace) -> &[u8] {
+    fn read_from(&self, place: ChunkMeta) -> &[u8] {
         let (file, start, window) = &self.window;
         let at = place.offset.checked_sub(*start).filter(|_| place.file == *file);
         at.and_then(|at| window.get(usize::try_from(at).ok()?..)).unwrap_or_default()
     }
 
     /// Reads up to this many bytes from that position.
-    fn fill(&mut self, place: ChunkPlace, size: usize) -> anyhow::Result<()> {
+    fn fill(&mut self, place: ChunkMeta, size: usize) -> anyhow::Result<()> {
         let file =
             self.files.get(place.file).with_context(|| format!("the index names file {} of chunks, which is not there", place.file + 1))?;
         let size = file.metadata()?.len().saturating_sub(place.offset).min(size as u64) as usize;

@@ -10,7 +10,7 @@ use std::path::Path;
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, Serialize};
 
-use crate::operator::backup_place::OpenPlace;
+use crate::operator::backup_place::OpenLocation;
 
 const NAME: &str = "manifest.json";
 /// The end of the names of all files that are restored.
@@ -41,7 +41,7 @@ pub struct Entry {
 
 impl Manifest {
     /// Empty if there is none among `files`, or it is damaged.
-    pub async fn read(place: &OpenPlace, files: &BTreeMap<String, u64>) -> anyhow::Result<Manifest> {
+    pub async fn read(place: &OpenLocation, files: &BTreeMap<String, u64>) -> anyhow::Result<Manifest> {
         if !files.contains_key(NAME) {
             return Ok(Manifest::default());
         }
@@ -50,7 +50,7 @@ impl Manifest {
     }
 
     /// Replaces the one that is there, as a whole.
-    pub async fn write(&self, place: &OpenPlace) -> anyhow::Result<()> {
+    pub async fn write(&self, place: &OpenLocation) -> anyhow::Result<()> {
         let unfinished = place.unfinished(NAME)?;
         let mut file = File::create(&unfinished)?;
         file.write_all(&serde_json::to_vec_pretty(self)?)?;

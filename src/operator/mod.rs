@@ -22,11 +22,11 @@ mod recover;
 
 pub use added_node::GrowCluster;
 pub use backup::Backup;
-pub use backup_place::BackupPlace;
+pub use backup_place::BackupLocation;
 pub use cluster_folder::ClusterFolder;
 pub use import::Import;
 pub use moved_nodes::MoveNodes;
-pub use new_cluster::{FoundCluster, Place};
+pub use new_cluster::{FileLayout, FoundCluster};
 pub use part::Part;
 pub use recover::Recover;
 pub use renewal::RenewCertificates;

@@ -28,7 +28,7 @@ const RULES: &str = include_str!("../../deploy/monitoring/tern.rules.yml");
 
 /// Where nodes find their files and keep their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum FileLayout {
     /// /etc/tern and /var/lib/tern, as in the package.
     Host,
     /// In the folder itself, for trying Tern out locally.
@@ -42,7 +42,7 @@ pub struct FoundCluster {
     pub hosts: Vec<String>,
     /// Further names under which users reach nodes: a load balancer's.
     pub aliases: Vec<String>,
-    pub place: Place,
+    pub place: FileLayout,
 }
 
 impl FoundCluster {
@@ -172,7 +172,7 @@ struct NodeWriter<'a> {
     folder: &'a ClusterFolder,
     members: &'a [Member],
     aliases: &'a [String],
-    place: Place,
+    place: FileLayout,
 }
 
 impl NodeWriter<'_> {
@@ -181,8 +181,8 @@ impl NodeWriter<'_> {
         let own = format!("node-{}", member.id);
         let write = |name: &str, text: &str| self.folder.write(&format!("{own}/{name}"), Access::Group, text);
         let (files, data) = match self.place {
-            Place::Host => (PathBuf::from("/etc/tern"), PathBuf::from("/var/lib/tern")),
-            Place::Here => {
+            FileLayout::Host => (PathBuf::from("/etc/tern"), PathBuf::from("/var/lib/tern")),
+            FileLayout::Here => {
                 let here = std::path::absolute(self.folder.path().join(&own))?;
                 (here.clone(), here.join("data"))
             }
@@ -285,13 +285,13 @@ pub fn listen_address(address: &str) -> String {
 }
 
 /// One indented line that starts the node.
-pub fn start_commands(folder: &Path, member: &Member, place: Place) -> String {
+pub fn start_commands(folder: &Path, member: &Member, place: FileLayout) -> String {
     let (own, host) = (folder.join(format!("node-{}", member.id)), host_of(&member.http));
     match place {
-        Place::Host => {
+        FileLayout::Host => {
             format!("  scp -r {}/* root@{host}:/etc/tern/ && ssh root@{host} systemctl enable --now --no-block tern\n", own.display())
         }
-        Place::Here => format!("  tern server --config {}/tern.yaml &\n", own.display()),
+        FileLayout::Here => format!("  tern server --config {}/tern.yaml &\n", own.display()),
     }
 }
 
@@ -311,7 +311,7 @@ mod tests {
         let place = tempfile::tempdir().expect("folder");
         let folder = place.path().join("cluster");
         let hosts = ["a.example", "10.0.0.2:80", "fd00::3"].map(str::to_owned).to_vec();
-        let found = FoundCluster { folder: folder.clone(), hosts, aliases: vec!["tern.example".to_owned()], place: Place::Here };
+        let found = FoundCluster { folder: folder.clone(), hosts, aliases: vec!["tern.example".to_owned()], place: FileLayout::Here };
         assert!(found.run().expect("written").contains("node-3"));
         assert!(found.run().expect_err("twice").to_string().contains("--folder"));
         let first = settings(&folder, 1);

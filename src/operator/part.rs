@@ -16,7 +16,7 @@ use promql::parser::{ParserOptions, parse_metric_selector};
 use promql::time_text::rfc3339;
 use serde_json::Value;
 
-use crate::admin_client::{Ask, Reached, Refused};
+use crate::admin_client::{ApiRequest, ClusterClient, Refused};
 use crate::clock;
 
 /// Bytes of lines that are sent at once.
@@ -41,14 +41,14 @@ pub struct Part {
 
 impl Part {
     /// Resolves the selection, and prints a notice if the cluster's retention cuts it.
-    pub async fn wanted(&self, cluster: &Reached) -> anyhow::Result<Wanted> {
+    pub async fn wanted(&self, cluster: &ClusterClient) -> anyhow::Result<ResolvedPart> {
         let matchers = match &self.selector {
             Some(text) => {
                 parse_metric_selector(text, ParserOptions::default()).map_err(|error| anyhow::anyhow!("--match {text}: {error}"))?
             }
             None => Vec::new(),
         };
-        let wanted = Wanted { matchers, part: self.clone(), retention_ms: retention_ms(cluster).await? };
+        let wanted = ResolvedPart { matchers, part: self.clone(), retention_ms: retention_ms(cluster).await? };
         if wanted.start_ms() > self.start_ms {
             println!(
                 "Samples before {} are left out: the cluster keeps none that are older. To have them too, set storage.retention longer first.",
@@ -60,8 +60,8 @@ impl Part {
 }
 
 /// How long the cluster keeps samples.
-async fn retention_ms(cluster: &Reached) -> anyhow::Result<i64> {
-    let answer = cluster.ask(&Ask::get("/api/v1/status/runtimeinfo")).await?;
+async fn retention_ms(cluster: &ClusterClient) -> anyhow::Result<i64> {
+    let answer = cluster.ask(&ApiRequest::get("/api/v1/status/runtimeinfo")).await?;
     let answer: Value = serde_json::from_slice(&answer.into_body().collect().await?.to_bytes())?;
     answer["data"]["storageRetention"]
         .as_str()
@@ -70,13 +70,13 @@ async fn retention_ms(cluster: &Reached) -> anyhow::Result<i64> {
 }
 
 /// A [`Part`] with its selector parsed and its range limited to the cluster's retention.
-pub struct Wanted {
+pub struct ResolvedPart {
     matchers: Vec<Matcher>,
     part: Part,
     retention_ms: i64,
 }
 
-impl Wanted {
+impl ResolvedPart {
     /// Advances with the clock.
     pub fn start_ms(&self) -> i64 {
         self.part.start_ms.max(clock::now_ms().saturating_sub(self.retention_ms).saturating_add(MARGIN_MS))
@@ -92,10 +92,10 @@ impl Wanted {
     }
 
     /// To be fed with samples. `labels`: `NAME=VALUE`, added to all series.
-    pub fn store<'a>(&'a self, cluster: &'a Reached, labels: &[String]) -> Storing<'a> {
+    pub fn store<'a>(&'a self, cluster: &'a ClusterClient, labels: &[String]) -> ImportWriter<'a> {
         let extra = labels.iter().map(|label| format!("extra_label={}", utf8_percent_encode(label, NON_ALPHANUMERIC)));
         let path = format!("/api/v1/import?{}", extra.collect::<Vec<_>>().join("&"));
-        Storing { wanted: self, cluster, path, block: Vec::new(), samples: 0, refused: Vec::new(), refused_count: 0 }
+        ImportWriter { wanted: self, cluster, path, block: Vec::new(), samples: 0, refused: Vec::new(), refused_count: 0 }
     }
 
     pub fn is_wanted(&self, labels: &Labels) -> bool {
@@ -127,9 +127,9 @@ impl Wanted {
 }
 
 /// Sends samples in large blocks. Rejected lines do not affect the others.
-pub struct Storing<'a> {
-    wanted: &'a Wanted,
-    cluster: &'a Reached,
+pub struct ImportWriter<'a> {
+    wanted: &'a ResolvedPart,
+    cluster: &'a ClusterClient,
     path: String,
     /// Lines that are not sent yet.
     block: Vec<u8>,
@@ -139,7 +139,7 @@ pub struct Storing<'a> {
     refused_count: usize,
 }
 
-impl Storing<'_> {
+impl ImportWriter<'_> {
     /// A line of an export; only what is wanted of it is sent.
     pub async fn push_line(&mut self, line: &str) -> anyhow::Result<()> {
         if let Some((part, count)) = self.wanted.part_of(line, self.wanted.start_ms())? {
@@ -217,8 +217,8 @@ fn middle(block: &[u8]) -> Option<usize> {
 }
 
 /// Retries while the cluster is busy or elects leaders; that is harmless.
-async fn send(cluster: &Reached, path: &str, block: &[u8]) -> anyhow::Result<()> {
-    let ask = Ask { method: Method::POST, path: path.to_owned(), body: block.to_vec().into() };
+async fn send(cluster: &ClusterClient, path: &str, block: &[u8]) -> anyhow::Result<()> {
+    let ask = ApiRequest { method: Method::POST, path: path.to_owned(), body: block.to_vec().into() };
     let mut last = None;
     for _ in 0..TRIES_MAX {
         match cluster.ask(&ask).await {
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn only_what_is_wanted_of_a_line_is_sent() {
         let matchers = parse_metric_selector(r#"{job=~"a|b"}"#, ParserOptions::default()).expect("valid");
-        let wanted = Wanted { matchers, part: Part { selector: None, start_ms: 20, end_ms: 30 }, retention_ms: 0 };
+        let wanted = ResolvedPart { matchers, part: Part { selector: None, start_ms: 20, end_ms: 30 }, retention_ms: 0 };
         let line = |job: &str, times: &str| {
             format!(r#"{{"metric":{{"__name__":"up","job":"{job}"}},"values":[1.5,null,-0],"timestamps":[{times}]}}"#)
         };

@@ -8,22 +8,22 @@ use anyhow::{Context, ensure};
 use flate2::read::MultiGzDecoder;
 use storage::index::DAY_MS;
 
-use crate::admin_client::Reached;
+use crate::admin_client::ClusterClient;
 use crate::operator::backup::date;
-use crate::operator::backup_place::{BackupPlace, OpenPlace};
+use crate::operator::backup_place::{BackupLocation, OpenLocation};
 use crate::operator::manifest::{self, Manifest, SAMPLES};
-use crate::operator::part::{Part, Wanted};
+use crate::operator::part::{Part, ResolvedPart};
 
 /// `tern restore`
 #[derive(Clone, Debug)]
 pub struct Restore {
-    pub place: BackupPlace,
+    pub place: BackupLocation,
     pub part: Part,
 }
 
 impl Restore {
     /// Prints each file when it is restored. Errs at the end if one is missing or damaged, or the cluster refused some of it.
-    pub async fn run(&self, cluster: &Reached) -> anyhow::Result<()> {
+    pub async fn run(&self, cluster: &ClusterClient) -> anyhow::Result<()> {
         let wanted = self.part.wanted(cluster).await?;
         let place = self.place.open()?;
         let files = place.files().await?;
@@ -49,7 +49,7 @@ impl Restore {
     }
 }
 
-async fn restore(cluster: &Reached, wanted: &Wanted, place: &OpenPlace, name: &str) -> anyhow::Result<usize> {
+async fn restore(cluster: &ClusterClient, wanted: &ResolvedPart, place: &OpenLocation, name: &str) -> anyhow::Result<usize> {
     let file = place.fetch(name).await?;
     // The checksum stands at the end, and wrong values must not be stored before it is met.
     manifest::verify(&file).context("the file is missing or damaged, and nothing of it was restored")?;

@@ -9,7 +9,7 @@ use http_body_util::BodyExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use crate::admin_client::{Ask, Reached};
+use crate::admin_client::{ApiRequest, ClusterClient};
 use crate::operator::table::table;
 
 /// Lines of each list.
@@ -42,7 +42,7 @@ struct Reading {
 type Readings = BTreeMap<u64, (String, Option<Reading>)>;
 
 impl Top {
-    pub async fn run(&self, cluster: &Reached) -> anyhow::Result<()> {
+    pub async fn run(&self, cluster: &ClusterClient) -> anyhow::Result<()> {
         let mut before = read(cluster).await?;
         let mut round = 0;
         while self.rounds.is_none_or(|rounds| round < rounds) {
@@ -61,13 +61,13 @@ impl Top {
     }
 }
 
-async fn json(cluster: &Reached, path: &str) -> anyhow::Result<Value> {
-    let answer = cluster.ask(&Ask::get(path)).await?.into_body().collect().await?.to_bytes();
+async fn json(cluster: &ClusterClient, path: &str) -> anyhow::Result<Value> {
+    let answer = cluster.ask(&ApiRequest::get(path)).await?.into_body().collect().await?.to_bytes();
     Ok(serde_json::from_slice::<Value>(&answer).with_context(|| format!("read the answer to {path}"))?["data"].take())
 }
 
 /// Asks every node that the cluster knows.
-async fn read(cluster: &Reached) -> anyhow::Result<Readings> {
+async fn read(cluster: &ClusterClient) -> anyhow::Result<Readings> {
     let status = json(cluster, "/api/v1/status/cluster?nodes=all").await?;
     let scheme = if cluster.addresses.iter().any(|address| address.starts_with("https://")) { "https://" } else { "" };
     let mut readings = Readings::new();
@@ -85,7 +85,7 @@ async fn read(cluster: &Reached) -> anyhow::Result<Readings> {
     Ok(readings)
 }
 
-async fn read_node(node: &Reached) -> anyhow::Result<Reading> {
+async fn read_node(node: &ClusterClient) -> anyhow::Result<Reading> {
     let wanted = utf8_percent_encode("(tern_(ingest|query)_.+_total|tern_query_total|process_.+)", NON_ALPHANUMERIC);
     let families = json(node, &format!("/api/v1/status/self_metrics?metric_name_pattern={wanted}")).await?;
     let queries = json(node, "/api/v1/status/active_queries").await?;

@@ -2,8 +2,8 @@
 //!
 //! That may be less than an earlier backup holds, so it goes into a folder of its own and replaces nothing.
 
-use crate::admin_client::{Ask, Reached, Refused};
-use crate::operator::backup_place::BackupPlace;
+use crate::admin_client::{ApiRequest, ClusterClient, Refused};
+use crate::operator::backup_place::BackupLocation;
 
 /// A strong read that selects nothing.
 const PROBE: &str = "/api/v1/export?match[]=tern_backup_probe&start=0&end=0&consistency=strong";
@@ -11,7 +11,7 @@ const PROBE: &str = "/api/v1/export?match[]=tern_backup_probe&start=0&end=0&cons
 const PROBES: usize = 3;
 
 /// Where to write the backup instead of `place`, if no node can answer a strong read for want of a majority. `today` is part of the name.
-pub async fn place_without_majority(cluster: &Reached, place: &BackupPlace, today: &str) -> Option<BackupPlace> {
+pub async fn place_without_majority(cluster: &ClusterClient, place: &BackupLocation, today: &str) -> Option<BackupLocation> {
     for _ in 0..PROBES {
         if !lacks_majority(cluster).await {
             return None;
@@ -19,8 +19,8 @@ pub async fn place_without_majority(cluster: &Reached, place: &BackupPlace, toda
     }
     let name = format!("without-majority-{today}");
     let place = match place {
-        BackupPlace::Folder(folder) => BackupPlace::Folder(folder.join(name)),
-        BackupPlace::Bucket(location) => BackupPlace::Bucket(format!("{}/{name}", location.trim_end_matches('/'))),
+        BackupLocation::Folder(folder) => BackupLocation::Folder(folder.join(name)),
+        BackupLocation::Bucket(location) => BackupLocation::Bucket(format!("{}/{name}", location.trim_end_matches('/'))),
     };
     eprintln!(
         "warning: the cluster has no majority. What the survivors have goes into {place}; the newest samples may be missing. \
@@ -29,10 +29,10 @@ pub async fn place_without_majority(cluster: &Reached, place: &BackupPlace, toda
     Some(place)
 }
 
-async fn lacks_majority(cluster: &Reached) -> bool {
+async fn lacks_majority(cluster: &ClusterClient) -> bool {
     let mut says_so = false;
     for address in &cluster.addresses {
-        let Err(error) = cluster.at(address.clone()).ask(&Ask::get(PROBE)).await else { return false };
+        let Err(error) = cluster.at(address.clone()).ask(&ApiRequest::get(PROBE)).await else { return false };
         says_so |= error.downcast_ref::<Refused>().is_some_and(|refused| refused.to_string().contains("no majority"));
     }
     says_so

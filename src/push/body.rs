@@ -10,7 +10,7 @@ use scraping::labels::{Labels, METRIC_NAME};
 use storage::{Metadata, MetricType};
 
 use super::failure::PushFailure;
-use super::group::{GROUP_BYTES_MAX, Grouping, Series, SeriesKey, too_large};
+use super::group::{GROUP_BYTES_MAX, Grouping, PushedValue, SeriesKey, too_large};
 use crate::ingest::budget::Reservation;
 
 /// The memory that a change of a group needs, as a multiple of its size: parsed, merged, compressed and staged.
@@ -32,18 +32,18 @@ pub struct Body {
 /// A parsed body.
 #[derive(Debug, Default)]
 pub struct Pushed {
-    pub series: BTreeMap<SeriesKey, Series>,
+    pub series: BTreeMap<SeriesKey, PushedValue>,
     /// Exemplars and metadata are written with the push, and not stored in the group.
     pub exemplars: HashMap<SeriesKey, Vec<Exemplar>>,
     pub exemplars_refused: usize,
     pub metadata: Vec<Metadata>,
-    /// The size of all series, including rejected ones, by [`Series::bytes`].
+    /// The size of all series, including rejected ones, by [`PushedValue::bytes`].
     pub bytes: usize,
     /// The number of rejected samples, and the first error.
     pub refused: usize,
     pub failure: Option<PushFailure>,
     /// For a failure that is recorded after its push was committed: the time of the previous success.
-    pub earlier_push_time: Option<Series>,
+    pub earlier_push_time: Option<PushedValue>,
 }
 
 impl Pushed {
@@ -118,7 +118,7 @@ impl Reader<'_> {
         self.memory.grow(MEMORY_FACTOR * bytes).or_else(|error| self.end(error.into()))
     }
 
-    fn take(&mut self, place: usize, sample: &Sample<'_>, mut series: Series) -> Result<(), String> {
+    fn take(&mut self, place: usize, sample: &Sample<'_>, mut series: PushedValue) -> Result<(), String> {
         let (key, name) = self.met[place].as_ref().map_err(String::clone)?;
         if let Some(timestamp_ms) = sample.timestamp_ms {
             let cure = "leave it out, or send such samples to /api/v1/import/prometheus";
@@ -155,8 +155,8 @@ impl Sink for Reader<'_> {
             return self.end(PushFailure::IsImport);
         }
         let series = match sample.value {
-            Value::Float(value) => Series { bits: value.to_bits(), ..Series::default() },
-            Value::Histogram(histogram) => Series { histogram: histogram.encoded(), ..Series::default() },
+            Value::Float(value) => PushedValue { bits: value.to_bits(), ..PushedValue::default() },
+            Value::Histogram(histogram) => PushedValue { histogram: histogram.encoded(), ..PushedValue::default() },
         };
         let exemplar_bytes: usize = sample.exemplars.iter().map(|exemplar| size_of::<Exemplar>() + exemplar.labels.bytes()).sum();
         self.count(series.bytes(&[]) + exemplar_bytes)?;
@@ -171,7 +171,7 @@ impl Sink for Reader<'_> {
         self.pushed.refused += 1;
         self.pushed.failure.get_or_insert_with(|| PushFailure::Invalid(error().to_string()));
         // Counted too, so that their number is bounded.
-        self.count(Series::default().bytes(&[])).is_ok()
+        self.count(PushedValue::default().bytes(&[])).is_ok()
     }
 
     fn skip_exemplar(&mut self) {

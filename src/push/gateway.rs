@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::body::{Body, MEMORY_FACTOR, Pushed};
 use super::failure::PushFailure;
-use super::group::{Group, Grouping, Head, Series};
+use super::group::{Group, Grouping, Head, PushedValue};
 use super::keys;
 use crate::clock;
 use crate::config::{PushSettings, Settings};
@@ -75,7 +75,7 @@ struct Prepared {
     /// The value to store after the stale markers are written, if there are any.
     settled: Option<Vec<u8>>,
     failure: Option<PushFailure>,
-    earlier_push_time: Series,
+    earlier_push_time: PushedValue,
 }
 
 impl Gateway {
@@ -128,7 +128,7 @@ impl Gateway {
         request: &Arc<Request>,
         pushed: Pushed,
         deadline: Instant,
-    ) -> Result<(WriteReport, Series), PushFailure> {
+    ) -> Result<(WriteReport, PushedValue), PushFailure> {
         // Rejected stale markers are not a loss, and a push's losses are recorded only once.
         let is_recorded = request.method != Method::Delete && pushed.earlier_push_time.is_none();
         let origins = if is_recorded { Origins::from(&request.origin) } else { Origins::default() };
@@ -248,7 +248,7 @@ impl Change {
         Ok(Prepared { value, columns, settled, failure: pushed.failure.clone(), earlier_push_time })
     }
 
-    fn changed(&self, pushed: &Pushed) -> Result<(Group, Series), PushFailure> {
+    fn changed(&self, pushed: &Pushed) -> Result<(Group, PushedValue), PushFailure> {
         let request = &self.request;
         let stored = self.kv.get(&self.key).map(|entry| Group::decode(&entry.value));
         let mut group = stored.transpose()?.unwrap_or_default();

@@ -12,7 +12,7 @@ use storage::chunk::STALE_MARKER_BITS;
 
 use super::failure::PushFailure;
 
-/// The limit for the series of one group, by [`Series::bytes`]: about 60 000 typical series.
+/// The limit for the series of one group, by [`PushedValue::bytes`]: about 60 000 typical series.
 pub const GROUP_BYTES_MAX: usize = 8 << 20;
 /// The size of a series without its strings.
 const SERIES_BYTES: usize = 32;
@@ -95,7 +95,7 @@ impl Head {
 
 /// The value of one series.
 #[derive(Clone, PartialEq, Message)]
-pub struct Series {
+pub struct PushedValue {
     /// The metric family, which a POST replaces as a whole. Empty for the group's two timestamp series.
     #[prost(string, tag = "1")]
     pub family: String,
@@ -110,7 +110,7 @@ pub struct Series {
     pub has_ended: bool,
 }
 
-impl Series {
+impl PushedValue {
     /// Its approximate size in memory.
     pub fn bytes(&self, key: &[u8]) -> usize {
         SERIES_BYTES + key.len() + self.family.len() + self.histogram.len()
@@ -136,13 +136,13 @@ struct StoredSeries {
     #[prost(bytes = "vec", repeated, tag = "1")]
     keys: Vec<SeriesKey>,
     #[prost(message, repeated, tag = "2")]
-    values: Vec<Series>,
+    values: Vec<PushedValue>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Group {
     pub head: Head,
-    pub series: BTreeMap<SeriesKey, Series>,
+    pub series: BTreeMap<SeriesKey, PushedValue>,
 }
 
 impl Group {
@@ -160,7 +160,7 @@ impl Group {
     }
 
     /// Ends the series of the families that are pushed again.
-    pub fn end_families_of(&mut self, pushed: &BTreeMap<SeriesKey, Series>) {
+    pub fn end_families_of(&mut self, pushed: &BTreeMap<SeriesKey, PushedValue>) {
         let families: BTreeSet<&str> = pushed.values().map(|series| series.family.as_str()).collect();
         self.series.values_mut().for_each(|series| series.has_ended |= families.contains(series.family.as_str()));
     }
@@ -176,17 +176,17 @@ impl Group {
     }
 
     /// The series `push_time_seconds`; 0 if no push has succeeded.
-    pub fn push_time(&self, grouping: &Grouping) -> Series {
+    pub fn push_time(&self, grouping: &Grouping) -> PushedValue {
         self.series.get(&grouping.push_time).filter(|series| !series.has_ended).cloned().unwrap_or_default()
     }
 
-    pub fn set_push_time(&mut self, grouping: &Grouping, time: Series) {
+    pub fn set_push_time(&mut self, grouping: &Grouping, time: PushedValue) {
         self.series.insert(grouping.push_time.clone(), time);
     }
 
     /// Adds or replaces series, and sets the success or the failure timestamp. A timestamp that was never set is 0.
-    pub fn add(&mut self, grouping: &Grouping, pushed: &BTreeMap<SeriesKey, Series>, outcome: Result<(), &PushFailure>) {
-        let time = |seconds: f64| Series { bits: seconds.to_bits(), ..Series::default() };
+    pub fn add(&mut self, grouping: &Grouping, pushed: &BTreeMap<SeriesKey, PushedValue>, outcome: Result<(), &PushFailure>) {
+        let time = |seconds: f64| PushedValue { bits: seconds.to_bits(), ..PushedValue::default() };
         let (noted, other) = match outcome {
             Ok(()) => (&grouping.push_time, &grouping.failure_time),
             Err(_) => (&grouping.failure_time, &grouping.push_time),
@@ -203,7 +203,7 @@ impl Group {
         self.encode_only(|_| true).or_else(|_| self.encode_only(|series| !series.has_ended))
     }
 
-    fn encode_only(&self, is_kept: impl Fn(&Series) -> bool) -> Result<Vec<u8>, PushFailure> {
+    fn encode_only(&self, is_kept: impl Fn(&PushedValue) -> bool) -> Result<Vec<u8>, PushFailure> {
         let kept = || self.series.iter().filter(|(_, series)| is_kept(series));
         let bytes: usize = kept().map(|(key, series)| series.bytes(key)).sum();
         if bytes > GROUP_BYTES_MAX {

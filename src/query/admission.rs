@@ -73,15 +73,15 @@ impl Admitted {
 
 /// When the work for a read must stop: at a time, or as soon as its client has disconnected.
 #[derive(Clone)]
-pub struct Deadline {
+pub struct QueryDeadline {
     pub at: Instant,
     pub is_canceled: Arc<AtomicBool>,
 }
 
-impl Deadline {
+impl QueryDeadline {
     /// A deadline that nobody cancels.
-    pub fn at(at: Instant) -> Deadline {
-        Deadline { at, is_canceled: Arc::default() }
+    pub fn at(at: Instant) -> QueryDeadline {
+        QueryDeadline { at, is_canceled: Arc::default() }
     }
 
     /// Fails if the work must stop. `doing` completes "query timed out while …".
@@ -104,8 +104,8 @@ impl Deadline {
 pub struct Cancel(Arc<AtomicBool>);
 
 impl Cancel {
-    pub fn deadline(&self, at: Instant) -> Deadline {
-        Deadline { at, is_canceled: Arc::clone(&self.0) }
+    pub fn deadline(&self, at: Instant) -> QueryDeadline {
+        QueryDeadline { at, is_canceled: Arc::clone(&self.0) }
     }
 }
 

@@ -38,7 +38,7 @@ pub struct Scope {
 
 /// What is asked about the labels of a scope.
 #[derive(Clone, Debug, Hash)]
-pub enum LabelQuestion {
+pub enum LabelQuery {
     Names,
     Values(String),
 }
@@ -68,11 +68,11 @@ impl Runner {
         &self,
         scope: Scope,
         admitted: &Admitted,
-        question: LabelQuestion,
+        question: LabelQuery,
         limit: usize,
     ) -> Result<Found<Vec<Arc<str>>>, QueryFailure> {
         let asked = ("labels", question.clone());
-        let answer = move |inquiry: &Inquiry<'_>| {
+        let answer = move |inquiry: &LabelLookup<'_>| {
             let mut texts = inquiry.unite(|selector, shard| inquiry.labels_of_shard(selector, shard, &question, limit))?;
             texts.truncate(limit);
             Ok(texts)
@@ -90,7 +90,7 @@ impl Runner {
     pub async fn inquire<T, F>(&self, mut scope: Scope, admitted: &Admitted, asked: impl Hash, answer: F) -> Result<Found<T>, QueryFailure>
     where
         T: Send + 'static,
-        F: Fn(&Inquiry<'_>) -> Result<T, SourceError> + Send + 'static,
+        F: Fn(&LabelLookup<'_>) -> Result<T, SourceError> + Send + 'static,
     {
         let deadline = admitted.deadline();
         let cancel = Cancel::default();
@@ -106,19 +106,19 @@ impl Runner {
         let work = move |deadline| {
             let _held = &admitted;
             source.deadline.at = deadline;
-            Ok(answer(&Inquiry { source: &source, scope: &scope })?)
+            Ok(answer(&LabelLookup { source: &source, scope: &scope })?)
         };
         Ok(Found { answer: self.inline().run(name, is_local, deadline, work).await?, warnings })
     }
 }
 
 /// One series or label lookup, on a thread that may block.
-pub struct Inquiry<'a> {
+pub struct LabelLookup<'a> {
     source: &'a ClusterSource,
     scope: &'a Scope,
 }
 
-impl Inquiry<'_> {
+impl LabelLookup<'_> {
     /// The sorted, deduplicated union of what `of_shard` returns for every selector and shard.
     fn unite(&self, of_shard: impl Fn(&[Matcher], u32) -> Result<Vec<Arc<str>>, SourceError>) -> Result<Vec<Arc<str>>, SourceError> {
         let mut united = Vec::new();
@@ -163,7 +163,7 @@ impl Inquiry<'_> {
 
     /// Sorted names of labels.
     pub fn names(&self) -> Result<Vec<Arc<str>>, SourceError> {
-        self.unite(|selector, shard| self.labels_of_shard(selector, shard, &LabelQuestion::Names, usize::MAX))
+        self.unite(|selector, shard| self.labels_of_shard(selector, shard, &LabelQuery::Names, usize::MAX))
     }
 
     /// Sorted values of a label, each with how many series have it. Selectors must not overlap.
@@ -179,21 +179,15 @@ impl Inquiry<'_> {
         Ok(total)
     }
 
-    fn labels_of_shard(
-        &self,
-        selector: &[Matcher],
-        shard: u32,
-        question: &LabelQuestion,
-        limit: usize,
-    ) -> Result<Vec<Arc<str>>, SourceError> {
+    fn labels_of_shard(&self, selector: &[Matcher], shard: u32, question: &LabelQuery, limit: usize) -> Result<Vec<Arc<str>>, SourceError> {
         if let Some(replica) = self.source.replicas.local(shard) {
             return self.select(selector, |matchers| {
                 labels_of_replica(replica, matchers, self.scope.start_ms, self.scope.end_ms, question, limit)
             });
         }
         let name = match question {
-            LabelQuestion::Names => String::new(),
-            LabelQuestion::Values(name) => name.clone(),
+            LabelQuery::Names => String::new(),
+            LabelQuery::Values(name) => name.clone(),
         };
         let selection = Some(self.selection(selector, shard));
         let request = wire::LabelsRequest { selection, name, limit: wire_limit(limit), with_counts: false };
@@ -274,16 +268,16 @@ pub fn labels_of_replica(
     matchers: &[SeriesMatcher],
     start_ms: i64,
     end_ms: i64,
-    question: &LabelQuestion,
+    question: &LabelQuery,
     limit: usize,
 ) -> Vec<Arc<str>> {
     match question {
-        LabelQuestion::Names => {
+        LabelQuery::Names => {
             let mut names = replica.label_names(matchers, start_ms, end_ms);
             names.truncate(limit);
             names
         }
-        LabelQuestion::Values(name) => replica.label_values(name, matchers, start_ms, end_ms, limit),
+        LabelQuery::Values(name) => replica.label_values(name, matchers, start_ms, end_ms, limit),
     }
 }
 

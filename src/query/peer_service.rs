@@ -23,9 +23,9 @@ use tonic::{Request, Response, Status};
 use crate::config::QuerySettings;
 use crate::fairness::FairSemaphore;
 use crate::ingest::series_limit::SeriesLimits;
-use crate::query::admission::{Cancel, Deadline};
+use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::exemplars::{metadata_to_wire, series_to_wire};
-use crate::query::label_queries::{LabelQuestion, labels_of_replica};
+use crate::query::label_queries::{LabelQuery, labels_of_replica};
 use crate::query::pushdown::{ShardSource, send_evaluated};
 use crate::query::replicas::{fresh_replica, full_replica};
 use crate::query::shards::convert::{
@@ -123,7 +123,7 @@ struct Selected {
     matchers: Vec<SeriesMatcher>,
     start_ms: i64,
     end_ms: i64,
-    deadline: Deadline,
+    deadline: QueryDeadline,
 }
 
 type FrameStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -178,7 +178,7 @@ impl Query for PeerService {
                 if request.with_counts {
                     return replica.label_value_counts(&request.name, matchers, start_ms, end_ms).into_iter().unzip();
                 }
-                let question = if request.name.is_empty() { LabelQuestion::Names } else { LabelQuestion::Values(request.name) };
+                let question = if request.name.is_empty() { LabelQuery::Names } else { LabelQuery::Values(request.name) };
                 (labels_of_replica(&replica, matchers, start_ms, end_ms, &question, limit), Vec::new())
             })
         });

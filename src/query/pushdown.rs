@@ -11,7 +11,7 @@ use storage::Shard;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use crate::query::admission::Deadline;
+use crate::query::admission::QueryDeadline;
 use crate::query::shards::convert::matchers_to_disk;
 use crate::query::shards::local::LocalCursor;
 use crate::self_metrics::SelfMetrics;
@@ -23,7 +23,7 @@ pub struct ShardSource {
     pub oldest_ms: i64,
     /// Enforced matchers, added to every selector of the query.
     pub conditions: Vec<Matcher>,
-    pub deadline: Deadline,
+    pub deadline: QueryDeadline,
     pub metrics: Arc<SelfMetrics>,
 }
 
@@ -47,7 +47,7 @@ pub fn send_evaluated(
     subplan: &Subplan,
     sender: &mpsc::Sender<Result<wire::EvaluateFrame, Status>>,
 ) -> Result<(), Status> {
-    let Deadline { at, is_canceled } = source.deadline.clone();
+    let QueryDeadline { at, is_canceled } = source.deadline.clone();
     let limits = QueryOptions { cancel: Some(is_canceled), deadline: Some(at), ..QueryOptions::default() };
     let send = |frame: Vec<u8>| {
         let frame = wire::EvaluateFrame { frame: frame.into() };

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use crate::clock;
 use crate::config::{Consistency, Features, QuerySettings};
 use crate::peers::Peers;
-use crate::query::admission::{Admitted, Cancel, Deadline};
+use crate::query::admission::{Admitted, Cancel, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::inline_execution::InlineExecution;
 use crate::query::parsed::ParsedQueries;
@@ -55,7 +55,7 @@ pub struct Query {
 }
 
 /// The result of a query, and how long each stage took.
-pub struct Answer {
+pub struct QueryResult {
     pub output: QueryOutput,
     /// Warnings about consistency, in addition to the output's annotations.
     pub warnings: Vec<String>,
@@ -71,7 +71,7 @@ struct Work {
     query: Query,
     subquery_step_ms: i64,
     progress: Arc<Progress>,
-    deadline: Deadline,
+    deadline: QueryDeadline,
     admitted: Admitted,
     _active: Entry,
 }
@@ -159,17 +159,17 @@ impl Runner {
     }
 
     /// Evaluates an admitted query.
-    pub async fn run(&self, query: Query, admitted: Admitted) -> Result<Answer, QueryFailure> {
+    pub async fn run(&self, query: Query, admitted: Admitted) -> Result<QueryResult, QueryFailure> {
         self.run_followed(query, admitted, Arc::default()).await
     }
 
     /// Evaluates over replicas whose read barrier the caller has already passed, so that many queries can share one barrier.
-    pub async fn run_over(&self, query: Query, admitted: Admitted, replicas: Replicas) -> Result<Answer, QueryFailure> {
+    pub async fn run_over(&self, query: Query, admitted: Admitted, replicas: Replicas) -> Result<QueryResult, QueryFailure> {
         self.run_tracked(query, admitted, Arc::default(), Some(replicas)).await
     }
 
     /// Like [`Self::run`], and reports its progress.
-    pub async fn run_followed(&self, query: Query, admitted: Admitted, progress: Arc<Progress>) -> Result<Answer, QueryFailure> {
+    pub async fn run_followed(&self, query: Query, admitted: Admitted, progress: Arc<Progress>) -> Result<QueryResult, QueryFailure> {
         self.run_tracked(query, admitted, progress, None).await
     }
 
@@ -179,7 +179,7 @@ impl Runner {
         admitted: Admitted,
         progress: Arc<Progress>,
         replicas: Option<Replicas>,
-    ) -> Result<Answer, QueryFailure> {
+    ) -> Result<QueryResult, QueryFailure> {
         self.metrics.query.queries.add(1);
         self.metrics.query.waiting.observe(admitted.waited);
         let _in_flight = self.metrics.query.in_flight.enter();
@@ -204,7 +204,7 @@ impl Runner {
         result
     }
 
-    async fn run_stages(&self, work: Arc<Work>, given: Option<Replicas>) -> Result<Answer, QueryFailure> {
+    async fn run_stages(&self, work: Arc<Work>, given: Option<Replicas>) -> Result<QueryResult, QueryFailure> {
         let consistency = work.query.consistency;
         let deadline = work.deadline.at;
         let start = Instant::now();
@@ -233,7 +233,7 @@ impl Runner {
             Some(lookup) => self.cache.complete(lookup, output?, evaluated),
             None => output?,
         };
-        Ok(Answer { output, warnings, waited: work.admitted.waited, barrier, evaluated })
+        Ok(QueryResult { output, warnings, waited: work.admitted.waited, barrier, evaluated })
     }
 
     /// Looks up the results cache. Queries with enforced matchers, `no_cache` or `count_first_value` bypass it.
@@ -291,7 +291,7 @@ impl Runner {
     }
 
     /// The data a query sees.
-    pub fn source(&self, replicas: Replicas, consistency: Consistency, deadline: Deadline) -> ClusterSource {
+    pub fn source(&self, replicas: Replicas, consistency: Consistency, deadline: QueryDeadline) -> ClusterSource {
         ClusterSource {
             replicas,
             peers: self.peers.clone(),
@@ -332,7 +332,7 @@ impl Runner {
         self.parser
     }
 
-    fn log_if_slow(&self, text: &str, took: Duration, result: &Result<Answer, QueryFailure>) {
+    fn log_if_slow(&self, text: &str, took: Duration, result: &Result<QueryResult, QueryFailure>) {
         if self.settings.slow_log.is_zero() || took < self.settings.slow_log {
             return;
         }

@@ -5,7 +5,7 @@
 //! evaluated as a whole. That includes every query whose series could lose the labels that distinguish them: like Prometheus, the engine
 //! checks for such duplicates across all steps of a range.
 
-use promql::ast::{Expr, Extension, Span, VectorSelector};
+use promql::ast::{Expr, Extension, TimeSpan, VectorSelector};
 use promql::engine::{Engine, QueryError, QueryOptions, QueryOutput};
 use promql::function_signatures::Function;
 use promql::labels::METRIC_NAME;
@@ -124,7 +124,7 @@ fn selector_offset_ms(selector: &VectorSelector) -> Option<i64> {
 }
 
 /// The span in milliseconds, if it is constant and not negative.
-fn constant_ms(span: &Span) -> Option<i64> {
+fn constant_ms(span: &TimeSpan) -> Option<i64> {
     span.millis().filter(|millis| (0..=i64::MAX / 1024).contains(millis))
 }
 

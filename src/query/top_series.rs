@@ -9,7 +9,7 @@ use raft::Node;
 
 use crate::query::admission::Admitted;
 use crate::query::failure::QueryFailure;
-use crate::query::label_queries::{Inquiry, Scope};
+use crate::query::label_queries::{LabelLookup, Scope};
 use crate::query::runner::Runner;
 
 const METRIC_NAME: &str = "__name__";
@@ -46,13 +46,13 @@ impl Runner {
         focus: Option<String>,
     ) -> Result<TopSeries, QueryFailure> {
         let asked = ("top series", focus.clone());
-        let count = move |inquiry: &Inquiry<'_>| TopSeries::count(inquiry, limit, focus.as_deref());
+        let count = move |inquiry: &LabelLookup<'_>| TopSeries::count(inquiry, limit, focus.as_deref());
         Ok(self.inquire(scope, admitted, asked, count).await?.answer)
     }
 }
 
 impl TopSeries {
-    fn count(inquiry: &Inquiry<'_>, limit: usize, focus: Option<&str>) -> Result<TopSeries, SourceError> {
+    fn count(inquiry: &LabelLookup<'_>, limit: usize, focus: Option<&str>) -> Result<TopSeries, SourceError> {
         let top = || Largest::new(limit);
         let (mut metrics, mut labels, mut bytes, mut pairs, mut focused) = (top(), top(), top(), top(), top());
         let mut label_pairs = 0;

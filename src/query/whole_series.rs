@@ -11,7 +11,7 @@ use promql::source::SourceError;
 use storage::labels::ShardId;
 
 use crate::config::Consistency;
-use crate::query::admission::{Admitted, Deadline};
+use crate::query::admission::{Admitted, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire};
@@ -35,7 +35,7 @@ impl Runner {
     pub async fn whole_series(&self, consistency: Consistency, admitted: Admitted) -> Result<WholeSeries, QueryFailure> {
         let deadline = admitted.deadline();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
-        Ok(WholeSeries { source: self.source(replicas, consistency, Deadline::at(deadline)), warnings, _admitted: admitted })
+        Ok(WholeSeries { source: self.source(replicas, consistency, QueryDeadline::at(deadline)), warnings, _admitted: admitted })
     }
 }
 
@@ -46,7 +46,7 @@ impl WholeSeries {
         selectors: &[Vec<Matcher>],
         start_ms: i64,
         end_ms: i64,
-        deadline: &Deadline,
+        deadline: &QueryDeadline,
     ) -> Result<SeriesStream, QueryFailure> {
         let source = &self.source;
         let start_ms = start_ms.max(source.oldest_ms);
@@ -109,11 +109,11 @@ impl Cursor {
 pub struct SeriesStream {
     /// Each cursor with its next series. Exhausted cursors are removed.
     heads: Vec<(StoredSeries, Cursor)>,
-    deadline: Deadline,
+    deadline: QueryDeadline,
 }
 
 impl SeriesStream {
-    fn over(cursors: Vec<Cursor>, deadline: Deadline) -> Result<SeriesStream, SourceError> {
+    fn over(cursors: Vec<Cursor>, deadline: QueryDeadline) -> Result<SeriesStream, SourceError> {
         let mut heads = Vec::with_capacity(cursors.len());
         for mut cursor in cursors {
             if let Some(first) = cursor.next()? {

@@ -52,7 +52,7 @@ pub struct Endpoint {
 
 /// A sample as it is sent.
 #[derive(Clone)]
-pub struct Sample {
+pub struct OutgoingSample {
     pub labels: Labels,
     pub time_ms: i64,
     /// Unused for a histogram.
@@ -63,13 +63,13 @@ pub struct Sample {
 /// Samples that are sent together, or in parts if the endpoint rejects them together.
 pub struct Request {
     /// The remaining parts, the next one last. Samples are in order of time.
-    parts: Vec<Vec<Sample>>,
+    parts: Vec<Vec<OutgoingSample>>,
     /// The wait before the next attempt.
     pub backoff: Duration,
 }
 
 impl Request {
-    pub fn new(mut samples: Vec<Sample>) -> Self {
+    pub fn new(mut samples: Vec<OutgoingSample>) -> Self {
         samples.sort_by_key(|sample| sample.time_ms);
         Self { parts: Some(samples).filter(|samples| !samples.is_empty()).into_iter().collect(), backoff: Duration::ZERO }
     }
@@ -83,12 +83,12 @@ impl Request {
 /// Why a request failed.
 enum Failure {
     /// Not recoverable.
-    Refused(Refusal),
+    Refused(Rejection),
     /// Recoverable, possibly with a `Retry-After`.
     Failed(String, Option<Duration>),
 }
 
-struct Refusal {
+struct Rejection {
     answer: String,
     /// Whether only some of the samples may be at fault.
     may_be_partial: bool,
@@ -135,7 +135,7 @@ impl Endpoint {
                     self.sent.add(part.len() as u64);
                     self.newest_ms.fetch_max(part.last().map_or(0, |last| last.time_ms), Ordering::Relaxed);
                 }
-                Err(Failure::Refused(Refusal { answer, may_be_partial })) => {
+                Err(Failure::Refused(Rejection { answer, may_be_partial })) => {
                     let too_old = self.count_too_old(&part, &answer);
                     let mut rest = part.split_off(if may_be_partial && part.len() > 1 { too_old } else { part.len() });
                     self.report_refused(&part, &answer);
@@ -157,7 +157,7 @@ impl Endpoint {
 
     /// How many leading samples of a rejected request are known to be too old. Without this, an import of old data would cost two requests
     /// per sample and delay new samples.
-    fn count_too_old(&self, refused: &[Sample], answer: &str) -> usize {
+    fn count_too_old(&self, refused: &[OutgoingSample], answer: &str) -> usize {
         let is_out_of_bounds = answer.ends_with(": out of bounds");
         if !is_out_of_bounds && !answer.ends_with(": too old sample") {
             return 0;
@@ -174,9 +174,9 @@ impl Endpoint {
         refused.partition_point(|sample| sample.time_ms <= too_old_ms)
     }
 
-    fn report_refused(&self, samples: &[Sample], answer: &str) {
+    fn report_refused(&self, samples: &[OutgoingSample], answer: &str) {
         self.refused.add(samples.len() as u64);
-        if let Some(Sample { labels, time_ms, .. }) = samples.first()
+        if let Some(OutgoingSample { labels, time_ms, .. }) = samples.first()
             && self.refusals.is_due()
         {
             let total = self.refused.get();
@@ -207,8 +207,9 @@ impl Endpoint {
         ]);
         for (name, value) in &self.config.headers {
             let header = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_str(value).ok());
-            let (name, value) = header
-                .ok_or_else(|| Failure::Refused(Refusal { answer: format!("headers: {name:?} cannot be sent"), may_be_partial: false }))?;
+            let (name, value) = header.ok_or_else(|| {
+                Failure::Refused(Rejection { answer: format!("headers: {name:?} cannot be sent"), may_be_partial: false })
+            })?;
             headers.insert(name, value);
         }
         let response = self.client.post(&self.config.url.0, headers, body).await.map_err(|error| Failure::Failed(error, None))?;
@@ -225,14 +226,14 @@ impl Endpoint {
             return Err(Failure::Failed(text, wait));
         }
         // Other statuses concern authentication or rate limits.
-        Err(Failure::Refused(Refusal { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) }))
+        Err(Failure::Refused(Rejection { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) }))
     }
 }
 
 /// The body of a request: each series once.
-fn encode(samples: &[Sample]) -> Vec<u8> {
+fn encode(samples: &[OutgoingSample]) -> Vec<u8> {
     let mut all: HashMap<&Labels, StoredSeries> = HashMap::new();
-    for Sample { labels, time_ms, value, histogram } in samples {
+    for OutgoingSample { labels, time_ms, value, histogram } in samples {
         let series = all.entry(labels).or_insert_with(|| StoredSeries { labels: labels.clone(), ..StoredSeries::default() });
         match histogram {
             Some(histogram) => series.histograms.push((*time_ms, Histogram::clone(histogram))),
@@ -294,7 +295,7 @@ mod tests {
         let (address, taken) = strict_store().await;
         let config = RemoteWrite { url: WebUrl(format!("http://{address}/")), ..RemoteWrite::default() };
         let endpoint = Endpoint::new("one".to_owned(), config);
-        let sample = |n: i64| Sample {
+        let sample = |n: i64| OutgoingSample {
             labels: Labels::from_pairs([("__name__", "m".to_owned()), ("n", (n % 30).to_string())]),
             time_ms: n / 30,
             value: if n % 4 == 0 { 13.0 } else { 1.0 },

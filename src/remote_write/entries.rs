@@ -14,7 +14,7 @@ use storage::{Histogram, Shard, Skipped, histogram};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checkpoint::{Position, Round};
-use super::endpoint::Sample;
+use super::endpoint::OutgoingSample;
 
 /// The size of the label cache. It is cleared when it is full.
 const KNOWN_MAX: usize = 1 << 20;
@@ -38,16 +38,16 @@ pub struct EntryReader {
     relabeling: Relabeling,
     known: HashMap<SeriesId, Outgoing>,
     /// Each sample with the position before it and the hash of its series.
-    queue: VecDeque<(Position, u64, Sample)>,
+    queue: VecDeque<(Position, u64, OutgoingSample)>,
     /// Everything before it was read.
     read: Position,
 }
 
 impl Relabeling {
     /// The samples of a series that was read from the shard.
-    pub fn samples_of(&self, series: StoredSeries) -> Vec<Sample> {
+    pub fn samples_of(&self, series: StoredSeries) -> Vec<OutgoingSample> {
         let Some((labels, _)) = self.apply(series.labels.iter().map(|label| (&*label.name, &*label.value))) else { return Vec::new() };
-        let sample = |time_ms, value, histogram| Sample { labels: labels.clone(), time_ms, value, histogram };
+        let sample = |time_ms, value, histogram| OutgoingSample { labels: labels.clone(), time_ms, value, histogram };
         let floats = series.timestamps.into_iter().zip(series.values).map(|(time_ms, value)| sample(time_ms, value, None));
         let histograms = series.histograms.into_iter().filter(|_| self.sends_histograms);
         floats.chain(histograms.map(|(time_ms, histogram)| sample(time_ms, 0.0, Some(Box::new(histogram))))).collect()
@@ -120,7 +120,7 @@ impl EntryReader {
             let outgoing = if at < reader.new_samples() { defined[target as usize].clone() } else { self.outgoing(target) };
             if let Some((labels, hash)) = outgoing {
                 let histogram = encoded.map(|encoded| Histogram::decode(encoded).map(Box::new)).transpose()?;
-                self.queue.push_back((position, hash, Sample { labels, time_ms, value, histogram }));
+                self.queue.push_back((position, hash, OutgoingSample { labels, time_ms, value, histogram }));
             }
         }
         Ok(())
@@ -148,7 +148,7 @@ impl EntryReader {
     }
 
     /// Returns the samples of each request of a round, or none if it is done. The result is the same on every replica.
-    pub fn take(&mut self, round: &Round) -> Vec<Vec<Sample>> {
+    pub fn take(&mut self, round: &Round) -> Vec<Vec<OutgoingSample>> {
         assert!(round.end <= self.read, "invariant: a round ends at {:?}, and the log was read up to {:?}", round.end, self.read);
         let mut requests = vec![Vec::new(); round.done.len()];
         while let Some((_, hash, sample)) = self.queue.pop_front_if(|(position, ..)| *position < round.end) {

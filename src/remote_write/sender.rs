@@ -19,7 +19,7 @@ use super::endpoint::{Endpoint, Request};
 use super::entries::{EntryReader, Relabeling};
 use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
-use crate::query::admission::Deadline;
+use crate::query::admission::QueryDeadline;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
@@ -206,7 +206,7 @@ impl Sender {
             let ((sender, mut requests), samples_max) = (tokio::sync::mpsc::channel(1), self.endpoint.request_samples());
             let reading = spawn_blocking(move || -> anyhow::Result<()> {
                 // Without matchers the deadline has no effect.
-                let deadline = Deadline::at(std::time::Instant::now());
+                let deadline = QueryDeadline::at(std::time::Instant::now());
                 let mut cursor = OrderedCursor::open(&replica, &[Vec::new()], (start_ms, i64::MAX), &deadline, metrics)?;
                 let mut samples = Vec::new();
                 while let Some(series) = cursor.next()? {

@@ -11,7 +11,7 @@ use yaml::Node;
 use super::catalog::in_words;
 use super::driver::RuleDriver;
 use super::keys::{self, RULES, RuleGroupId, Source, folder};
-use super::native_rule::{Mistake, NAMESPACE, NativeRule, shown_address};
+use super::native_rule::{InvalidRule, NAMESPACE, NativeRule, shown_address};
 use crate::coordination::store::{self, StoreError};
 use crate::query::patterns::PatternBudget;
 use crate::system::blocking::spawn_blocking;
@@ -24,7 +24,7 @@ const STORE_BYTES_MAX: usize = TOTAL_BYTES_MAX / 4 * 3;
 #[derive(Debug)]
 pub enum EditError {
     /// The rules are invalid.
-    Invalid(Mistake),
+    Invalid(InvalidRule),
     /// The rules come from another source and must be changed there.
     Foreign(String),
     Missing,
@@ -34,7 +34,7 @@ pub enum EditError {
 
 impl EditError {
     fn invalid(error: impl Into<String>) -> EditError {
-        EditError::Invalid(Mistake::new(error, "see deploy/README.md, \"Rules and alerts\""))
+        EditError::Invalid(InvalidRule::new(error, "see deploy/README.md, \"Rules and alerts\""))
     }
 }
 
@@ -119,19 +119,19 @@ impl RuleDriver {
         let hint = "labels and annotations are templates, as in Prometheus' rule files: {{ $labels.instance }}, {{ $value }}";
         let problems = read_group(&text, &self.catalog().options()).err().into_iter().flatten();
         let causes: Vec<String> = problems.map(|problem| problem.cause).collect();
-        if causes.is_empty() { Ok(()) } else { Err(EditError::Invalid(Mistake::new(causes.join(", "), hint))) }
+        if causes.is_empty() { Ok(()) } else { Err(EditError::Invalid(InvalidRule::new(causes.join(", "), hint))) }
     }
 
     fn expression(&self, rule: &NativeRule) -> Result<std::sync::Arc<Expr>, EditError> {
         let hint = "expr is PromQL, e.g. sum(rate(http_errors_total[5m])) by (service)";
-        self.queries().parse(&rule.expr).map_err(|failure| EditError::Invalid(Mistake::new(format!("expr: {failure}"), hint)))
+        self.queries().parse(&rule.expr).map_err(|failure| EditError::Invalid(InvalidRule::new(format!("expr: {failure}"), hint)))
     }
 
     /// Validates `notify` against this node's copy of the configuration, so pass a read barrier first.
     async fn write_native(&self, id: &str, rule: &NativeRule, expect: Expect) -> Result<(), EditError> {
         if let Some(notify) = &rule.notify {
             let hint = "notify is a webhook's address, a mail address, or a receiver's name from the alert manager's configuration";
-            self.alertmanager().check_notify(notify.trim()).map_err(|cause| EditError::Invalid(Mistake::new(cause, hint)))?;
+            self.alertmanager().check_notify(notify.trim()).map_err(|cause| EditError::Invalid(InvalidRule::new(cause, hint)))?;
         }
         let value = serde_json::to_vec(rule).map_err(|error| EditError::invalid(error.to_string()))?;
         let key = native_id(id).rules_key();

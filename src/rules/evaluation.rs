@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::catalog::RuleGroup;
-use super::memory::{Allowance, GroupMemory};
+use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
@@ -220,8 +220,8 @@ impl Evaluator {
         state: RuleState,
         result: Result<Value, String>,
         (slot_ms, is_settling): (i64, bool),
-        allowance: Allowance,
-    ) -> (Step, Option<Allowance>) {
+        allowance: EvaluationBudget,
+    ) -> (Step, Option<EvaluationBudget>) {
         // Cannot fail: as above.
         let rule = &group.group.rules[index];
         let samples = match &result {

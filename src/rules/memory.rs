@@ -18,7 +18,7 @@ pub struct GroupMemory {
 }
 
 /// The memory and time budget of one evaluation of one rule.
-pub struct Allowance {
+pub struct EvaluationBudget {
     lease: RefCell<Lease>,
     timeout: Duration,
     began: Instant,
@@ -30,18 +30,18 @@ impl GroupMemory {
     }
 
     /// Starts the budget of an evaluation. The timeout is at least [`TIMEOUT_MIN`].
-    pub fn allow(&self, timeout: Duration) -> Allowance {
+    pub fn allow(&self, timeout: Duration) -> EvaluationBudget {
         let timeout = timeout.max(TIMEOUT_MIN);
-        Allowance { lease: RefCell::new(self.share.lease()), timeout, began: Instant::now() }
+        EvaluationBudget { lease: RefCell::new(self.share.lease()), timeout, began: Instant::now() }
     }
 
     /// Replaces a rule's previous reservation with that of its latest evaluation.
-    pub fn keep(&mut self, rule: usize, allowance: Allowance) {
+    pub fn keep(&mut self, rule: usize, allowance: EvaluationBudget) {
         self.rules.insert(rule, allowance.lease.into_inner());
     }
 }
 
-impl Allowance {
+impl EvaluationBudget {
     /// See [`alerting::rules::Slot::reserve`]. It is called after every template, so it also enforces the timeout.
     pub fn reserve(&self, bytes: usize) -> Result<(), String> {
         if self.began.elapsed() > self.timeout {

@@ -37,31 +37,31 @@ pub struct NativeRule {
 
 /// A validation error with a hint.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct InvalidRule {
     pub error: String,
     pub hint: String,
 }
 
-impl Mistake {
-    pub fn new(error: impl Into<String>, hint: impl Into<String>) -> Mistake {
-        Mistake { error: error.into(), hint: hint.into() }
+impl InvalidRule {
+    pub fn new(error: impl Into<String>, hint: impl Into<String>) -> InvalidRule {
+        InvalidRule { error: error.into(), hint: hint.into() }
     }
 }
 
 impl NativeRule {
     /// Builds a group with this one rule. `expression` is the parsed [`Self::expr`].
-    pub fn group(&self, id: &str, expression: &Expr) -> Result<GroupDefinition, Mistake> {
+    pub fn group(&self, id: &str, expression: &Expr) -> Result<GroupDefinition, InvalidRule> {
         if self.name.trim().is_empty() {
-            return Err(Mistake::new("the rule has no name", "say what is wrong when it fires: \"name\": \"High error rate\""));
+            return Err(InvalidRule::new("the rule has no name", "say what is wrong when it fires: \"name\": \"High error rate\""));
         }
         // Printed from the syntax tree, so that a trailing comment cannot swallow the comparison.
         let expr = match self.threshold {
-            Some(threshold) if !threshold.is_finite() => return Err(Mistake::new("threshold is not a number", "write e.g. 5 or 0.05")),
+            Some(threshold) if !threshold.is_finite() => return Err(InvalidRule::new("threshold is not a number", "write e.g. 5 or 0.05")),
             Some(threshold) => format!("({expression}) > {threshold}"),
             None if is_condition(expression) => expression.to_string(),
             None => {
                 let hint = format!("add \"threshold\": 5, or write the comparison into expr: {expression} > 5");
-                return Err(Mistake::new("expr compares nothing, so the alert would fire as long as there are any series", hint));
+                return Err(InvalidRule::new("expr compares nothing, so the alert would fire as long as there are any series", hint));
             }
         };
         let mut labels = self.labels.clone();
@@ -80,10 +80,12 @@ impl NativeRule {
         })
     }
 
-    fn for_ms(&self) -> Result<i64, Mistake> {
+    fn for_ms(&self) -> Result<i64, InvalidRule> {
         let Some(text) = &self.for_text else { return Ok(0) };
         let hint = "write e.g. \"for\": \"5m\"; it is how long the condition must hold before the alert fires";
-        parse_duration(text.trim()).filter(|millis| *millis >= 0).ok_or_else(|| Mistake::new(format!("for is no duration: {text:?}"), hint))
+        parse_duration(text.trim())
+            .filter(|millis| *millis >= 0)
+            .ok_or_else(|| InvalidRule::new(format!("for is no duration: {text:?}"), hint))
     }
 }
 
@@ -123,7 +125,7 @@ fn text_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<S
 mod tests {
     use super::*;
 
-    fn group(json: &str) -> Result<GroupDefinition, Mistake> {
+    fn group(json: &str) -> Result<GroupDefinition, InvalidRule> {
         let rule: NativeRule = serde_json::from_str(json).expect("fields as described");
         rule.group("1", &promql::parse(&rule.expr, promql::ParserOptions::default()).expect("an expression"))
     }

@@ -7,11 +7,11 @@ use super::alert::Alert;
 use super::documents::Key;
 use super::group::Group;
 use super::hash::{hex, sha256};
-use super::notification::{FALLBACK_REASON, Notification, NotificationId, World, notified_alerts};
-use super::recipient::{News, Occasion, Recipient, recipient, recipients};
+use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
+use super::recipient::{FlushTrigger, PendingNotification, Recipient, recipient, recipients};
 use super::silence::Slots;
 use super::state::{Manager, RESOLVED_KEPT_MS, UPKEEP_MS, View};
-use super::told::{Fingerprints, Intent, Reason, Told, Visible};
+use super::told::{Fingerprints, Intent, NotificationLogEntry, Reason, UnmutedAlerts};
 
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
@@ -92,13 +92,13 @@ impl Manager {
             for fingerprint in &muted_ends {
                 changed |= told.note_muted_end(*fingerprint);
             }
-            let occasion = if is_flush || takes_over { Some(Occasion::Flush) } else { are_ends_due.then_some(Occasion::Ends) };
+            let occasion = if is_flush || takes_over { Some(FlushTrigger::Flush) } else { are_ends_due.then_some(FlushTrigger::Ends) };
             match occasion {
-                Some(occasion) if told.intent.is_some() => told.missed_flush |= occasion == Occasion::Flush,
+                Some(occasion) if told.intent.is_some() => told.missed_flush |= occasion == FlushTrigger::Flush,
                 Some(occasion) => changed |= self.decide((id, &group), recipient, &mut told, &visible, occasion, now_ms),
                 None => {}
             }
-            if recipient.place == 0 || told != Told::default() {
+            if recipient.place == 0 || told != NotificationLogEntry::default() {
                 group.told.insert(recipient.name.clone(), told);
             }
         }
@@ -126,10 +126,18 @@ impl Manager {
     }
 
     /// Opens an intent if a recipient needs a notification. Returns whether anything changed.
-    fn decide(&self, (id, group): (&str, &Group), to: &Recipient, told: &mut Told, visible: &Visible, why: Occasion, now_ms: i64) -> bool {
-        let Some(News { reason, alerts, is_apart }) = to.news(told, visible, self.timing(group), why, now_ms) else {
+    fn decide(
+        &self,
+        (id, group): (&str, &Group),
+        to: &Recipient,
+        told: &mut NotificationLogEntry,
+        visible: &UnmutedAlerts,
+        why: FlushTrigger,
+        now_ms: i64,
+    ) -> bool {
+        let Some(PendingNotification { reason, alerts, is_apart }) = to.news(told, visible, self.timing(group), why, now_ms) else {
             // A recipient that is up to date needs no fallback.
-            return why == Occasion::Flush && told.failure.take().is_some();
+            return why == FlushTrigger::Flush && told.failure.take().is_some();
         };
         let (firing, resolved) = (Fingerprints(alerts.firing), Fingerprints(alerts.resolved));
         if !to.send_resolved() && firing.0.is_empty() {
@@ -238,7 +246,11 @@ impl Manager {
             memory: told.memory.clone(),
             fallback_reason,
             text_fault: None,
-            world: World { templates: self.current.setup.templates.clone(), external_url: self.current.setup.external_url.clone(), now_ms },
+            world: TemplateContext {
+                templates: self.current.setup.templates.clone(),
+                external_url: self.current.setup.external_url.clone(),
+                now_ms,
+            },
         })
     }
 
@@ -296,7 +308,7 @@ impl Manager {
         let Some(mut group) = self.groups.remove(id) else { return };
         let visible = self.view(&group, &self.current.silences.active(now_ms), now_ms).visible;
         if let Some(mut told) = group.told.remove(&recipient.name) {
-            self.decide((id, &group), recipient, &mut told, &visible, Occasion::Flush, now_ms);
+            self.decide((id, &group), recipient, &mut told, &visible, FlushTrigger::Flush, now_ms);
             group.told.insert(recipient.name.clone(), told);
         }
         self.groups.insert(id.to_owned(), group);
@@ -310,7 +322,7 @@ fn end_waits_for_fallbacks(group: &mut Group, now_ms: i64) -> bool {
 }
 
 /// Alerts that fired and resolved while the receiver `before` was failing are sent to its fallback receiver as resolved.
-fn owe_missed_alerts<'a>(told: &mut Told, before: impl Iterator<Item = &'a Told>, visible: &Visible) {
+fn owe_missed_alerts<'a>(told: &mut NotificationLogEntry, before: impl Iterator<Item = &'a NotificationLogEntry>, visible: &UnmutedAlerts) {
     for failing in before.filter(|told| told.failure.is_some()) {
         let offered = failing.intent.iter().flat_map(|intent| &intent.firing.0).chain(&failing.owed.0);
         let missed = offered.filter(|alert| visible.resolved.contains(alert) && !told.resolved.0.contains(alert));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::hash::{hex, sha256};
 use super::labels::{LabelSet, label_set_text};
 use super::routing::Node;
-use super::told::Told;
+use super::told::NotificationLogEntry;
 
 /// With `resolved_at_once`, a resolved alert waits this long for others: one evaluation may resolve thousands of alerts, which arrive in
 /// batches.
@@ -30,7 +30,7 @@ pub struct Group {
     #[serde(default)]
     pub failed: bool,
     /// The notification log, by integration name, such as `webhook[0]`, or `backup/webhook[0]` for a fallback receiver.
-    pub told: BTreeMap<String, Told>,
+    pub told: BTreeMap<String, NotificationLogEntry>,
     /// Used only in documents: the sequence number in the group's log and, for an update, the number of the whole document that it follows.
     #[serde(default)]
     pub sequence: u64,
@@ -123,7 +123,7 @@ impl Group {
 
     /// When the group is next due: for a flush, for resolved alerts, or for a fallback receiver.
     pub fn next_ms(&self) -> i64 {
-        self.told.values().filter_map(Told::fallback_ms).chain(self.ends_due_ms).fold(self.due_ms, i64::min)
+        self.told.values().filter_map(NotificationLogEntry::fallback_ms).chain(self.ends_due_ms).fold(self.due_ms, i64::min)
     }
 
     /// The newest flush at or before a time.

@@ -53,7 +53,7 @@ pub struct Notification {
     pub fallback_reason: Option<String>,
     /// Why the default text replaces the configured one.
     pub text_fault: Option<String>,
-    pub world: World,
+    pub world: TemplateContext,
 }
 
 /// An alert as it was when the notification was decided.
@@ -70,7 +70,7 @@ pub struct NotifiedAlert {
 
 /// The template context apart from the group.
 #[derive(Clone)]
-pub struct World {
+pub struct TemplateContext {
     pub templates: Arc<Templates>,
     /// Has no trailing slash.
     pub external_url: Arc<str>,
@@ -147,7 +147,7 @@ impl Notification {
 
     /// What `.` means in its templates. `route_labels` are the rendered ones.
     pub fn data(&self, route_labels: &LabelSet) -> Value {
-        let alerts: Vec<template::Alert> = self.alerts.iter().map(NotifiedAlert::for_template).collect();
+        let alerts: Vec<template::TemplateAlert> = self.alerts.iter().map(NotifiedAlert::for_template).collect();
         let record = Record::new()
             .with("Receiver", "receiver", self.escaped_receiver())
             .with("Status", "status", self.status())
@@ -176,7 +176,7 @@ impl Notification {
     }
 }
 
-impl World {
+impl TemplateContext {
     fn context(&self) -> Context<'_> {
         Context::new(self.now_ms, &self.external_url)
     }
@@ -228,9 +228,9 @@ impl NotifiedAlert {
         if self.firing { "firing" } else { "resolved" }
     }
 
-    fn for_template(&self) -> template::Alert {
+    fn for_template(&self) -> template::TemplateAlert {
         let alert = &self.alert;
-        template::Alert {
+        template::TemplateAlert {
             firing: self.firing,
             labels: label_set(&alert.labels),
             annotations: label_set(&alert.annotations),
@@ -242,8 +242,8 @@ impl NotifiedAlert {
     }
 }
 
-fn label_set(labels: &LabelSet) -> template::LabelSet {
-    template::LabelSet::new(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+fn label_set(labels: &LabelSet) -> template::TemplateLabels {
+    template::TemplateLabels::new(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
 fn common<'a>(mut sets: impl Iterator<Item = &'a LabelSet>) -> LabelSet {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::config::integration::Integration;
 use super::config::{Config, Receiver};
 use super::group::Group;
-use super::told::{Reason, Told, Visible};
+use super::told::{NotificationLogEntry, Reason, UnmutedAlerts};
 
 /// One integration that a group may notify.
 pub struct Recipient<'a> {
@@ -26,16 +26,16 @@ pub struct Recipient<'a> {
 
 /// Why a group is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Occasion {
+pub enum FlushTrigger {
     Flush,
     /// Between two flushes of a route with `resolved_at_once`: alerts may have resolved.
     Ends,
 }
 
 /// The content of a notification that a recipient needs.
-pub struct News {
+pub struct PendingNotification {
     pub reason: Reason,
-    pub alerts: Visible,
+    pub alerts: UnmutedAlerts,
     /// See [`Intent::is_apart`](super::told::Intent::is_apart).
     pub is_apart: bool,
 }
@@ -76,27 +76,34 @@ impl Recipient<'_> {
     }
 
     /// The notification that it needs now, if any, given its notification log.
-    pub fn news(&self, told: &Told, visible: &Visible, timing: Timing, occasion: Occasion, now_ms: i64) -> Option<News> {
+    pub fn news(
+        &self,
+        told: &NotificationLogEntry,
+        visible: &UnmutedAlerts,
+        timing: Timing,
+        occasion: FlushTrigger,
+        now_ms: i64,
+    ) -> Option<PendingNotification> {
         let known = |alerts: &BTreeSet<u64>| -> BTreeSet<u64> { alerts.iter().copied().filter(|alert| told.awaits_end(*alert)).collect() };
-        let together = |alerts: &Visible, repeat_interval_ms: i64| {
+        let together = |alerts: &UnmutedAlerts, repeat_interval_ms: i64| {
             let reason = told.decide(alerts, self.send_resolved(), repeat_interval_ms, now_ms)?;
-            Some(News { reason, alerts: alerts.clone(), is_apart: false })
+            Some(PendingNotification { reason, alerts: alerts.clone(), is_apart: false })
         };
         // At a service with incidents, a notification of only resolved alerts would close the incident of alerts that still fire.
         if timing.resolved_at_once && self.send_resolved() && !self.integration.settings.has_incident() {
-            let firing = (self.is_in_charge && occasion == Occasion::Flush)
-                .then(|| Visible { firing: visible.firing.clone(), ..Visible::default() });
+            let firing = (self.is_in_charge && occasion == FlushTrigger::Flush)
+                .then(|| UnmutedAlerts { firing: visible.firing.clone(), ..UnmutedAlerts::default() });
             return firing.and_then(|firing| together(&firing, timing.repeat_interval_ms)).or_else(|| {
                 let reason = if visible.firing.is_empty() { Reason::AllResolved } else { Reason::SomeResolved };
-                let alerts = Visible { resolved: known(&visible.resolved), ..Visible::default() };
-                (!alerts.resolved.is_empty()).then_some(News { reason, alerts, is_apart: true })
+                let alerts = UnmutedAlerts { resolved: known(&visible.resolved), ..UnmutedAlerts::default() };
+                (!alerts.resolved.is_empty()).then_some(PendingNotification { reason, alerts, is_apart: true })
             });
         }
-        let is_due = |alerts: &Visible| occasion == Occasion::Flush || alerts.firing.is_empty();
+        let is_due = |alerts: &UnmutedAlerts| occasion == FlushTrigger::Flush || alerts.firing.is_empty();
         if self.is_in_charge {
             return is_due(visible).then(|| together(visible, timing.repeat_interval_ms))?;
         }
-        let own = Visible { firing: known(&visible.firing), resolved: known(&visible.resolved) };
+        let own = UnmutedAlerts { firing: known(&visible.firing), resolved: known(&visible.resolved) };
         (!own.resolved.is_empty() && is_due(&own)).then(|| together(&own, i64::MAX))?
     }
 }

@@ -54,10 +54,10 @@ impl Claim {
 
 /// There is no room, and no other sender holds more than the requester.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Full;
+pub struct QuotaExceeded;
 
 /// The accounts of one kind of item. Invariant: the last three maps follow from `claims`.
-pub struct Room<Id> {
+pub struct Quota<Id> {
     bytes_max: usize,
     claims: BTreeMap<Id, Claim>,
     bytes: BTreeMap<Node, usize>,
@@ -66,9 +66,9 @@ pub struct Room<Id> {
     by_end: BTreeMap<Share, BTreeSet<(i64, Id)>>,
 }
 
-impl<Id: Clone + Ord> Room<Id> {
+impl<Id: Clone + Ord> Quota<Id> {
     pub fn new(bytes_max: usize) -> Self {
-        Room { bytes_max, claims: BTreeMap::new(), bytes: BTreeMap::new(), by_size: BTreeSet::new(), by_end: BTreeMap::new() }
+        Quota { bytes_max, claims: BTreeMap::new(), bytes: BTreeMap::new(), by_size: BTreeSet::new(), by_end: BTreeMap::new() }
     }
 
     /// For items that are never evicted: whether one fits and leaves room for its neighbours at each level of the tree. Always true for an
@@ -87,12 +87,12 @@ impl<Id: Clone + Ord> Room<Id> {
     }
 
     /// Admits a new or changed item, and returns the items that the caller must evict for it. On error nothing has changed.
-    pub fn admit(&mut self, id: Id, claim: Claim, now_ms: i64) -> Result<Vec<Id>, Full> {
+    pub fn admit(&mut self, id: Id, claim: Claim, now_ms: i64) -> Result<Vec<Id>, QuotaExceeded> {
         let mut dropped = Vec::new();
         while !self.fits(&id, claim) {
             let Some(victim) = self.victim(claim, now_ms) else {
                 dropped.into_iter().for_each(|(victim, claim)| self.set(victim, claim));
-                return Err(Full);
+                return Err(QuotaExceeded);
             };
             dropped.extend(self.remove(&victim).map(|claim| (victim, claim)));
         }
@@ -178,13 +178,13 @@ mod tests {
     use super::*;
 
     /// Offers items of 10 bytes and returns how many were admitted.
-    fn offer(room: &mut Room<u32>, ids: std::ops::Range<u32>, sender: impl Fn(u32) -> Sender) -> usize {
+    fn offer(room: &mut Quota<u32>, ids: std::ops::Range<u32>, sender: impl Fn(u32) -> Sender) -> usize {
         ids.filter(|id| room.admit(*id, Claim::new(sender(*id), "a", 10, 0, 1000), 0).is_ok()).count()
     }
 
     #[test]
     fn two_floods_end_with_half_each_and_a_small_sender_loses_nothing() {
-        let mut room = Room::new(1020);
+        let mut room = Quota::new(1020);
         assert_eq!(offer(&mut room, 0..2, |_| Sender::client("small")), 2);
         assert_eq!(offer(&mut room, 1000..2000, |_| Sender::client("first")), 100);
         assert_eq!(offer(&mut room, 2000..3000, |_| Sender::client("second")), 50);
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn the_rules_keep_half_against_any_number_of_clients() {
-        let mut room = Room::new(1000);
+        let mut room = Quota::new(1000);
         assert_eq!(offer(&mut room, 0..100, |id| Sender::client(&id.to_string())), 100);
         assert_eq!(offer(&mut room, 1000..2000, |_| Sender::RULES), 50);
         offer(&mut room, 2000..3000, |id| Sender::client(&id.to_string()));
@@ -203,9 +203,9 @@ mod tests {
 
     #[test]
     fn a_refusal_drops_nothing_and_an_empty_room_keeps_nothing() {
-        let mut room = Room::new(100);
+        let mut room = Quota::new(100);
         offer(&mut room, 0..10, |_| Sender::client("a"));
-        assert_eq!(room.admit(77, Claim::new(Sender::client("b"), "a", 80, 0, 1000), 0), Err(Full));
+        assert_eq!(room.admit(77, Claim::new(Sender::client("b"), "a", 80, 0, 1000), 0), Err(QuotaExceeded));
         assert_eq!((0..10).filter_map(|id| room.remove(&id)).count(), 10);
         assert!(room.bytes.is_empty() && room.by_size.is_empty() && room.by_end.is_empty());
     }

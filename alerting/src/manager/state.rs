@@ -8,12 +8,12 @@ use super::config::Config;
 use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, alert_change, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::notification::NotificationId;
-use super::recipient::{Occasion, Timing, recipient, recipients};
-use super::room::Room;
+use super::recipient::{FlushTrigger, Timing, recipient, recipients};
+use super::room::Quota;
 use super::routing::RoutingTree;
 use super::silence::{SILENCES_BYTES_MAX, Slots};
 use super::snapshot::{Setup, Snapshot};
-use super::told::{Told, Visible};
+use super::told::{NotificationLogEntry, UnmutedAlerts};
 
 /// The room for all alerts, in bytes: about 130 000 typical ones. The store holds other data too.
 const ALERTS_BYTES_MAX: usize = 96 << 20;
@@ -31,8 +31,8 @@ const OVERDUE_AT_ONCE: usize = 100;
 pub struct Manager {
     pub(super) current: Snapshot,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
-    pub(super) alert_room: Room<u64>,
-    pub(super) silence_room: Room<String>,
+    pub(super) alert_room: Quota<u64>,
+    pub(super) silence_room: Quota<String>,
     /// The alerts that a new leader has yet to match against silences, as a stack, and how long flushes wait for them.
     pub(super) unmatched: Vec<u64>,
     pub(super) matching_deadline_ms: i64,
@@ -41,7 +41,7 @@ pub struct Manager {
     group_logs: BTreeMap<AlertGroupId, GroupLog>,
     repairs: Vec<Change>,
     pub(super) upkeep_ms: i64,
-    pub(super) figures: Figures,
+    pub(super) figures: CounterIncrements,
 }
 
 impl Manager {
@@ -50,8 +50,8 @@ impl Manager {
         Manager {
             current: Snapshot::new(setup),
             groups: BTreeMap::new(),
-            alert_room: Room::new(ALERTS_BYTES_MAX),
-            silence_room: Room::new(SILENCES_BYTES_MAX),
+            alert_room: Quota::new(ALERTS_BYTES_MAX),
+            silence_room: Quota::new(SILENCES_BYTES_MAX),
             unmatched: Vec::new(),
             matching_deadline_ms: now_ms,
             steps: 0,
@@ -59,7 +59,7 @@ impl Manager {
             group_logs: BTreeMap::new(),
             repairs: Vec::new(),
             upkeep_ms: now_ms,
-            figures: Figures::default(),
+            figures: CounterIncrements::default(),
         }
     }
 
@@ -154,7 +154,7 @@ impl Manager {
     }
 
     /// What happened since the last call, for metrics.
-    pub fn take_figures(&mut self) -> Figures {
+    pub fn take_figures(&mut self) -> CounterIncrements {
         std::mem::take(&mut self.figures)
     }
 
@@ -328,10 +328,10 @@ impl Manager {
         let is_later = |fingerprint: &u64| self.current.alerts.get(fingerprint).is_some_and(|record| record.changed_ms > then_ms);
         view.firing.retain(|fingerprint| !is_later(fingerprint));
         view.resolved.retain(|fingerprint| !is_later(fingerprint));
-        let nothing = Told::default();
+        let nothing = NotificationLogEntry::default();
         recipients(self.config(), group).iter().any(|recipient| {
             let told = group.told.get(&recipient.name).unwrap_or(&nothing);
-            told.intent.is_none() && recipient.news(told, &view, self.timing(group), Occasion::Flush, then_ms).is_some()
+            told.intent.is_none() && recipient.news(told, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()
         })
     }
 
@@ -384,16 +384,16 @@ impl Manager {
 /// What a flush sees of a group.
 #[derive(Default)]
 pub(super) struct View {
-    pub visible: Visible,
+    pub visible: UnmutedAlerts,
     /// Muted alerts that are resolved.
     pub muted_ends: Vec<u64>,
     /// How many alerts are suppressed, by reason.
-    pub suppressed: Figures,
+    pub suppressed: CounterIncrements,
 }
 
 /// Increments for the manager's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct CounterIncrements {
     /// Received alerts that are firing, and that are resolved.
     pub firing: u64,
     pub resolved: u64,
@@ -408,8 +408,8 @@ pub struct Figures {
     pub alerts_dropped: u64,
 }
 
-impl Figures {
-    pub fn add(&mut self, more: Figures) {
+impl CounterIncrements {
+    pub fn add(&mut self, more: CounterIncrements) {
         self.firing += more.firing;
         self.resolved += more.resolved;
         self.invalid += more.invalid;

@@ -17,12 +17,12 @@ const MONTHS: [&str; 12] =
 pub struct TimeInterval {
     pub times: Vec<MinuteRange>,
     /// From 0, Sunday.
-    pub weekdays: Vec<Span>,
+    pub weekdays: Vec<InclusiveRange>,
     /// From 1, or from the month's end: -1 is its last day.
-    pub days_of_month: Vec<Span>,
+    pub days_of_month: Vec<InclusiveRange>,
     /// From 1. Numbers above 12 are accepted and never match.
-    pub months: Vec<Span>,
-    pub years: Vec<Span>,
+    pub months: Vec<InclusiveRange>,
+    pub years: Vec<InclusiveRange>,
     pub location: Option<Location>,
 }
 
@@ -35,7 +35,7 @@ pub struct MinuteRange {
 
 /// A range; both ends are inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct InclusiveRange {
     pub begin: i32,
     pub end: i32,
 }
@@ -61,7 +61,8 @@ impl TimeInterval {
         let Ok(timestamp) = Timestamp::from_millisecond(now_ms) else { return false };
         let time = zone.to_datetime(timestamp);
         let minute = i32::from(time.hour()) * 60 + i32::from(time.minute());
-        let holds = |spans: &[Span], value: i32| spans.is_empty() || spans.iter().any(|span| span.begin <= value && value <= span.end);
+        let holds =
+            |spans: &[InclusiveRange], value: i32| spans.is_empty() || spans.iter().any(|span| span.begin <= value && value <= span.end);
         (self.times.is_empty() || self.times.iter().any(|range| range.start <= minute && minute < range.end))
             && holds(&self.weekdays, i32::from(time.weekday().to_sunday_zero_offset()))
             && (self.days_of_month.is_empty() || self.days_of_month.iter().any(|span| holds_day(*span, time)))
@@ -71,7 +72,7 @@ impl TimeInterval {
 }
 
 /// The range is clamped to the days of the month; a range that starts after its end never matches.
-fn holds_day(span: Span, time: DateTime) -> bool {
+fn holds_day(span: InclusiveRange, time: DateTime) -> bool {
     let last = i32::from(time.days_in_month());
     let from_start = |day: i32| if day < 0 { last + day + 1 } else { day };
     let day = i32::from(time.day());
@@ -104,17 +105,18 @@ pub fn minute_text(minute: i32) -> String {
     format!("{:02}:{:02}", minute / 60, minute % 60)
 }
 
-impl Span {
+impl InclusiveRange {
     /// `monday:friday` or `sunday`. The week begins on Sunday and does not wrap.
     pub fn weekdays(text: &str) -> Result<Self, String> {
         let position = |name: &str| WEEKDAYS.iter().position(|day| *day == name);
-        let span = Span::parse(text, |name| position(name).and_then(number).ok_or_else(|| format!("{name} is not a valid weekday")))?;
+        let span =
+            InclusiveRange::parse(text, |name| position(name).and_then(number).ok_or_else(|| format!("{name} is not a valid weekday")))?;
         if span.begin <= span.end { Ok(span) } else { Err("start day cannot be before end day".to_owned()) }
     }
 
     /// `1:5`, `-3:-1` or `15`.
     pub fn days_of_month(text: &str) -> Result<Self, String> {
-        let span = Span::parse(text, plain_number)?;
+        let span = InclusiveRange::parse(text, plain_number)?;
         for day in [span.begin, span.end] {
             if day == 0 || !(-31..=31).contains(&day) {
                 return Err(format!("{day} is not a valid day of the month: out of range"));
@@ -134,7 +136,7 @@ impl Span {
     pub fn months(text: &str) -> Result<Self, String> {
         let position = |name: &str| MONTHS.iter().position(|month| *month == name).and_then(|index| number(index + 1));
         let member = |name: &str| position(name).or_else(|| name.parse().ok()).ok_or_else(|| format!("{name} is not a valid month"));
-        let span = Span::parse(text, member)?;
+        let span = InclusiveRange::parse(text, member)?;
         if span.begin <= span.end {
             return Ok(span);
         }
@@ -143,7 +145,7 @@ impl Span {
 
     /// `2026:2030` or `2026`.
     pub fn years(text: &str) -> Result<Self, String> {
-        let span = Span::parse(text, plain_number)?;
+        let span = InclusiveRange::parse(text, plain_number)?;
         if span.begin <= span.end {
             return Ok(span);
         }
@@ -156,7 +158,7 @@ impl Span {
         if end.contains(':') && begin != end {
             return Err(format!("couldn't parse range {text}, invalid format"));
         }
-        Ok(Span { begin: member(begin)?, end: member(end)? })
+        Ok(InclusiveRange { begin: member(begin)?, end: member(end)? })
     }
 
     /// The span as a configuration writes it, its members named by `name`.
@@ -165,7 +167,7 @@ impl Span {
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for InclusiveRange {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.text(|value| value.to_string()))
     }
@@ -201,7 +203,7 @@ mod tests {
     fn all_given_fields_must_hold() {
         let working_hours = TimeInterval {
             times: vec![MinuteRange::new("09:00", "17:00").unwrap()],
-            weekdays: vec![Span::weekdays("monday:friday").unwrap()],
+            weekdays: vec![InclusiveRange::weekdays("monday:friday").unwrap()],
             ..TimeInterval::default()
         };
         assert!(working_hours.holds(at("2026-12-17T09:00:00Z")), "a Thursday");
@@ -213,7 +215,7 @@ mod tests {
     #[test]
     fn days_count_from_both_ends_of_the_month() {
         let on = |days: &str, time: &str| {
-            let interval = TimeInterval { days_of_month: vec![Span::days_of_month(days).unwrap()], ..TimeInterval::default() };
+            let interval = TimeInterval { days_of_month: vec![InclusiveRange::days_of_month(days).unwrap()], ..TimeInterval::default() };
             interval.holds(at(time))
         };
         assert!(on("-3:-1", "2026-02-26T00:00:00Z") && !on("-3:-1", "2026-02-25T23:59:59Z"));
@@ -236,18 +238,18 @@ mod tests {
     #[test]
     fn refusals_are_those_of_alertmanager() {
         let refused = [
-            (Span::weekdays("friday:monday"), "start day cannot be before end day"),
-            (Span::weekdays("caturday"), "caturday is not a valid weekday"),
-            (Span::days_of_month("0"), "0 is not a valid day of the month: out of range"),
-            (Span::days_of_month("-1:5"), "end day must be negative if start day is negative"),
-            (Span::days_of_month("7:-25"), "end day -25 is always before start day 7"),
-            (Span::months("march:february"), "end month february is before start month march"),
-            (Span::years("2030:2026"), "end year 2026 is before start year 2030"),
+            (InclusiveRange::weekdays("friday:monday"), "start day cannot be before end day"),
+            (InclusiveRange::weekdays("caturday"), "caturday is not a valid weekday"),
+            (InclusiveRange::days_of_month("0"), "0 is not a valid day of the month: out of range"),
+            (InclusiveRange::days_of_month("-1:5"), "end day must be negative if start day is negative"),
+            (InclusiveRange::days_of_month("7:-25"), "end day -25 is always before start day 7"),
+            (InclusiveRange::months("march:february"), "end month february is before start month march"),
+            (InclusiveRange::years("2030:2026"), "end year 2026 is before start year 2030"),
         ];
         for (result, message) in refused {
             assert_eq!(result.unwrap_err(), message);
         }
-        assert_eq!(Span::months("13").unwrap(), Span { begin: 13, end: 13 });
+        assert_eq!(InclusiveRange::months("13").unwrap(), InclusiveRange { begin: 13, end: 13 });
         assert!(MinuteRange::new("9:00", "10:00").is_err_and(|error| error.contains("invalid format")));
         assert!(MinuteRange::new("24:00", "24:00").is_err());
     }

@@ -41,7 +41,7 @@ impl FromIterator<u64> for Fingerprints {
 /// The entry of one integration: Alertmanager's notification log entry, plus state that Alertmanager does not keep.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Told {
+pub struct NotificationLogEntry {
     /// When the last notification was delivered; `None` before the first.
     pub at_ms: Option<i64>,
     /// The alerts that fired in the last notification.
@@ -123,17 +123,17 @@ impl Reason {
 
 /// The alerts of a group that are not muted at a flush.
 #[derive(Clone, Debug, Default)]
-pub struct Visible {
+pub struct UnmutedAlerts {
     pub firing: BTreeSet<u64>,
     pub resolved: BTreeSet<u64>,
 }
 
-impl Told {
+impl NotificationLogEntry {
     /// Whether this integration needs a notification, and why.
     ///
     /// Like Alertmanager's `DedupStage`, with two differences for muted alerts: an alert that resolved while muted and fires again counts
     /// as new, and a resolution is sent to every integration that was notified of the firing, however long ago.
-    pub fn decide(&self, now: &Visible, send_resolved: bool, repeat_interval_ms: i64, now_ms: i64) -> Option<Reason> {
+    pub fn decide(&self, now: &UnmutedAlerts, send_resolved: bool, repeat_interval_ms: i64, now_ms: i64) -> Option<Reason> {
         let awaits_end = now.resolved.iter().any(|fingerprint| self.awaits_end(*fingerprint));
         let Some(told_ms) = self.at_ms else {
             let first = (!now.firing.is_empty()).then_some(Reason::FirstNotification);
@@ -234,17 +234,17 @@ mod tests {
         fingerprints.iter().copied().collect()
     }
 
-    fn told(firing: &[u64], resolved: &[u64]) -> Told {
-        Told { at_ms: Some(1000), firing: set(firing), resolved: set(resolved), ..Told::default() }
+    fn told(firing: &[u64], resolved: &[u64]) -> NotificationLogEntry {
+        NotificationLogEntry { at_ms: Some(1000), firing: set(firing), resolved: set(resolved), ..NotificationLogEntry::default() }
     }
 
-    fn decide(told: &Told, firing: &[u64], resolved: &[u64], now_ms: i64) -> Option<Reason> {
-        told.decide(&Visible { firing: set(firing).0, resolved: set(resolved).0 }, true, 500, now_ms)
+    fn decide(told: &NotificationLogEntry, firing: &[u64], resolved: &[u64], now_ms: i64) -> Option<Reason> {
+        told.decide(&UnmutedAlerts { firing: set(firing).0, resolved: set(resolved).0 }, true, 500, now_ms)
     }
 
     #[test]
     fn decisions_are_those_of_the_reference() {
-        let nobody = Told::default();
+        let nobody = NotificationLogEntry::default();
         assert_eq!(decide(&nobody, &[1], &[], 0), Some(Reason::FirstNotification));
         assert_eq!(decide(&nobody, &[], &[1], 0), None, "an end of which nobody knows the beginning");
         assert_eq!(decide(&told(&[1], &[]), &[1, 2], &[], 1100), Some(Reason::NewAlerts));
@@ -280,11 +280,11 @@ mod tests {
             deadline_ms: 0,
             in_flight: false,
         };
-        let mut told = Told { intent: Some(intent.clone()), ..Told::default() };
+        let mut told = NotificationLogEntry { intent: Some(intent.clone()), ..NotificationLogEntry::default() };
         told.give_up(true);
         assert_eq!(decide(&told, &[], &[1], 0), Some(Reason::AllResolved));
         assert_eq!(decide(&told, &[1], &[], 0), Some(Reason::FirstNotification));
-        let mut refused = Told { intent: Some(intent), ..Told::default() };
+        let mut refused = NotificationLogEntry { intent: Some(intent), ..NotificationLogEntry::default() };
         refused.give_up(false);
         assert_eq!(decide(&refused, &[], &[1], 0), None);
     }
@@ -301,7 +301,7 @@ mod tests {
     #[test]
     fn entries_survive_the_store() {
         let text = serde_json::to_string(&told(&[1, u64::MAX], &[3])).unwrap();
-        assert_eq!(serde_json::from_str::<Told>(&text).unwrap(), told(&[1, u64::MAX], &[3]));
-        assert!(serde_json::from_str::<Told>(r#"{"firing":"AAAA"}"#).is_err());
+        assert_eq!(serde_json::from_str::<NotificationLogEntry>(&text).unwrap(), told(&[1, u64::MAX], &[3]));
+        assert!(serde_json::from_str::<NotificationLogEntry>(r#"{"firing":"AAAA"}"#).is_err());
     }
 }

@@ -8,7 +8,7 @@ use yaml::{Node, Position, YamlError, load};
 
 use super::definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
 use super::left_out::{LeftOut, Part};
-use super::problem::{Problem, RulePlace};
+use super::problem::{Problem, RuleLocation};
 use super::templates;
 use crate::fields::{Fields, UnknownFields, duration_ms};
 
@@ -165,7 +165,7 @@ impl Reader<'_> {
                 definitions.extend(definition);
             }
             let part = Part::Rule { group: name.clone(), name: rule_name.clone() };
-            let place = RulePlace { group: name.clone(), number: index + 1, name: rule_name };
+            let place = RuleLocation { group: name.clone(), number: index + 1, name: rule_name };
             let problem = |error: YamlError| Problem { position: error.position, rule: Some(place.clone()), cause: error.message };
             self.left_out.extend(unknown.errors.into_iter().map(|error| LeftOut { part: Part::UnknownField, problem: problem(error) }));
             self.left_out.extend(causes.into_iter().map(|error| LeftOut { part: part.clone(), problem: problem(error) }));
@@ -340,7 +340,7 @@ fn duplicates(groups: &[GroupDefinition], positions: &[Position]) -> Vec<Problem
     let rules = groups.iter().flat_map(|group| group.rules.iter().enumerate().map(move |(index, rule)| (group, index, rule)));
     for ((group, index, rule), position) in rules.zip(positions) {
         if let Some(first) = known.get(&(&*rule.name, &rule.labels)) {
-            let place = RulePlace { group: group.name.clone(), number: index + 1, name: rule.name.clone() };
+            let place = RuleLocation { group: group.name.clone(), number: index + 1, name: rule.name.clone() };
             let cause = format!("the rule in line {} has the same name and labels; both give the same series", first.line);
             found.push(Problem { position: *position, rule: Some(place), cause });
         } else {

@@ -48,7 +48,7 @@ pub use definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
 pub use file::{NameScheme, ReadOptions, RuleFile, read_file, read_group, read_usable};
 pub use group::{Group, GroupDefaults, Rule};
 pub use left_out::{LeftOut, Part};
-pub use problem::{Problem, RulePlace};
+pub use problem::{Problem, RuleLocation};
 pub use slots::{Due, Slots};
 pub use state::{Alert, AlertState, GroupState, RuleState};
 pub use step::{OutgoingAlert, Reserve, Slot, Step, template_samples};

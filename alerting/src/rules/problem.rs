@@ -9,13 +9,13 @@ use yaml::{Position, YamlError};
 pub struct Problem {
     pub position: Position,
     /// None when the error is not inside a rule.
-    pub rule: Option<RulePlace>,
+    pub rule: Option<RuleLocation>,
     pub cause: String,
 }
 
 /// Which rule of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RulePlace {
+pub struct RuleLocation {
     pub group: String,
     /// Counted from one.
     pub number: usize,
@@ -26,7 +26,7 @@ pub struct RulePlace {
 impl fmt::Display for Problem {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}: ", self.position)?;
-        if let Some(RulePlace { group, number, name }) = &self.rule {
+        if let Some(RuleLocation { group, number, name }) = &self.rule {
             write!(out, "group {group:?}, rule {number}, {name:?}: ")?;
         }
         out.write_str(&self.cause)

@@ -9,7 +9,7 @@ use promql::value::{Sample, Value};
 use super::definition::Texts;
 use super::group::Group;
 use super::state::RuleState;
-use crate::template::{Query, Sample as TemplateSample};
+use crate::template::{Query, TemplateSample};
 
 /// The context of an evaluation.
 #[derive(Clone, Copy)]

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 
 use promql::regex::SearchRegex;
 
-use super::value::Sample;
+use super::value::TemplateSample;
 
 /// Runs a query at the time of the rendering. An error is reported as the error of the `query` function.
-pub type Query<'a> = dyn Fn(&str) -> Result<Vec<Sample>, String> + 'a;
+pub type Query<'a> = dyn Fn(&str) -> Result<Vec<TemplateSample>, String> + 'a;
 
 /// The environment of a rendering.
 #[derive(Clone, Copy)]

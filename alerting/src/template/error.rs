@@ -1,6 +1,6 @@
 //! Why a template cannot be read or rendered.
 
-use super::tree::Place;
+use super::tree::TextPosition;
 
 /// Prints `NAME:LINE:COLUMN: MESSAGE`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,7 +16,7 @@ pub struct TemplateError {
 }
 
 impl TemplateError {
-    pub(super) fn new(template: &str, place: Place, message: String) -> TemplateError {
+    pub(super) fn new(template: &str, place: TextPosition, message: String) -> TemplateError {
         TemplateError { template: template.to_owned(), line: place.line as usize, column: place.column as usize, message }
     }
 }

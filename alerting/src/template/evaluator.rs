@@ -9,7 +9,7 @@ use super::html::Page;
 use super::methods::field;
 use super::print::{Bounded, write_value};
 use super::templates::{Template, Templates};
-use super::tree::{Choice, Command, Definition, Node, Operand, OperandKind, Pipeline, Place};
+use super::tree::{Choice, Command, Definition, Node, Operand, OperandKind, Pipeline, TextPosition};
 use super::value::Value;
 
 /// Limit on nested blocks and parentheses across all nested templates, to protect the stack.
@@ -83,7 +83,7 @@ impl<'a> Evaluator<'a> {
             Node::Text(text) => {
                 let page = out.page.as_mut().map(|page| page.text(text));
                 let written = out.text.push(page.as_deref().unwrap_or(text)).map_err(|_| self.work.too_long());
-                written.map_err(|why| failure(scope, Place { line: 1, column: 1 }, why))?;
+                written.map_err(|why| failure(scope, TextPosition { line: 1, column: 1 }, why))?;
                 Ok(Flow::On)
             }
             Node::Action(pipeline) => {
@@ -328,7 +328,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Goes one level deeper.
-    fn level<T>(&self, scope: &mut Scope<'a>, place: Place, run: impl FnOnce(&mut Scope<'a>) -> Outcome<T>) -> Outcome<T> {
+    fn level<T>(&self, scope: &mut Scope<'a>, place: TextPosition, run: impl FnOnce(&mut Scope<'a>) -> Outcome<T>) -> Outcome<T> {
         if self.levels.get() >= LEVELS_MAX {
             return Err(failure(scope, place, format!("more than {LEVELS_MAX} blocks inside each other")));
         }
@@ -339,7 +339,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-fn failure(scope: &Scope<'_>, place: Place, message: String) -> TemplateError {
+fn failure(scope: &Scope<'_>, place: TextPosition, message: String) -> TemplateError {
     TemplateError::new(&scope.definition.file, place, message)
 }
 

@@ -11,7 +11,7 @@ const REFUSED: &str = "ZgotmplZ";
 
 /// Where the next character of the page lands.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum Place {
+pub enum HtmlContext {
     /// Text of an element.
     #[default]
     Text,
@@ -60,7 +60,7 @@ pub enum AttributeKind {
 /// Follows a page while it is written.
 #[derive(Debug, Default)]
 pub struct Page {
-    place: Place,
+    place: HtmlContext,
 }
 
 impl Page {
@@ -70,21 +70,21 @@ impl Page {
         let mut rest = text;
         while let Some(character) = rest.chars().next() {
             let length = match &mut self.place {
-                Place::Text if rest.starts_with("<!--") => {
-                    self.place = Place::Comment;
+                HtmlContext::Text if rest.starts_with("<!--") => {
+                    self.place = HtmlContext::Comment;
                     rest = &rest[4..];
                     continue;
                 }
-                Place::Comment => {
+                HtmlContext::Comment => {
                     let end = rest.find("-->");
                     rest = end.map_or("", |end| &rest[end + 3..]);
                     if end.is_some() {
-                        self.place = Place::Text;
+                        self.place = HtmlContext::Text;
                     }
                     continue;
                 }
-                Place::Raw { element, .. } if ends_raw(rest, element) => {
-                    self.place = Place::TagName { name: String::new(), closing: true };
+                HtmlContext::Raw { element, .. } if ends_raw(rest, element) => {
+                    self.place = HtmlContext::TagName { name: String::new(), closing: true };
                     2
                 }
                 _ => {
@@ -101,58 +101,58 @@ impl Page {
     fn step(&mut self, character: char, rest: &str) {
         let place = std::mem::take(&mut self.place);
         self.place = match place {
-            Place::Text => match character {
+            HtmlContext::Text => match character {
                 '<' if rest[1..].starts_with(|next: char| next == '/' || next.is_ascii_alphabetic()) => {
-                    Place::TagName { name: String::new(), closing: rest[1..].starts_with('/') }
+                    HtmlContext::TagName { name: String::new(), closing: rest[1..].starts_with('/') }
                 }
-                _ => Place::Text,
+                _ => HtmlContext::Text,
             },
-            Place::TagName { mut name, closing } => match character {
+            HtmlContext::TagName { mut name, closing } => match character {
                 '>' => after_tag(name, closing),
-                '/' => Place::TagName { name, closing },
-                _ if character.is_whitespace() => Place::Tag { element: if closing { String::new() } else { name } },
+                '/' => HtmlContext::TagName { name, closing },
+                _ if character.is_whitespace() => HtmlContext::Tag { element: if closing { String::new() } else { name } },
                 _ => {
                     name.push(character.to_ascii_lowercase());
-                    Place::TagName { name, closing }
+                    HtmlContext::TagName { name, closing }
                 }
             },
-            Place::Tag { element } => match character {
+            HtmlContext::Tag { element } => match character {
                 '>' => after_tag(element, false),
-                '/' => Place::Tag { element },
-                _ if character.is_whitespace() => Place::Tag { element },
-                _ => Place::AttributeName { element, name: character.to_ascii_lowercase().to_string() },
+                '/' => HtmlContext::Tag { element },
+                _ if character.is_whitespace() => HtmlContext::Tag { element },
+                _ => HtmlContext::AttributeName { element, name: character.to_ascii_lowercase().to_string() },
             },
-            Place::AttributeName { element, mut name } => match character {
+            HtmlContext::AttributeName { element, mut name } => match character {
                 '>' => after_tag(element, false),
-                '=' => Place::BeforeValue { element, name },
-                _ if character.is_whitespace() => Place::Tag { element },
+                '=' => HtmlContext::BeforeValue { element, name },
+                _ if character.is_whitespace() => HtmlContext::Tag { element },
                 _ => {
                     name.push(character.to_ascii_lowercase());
-                    Place::AttributeName { element, name }
+                    HtmlContext::AttributeName { element, name }
                 }
             },
-            Place::BeforeValue { element, name } => match character {
+            HtmlContext::BeforeValue { element, name } => match character {
                 '>' => after_tag(element, false),
-                '"' | '\'' => Place::Value { element, kind: kind_of(&name), quote: Some(character), before: String::new() },
-                _ if character.is_whitespace() => Place::BeforeValue { element, name },
-                _ => Place::Value { element, kind: kind_of(&name), quote: None, before: character.to_string() },
+                '"' | '\'' => HtmlContext::Value { element, kind: kind_of(&name), quote: Some(character), before: String::new() },
+                _ if character.is_whitespace() => HtmlContext::BeforeValue { element, name },
+                _ => HtmlContext::Value { element, kind: kind_of(&name), quote: None, before: character.to_string() },
             },
-            Place::Value { element, quote: Some(quote), .. } if character == quote => Place::Tag { element },
-            Place::Value { element, quote: None, .. } if character == '>' => after_tag(element, false),
-            Place::Value { element, quote: None, .. } if character.is_whitespace() => Place::Tag { element },
-            Place::Value { element, kind, quote, mut before } => {
+            HtmlContext::Value { element, quote: Some(quote), .. } if character == quote => HtmlContext::Tag { element },
+            HtmlContext::Value { element, quote: None, .. } if character == '>' => after_tag(element, false),
+            HtmlContext::Value { element, quote: None, .. } if character.is_whitespace() => HtmlContext::Tag { element },
+            HtmlContext::Value { element, kind, quote, mut before } => {
                 before.push(character);
-                Place::Value { element, kind, quote, before }
+                HtmlContext::Value { element, kind, quote, before }
             }
-            Place::Raw { element, in_quotes, escaped } => {
+            HtmlContext::Raw { element, in_quotes, escaped } => {
                 let in_quotes = match (in_quotes, character) {
                     (Some(quote), _) if quote == character && !escaped => None,
                     (None, '"' | '\'' | '`') => Some(character),
                     (in_quotes, _) => in_quotes,
                 };
-                Place::Raw { element, in_quotes, escaped: character == '\\' && !escaped }
+                HtmlContext::Raw { element, in_quotes, escaped: character == '\\' && !escaped }
             }
-            Place::Comment => Place::Comment,
+            HtmlContext::Comment => HtmlContext::Comment,
         };
     }
 
@@ -164,25 +164,25 @@ impl Page {
         };
         let is_number = matches!(value, Value::Number(_) | Value::Integer(_) | Value::Boolean(_));
         match &mut self.place {
-            Place::Text if safe == Some(SafeKind::Html) => shown.to_owned(),
-            Place::Text => escape::html(shown),
-            Place::Comment => String::new(),
+            HtmlContext::Text if safe == Some(SafeKind::Html) => shown.to_owned(),
+            HtmlContext::Text => escape::html(shown),
+            HtmlContext::Comment => String::new(),
             // A value in a name could turn the rest of the name into anything.
-            Place::TagName { name, .. } | Place::AttributeName { name, .. } => {
+            HtmlContext::TagName { name, .. } | HtmlContext::AttributeName { name, .. } => {
                 name.push_str(&REFUSED.to_ascii_lowercase());
                 REFUSED.to_owned()
             }
-            Place::Tag { element } => {
+            HtmlContext::Tag { element } => {
                 let name = attribute_name(shown);
-                self.place = Place::AttributeName { element: std::mem::take(element), name: name.to_ascii_lowercase() };
+                self.place = HtmlContext::AttributeName { element: std::mem::take(element), name: name.to_ascii_lowercase() };
                 name
             }
-            Place::BeforeValue { element, name } => {
+            HtmlContext::BeforeValue { element, name } => {
                 let (element, kind) = (std::mem::take(element), kind_of(name));
-                self.place = Place::Value { element, kind, quote: None, before: String::new() };
+                self.place = HtmlContext::Value { element, kind, quote: None, before: String::new() };
                 self.value(value, shown)
             }
-            Place::Value { kind, quote, before, .. } => {
+            HtmlContext::Value { kind, quote, before, .. } => {
                 let text = match kind {
                     AttributeKind::Plain if safe == Some(SafeKind::Html) => without_tags(shown),
                     AttributeKind::Plain => shown.to_owned(),
@@ -198,7 +198,7 @@ impl Page {
                     None => escape::unquoted_attribute(&text),
                 }
             }
-            Place::Raw { element, in_quotes, .. } => match &**element {
+            HtmlContext::Raw { element, in_quotes, .. } => match &**element {
                 "script" => script(shown, in_quotes.is_some(), is_number),
                 "style" => style(shown),
                 _ => escape::html(shown),
@@ -208,9 +208,9 @@ impl Page {
 }
 
 /// The context after the `>` of a tag.
-fn after_tag(element: String, closing: bool) -> Place {
+fn after_tag(element: String, closing: bool) -> HtmlContext {
     let is_raw = matches!(&*element, "script" | "style" | "textarea" | "title");
-    if is_raw && !closing { Place::Raw { element, in_quotes: None, escaped: false } } else { Place::Text }
+    if is_raw && !closing { HtmlContext::Raw { element, in_quotes: None, escaped: false } } else { HtmlContext::Text }
 }
 
 fn ends_raw(rest: &str, element: &str) -> bool {
@@ -344,8 +344,8 @@ mod tests {
     /// The place without what values may have added to it.
     fn shape(page: &Page) -> String {
         match &page.place {
-            Place::Value { element, quote, .. } => format!("value of {element} in {quote:?}"),
-            Place::Raw { element, in_quotes, .. } => format!("text of {element} in {in_quotes:?}"),
+            HtmlContext::Value { element, quote, .. } => format!("value of {element} in {quote:?}"),
+            HtmlContext::Raw { element, in_quotes, .. } => format!("text of {element} in {in_quotes:?}"),
             place => format!("{place:?}"),
         }
     }

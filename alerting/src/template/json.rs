@@ -3,18 +3,18 @@
 use promql::number::plain;
 
 use super::print::{Bounded, TooLong};
-use super::value::{Alert, LabelSet, Value};
+use super::value::{TemplateAlert, TemplateLabels, Value};
 
 /// Why a value cannot be serialized as JSON.
 #[derive(Clone, Copy)]
-enum Refusal {
+enum JsonError {
     TooLong,
     NotFinite,
 }
 
-impl From<TooLong> for Refusal {
-    fn from(_: TooLong) -> Refusal {
-        Refusal::TooLong
+impl From<TooLong> for JsonError {
+    fn from(_: TooLong) -> JsonError {
+        JsonError::TooLong
     }
 }
 
@@ -23,12 +23,12 @@ pub fn write(value: &Value, bytes_max: usize) -> Result<String, String> {
     let mut out = Bounded::new(bytes_max);
     match write_value(&mut out, value) {
         Ok(()) => Ok(out.text),
-        Err(Refusal::TooLong) => Err(format!("the text is longer than {bytes_max} bytes")),
-        Err(Refusal::NotFinite) => Err("json: unsupported value: NaN or Inf".to_owned()),
+        Err(JsonError::TooLong) => Err(format!("the text is longer than {bytes_max} bytes")),
+        Err(JsonError::NotFinite) => Err("json: unsupported value: NaN or Inf".to_owned()),
     }
 }
 
-fn write_value(out: &mut Bounded, value: &Value) -> Result<(), Refusal> {
+fn write_value(out: &mut Bounded, value: &Value) -> Result<(), JsonError> {
     match value {
         Value::Nothing => out.push("null")?,
         Value::Boolean(truth) => out.push(if *truth { "true" } else { "false" })?,
@@ -56,7 +56,7 @@ fn write_value(out: &mut Bounded, value: &Value) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn write_alert(out: &mut Bounded, alert: &Alert) -> Result<(), Refusal> {
+fn write_alert(out: &mut Bounded, alert: &TemplateAlert) -> Result<(), JsonError> {
     let members = [
         ("status", if alert.firing { "firing" } else { "resolved" }.into()),
         ("labels", Value::LabelSet(alert.labels.clone())),
@@ -69,11 +69,11 @@ fn write_alert(out: &mut Bounded, alert: &Alert) -> Result<(), Refusal> {
     write_object(out, members.into_iter())
 }
 
-fn write_set(out: &mut Bounded, set: &LabelSet) -> Result<(), Refusal> {
+fn write_set(out: &mut Bounded, set: &TemplateLabels) -> Result<(), JsonError> {
     write_object(out, set.pairs().iter().map(|pair| (&*pair.name, Value::Text(pair.value.clone()))))
 }
 
-fn write_list(out: &mut Bounded, elements: impl Iterator<Item = Value>) -> Result<(), Refusal> {
+fn write_list(out: &mut Bounded, elements: impl Iterator<Item = Value>) -> Result<(), JsonError> {
     out.push("[")?;
     for (index, element) in elements.enumerate() {
         out.push(if index > 0 { "," } else { "" })?;
@@ -82,7 +82,7 @@ fn write_list(out: &mut Bounded, elements: impl Iterator<Item = Value>) -> Resul
     Ok(out.push("]")?)
 }
 
-fn write_object<'a>(out: &mut Bounded, members: impl Iterator<Item = (&'a str, Value)>) -> Result<(), Refusal> {
+fn write_object<'a>(out: &mut Bounded, members: impl Iterator<Item = (&'a str, Value)>) -> Result<(), JsonError> {
     out.push("{")?;
     for (index, (name, value)) in members.enumerate() {
         out.push(if index > 0 { "," } else { "" })?;
@@ -100,9 +100,9 @@ fn string(out: &mut Bounded, text: &str) -> Result<(), TooLong> {
     out.push(&escaped.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029"))
 }
 
-fn float(number: f64) -> Result<String, Refusal> {
+fn float(number: f64) -> Result<String, JsonError> {
     match number.abs() {
-        _ if !number.is_finite() => Err(Refusal::NotFinite),
+        _ if !number.is_finite() => Err(JsonError::NotFinite),
         size if size == 0.0 || (1e-6..1e21).contains(&size) => Ok(plain(number)),
         size => {
             let text = format!("{number:e}");
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn json_is_that_of_go() {
-        let set = LabelSet::new([("b", "<1>"), ("a", "x\n\"")]);
+        let set = TemplateLabels::new([("b", "<1>"), ("a", "x\n\"")]);
         let list: Value = vec![1.into(), 2.5.into(), 1e21.into(), 1e-7.into(), true.into(), Value::Nothing, set.into()].into();
         assert_eq!(write(&list, 1000).unwrap(), r#"[1,2.5,1e+21,1e-7,true,null,{"a":"x\n\"","b":"\u003c1\u003e"}]"#);
         assert!(write(&f64::NAN.into(), 100).is_err() && write(&"long".into(), 3).is_err());

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::tree::Place;
+use super::tree::TextPosition;
 
 /// A token and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Token {
-    pub place: Place,
+    pub place: TextPosition,
     pub kind: TokenKind,
 }
 
@@ -40,11 +40,11 @@ pub enum TokenKind {
 }
 
 /// An error and its position.
-pub type Mistake = (Place, String);
+pub type SyntaxError = (TextPosition, String);
 
 /// Splits a template into tokens.
-pub fn tokens(text: &str) -> Result<Vec<Token>, Mistake> {
-    let mut lexer = Lexer { text, at: 0, place: Place { line: 1, column: 1 }, tokens: Vec::new() };
+pub fn tokens(text: &str) -> Result<Vec<Token>, SyntaxError> {
+    let mut lexer = Lexer { text, at: 0, place: TextPosition { line: 1, column: 1 }, tokens: Vec::new() };
     lexer.run()?;
     lexer.push(lexer.place, TokenKind::End);
     Ok(lexer.tokens)
@@ -53,12 +53,12 @@ pub fn tokens(text: &str) -> Result<Vec<Token>, Mistake> {
 struct Lexer<'t> {
     text: &'t str,
     at: usize,
-    place: Place,
+    place: TextPosition,
     tokens: Vec<Token>,
 }
 
 impl<'t> Lexer<'t> {
-    fn run(&mut self) -> Result<(), Mistake> {
+    fn run(&mut self) -> Result<(), SyntaxError> {
         let mut trim_start = false;
         loop {
             let rest = self.rest();
@@ -80,7 +80,7 @@ impl<'t> Lexer<'t> {
     }
 
     /// Lexes from `{{` to `}}`. Returns whether the following text has its leading space trimmed.
-    fn action(&mut self, trimmed: bool) -> Result<bool, Mistake> {
+    fn action(&mut self, trimmed: bool) -> Result<bool, SyntaxError> {
         let open = self.place;
         self.advance(if trimmed { 4 } else { 2 });
         if self.rest().starts_with("/*") {
@@ -120,7 +120,7 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    fn close(&mut self, place: Place, parentheses: usize, trims: bool) -> Result<bool, Mistake> {
+    fn close(&mut self, place: TextPosition, parentheses: usize, trims: bool) -> Result<bool, SyntaxError> {
         if parentheses > 0 {
             return Err((place, "unclosed left paren".to_owned()));
         }
@@ -128,7 +128,7 @@ impl<'t> Lexer<'t> {
         Ok(trims)
     }
 
-    fn comment(&mut self, open: Place) -> Result<bool, Mistake> {
+    fn comment(&mut self, open: TextPosition) -> Result<bool, SyntaxError> {
         let Some(end) = self.rest().find("*/") else { return Err((open, "unclosed comment".to_owned())) };
         self.advance(end + 2);
         let rest = self.rest();
@@ -149,7 +149,7 @@ impl<'t> Lexer<'t> {
     fn advance(&mut self, bytes: usize) {
         for character in self.rest()[..bytes].chars() {
             if character == '\n' {
-                self.place = Place { line: self.place.line + 1, column: 1 };
+                self.place = TextPosition { line: self.place.line + 1, column: 1 };
             } else {
                 self.place.column += 1;
             }
@@ -157,7 +157,7 @@ impl<'t> Lexer<'t> {
         self.at += bytes;
     }
 
-    fn push(&mut self, place: Place, kind: TokenKind) {
+    fn push(&mut self, place: TextPosition, kind: TokenKind) {
         self.tokens.push(Token { place, kind });
     }
 }

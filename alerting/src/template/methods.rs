@@ -3,7 +3,7 @@
 use super::functions::{integer, texts, wrong_type};
 use super::print;
 use super::time::Time;
-use super::value::{LabelSet, Pair, Value};
+use super::value::{Pair, TemplateLabels, Value};
 use crate::zone::Zone;
 
 const RFC_3339: &str = "2006-01-02T15:04:05.999999999Z07:00";
@@ -60,7 +60,7 @@ fn member(value: &Value, name: &str) -> Result<Value, String> {
     found.ok_or_else(|| format!("can't evaluate field {name} in type {}", value.type_name()))
 }
 
-fn label_set(set: &LabelSet, name: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
+fn label_set(set: &TemplateLabels, name: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
     Ok(match name {
         "SortedPairs" => Some(Value::Pairs(set.sorted_pairs())),
         "Names" | "Values" => pair_list(&set.sorted_pairs(), name),

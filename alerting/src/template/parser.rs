@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::lexer::{Mistake, Token, TokenKind, tokens};
-use super::tree::{Choice, Command, Definition, Node, Operand, OperandKind, Pipeline, Place};
+use super::lexer::{SyntaxError, Token, TokenKind, tokens};
+use super::tree::{Choice, Command, Definition, Node, Operand, OperandKind, Pipeline, TextPosition};
 use super::value::Value;
 
 /// Limit on the size of a template.
@@ -21,9 +21,9 @@ pub struct Parsed {
 
 /// Reads a text. `variables` (with dollar signs) exist from the start; `is_function` knows the names of
 /// functions.
-pub fn parse(file: &str, text: &str, variables: &[&str], is_function: &dyn Fn(&str) -> bool) -> Result<Parsed, Mistake> {
+pub fn parse(file: &str, text: &str, variables: &[&str], is_function: &dyn Fn(&str) -> bool) -> Result<Parsed, SyntaxError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err((Place { line: 1, column: 1 }, format!("the template is longer than {TEXT_BYTES_MAX} bytes")));
+        return Err((TextPosition { line: 1, column: 1 }, format!("the template is longer than {TEXT_BYTES_MAX} bytes")));
     }
     let tokens = tokens(text)?;
     let variables = std::iter::once("$").chain(variables.iter().copied()).map(Arc::from).collect();
@@ -40,8 +40,8 @@ pub fn parse(file: &str, text: &str, variables: &[&str], is_function: &dyn Fn(&s
 /// What ended a list of nodes.
 enum Ending {
     /// The parser has just consumed the keyword `else`.
-    Else(Place),
-    End(Place),
+    Else(TextPosition),
+    End(TextPosition),
     OfText,
 }
 
@@ -59,7 +59,7 @@ struct Parser<'t> {
 }
 
 impl<'t> Parser<'t> {
-    fn nodes(&mut self) -> Result<(Vec<Node>, Ending), Mistake> {
+    fn nodes(&mut self) -> Result<(Vec<Node>, Ending), SyntaxError> {
         let mut nodes = Vec::new();
         loop {
             let token = self.take();
@@ -98,7 +98,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn statement(&mut self, keyword: &str, place: Place) -> Result<Node, Mistake> {
+    fn statement(&mut self, keyword: &str, place: TextPosition) -> Result<Node, SyntaxError> {
         self.nested(place, |parser| match keyword {
             "if" => Ok(Node::If(parser.choice("if", place)?)),
             "with" => Ok(Node::With(parser.choice("with", place)?)),
@@ -113,7 +113,7 @@ impl<'t> Parser<'t> {
         })
     }
 
-    fn choice(&mut self, keyword: &'static str, place: Place) -> Result<Choice, Mistake> {
+    fn choice(&mut self, keyword: &'static str, place: TextPosition) -> Result<Choice, SyntaxError> {
         let outside = self.variables.len();
         let mut cases = Vec::new();
         loop {
@@ -133,7 +133,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses from after `else` to `end`.
-    fn last_else(&mut self, keyword: &str, place: Place) -> Result<Vec<Node>, Mistake> {
+    fn last_else(&mut self, keyword: &str, place: TextPosition) -> Result<Vec<Node>, SyntaxError> {
         self.close("else")?;
         match self.scope(Self::nodes)? {
             (nodes, Ending::End(_)) => Ok(nodes),
@@ -142,7 +142,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn range(&mut self, place: Place) -> Result<Node, Mistake> {
+    fn range(&mut self, place: TextPosition) -> Result<Node, SyntaxError> {
         let outside = self.variables.len();
         let list = self.pipeline("range")?;
         self.close("range")?;
@@ -158,7 +158,7 @@ impl<'t> Parser<'t> {
         Ok(Node::Range { list, body, otherwise })
     }
 
-    fn call_template(&mut self, place: Place) -> Result<Node, Mistake> {
+    fn call_template(&mut self, place: TextPosition) -> Result<Node, SyntaxError> {
         let name = self.template_name("template")?;
         self.skip_space();
         let data = if self.peek().kind == TokenKind::Close { None } else { Some(self.pipeline("template")?) };
@@ -166,7 +166,7 @@ impl<'t> Parser<'t> {
         Ok(Node::Template { place, name, data })
     }
 
-    fn block(&mut self, place: Place) -> Result<Node, Mistake> {
+    fn block(&mut self, place: TextPosition) -> Result<Node, SyntaxError> {
         let name = self.template_name("block")?;
         let data = self.pipeline("block")?;
         self.close("block")?;
@@ -174,7 +174,7 @@ impl<'t> Parser<'t> {
         Ok(Node::Template { place, name, data: Some(data) })
     }
 
-    fn define(&mut self, place: Place) -> Result<(), Mistake> {
+    fn define(&mut self, place: TextPosition) -> Result<(), SyntaxError> {
         if self.nesting > 0 {
             return Err((place, "unexpected {{define}}: templates are defined outside of other blocks".to_owned()));
         }
@@ -184,7 +184,7 @@ impl<'t> Parser<'t> {
     }
 
     /// The body of `define` or `block`: it sees no variables from outside.
-    fn definition(&mut self, name: Arc<str>, keyword: &str, place: Place) -> Result<(), Mistake> {
+    fn definition(&mut self, name: Arc<str>, keyword: &str, place: TextPosition) -> Result<(), SyntaxError> {
         let outside = std::mem::replace(&mut self.variables, vec!["$".into()]);
         let ranges = std::mem::take(&mut self.ranges);
         let (body, end) = self.nodes()?;
@@ -197,7 +197,7 @@ impl<'t> Parser<'t> {
         Ok(())
     }
 
-    fn template_name(&mut self, keyword: &str) -> Result<Arc<str>, Mistake> {
+    fn template_name(&mut self, keyword: &str) -> Result<Arc<str>, SyntaxError> {
         self.skip_space();
         match &self.peek().kind {
             TokenKind::String(name) => {
@@ -209,7 +209,7 @@ impl<'t> Parser<'t> {
     }
 
     /// `$x := command | command`, up to the end of the action or parenthesis.
-    fn pipeline(&mut self, context: &str) -> Result<Pipeline, Mistake> {
+    fn pipeline(&mut self, context: &str) -> Result<Pipeline, SyntaxError> {
         self.skip_space();
         let place = self.peek().place;
         let (variables, assigns) = self.variables_set(context)?;
@@ -241,7 +241,7 @@ impl<'t> Parser<'t> {
     }
 
     /// `$x :=`, `$x =` or, in `range`, `$i, $x :=` at the start of a pipeline.
-    fn variables_set(&mut self, context: &str) -> Result<(Vec<Arc<str>>, bool), Mistake> {
+    fn variables_set(&mut self, context: &str) -> Result<(Vec<Arc<str>>, bool), SyntaxError> {
         let begin = self.at;
         let mut variables = Vec::new();
         while let TokenKind::Variable(name) = &self.peek().kind {
@@ -273,7 +273,7 @@ impl<'t> Parser<'t> {
         Ok((Vec::new(), false))
     }
 
-    fn command(&mut self, context: &str) -> Result<Command, Mistake> {
+    fn command(&mut self, context: &str) -> Result<Command, SyntaxError> {
         let place = self.peek().place;
         let first = self.operand(context)?;
         let mut arguments = Vec::new();
@@ -287,7 +287,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn operand(&mut self, context: &str) -> Result<Operand, Mistake> {
+    fn operand(&mut self, context: &str) -> Result<Operand, SyntaxError> {
         let token = self.take();
         let place = token.place;
         let mut fields = Vec::new();
@@ -328,7 +328,7 @@ impl<'t> Parser<'t> {
         Ok(Operand { place, kind, fields })
     }
 
-    fn identifier(&self, name: &Arc<str>, place: Place) -> Result<OperandKind, Mistake> {
+    fn identifier(&self, name: &Arc<str>, place: TextPosition) -> Result<OperandKind, SyntaxError> {
         match &**name {
             "true" => Ok(OperandKind::Constant(Value::Boolean(true))),
             "false" => Ok(OperandKind::Constant(Value::Boolean(false))),
@@ -338,19 +338,19 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn check_variable(&self, name: &Arc<str>, place: Place) -> Result<(), Mistake> {
+    fn check_variable(&self, name: &Arc<str>, place: TextPosition) -> Result<(), SyntaxError> {
         if self.variables.contains(name) { Ok(()) } else { Err((place, format!("undefined variable \"{name}\""))) }
     }
 
     /// Runs `read` in a scope of its own: variables that it declares are gone afterwards.
-    fn scope<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Mistake>) -> Result<T, Mistake> {
+    fn scope<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, SyntaxError>) -> Result<T, SyntaxError> {
         let outside = self.variables.len();
         let read = read(self);
         self.variables.truncate(outside);
         read
     }
 
-    fn nested<T>(&mut self, place: Place, read: impl FnOnce(&mut Self) -> Result<T, Mistake>) -> Result<T, Mistake> {
+    fn nested<T>(&mut self, place: TextPosition, read: impl FnOnce(&mut Self) -> Result<T, SyntaxError>) -> Result<T, SyntaxError> {
         if self.nesting >= NESTING_MAX {
             return Err((place, format!("more than {NESTING_MAX} blocks and parentheses inside each other")));
         }
@@ -360,7 +360,7 @@ impl<'t> Parser<'t> {
         read
     }
 
-    fn close(&mut self, context: &str) -> Result<(), Mistake> {
+    fn close(&mut self, context: &str) -> Result<(), SyntaxError> {
         self.skip_space();
         if self.peek().kind != TokenKind::Close {
             return Err(self.unexpected(context));
@@ -394,7 +394,7 @@ impl<'t> Parser<'t> {
         token
     }
 
-    fn unexpected(&self, context: &str) -> Mistake {
+    fn unexpected(&self, context: &str) -> SyntaxError {
         let token = self.peek();
         let shown = match &token.kind {
             TokenKind::Identifier(name) | TokenKind::Variable(name) => format!("<{name}>"),

@@ -6,7 +6,7 @@ use super::value::Value;
 
 /// Where a node begins; both counted from one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct TextPosition {
     pub line: u32,
     pub column: u32,
 }
@@ -33,7 +33,7 @@ pub enum Node {
         otherwise: Vec<Node>,
     },
     Template {
-        place: Place,
+        place: TextPosition,
         name: Arc<str>,
         data: Option<Pipeline>,
     },
@@ -51,7 +51,7 @@ pub struct Choice {
 /// `$x := a | b`: each command gets the value of the one before as its last argument.
 #[derive(Debug)]
 pub struct Pipeline {
-    pub place: Place,
+    pub place: TextPosition,
     /// With the dollar sign. Two are possible in `range` only.
     pub variables: Vec<Arc<str>>,
     /// `=` instead of `:=`.
@@ -62,14 +62,14 @@ pub struct Pipeline {
 /// Something to evaluate with its arguments.
 #[derive(Debug)]
 pub struct Command {
-    pub place: Place,
+    pub place: TextPosition,
     pub first: Operand,
     pub arguments: Vec<Operand>,
 }
 
 #[derive(Debug)]
 pub struct Operand {
-    pub place: Place,
+    pub place: TextPosition,
     pub kind: OperandKind,
     /// The fields `.a.b` that follow it.
     pub fields: Vec<Arc<str>>,

@@ -25,20 +25,20 @@ pub enum Value {
     /// Named members, as Go's structs have them: asking for another name is an error.
     Record(Arc<Record>),
     /// A string map without methods, as `$labels` in rules. A missing name gives "".
-    TextMap(LabelSet),
+    TextMap(TemplateLabels),
     /// A string map with the methods that notifications have: `SortedPairs`, `Names`, `Values`, `Remove`.
-    LabelSet(LabelSet),
+    LabelSet(TemplateLabels),
     Pair(Pair),
     Pairs(Arc<[Pair]>),
-    Alert(Arc<Alert>),
+    Alert(Arc<TemplateAlert>),
     /// With the methods `Firing` and `Resolved`.
-    Alerts(Arc<[Arc<Alert>]>),
+    Alerts(Arc<[Arc<TemplateAlert>]>),
     Time(Time),
     Named(Named),
     Zone(Zone),
     /// Nanoseconds.
     Duration(i64),
-    Sample(Arc<Sample>),
+    Sample(Arc<TemplateSample>),
 }
 
 /// A list of values. It stores its nesting depth, so that checking the depth needs no traversal.
@@ -156,15 +156,15 @@ pub struct Pair {
 
 /// Texts by name: labels or annotations. Sorted, no name twice; unlike [`Labels`] it may hold empty texts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LabelSet(Arc<[Pair]>);
+pub struct TemplateLabels(Arc<[Pair]>);
 
 /// An alert as notifications show it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Alert {
+pub struct TemplateAlert {
     /// Else it is resolved.
     pub firing: bool,
-    pub labels: LabelSet,
-    pub annotations: LabelSet,
+    pub labels: TemplateLabels,
+    pub annotations: TemplateLabels,
     pub starts_at: Time,
     /// [`Time::ZERO`] while it fires.
     pub ends_at: Time,
@@ -174,8 +174,8 @@ pub struct Alert {
 
 /// An element of a query's result.
 #[derive(Clone, Debug)]
-pub struct Sample {
-    pub labels: LabelSet,
+pub struct TemplateSample {
+    pub labels: TemplateLabels,
     /// A number, or the text of a native histogram.
     pub value: Value,
 }
@@ -216,11 +216,11 @@ impl Record {
     }
 }
 
-impl LabelSet {
+impl TemplateLabels {
     /// Sorts the pairs; of a name given twice the last value wins.
-    pub fn new(pairs: impl IntoIterator<Item = (impl Into<Arc<str>>, impl Into<Arc<str>>)>) -> LabelSet {
+    pub fn new(pairs: impl IntoIterator<Item = (impl Into<Arc<str>>, impl Into<Arc<str>>)>) -> TemplateLabels {
         let by_name: BTreeMap<Arc<str>, Arc<str>> = pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        LabelSet(by_name.into_iter().map(|(name, value)| Pair { name, value }).collect())
+        TemplateLabels(by_name.into_iter().map(|(name, value)| Pair { name, value }).collect())
     }
 
     /// None when the name is missing.
@@ -241,15 +241,15 @@ impl LabelSet {
     }
 
     /// The set without some names.
-    pub fn without(&self, names: &[&str]) -> LabelSet {
-        LabelSet(self.0.iter().filter(|pair| !names.contains(&&*pair.name)).cloned().collect())
+    pub fn without(&self, names: &[&str]) -> TemplateLabels {
+        TemplateLabels(self.0.iter().filter(|pair| !names.contains(&&*pair.name)).cloned().collect())
     }
 }
 
-impl From<&Labels> for LabelSet {
-    fn from(labels: &Labels) -> LabelSet {
+impl From<&Labels> for TemplateLabels {
+    fn from(labels: &Labels) -> TemplateLabels {
         // Both are sorted by name.
-        LabelSet(labels.iter().map(|label| Pair { name: label.name.clone(), value: label.value.clone() }).collect())
+        TemplateLabels(labels.iter().map(|label| Pair { name: label.name.clone(), value: label.value.clone() }).collect())
     }
 }
 
@@ -290,8 +290,8 @@ impl From<bool> for Value {
 }
 
 /// Label sets of notifications; for the plain map of rules write `Value::TextMap`.
-impl From<LabelSet> for Value {
-    fn from(set: LabelSet) -> Value {
+impl From<TemplateLabels> for Value {
+    fn from(set: TemplateLabels) -> Value {
         Value::LabelSet(set)
     }
 }
@@ -308,8 +308,8 @@ impl From<BTreeMap<Arc<str>, Value>> for Value {
     }
 }
 
-impl From<Vec<Alert>> for Value {
-    fn from(alerts: Vec<Alert>) -> Value {
+impl From<Vec<TemplateAlert>> for Value {
+    fn from(alerts: Vec<TemplateAlert>) -> Value {
         Value::Alerts(alerts.into_iter().map(Arc::new).collect())
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alerting::manager::notification::Notification;
-use alerting::manager::receivers::exchange::{Answer, Step};
+use alerting::manager::receivers::exchange::{ReceiverResponse, Step};
 use alerting::manager::receivers::step;
 use alerting::manager::{Outcome, default_templates};
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ const KINDS: [(&str, &str); 17] = [
 ];
 
 /// Sends as the server does. Returns the requests, each with its key, and the outcome. The service first responds with `refusals`.
-fn send(mut notification: Notification, mut refusals: Vec<Answer>) -> (Vec<(String, String)>, Outcome) {
+fn send(mut notification: Notification, mut refusals: Vec<ReceiverResponse>) -> (Vec<(String, String)>, Outcome) {
     let (mut sent, mut answers) = (Vec::new(), Vec::new());
     loop {
         let (text, success) = match step(&notification, &answers, &no_file) {
@@ -42,7 +42,7 @@ fn send(mut notification: Notification, mut refusals: Vec<Answer>) -> (Vec<(Stri
                 (notification, answers) = (notification.with_default_text(fault), Vec::new());
                 continue;
             }
-            Step::Mail(mail) => (String::from_utf8_lossy(&mail.message).replace("=\r\n", ""), Answer::MailTaken),
+            Step::Mail(mail) => (String::from_utf8_lossy(&mail.message).replace("=\r\n", ""), ReceiverResponse::MailTaken),
             Step::Request(request) => {
                 assert_eq!(request.header("Idempotency-Key"), Some(notification.key().as_str()));
                 let query = request.url.split_once('?').map_or("", |(_, query)| query);
@@ -96,7 +96,7 @@ fn refused_content_is_followed_by_the_default_text_with_a_key_of_its_own() {
     let slack = || notification("slack_configs", "{app_token: t, channel: a}", false);
     assert_eq!(send(slack(), vec![answer(200, &json!({"ok": false, "error": "invalid_attachments"}))]).0.len(), 2);
     let mail = notification("email_configs", "{to: a@test, from: b@test, smarthost: 'mail.test:25'}", false);
-    let (sent, _) = send(mail, vec![Answer::MailRefused("552 too large".to_owned())]);
+    let (sent, _) = send(mail, vec![ReceiverResponse::MailRefused("552 too large".to_owned())]);
     assert!(sent[1].1.contains("552 too large") && !sent[1].1.contains("text/html"), "{}", sent[1].1);
 }
 

@@ -6,7 +6,7 @@ use alerting::manager::Outcome;
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::labels::LabelSet;
 use alerting::manager::notification::Notification;
-use alerting::manager::receivers::exchange::{Answer, HttpAnswer, Request, Step};
+use alerting::manager::receivers::exchange::{HttpResponse, ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::{Encryption, Mail};
 use alerting::manager::receivers::step;
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ pub fn no_file(name: &str) -> Result<String, String> {
     Err(format!("there is no {name}"))
 }
 
-fn request(notification: &Notification, answers: &[Answer]) -> Request {
+fn request(notification: &Notification, answers: &[ReceiverResponse]) -> Request {
     match step(notification, answers, &no_file) {
         Step::Request(request) => {
             assert_eq!(request.header("Idempotency-Key"), Some(notification.id.key.as_str()));
@@ -79,16 +79,16 @@ fn body(request: &Request) -> Value {
     serde_json::from_slice(&request.body).unwrap()
 }
 
-fn outcome(notification: &Notification, answers: &[Answer]) -> Outcome {
+fn outcome(notification: &Notification, answers: &[ReceiverResponse]) -> Outcome {
     match step(notification, answers, &no_file) {
         Step::End(outcome) => outcome,
         other => panic!("{other:?}"),
     }
 }
 
-pub fn answer(status: u16, body: &Value) -> Answer {
+pub fn answer(status: u16, body: &Value) -> ReceiverResponse {
     let headers = BTreeMap::from([("content-type".to_owned(), "application/json; charset=utf-8".to_owned())]);
-    Answer::Http(HttpAnswer { status, headers, body: body.to_string().into_bytes() })
+    ReceiverResponse::Http(HttpResponse { status, headers, body: body.to_string().into_bytes() })
 }
 
 fn is_done(outcome: &Outcome) -> bool {
@@ -114,7 +114,7 @@ fn webhook() {
     assert_eq!(message["commonLabels"], json!({"alertname": "Disk", "severity": "critical"}));
     assert!(is_done(&outcome(&fires, &[answer(204, &json!({}))])));
     assert!(is_retried(&outcome(&fires, &[answer(500, &json!({}))])));
-    assert!(is_retried(&outcome(&fires, &[Answer::NoAnswer("timeout".to_owned())])));
+    assert!(is_retried(&outcome(&fires, &[ReceiverResponse::NoAnswer("timeout".to_owned())])));
     assert!(matches!(outcome(&fires, &[answer(429, &json!({}))]), Outcome::Refused { .. }));
 
     let own =
@@ -143,7 +143,7 @@ fn slack() {
     );
     let refused = outcome(&fires, &[answer(200, &json!({"ok": false, "error": "channel_not_found"}))]);
     assert_eq!(refused, Outcome::Refused { cause: "error response from Slack: channel_not_found".to_owned() });
-    let text = |text: &str| Answer::Http(HttpAnswer { status: 200, body: text.as_bytes().to_vec(), ..HttpAnswer::default() });
+    let text = |text: &str| ReceiverResponse::Http(HttpResponse { status: 200, body: text.as_bytes().to_vec(), ..HttpResponse::default() });
     assert!(is_done(&outcome(&fires, &[text("ok")])) && !is_done(&outcome(&fires, &[text("no_team")])));
 }
 
@@ -299,7 +299,8 @@ fn sns() {
     assert_eq!(request(&role, &[]).url, "https://sts.r.amazonaws.com/");
     let credentials =
         "<Credentials><AccessKeyId>A2</AccessKeyId><SecretAccessKey>S2</SecretAccessKey><SessionToken>T2</SessionToken></Credentials>";
-    let credentials = Answer::Http(HttpAnswer { status: 200, body: credentials.as_bytes().to_vec(), ..HttpAnswer::default() });
+    let credentials =
+        ReceiverResponse::Http(HttpResponse { status: 200, body: credentials.as_bytes().to_vec(), ..HttpResponse::default() });
     assert_eq!(request(&role, &[credentials]).header("X-Amz-Security-Token"), Some("T2"));
 }
 
@@ -323,7 +324,7 @@ fn jira() {
         (&json!({"key": "P"}), &json!("High"))
     );
     assert!(is_done(&outcome(&fires, &[nothing.clone(), answer(201, &json!({}))])));
-    let lost = Answer::NoAnswer("timeout".to_owned());
+    let lost = ReceiverResponse::NoAnswer("timeout".to_owned());
     assert!(matches!(outcome(&fires, &[nothing.clone(), lost]), Outcome::Refused { .. }), "a repeated creation would double the issue");
 
     let over = notification("jira_configs", settings, true);
@@ -409,8 +410,8 @@ fn email() {
         assert!(message.contains(part), "{part:?} is not in\n{message}");
     }
     assert!(message.find("text/plain").unwrap() < message.find("text/html").unwrap(), "the preferred part is last");
-    assert!(is_done(&outcome(&fires, &[Answer::MailTaken])));
-    assert!(is_retried(&outcome(&fires, &[Answer::NoAnswer("550 no such user".to_owned())])));
+    assert!(is_done(&outcome(&fires, &[ReceiverResponse::MailTaken])));
+    assert!(is_retried(&outcome(&fires, &[ReceiverResponse::NoAnswer("550 no such user".to_owned())])));
     let implicit = notification("email_configs", "{to: a@b.test, from: x@y.test, smarthost: 'mail.test:465'}", false);
     assert_eq!(mail(&implicit).encryption, Encryption::Implicit);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use alerting::manager::api::{Parameters, Reply, Server, Write, read, write};
 use alerting::manager::config::Config;
 use alerting::manager::notification::{Notification, NotificationId};
-use alerting::manager::receivers::exchange::{Answer, HttpAnswer, Request, Step};
+use alerting::manager::receivers::exchange::{HttpResponse, ReceiverResponse, Request, Step};
 use alerting::manager::receivers::step;
 use alerting::manager::{Manager, Outcome, Sender, Setup, default_templates};
 use serde_json::Value;
@@ -137,7 +137,7 @@ impl World {
             match step(&notification, &answers, &|file| Err(format!("there is no {file}"))) {
                 Step::End(outcome) => return (at_ms, outcome),
                 Step::DefaultText(fault) => (notification, answers) = (notification.with_default_text(fault), Vec::new()),
-                Step::Mail(_) => answers.push(Answer::MailTaken),
+                Step::Mail(_) => answers.push(ReceiverResponse::MailTaken),
                 Step::Request(request) => {
                     let (answer, delay_ms) = self.receive(&request);
                     at_ms += delay_ms;
@@ -147,7 +147,7 @@ impl World {
         }
     }
 
-    fn receive(&mut self, request: &Request) -> (Answer, i64) {
+    fn receive(&mut self, request: &Request) -> (ReceiverResponse, i64) {
         let name = request.url.rsplit('/').next().unwrap().to_owned();
         let trouble = self.troubles.get(&name).copied().unwrap_or_default();
         let troubled = self.now_ms < trouble.until_ms;
@@ -159,6 +159,6 @@ impl World {
             body: serde_json::from_slice(&request.body).unwrap(),
             counts: !troubled,
         });
-        (Answer::Http(HttpAnswer { status, ..HttpAnswer::default() }), if troubled { trouble.delay_ms } else { 0 })
+        (ReceiverResponse::Http(HttpResponse { status, ..HttpResponse::default() }), if troubled { trouble.delay_ms } else { 0 })
     }
 }

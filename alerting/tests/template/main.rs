@@ -6,7 +6,7 @@ mod rules;
 mod notifications;
 mod bounds;
 
-use alerting::template::{Alert, Context, FunctionTable, LabelSet, Record, Sample, Templates, Time, Value};
+use alerting::template::{Context, FunctionTable, Record, TemplateAlert, TemplateLabels, TemplateSample, Templates, Time, Value};
 
 /// 2022-01-25 12:36:43.5 UTC
 const NOW_MS: i64 = 1_643_114_203_500;
@@ -14,17 +14,19 @@ const EXTERNAL_URL: &str = "http://tern.example:9090/path/prefix";
 
 /// Expands with the functions and variables of rules.
 fn expand_rule(text: &str) -> Result<String, String> {
-    let labels = LabelSet::new([("job", "api"), ("instance", "a:80")]);
+    let labels = TemplateLabels::new([("job", "api"), ("instance", "a:80")]);
     let data = Record::new().with("Labels", "labels", Value::TextMap(labels)).with("Value", "value", 20.0).with(
         "ExternalLabels",
         "externalLabels",
-        Value::TextMap(LabelSet::new([("cluster", "eu")])),
+        Value::TextMap(TemplateLabels::new([("cluster", "eu")])),
     );
     let variables = [("$labels", "Labels"), ("$value", "Value"), ("$externalLabels", "ExternalLabels")];
     let templates = Templates::new(FunctionTable::rules());
     let templates = variables.into_iter().fold(templates, |templates, (name, member)| templates.with_variable(name, member));
-    let sample =
-        |instance: &str, value: f64| Sample { labels: LabelSet::new([("instance", instance), ("__value__", "v")]), value: value.into() };
+    let sample = |instance: &str, value: f64| TemplateSample {
+        labels: TemplateLabels::new([("instance", instance), ("__value__", "v")]),
+        value: value.into(),
+    };
     let query = |expr: &str| match expr {
         "up" => Ok(vec![sample("b", 2.0), sample("a", 1.0)]),
         "none" => Ok(Vec::new()),
@@ -35,16 +37,16 @@ fn expand_rule(text: &str) -> Result<String, String> {
 }
 
 fn notification() -> Value {
-    let alert = |firing, severity: &str| Alert {
+    let alert = |firing, severity: &str| TemplateAlert {
         firing,
-        labels: LabelSet::new([("severity", severity), ("alertname", "Slow"), ("job", "api")]),
-        annotations: LabelSet::new([("summary", "5 < 6")]),
+        labels: TemplateLabels::new([("severity", severity), ("alertname", "Slow"), ("job", "api")]),
+        annotations: TemplateLabels::new([("summary", "5 < 6")]),
         starts_at: Time::from_millis(NOW_MS),
         ends_at: if firing { Time::ZERO } else { Time::from_millis(NOW_MS + 1_000) },
         generator_url: "http://p/graph?g0.expr=up&g0.tab=1".into(),
         fingerprint: "00ff".into(),
     };
-    let common = LabelSet::new([("job", "api"), ("alertname", "Slow")]);
+    let common = TemplateLabels::new([("job", "api"), ("alertname", "Slow")]);
     Record::new()
         .with("Status", "status", "firing")
         .with("Alerts", "alerts", vec![alert(true, "page"), alert(false, "ticket")])
@@ -52,7 +54,7 @@ fn notification() -> Value {
         .with(
             "RouteLabels",
             "routeLabels",
-            LabelSet::new([("team", "{{ .Status }}"), ("both", "{{ routeLabels \"team\" }}!"), ("me", "{{ routeLabels \"me\" }}")]),
+            TemplateLabels::new([("team", "{{ .Status }}"), ("both", "{{ routeLabels \"team\" }}!"), ("me", "{{ routeLabels \"me\" }}")]),
         )
         .into()
 }

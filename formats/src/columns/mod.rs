@@ -25,13 +25,13 @@ use crate::label_forms::{self, LabelProblem};
 use crate::request_limits::side_bytes_max;
 pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_ENTRIES_MAX, arena_bytes_max};
 pub use crate::staged::{KeptLabels, KeyForm, RefusalCause, RefusedSeries, Staged};
-use crate::staged::{Series, StagedHistogram};
+use crate::staged::{StagedHistogram, StagedSeries};
 pub use refusals::describe_labels;
 
 /// One parsed request.
 #[derive(Clone, Debug, Default)]
 pub struct SampleColumns {
-    series: Vec<Series>,
+    series: Vec<StagedSeries>,
     arena: Vec<u8>,
     kept: Vec<Arc<KeptLabels>>,
     /// Milliseconds since 1970, one for each sample.
@@ -110,7 +110,7 @@ impl SampleColumns {
 
     /// Bytes held, so that a pool can drop a `SampleColumns` that one huge request has enlarged.
     pub fn capacity_bytes(&self) -> usize {
-        self.series.capacity() * size_of::<Series>()
+        self.series.capacity() * size_of::<StagedSeries>()
             + self.places.capacity() * 8
             + self.arena.capacity()
             + (self.timestamps.capacity() + self.values.capacity()) * 8
@@ -123,7 +123,7 @@ impl SampleColumns {
 
     /// Bytes of the request that is staged.
     pub fn bytes(&self) -> usize {
-        self.series.len() * size_of::<Series>()
+        self.series.len() * size_of::<StagedSeries>()
             + self.arena.len()
             + self.timestamps.len() * 16
             + self.histogram_bytes.len()
@@ -253,7 +253,7 @@ impl SampleColumns {
             if self.arena.len() > limit_bytes {
                 return Err(DecodeError::TooLarge { what: "text of all labels together", limit_bytes });
             }
-            self.series[series] = Series { key_start, key_end: self.arena.len() as u32, form: KeyForm::Pairs, ..self.series[series] };
+            self.series[series] = StagedSeries { key_start, key_end: self.arena.len() as u32, form: KeyForm::Pairs, ..self.series[series] };
         }
         Ok(())
     }
@@ -264,7 +264,7 @@ impl SampleColumns {
         debug_assert!(form != KeyForm::Pairs, "pairs live in the arena");
         self.check_series_count()?;
         let first_sample = self.timestamps.len() as u32;
-        self.series.push(Series { key_start: key_start as u32, key_end: key_end as u32, first_sample, form, keeper: 0 });
+        self.series.push(StagedSeries { key_start: key_start as u32, key_end: key_end as u32, first_sample, form, keeper: 0 });
         Ok(())
     }
 
@@ -289,7 +289,7 @@ impl SampleColumns {
         }
         let keeper = u16::try_from(self.kept.len() - 1).map_err(|_| DecodeError::TooManySeries(SERIES_MAX))?;
         self.spelled_kept_bytes += own.len() + if form == KeyForm::KeptWithCommon { kept.common.len() } else { 0 };
-        self.series.push(Series { key_start: own.start, key_end: own.end, first_sample: self.timestamps.len() as u32, form, keeper });
+        self.series.push(StagedSeries { key_start: own.start, key_end: own.end, first_sample: self.timestamps.len() as u32, form, keeper });
         Ok(())
     }
 
@@ -316,7 +316,7 @@ impl SampleColumns {
     pub fn begin_series_from_arena(&mut self, mark: usize) -> Result<(), DecodeError> {
         crate::request_limits::check_decoded_bytes(self.arena.len())?;
         self.check_series_count()?;
-        self.series.push(Series {
+        self.series.push(StagedSeries {
             key_start: mark as u32,
             key_end: self.arena.len() as u32,
             first_sample: self.timestamps.len() as u32,
@@ -453,8 +453,8 @@ impl SampleColumns {
         self.series.extend(other.series.iter().map(|one| {
             let first_sample = one.first_sample + samples;
             match one.form {
-                KeyForm::Kept | KeyForm::KeptWithCommon => Series { first_sample, keeper: one.keeper + keeper, ..*one },
-                _ => Series { key_start: one.key_start + arena, key_end: one.key_end + arena, first_sample, ..*one },
+                KeyForm::Kept | KeyForm::KeptWithCommon => StagedSeries { first_sample, keeper: one.keeper + keeper, ..*one },
+                _ => StagedSeries { key_start: one.key_start + arena, key_end: one.key_end + arena, first_sample, ..*one },
             }
         }));
         self.kept.extend_from_slice(&other.kept);

@@ -19,7 +19,7 @@ use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 
 use crate::columns::{RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
-use crate::json_labels::{Absent, Labels};
+use crate::json_labels::{Absent, LabelsVisitor};
 use crate::sample_text::{parse_histogram_text, parse_sample_text};
 
 /// Stages some lines; `first_line` is the number of the first one. Those that cannot be read are listed in `columns.refused`. Fails when
@@ -91,7 +91,7 @@ impl<'de> Visitor<'de> for Line<'_> {
             match &*field {
                 "metric" if !has_labels => {
                     has_labels = true;
-                    map.next_value_seed(Labels { columns: &mut *columns, null: Absent::Refused, empty_names: Absent::Accepted })?;
+                    map.next_value_seed(LabelsVisitor { columns: &mut *columns, null: Absent::Refused, empty_names: Absent::Accepted })?;
                 }
                 "values" => map.next_value_seed(Values { columns: &mut *columns, bad: &mut *bad })?,
                 "timestamps" => map.next_value_seed(Times { numbers: &mut columns.timestamps })?,

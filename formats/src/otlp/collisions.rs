@@ -58,7 +58,7 @@ impl Origin<'_> {
 }
 
 /// What to do with a point.
-pub enum Fate {
+pub enum PointAction {
     Stage,
     /// Its values are added to the samples from this position on. With a warning.
     AddTo(usize, &'static str),
@@ -85,13 +85,13 @@ struct First<'a> {
 
 impl<'a> StagedPoints<'a> {
     /// `series` is the hash of name and labels.
-    pub fn admit(&mut self, series: u64, timestamp_ms: i64, origin: Origin<'a>) -> Result<Fate, DecodeError> {
+    pub fn admit(&mut self, series: u64, timestamp_ms: i64, origin: Origin<'a>) -> Result<PointAction, DecodeError> {
         let timestamp_ms = self.collection_time(series, timestamp_ms, &origin);
         let slot = match self.first.entry((series, timestamp_ms)) {
             Entry::Occupied(first) => first.into_mut(),
             Entry::Vacant(free) => {
                 free.insert(First { origin, attributes_hash: None, is_added_to: false });
-                return Ok(Fate::Stage);
+                return Ok(PointAction::Stage);
             }
         };
         let (first, own_hash) = (slot.origin, origin.attributes_hash()?);
@@ -101,16 +101,16 @@ impl<'a> StagedPoints<'a> {
         let is_copy = first.resource == origin.resource && !has_other_scope && first.point.rest() == origin.point.rest();
         Ok(if is_copy && !slot.is_added_to {
             // Sent twice: the store counts it as a duplicate.
-            Fate::Stage
+            PointAction::Stage
         } else if first.resource != origin.resource {
-            Fate::Refuse(
+            PointAction::Refuse(
                 "two resources write this series at one time; give each its own service.instance.id, \
                  or list an attribute in which they differ in otlp.promote_resource_attributes",
             )
         } else if first.metric != origin.metric && !has_other_scope {
-            Fate::Refuse("two metrics write this series at one time; rename one of them")
+            PointAction::Refuse("two metrics write this series at one time; rename one of them")
         } else if first_hash == own_hash || self.added.contains(&(series, timestamp_ms, own_hash)) {
-            Fate::Refuse("two points of this series fall into one millisecond; aggregate them before sending")
+            PointAction::Refuse("two points of this series fall into one millisecond; aggregate them before sending")
         } else if first.layout.is_some() && first.layout == origin.layout {
             slot.is_added_to = true;
             self.added.insert((series, timestamp_ms, own_hash));
@@ -118,11 +118,11 @@ impl<'a> StagedPoints<'a> {
                 true => "the points of two scopes (libraries) were added up; set otlp.promote_scope_metadata to keep them apart",
                 false => "points whose attributes become the same labels were added up",
             };
-            Fate::AddTo(first.first_sample, warning)
+            PointAction::AddTo(first.first_sample, warning)
         } else if has_other_scope {
-            Fate::Refuse("two scopes (libraries) write this series at one time; set otlp.promote_scope_metadata to keep them apart")
+            PointAction::Refuse("two scopes (libraries) write this series at one time; set otlp.promote_scope_metadata to keep them apart")
         } else {
-            Fate::Refuse(
+            PointAction::Refuse(
                 "the attributes of two points become the same labels, as 200 and \"200\" or a.b and a_b do; \
                  give each attribute one name and one type",
             )

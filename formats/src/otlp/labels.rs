@@ -39,11 +39,11 @@ type Label<'a> = (Rc<str>, Cow<'a, str>);
 
 /// Labels of a series without its metric name. Names are unique.
 #[derive(Clone, Debug, Default)]
-pub struct LabelSet<'a> {
+pub struct AttributeLabels<'a> {
     labels: Vec<Label<'a>>,
 }
 
-impl<'a> LabelSet<'a> {
+impl<'a> AttributeLabels<'a> {
     /// The value, if it is there and not empty.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.labels.iter().find(|label| &*label.0 == name).map(|label| &*label.1).filter(|value| !value.is_empty())
@@ -108,7 +108,7 @@ pub struct Resource<'a> {
     pub attributes: Attributes<'a>,
     job: Option<Cow<'a, str>>,
     instance: Option<Cow<'a, str>>,
-    promoted: LabelSet<'a>,
+    promoted: AttributeLabels<'a>,
 }
 
 /// Limit on the keys and texts of one list of attributes. Lists and maps grow when they are written as JSON, and are copied to series.
@@ -176,7 +176,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
             None => name,
         });
         let instance = find(SERVICE_INSTANCE);
-        let mut promoted = LabelSet::default();
+        let mut promoted = AttributeLabels::default();
         for (key, value) in &attributes {
             let is_promoted = match &self.settings.promoted {
                 PromotedAttributes::AllExcept(keys) => !keys.contains(*key),
@@ -190,8 +190,8 @@ impl<'s, 'a> Labeller<'s, 'a> {
     }
 
     /// The labels that identify a series' scope; none when the scope has no name.
-    pub fn scope(&mut self, scope: Cursor<'a>, schema_url: &'a str) -> Result<LabelSet<'a>, Fault> {
-        let mut labels = LabelSet::default();
+    pub fn scope(&mut self, scope: Cursor<'a>, schema_url: &'a str) -> Result<AttributeLabels<'a>, Fault> {
+        let mut labels = AttributeLabels::default();
         let (name, version) = name_and_version(scope)?;
         if name.is_empty() {
             return Ok(labels);
@@ -211,9 +211,9 @@ impl<'s, 'a> Labeller<'s, 'a> {
         &mut self,
         attributes: Attributes<'a>,
         resource: &'r Resource<'a>,
-        scope: &'r LabelSet<'a>,
-    ) -> Result<LabelSet<'r>, Fault> {
-        let mut labels: LabelSet<'r> = self.own_labels(attributes)?;
+        scope: &'r AttributeLabels<'a>,
+    ) -> Result<AttributeLabels<'r>, Fault> {
+        let mut labels: AttributeLabels<'r> = self.own_labels(attributes)?;
         let own = labels.labels.len();
         for (name, value) in &resource.promoted.labels {
             match labels.labels[..own].iter_mut().find(|label| label.0 == *name) {
@@ -235,20 +235,20 @@ impl<'s, 'a> Labeller<'s, 'a> {
     }
 
     /// The labels of `target_info`; none when the resource has only identifying attributes, or has no identity.
-    pub fn target_info<'r>(&mut self, resource: &'r Resource<'a>) -> Result<Option<LabelSet<'r>>, Fault> {
+    pub fn target_info<'r>(&mut self, resource: &'r Resource<'a>) -> Result<Option<AttributeLabels<'r>>, Fault> {
         let identifies = |key: &str| [SERVICE_NAME, SERVICE_NAMESPACE, SERVICE_INSTANCE].contains(&key);
         if resource.attributes.iter().all(|(key, _)| identifies(key)) {
             return Ok(None);
         }
         let kept = |key: &str| self.settings.keep_identifying_resource_attributes || !identifies(key);
         let attributes = resource.attributes.iter().filter(|(key, _)| kept(key)).cloned().collect();
-        let mut labels: LabelSet<'r> = self.own_labels(attributes)?;
+        let mut labels: AttributeLabels<'r> = self.own_labels(attributes)?;
         self.add_identity(resource, &mut labels);
         let is_identified = labels.get("job").or(labels.get("instance")).is_some();
         Ok(Some(labels).filter(|_| is_identified))
     }
 
-    fn add_identity<'r>(&self, resource: &'r Resource<'a>, labels: &mut LabelSet<'r>) {
+    fn add_identity<'r>(&self, resource: &'r Resource<'a>, labels: &mut AttributeLabels<'r>) {
         for (name, value) in [(&self.job, &resource.job), (&self.instance, &resource.instance)] {
             if let Some(value) = value.as_ref().filter(|value| !value.is_empty()) {
                 labels.impose(name, value);
@@ -256,11 +256,11 @@ impl<'s, 'a> Labeller<'s, 'a> {
         }
     }
 
-    fn own_labels(&mut self, mut attributes: Attributes<'a>) -> Result<LabelSet<'a>, Fault> {
+    fn own_labels(&mut self, mut attributes: Attributes<'a>) -> Result<AttributeLabels<'a>, Fault> {
         attributes.retain(|(key, _)| *key != METRIC_NAME);
         // In the order of the keys, so that what is joined does not depend on the sender's order.
         attributes.sort_by_key(|(key, _)| *key);
-        let mut labels = LabelSet { labels: Vec::with_capacity(attributes.len() + 4) };
+        let mut labels = AttributeLabels { labels: Vec::with_capacity(attributes.len() + 4) };
         for position in 0..attributes.len() {
             let (key, value) = (attributes[position].0, std::mem::take(&mut attributes[position].1));
             if !self.settings.strategy.escapes() {

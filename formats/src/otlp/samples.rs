@@ -10,7 +10,7 @@ use crate::decode_error::DecodeError;
 use crate::label_forms::METRIC_NAME;
 use crate::otlp::exemplars::Exemplars;
 use crate::otlp::fault::Fault;
-use crate::otlp::labels::LabelSet;
+use crate::otlp::labels::AttributeLabels;
 use crate::otlp::metric::{DELTA, DataKind, Metric};
 use crate::otlp::native;
 use crate::otlp::points::{self, ExplicitPoint, Moment, SummaryPoint};
@@ -91,7 +91,7 @@ impl<'c> SampleWriter<'c> {
     pub fn point(
         &mut self,
         name: &str,
-        labels: &LabelSet,
+        labels: &AttributeLabels,
         values: &Values,
         mut exemplars: Exemplars,
         adding_to: Option<usize>,
@@ -112,7 +112,13 @@ impl<'c> SampleWriter<'c> {
     }
 
     /// `_sum`, `_count` and one `_bucket` for each bound; an exemplar goes to the bucket that counts it.
-    fn classic(&mut self, name: &str, labels: &LabelSet, point: &ExplicitPoint, exemplars: &mut Exemplars) -> Result<(), DecodeError> {
+    fn classic(
+        &mut self,
+        name: &str,
+        labels: &AttributeLabels,
+        point: &ExplicitPoint,
+        exemplars: &mut Exemplars,
+    ) -> Result<(), DecodeError> {
         let ExplicitPoint { moment, count, .. } = *point;
         if let Some(sum) = point.sum {
             self.sample(name, "_sum", labels, None, moment, sum)?;
@@ -127,7 +133,7 @@ impl<'c> SampleWriter<'c> {
         self.sample(name, "_bucket", labels, Some(("le", f64::INFINITY)), moment, count as f64)
     }
 
-    fn summary(&mut self, name: &str, labels: &LabelSet, point: &SummaryPoint) -> Result<(), DecodeError> {
+    fn summary(&mut self, name: &str, labels: &AttributeLabels, point: &SummaryPoint) -> Result<(), DecodeError> {
         self.sample(name, "_sum", labels, None, point.moment, point.sum)?;
         self.sample(name, "_count", labels, None, point.moment, point.count as f64)?;
         for &(quantile, value) in &point.quantiles {
@@ -152,7 +158,7 @@ impl<'c> SampleWriter<'c> {
         &mut self,
         name: &str,
         suffix: &str,
-        labels: &LabelSet,
+        labels: &AttributeLabels,
         extra: Option<(&str, f64)>,
         moment: Moment,
         value: f64,
@@ -177,7 +183,7 @@ impl<'c> SampleWriter<'c> {
     }
 
     /// Opens a series with these labels and, as another label, a bound or quantile.
-    pub fn begin(&mut self, name: &str, suffix: &str, labels: &LabelSet, extra: Option<(&str, f64)>) -> Result<(), DecodeError> {
+    pub fn begin(&mut self, name: &str, suffix: &str, labels: &AttributeLabels, extra: Option<(&str, f64)>) -> Result<(), DecodeError> {
         self.check_spelled(self.columns.arena_mark())?;
         let mark = self.columns.arena_mark();
         self.name.clear();

@@ -24,11 +24,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::columns::{RefusalCause, SERIES_MAX, SampleColumns};
 use crate::decode_error::DecodeError;
-use crate::otlp::collisions::{Fate, Origin, StagedPoints};
+use crate::otlp::collisions::{Origin, PointAction, StagedPoints};
 use crate::otlp::exemplars::Exemplars;
 use crate::otlp::fault::Fault;
 use crate::otlp::json::PROBLEM;
-use crate::otlp::labels::{LabelSet, Labeller, Resource, attributes};
+use crate::otlp::labels::{AttributeLabels, Labeller, Resource, attributes};
 use crate::otlp::metric::{CUMULATIVE, DELTA, DataKind, Metric, POINT};
 use crate::otlp::names::{MetricNamer, unit_name};
 use crate::otlp::points;
@@ -137,7 +137,7 @@ struct Source<'a> {
 /// What the metrics of a scope share.
 struct Scope<'a> {
     /// Empty without `otlp.promote_scope_metadata`.
-    labels: LabelSet<'a>,
+    labels: AttributeLabels<'a>,
     /// The hash of its message.
     hash: u64,
 }
@@ -340,15 +340,17 @@ impl<'a> Translation<'_, 'a> {
         };
         // A classic histogram or summary has no series in common with a number of the same name.
         let adding_to = match self.staged.admit(series ^ u64::from(values.own_label().is_some()), timestamp_ms, origin)? {
-            Fate::Stage => None,
-            Fate::AddTo(position, warning) => {
+            PointAction::Stage => None,
+            PointAction::AddTo(position, warning) => {
                 self.first_added.get_or_insert_with(|| format!("{}: {warning}", labels.series_text(name)));
                 Some(position)
             }
-            Fate::Refuse(_) if !self.writer.columns.wants_reason(RefusalCause::Conflict) => {
+            PointAction::Refuse(_) if !self.writer.columns.wants_reason(RefusalCause::Conflict) => {
                 return Err(Fault::Refused(RefusalCause::Conflict, String::new()));
             }
-            Fate::Refuse(reason) => return Err(Fault::Refused(RefusalCause::Conflict, format!("{}: {reason}", labels.series_text(name)))),
+            PointAction::Refuse(reason) => {
+                return Err(Fault::Refused(RefusalCause::Conflict, format!("{}: {reason}", labels.series_text(name))));
+            }
         };
         if adding_to.is_none() && metric.temporality == CUMULATIVE && self.start_times_left > 0 {
             self.start_times_left -= 1;

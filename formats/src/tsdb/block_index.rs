@@ -29,12 +29,12 @@ pub struct BlockSeries<'b> {
     /// Sorted by name.
     pub labels: Vec<(&'b str, &'b str)>,
     /// In the order of time.
-    pub chunks: Vec<ChunkPlace>,
+    pub chunks: Vec<ChunkMeta>,
 }
 
 /// Where a chunk is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChunkPlace {
+pub struct ChunkMeta {
     /// Times of the first and the last sample, in milliseconds since 1970.
     pub min_ms: i64,
     pub max_ms: i64,
@@ -90,7 +90,7 @@ impl<'b> BlockIndex<'b> {
         for _ in 0..cursor.length()? {
             labels.push((symbol(&mut cursor)?, symbol(&mut cursor)?));
         }
-        let mut chunks: Vec<ChunkPlace> = Vec::new();
+        let mut chunks: Vec<ChunkMeta> = Vec::new();
         let mut place = 0u64;
         for position in 0..cursor.length()? {
             let min_ms = match chunks.last() {
@@ -102,7 +102,7 @@ impl<'b> BlockIndex<'b> {
                 0 => cursor.varint()?,
                 _ => place.checked_add_signed(cursor.signed_varint()?)?,
             };
-            chunks.push(ChunkPlace { min_ms, max_ms, file: (place >> 32) as usize, offset: place & u64::from(u32::MAX) });
+            chunks.push(ChunkMeta { min_ms, max_ms, file: (place >> 32) as usize, offset: place & u64::from(u32::MAX) });
         }
         Some(BlockSeries { id: (at / ALIGNMENT) as u64, labels, chunks })
     }
@@ -164,7 +164,7 @@ mod tests {
         let index = BlockIndex::read(&bytes).expect("an index");
         let series: Vec<BlockSeries> = index.series().collect::<Result<_, _>>().expect("series");
         let chunks =
-            vec![ChunkPlace { min_ms: 10, max_ms: 30, file: 0, offset: 8 }, ChunkPlace { min_ms: 31, max_ms: 31, file: 1, offset: 5 }];
+            vec![ChunkMeta { min_ms: 10, max_ms: 30, file: 0, offset: 8 }, ChunkMeta { min_ms: 31, max_ms: 31, file: 1, offset: 5 }];
         assert_eq!(series[0], BlockSeries { id: 3, labels: vec![("__name__", "up"), ("a", "b")], chunks });
         assert_eq!((series.len(), series[1].labels.as_slice()), (2, &[("__name__", "b")][..]));
     }

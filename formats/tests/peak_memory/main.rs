@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use formats::columns::SampleColumns;
-use scraping::discovery::limits::Room;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::discovery::{consul, docker, docker_swarm, target_list};
 use scraping::exposition::Format;
 use scraping::labels::Labels;
@@ -121,7 +121,7 @@ fn pages_of_targets() {
 
 #[test]
 fn answers_of_service_discovery() {
-    let (room, job) = (Room::new(4 * MIB), job(""));
+    let (room, job) = (DiscoveryBudget::new(4 * MIB), job(""));
     let bytes_max = |_| 16 * MIB;
     let list = br#"[{"labels":{"a":"b"},"targets":["a:1","b:1","c:1"]},{},{"targets":["d:1"]}]"#;
     check("http_sd", grow::texts(list, 300), bytes_max, |body| {

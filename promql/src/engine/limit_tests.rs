@@ -11,7 +11,7 @@ use super::budget::Budget;
 use super::column::Column;
 use super::error::QueryError;
 use super::evaluator::Evaluator;
-use super::functions::histogram_calls::{Histograms, Naming, Question};
+use super::functions::histogram_calls::{HistogramFunction, Histograms, Naming};
 use super::functions::info::InfoQuery;
 use super::grid::Grid;
 use super::notes::Notes;
@@ -117,7 +117,7 @@ fn quantiles_of_histograms() {
     ends_early(|budget| {
         let mut notes = Notes::new(&grid);
         let histograms = Histograms::gather(&columns, PositionRange::default(), Naming::Known, &mut notes);
-        histograms.answer(&Question::Quantile(&quantiles), &grid, budget, &mut notes)
+        histograms.answer(&HistogramFunction::Quantile(&quantiles), &grid, budget, &mut notes)
     });
 }
 

@@ -31,7 +31,7 @@ pub struct LexError {
 
 /// The context of the next token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum LexerState {
     /// Outside of braces, or inside once `brace_open` is set.
     Statement,
     /// After `[`, up to the first number.
@@ -52,7 +52,7 @@ pub struct Lexer<'a> {
     position: usize,
     /// The first byte of the token being read.
     start: usize,
-    place: Place,
+    place: LexerState,
     paren_depth: usize,
     brace_open: bool,
     bracket_open: bool,
@@ -69,7 +69,7 @@ impl<'a> Lexer<'a> {
             language,
             position: 0,
             start: 0,
-            place: Place::Statement,
+            place: LexerState::Statement,
             paren_depth: 0,
             brace_open: false,
             bracket_open: false,
@@ -83,12 +83,12 @@ impl<'a> Lexer<'a> {
         loop {
             self.start = self.position;
             let token = match self.place {
-                Place::Statement if self.brace_open => self.inside_braces()?,
-                Place::Statement => self.statement()?,
-                Place::Duration => self.duration()?,
-                Place::Values => self.values()?,
-                Place::Histogram => self.histogram()?,
-                Place::Buckets => self.buckets()?,
+                LexerState::Statement if self.brace_open => self.inside_braces()?,
+                LexerState::Statement => self.statement()?,
+                LexerState::Duration => self.duration()?,
+                LexerState::Values => self.values()?,
+                LexerState::Histogram => self.histogram()?,
+                LexerState::Buckets => self.buckets()?,
             };
             if let Some(token) = token {
                 return Ok(token);
@@ -181,7 +181,7 @@ impl<'a> Lexer<'a> {
             '[' => {
                 self.got_colon = false;
                 self.bracket_open = true;
-                self.place = Place::Duration;
+                self.place = LexerState::Duration;
                 Ok(TokenKind::LeftBracket)
             }
             _ if !self.bracket_open => Err(self.error("unexpected right bracket ']'")),
@@ -232,7 +232,7 @@ impl<'a> Lexer<'a> {
             '}' => {
                 self.brace_open = false;
                 if self.language == Language::SeriesDescription {
-                    self.place = Place::Values;
+                    self.place = LexerState::Values;
                 }
                 TokenKind::RightBrace
             }
@@ -256,7 +256,7 @@ impl<'a> Lexer<'a> {
             ']' => {
                 self.bracket_open = false;
                 self.got_colon = false;
-                self.place = Place::Statement;
+                self.place = LexerState::Statement;
                 TokenKind::RightBracket
             }
             ':' => self.colon_in_duration()?,
@@ -278,7 +278,7 @@ impl<'a> Lexer<'a> {
 
     fn first_duration(&mut self) -> Result<Token<'a>, LexError> {
         self.got_duration = true;
-        self.place = Place::Statement;
+        self.place = LexerState::Statement;
         self.number_or_duration()
     }
 
@@ -335,7 +335,7 @@ impl<'a> Lexer<'a> {
             None => TokenKind::Identifier,
         };
         if self.language == Language::SeriesDescription && self.peek() != Some('{') {
-            self.place = Place::Values;
+            self.place = LexerState::Values;
         }
         self.token(kind)
     }

@@ -1,6 +1,6 @@
 //! The values of a series description: numbers, gaps, repetitions and histograms.
 
-use super::{LexError, Lexer, Place, is_alpha, is_space};
+use super::{LexError, Lexer, LexerState, is_alpha, is_space};
 use crate::operator::BinaryOp;
 use crate::quote::{quote, quote_char};
 use crate::token::{CounterResetHintWord, HistogramKey, Token, TokenKind};
@@ -17,7 +17,7 @@ impl<'a> Lexer<'a> {
                 TokenKind::Space
             }
             '{' if self.accept('{') => {
-                self.place = Place::Histogram;
+                self.place = LexerState::Histogram;
                 TokenKind::OpenHistogram
             }
             '+' => TokenKind::Operator(BinaryOp::Add),
@@ -58,11 +58,11 @@ impl<'a> Lexer<'a> {
             '.' if self.peek().is_some_and(|next| next.is_ascii_digit()) => return self.value_number().map(Some),
             '[' => {
                 self.bracket_open = true;
-                self.place = Place::Buckets;
+                self.place = LexerState::Buckets;
                 TokenKind::LeftBracket
             }
             '}' if self.accept('}') => {
-                self.place = Place::Values;
+                self.place = LexerState::Values;
                 TokenKind::CloseHistogram
             }
             _ => return Err(self.histogram_incomplete(character)),
@@ -107,7 +107,7 @@ impl<'a> Lexer<'a> {
             '0'..='9' | '.' => return self.value_number().map(Some),
             ']' => {
                 self.bracket_open = false;
-                self.place = Place::Histogram;
+                self.place = LexerState::Histogram;
                 TokenKind::RightBracket
             }
             _ if is_alpha(character) => {

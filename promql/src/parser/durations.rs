@@ -6,7 +6,7 @@
 use super::cursor::{Failure, Parsed, Parser, too_deep};
 use super::error::ParseError;
 use super::literals::sign;
-use crate::ast::{DurationExpr, DurationKind, NumberLiteral, Span};
+use crate::ast::{DurationExpr, DurationKind, NumberLiteral, TimeSpan};
 use crate::literal::seconds_to_millis;
 use crate::operator::{BinaryOp, UnaryOp};
 use crate::position::PositionRange;
@@ -32,10 +32,10 @@ impl Duration {
     }
 
     /// The length for the tree.
-    pub(super) fn into_span(self) -> Span {
+    pub(super) fn into_span(self) -> TimeSpan {
         match self {
-            Self::Literal(number) => Span::Millis(seconds_to_millis(number.value)),
-            Self::Expr(expr) => Span::Expr(Box::new(expr)),
+            Self::Literal(number) => TimeSpan::Millis(seconds_to_millis(number.value)),
+            Self::Expr(expr) => TimeSpan::Expr(Box::new(expr)),
         }
     }
 

@@ -5,14 +5,14 @@ use super::durations::Duration;
 use super::error::ParseError;
 use super::literals::sign;
 use super::tree::Tree;
-use crate::ast::{AtModifier, Expr, Extension, MatrixSelector, Span, SubqueryExpr};
+use crate::ast::{AtModifier, Expr, Extension, MatrixSelector, SubqueryExpr, TimeSpan};
 use crate::operator::UnaryOp;
 use crate::position::PositionRange;
 use crate::token::{Keyword, Preprocessor, Token, TokenKind};
 
 /// The parts of a selector or subquery that `offset` and `@` change.
 struct Shiftable<'e> {
-    offset: &'e mut Span,
+    offset: &'e mut TimeSpan,
     at: &'e mut Option<AtModifier>,
     end: &'e mut usize,
 }
@@ -89,7 +89,7 @@ impl<'a> Parser<'a> {
             range: range.into_span(),
             step: step.map(Duration::into_span),
             at: None,
-            offset: Span::ZERO,
+            offset: TimeSpan::ZERO,
         };
         self.tree(Expr::Subquery(subquery), tree.height)
     }

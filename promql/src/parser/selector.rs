@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::cursor::{Failure, Parsed, Parser};
 use super::error::ParseError;
 use super::tree::Tree;
-use crate::ast::{Expr, Extension, Span, VectorSelector};
+use crate::ast::{Expr, Extension, TimeSpan, VectorSelector};
 use crate::labels::METRIC_NAME;
 use crate::matcher::{MatchOp, Matcher};
 use crate::operator::BinaryOp;
@@ -40,7 +40,7 @@ impl<'a> Parser<'a> {
             name,
             matchers,
             at: None,
-            offset: Span::ZERO,
+            offset: TimeSpan::ZERO,
             extension: Extension::None,
             may_match_everything: false,
             position,

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::ast::{
-    AggregateExpr, AtModifier, BinaryExpr, Call, DurationExpr, DurationKind, Expr, Extension, GroupingMode, MatchingMode, Notation, Span,
-    SubqueryExpr, VectorMatching, VectorSelector,
+    AggregateExpr, AtModifier, BinaryExpr, Call, DurationExpr, DurationKind, Expr, Extension, GroupingMode, MatchingMode, Notation,
+    SubqueryExpr, TimeSpan, VectorMatching, VectorSelector,
 };
 use crate::matcher::Matcher;
 use crate::number::plain;
@@ -79,7 +79,7 @@ fn call_json(call: &Call) -> Value {
 }
 
 fn subquery_json(subquery: &SubqueryExpr) -> Value {
-    let step = subquery.step.as_ref().unwrap_or(&Span::ZERO);
+    let step = subquery.step.as_ref().unwrap_or(&TimeSpan::ZERO);
     let node = json!({
         "type": "subquery",
         "range": millis(&subquery.range),
@@ -94,7 +94,7 @@ fn subquery_json(subquery: &SubqueryExpr) -> Value {
     with(node, [("expr", ast_json(&subquery.expr))])
 }
 
-fn selector_json(node_type: &str, selector: &VectorSelector, range: Option<&Span>) -> Value {
+fn selector_json(node_type: &str, selector: &VectorSelector, range: Option<&TimeSpan>) -> Value {
     let mut node = json!({
         "type": node_type,
         "name": selector.name,
@@ -118,14 +118,14 @@ fn matcher_json(matcher: &Matcher) -> Value {
 }
 
 /// Zero for a length that is calculated.
-fn millis(span: &Span) -> i64 {
+fn millis(span: &TimeSpan) -> i64 {
     span.millis().unwrap_or(0)
 }
 
-fn span_expr(span: &Span) -> Value {
+fn span_expr(span: &TimeSpan) -> Value {
     match span {
-        Span::Millis(_) => Value::Null,
-        Span::Expr(expr) => duration_json(expr),
+        TimeSpan::Millis(_) => Value::Null,
+        TimeSpan::Expr(expr) => duration_json(expr),
     }
 }
 

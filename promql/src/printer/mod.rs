@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::ast::{
     AggregateExpr, AtModifier, BinaryExpr, Call, Cardinality, DurationExpr, DurationKind, Expr, Extension, Grouping, GroupingMode,
-    MatchingMode, MatrixSelector, Notation, NumberLiteral, Span, StringLiteral, SubqueryExpr, VectorMatching, VectorSelector,
+    MatchingMode, MatrixSelector, Notation, NumberLiteral, StringLiteral, SubqueryExpr, TimeSpan, VectorMatching, VectorSelector,
 };
 use crate::labels::{METRIC_NAME, write_label_name};
 use crate::matcher::MatchOp;
@@ -225,11 +225,11 @@ fn fmt_extension(out: &mut Formatter<'_>, extension: Extension) -> fmt::Result {
     })
 }
 
-fn fmt_offset(out: &mut Formatter<'_>, offset: &Span) -> fmt::Result {
+fn fmt_offset(out: &mut Formatter<'_>, offset: &TimeSpan) -> fmt::Result {
     if offset.is_zero() { Ok(()) } else { write!(out, " offset {offset}") }
 }
 
-impl Display for Span {
+impl Display for TimeSpan {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Millis(millis) => out.write_str(&format_duration_ms(*millis)),

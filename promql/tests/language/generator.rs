@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use promql::ast::{
     AggregateExpr, AtModifier, BinaryExpr, Call, Cardinality, DurationExpr, DurationKind, Expr, Extension, FillValues, Grouping,
-    GroupingMode, MatchingMode, MatrixSelector, Notation, NumberLiteral, ParenExpr, Span, StringLiteral, SubqueryExpr, UnaryExpr,
+    GroupingMode, MatchingMode, MatrixSelector, Notation, NumberLiteral, ParenExpr, StringLiteral, SubqueryExpr, TimeSpan, UnaryExpr,
     VectorMatching, VectorSelector,
 };
 use promql::function_signatures::Function;
@@ -142,7 +142,7 @@ fn selector(choices: &mut Choices<'_>, modified: bool) -> VectorSelector {
         name,
         matchers,
         at: None,
-        offset: Span::ZERO,
+        offset: TimeSpan::ZERO,
         extension: Extension::None,
         may_match_everything: false,
         position: NOWHERE,
@@ -177,24 +177,24 @@ fn extension(choices: &mut Choices<'_>) -> Extension {
 }
 
 /// Only forms that end by themselves: a parenthesis would draw a following operator into the offset.
-fn offset(choices: &mut Choices<'_>) -> Span {
+fn offset(choices: &mut Choices<'_>) -> TimeSpan {
     match choices.below(6) {
-        0 | 1 => Span::ZERO,
-        2 => Span::Millis(choices.pick(&[1, 300_000, 5_400_000, 604_800_000])),
-        3 => Span::Millis(choices.pick(&[-1, -90_000])),
-        4 => Span::Expr(Box::new(duration_call(choices, 2))),
+        0 | 1 => TimeSpan::ZERO,
+        2 => TimeSpan::Millis(choices.pick(&[1, 300_000, 5_400_000, 604_800_000])),
+        3 => TimeSpan::Millis(choices.pick(&[-1, -90_000])),
+        4 => TimeSpan::Expr(Box::new(duration_call(choices, 2))),
         _ => {
             let operand = if choices.yes() { duration_call(choices, 2) } else { wrapped_duration(choices, 2) };
-            Span::Expr(Box::new(duration(DurationKind::Minus(Box::new(operand)))))
+            TimeSpan::Expr(Box::new(duration(DurationKind::Minus(Box::new(operand)))))
         }
     }
 }
 
-fn positive_span(choices: &mut Choices<'_>) -> Span {
+fn positive_span(choices: &mut Choices<'_>) -> TimeSpan {
     match choices.below(4) {
-        0 | 1 => Span::Millis(choices.pick(&[300_000, 1, 1_500, 86_400_000, 31_536_000_000])),
-        2 => Span::Expr(Box::new(duration_operation(choices, 2))),
-        _ => Span::Expr(Box::new(wrapped_duration(choices, 2))),
+        0 | 1 => TimeSpan::Millis(choices.pick(&[300_000, 1, 1_500, 86_400_000, 31_536_000_000])),
+        2 => TimeSpan::Expr(Box::new(duration_operation(choices, 2))),
+        _ => TimeSpan::Expr(Box::new(wrapped_duration(choices, 2))),
     }
 }
 
@@ -384,8 +384,8 @@ fn forget_selector(selector: &mut VectorSelector) {
     forget_span(&mut selector.offset);
 }
 
-fn forget_span(span: &mut Span) {
-    if let Span::Expr(expr) = span {
+fn forget_span(span: &mut TimeSpan) {
+    if let TimeSpan::Expr(expr) = span {
         forget_duration(expr);
     }
 }

@@ -1,6 +1,6 @@
 //! What a query means: precedence, what a modifier belongs to, values of literals, positions.
 
-use promql::ast::{AtModifier, Expr, Extension, GroupingMode, MatchingMode, Span};
+use promql::ast::{AtModifier, Expr, Extension, GroupingMode, MatchingMode, TimeSpan};
 use promql::value_type::ValueType;
 use promql::{ParserOptions, parse};
 
@@ -160,14 +160,14 @@ fn names_beyond_the_classic_form_stand_in_quotes() {
 fn selectors_keep_what_was_said() {
     let Expr::Matrix(matrix) = read("a:b{c=\"d\"}[5m] smoothed @ end() offset -1.5") else { panic!("no range") };
     let selector = &matrix.selector;
-    assert_eq!((&*selector.name, selector.matchers.len(), &matrix.range), ("a:b", 2, &Span::Millis(300_000)));
-    assert_eq!((selector.at, &selector.offset), (Some(AtModifier::End), &Span::Millis(-1_500)));
+    assert_eq!((&*selector.name, selector.matchers.len(), &matrix.range), ("a:b", 2, &TimeSpan::Millis(300_000)));
+    assert_eq!((selector.at, &selector.offset), (Some(AtModifier::End), &TimeSpan::Millis(-1_500)));
     assert_eq!(selector.extension, Extension::Smoothed);
     let Expr::Subquery(subquery) = read("a[1h:] @ 1.25 offset 1d") else { panic!("no subquery") };
     assert_eq!((subquery.at, subquery.step), (Some(AtModifier::Timestamp(1250)), None));
-    assert_eq!(subquery.offset, Span::Millis(86_400_000));
+    assert_eq!(subquery.offset, TimeSpan::Millis(86_400_000));
     let Expr::Subquery(subquery) = read("a[10:0.5]") else { panic!("no subquery") };
-    assert_eq!((subquery.range, subquery.step), (Span::Millis(10_000), Some(Span::Millis(500))));
+    assert_eq!((subquery.range, subquery.step), (TimeSpan::Millis(10_000), Some(TimeSpan::Millis(500))));
 }
 
 #[test]

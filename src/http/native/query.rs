@@ -25,7 +25,7 @@ use crate::http::params::Params;
 use crate::http::prometheus::query as prometheus_query;
 use crate::http::request;
 use crate::http::transport::answer;
-use crate::query::runner::{Answer, Query, Times};
+use crate::query::runner::{Query, QueryResult, Times};
 
 /// Without `start=`: the last hour.
 const RANGE_DEFAULT_MS: i64 = 3_600_000;
@@ -90,7 +90,7 @@ async fn run(
     params: &Params,
     text: String,
     times: Times,
-) -> Result<(Answer, Vec<String>), NativeFailure> {
+) -> Result<(QueryResult, Vec<String>), NativeFailure> {
     let expression = app.queries.parse(&text).map_err(Failure::from)?;
     let query = Query {
         text: text.clone(),

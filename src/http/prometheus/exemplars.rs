@@ -21,7 +21,7 @@ use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks};
 use crate::http::request;
 use crate::query::exemplars::{ExemplarScope, MetadataByMetric, SeriesExemplars};
-use crate::query::label_queries::{LabelQuestion, Scope};
+use crate::query::label_queries::{LabelQuery, Scope};
 
 /// OpenMetrics names the families of these types without the suffix that their series have.
 const SUFFIXES: [(MetricType, &str); 2] = [(MetricType::Counter, "_total"), (MetricType::Info, "_info")];
@@ -119,7 +119,7 @@ fn with_suffixes(found: &MetadataByMetric) -> Vec<(String, Vec<Arc<Metadata>>)> 
 }
 
 async fn metric_names(app: &App, read: &Read, scope: Scope) -> Result<BTreeSet<Arc<str>>, Failure> {
-    let question = LabelQuestion::Values(METRIC_NAME.to_string());
+    let question = LabelQuery::Values(METRIC_NAME.to_string());
     let names = app.queries.labels(scope, &read.admitted, question, usize::MAX).await?;
     Ok(names.answer.into_iter().collect())
 }

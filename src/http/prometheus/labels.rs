@@ -17,11 +17,11 @@ use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks};
 use crate::http::prometheus::query_json::{push_pair, push_text, write_list};
 use crate::http::request;
-use crate::query::label_queries::{Found, LabelQuestion, Scope, SeriesList};
+use crate::query::label_queries::{Found, LabelQuery, Scope, SeriesList};
 
 /// `GET`, `POST /api/v1/labels`
 pub async fn names(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
-    texts(&app, read, &headers, &params, LabelQuestion::Names).await
+    texts(&app, read, &headers, &params, LabelQuery::Names).await
 }
 
 /// `GET /api/v1/label/<name>/values`
@@ -38,7 +38,7 @@ pub async fn values(
     if name.is_empty() {
         return Err(Failure::bad_data(format!("invalid label name: {name:?}")));
     }
-    texts(&app, read, &headers, &params, LabelQuestion::Values(name)).await
+    texts(&app, read, &headers, &params, LabelQuery::Values(name)).await
 }
 
 /// Label values for a name with a slash, such as `app.kubernetes.io/name`, typed unescaped or decoded by a proxy.
@@ -55,7 +55,7 @@ pub async fn values_of_name_with_slash(
     values(app, Ok(Path(format!("{first}/{rest}"))), read, headers, params).await
 }
 
-async fn texts(app: &App, read: Read, headers: &HeaderMap, params: &Params, question: LabelQuestion) -> Result<Response, Failure> {
+async fn texts(app: &App, read: Read, headers: &HeaderMap, params: &Params, question: LabelQuery) -> Result<Response, Failure> {
     let limit = params.limit("limit")?;
     let (start_ms, end_ms) = range(params)?;
     let mut selectors = request::plain_selectors(app, params).map_err(Failure::bad_data)?;

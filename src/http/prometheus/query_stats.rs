@@ -6,7 +6,7 @@ use std::time::Duration;
 use formats::number::push_timestamp;
 
 use crate::http::params::Params;
-use crate::query::runner::Answer;
+use crate::query::runner::QueryResult;
 
 /// What `stats=` asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Stats {
 }
 
 /// `{"timings":…,"samples":…}`. In addition to Prometheus' fields, `samples` has `bucketsRead` when the query read downsampled data.
-pub fn write_stats(out: &mut dyn Write, answer: &Answer, buckets: u64) -> io::Result<()> {
+pub fn write_stats(out: &mut dyn Write, answer: &QueryResult, buckets: u64) -> io::Result<()> {
     let seconds = |duration: Duration| duration.as_secs_f64();
     let totals = &answer.output.stats;
     let timings = &totals.timings;
@@ -81,7 +81,7 @@ mod tests {
     fn written(stats: QueryStats) -> serde_json::Value {
         let output = QueryOutput { value: Value::Vector(Vec::new()), annotations: Annotations::new(), stats };
         let duration = Duration::from_millis;
-        let answer = Answer { output, warnings: Vec::new(), waited: duration(1), barrier: duration(2), evaluated: duration(10) };
+        let answer = QueryResult { output, warnings: Vec::new(), waited: duration(1), barrier: duration(2), evaluated: duration(10) };
         let mut out = Vec::new();
         write_stats(&mut out, &answer, 0).expect("in memory");
         serde_json::from_slice(&out).expect("JSON")

@@ -23,7 +23,7 @@ use crate::http::request;
 use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
-use crate::query::admission::{Cancel, Deadline};
+use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::whole_series::WholeSeries;
 use crate::system::blocking::spawn_blocking;
 
@@ -87,7 +87,7 @@ async fn samples(read: Read, series: WholeSeries, selections: Selections) -> Res
     Ok(written.await?)
 }
 
-fn collect_samples(series: &WholeSeries, selections: &Selections, deadline: &Deadline) -> Result<SamplesAnswer, PlainFailure> {
+fn collect_samples(series: &WholeSeries, selections: &Selections, deadline: &QueryDeadline) -> Result<SamplesAnswer, PlainFailure> {
     let too_large = |problem: AnswerTooLarge| PlainFailure::bad_request(problem);
     let settings = &selections.settings;
     let limits = AnswerLimits { samples: settings.samples_max, bytes: settings.answer_bytes };

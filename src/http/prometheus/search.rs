@@ -19,9 +19,9 @@ use crate::http::failure::{Failure, Kind};
 use crate::http::params::{Params, parse_whole};
 use crate::http::request;
 use crate::http::transport::answer;
-use crate::query::admission::Deadline;
+use crate::query::admission::QueryDeadline;
 use crate::query::exemplars::MetadataByMetric;
-use crate::query::label_queries::{LabelQuestion, Scope};
+use crate::query::label_queries::{LabelQuery, Scope};
 use crate::query::search::{Filter, Fuzziness};
 
 const LIMIT_DEFAULT: usize = 100;
@@ -60,20 +60,20 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, headers: Head
         let metadata = app.queries.metadata(None, consistency, &read.admitted).await;
         search.metadata = metadata.map_err(|failure| Failure::from(failure).for_search())?.0;
     }
-    search.answer(&app, read, &headers, &params, LabelQuestion::Values("__name__".to_string()), "name").await.map_err(Failure::for_search)
+    search.answer(&app, read, &headers, &params, LabelQuery::Values("__name__".to_string()), "name").await.map_err(Failure::for_search)
 }
 
 /// `GET`, `POST /api/v1/search/label_names`
 pub async fn label_names(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let search = Search::read(&app, &params, "label_names")?;
-    search.answer(&app, read, &headers, &params, LabelQuestion::Names, "name").await.map_err(Failure::for_search)
+    search.answer(&app, read, &headers, &params, LabelQuery::Names, "name").await.map_err(Failure::for_search)
 }
 
 /// `GET`, `POST /api/v1/search/label_values`
 pub async fn label_values(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let search = Search::read(&app, &params, "label_values")?;
     let label = params.get("label").ok_or_else(|| Failure::bad_data("missing required parameter \"label\""))?;
-    search.answer(&app, read, &headers, &params, LabelQuestion::Values(label.to_string()), "value").await.map_err(Failure::for_search)
+    search.answer(&app, read, &headers, &params, LabelQuery::Values(label.to_string()), "value").await.map_err(Failure::for_search)
 }
 
 impl Search {
@@ -109,7 +109,7 @@ impl Search {
         read: Read,
         headers: &HeaderMap,
         params: &Params,
-        question: LabelQuestion,
+        question: LabelQuery,
         field: &'static str,
     ) -> Result<Response, Failure> {
         let mut selectors = request::plain_selectors(app, params).map_err(Failure::bad_data)?;
@@ -123,7 +123,7 @@ impl Search {
         let head = [(header::CONTENT_TYPE, "application/x-ndjson; charset=utf-8")].into_response();
         let Read { admitted, delivery } = read;
         let written = answer::respond(delivery, head, move |out| {
-            let deadline = Deadline { at: admitted.deadline(), ..out.deadline.clone() };
+            let deadline = QueryDeadline { at: admitted.deadline(), ..out.deadline.clone() };
             let results = self.choose(found.answer, || deadline.check("searching").is_ok());
             deadline.check("searching")?;
             Ok(self.write(out, &results, &found.warnings, field)?)

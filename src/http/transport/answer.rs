@@ -23,7 +23,7 @@ use crate::fairness::Client;
 use crate::http::failure::Failure;
 use crate::http::transport::encoding::{Compressor, Encoding, compress_whole};
 use crate::http::transport::read_budget::{AnswerReceiver, AnswerSender, ReadBudget};
-use crate::query::admission::{Cancel, Deadline};
+use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
 
@@ -50,7 +50,7 @@ pub struct Delivery {
 pub struct AnswerWriter {
     compressor: Compressor<Pieces>,
     /// For work during which nothing is written: it also passes when the client disconnects.
-    pub deadline: Deadline,
+    pub deadline: QueryDeadline,
 }
 
 impl Write for AnswerWriter {
@@ -119,7 +119,7 @@ where
     Ok(head)
 }
 
-fn write_whole<W>(encoding: Encoding, pieces: Pieces, deadline: Deadline, write: W) -> Result<(), QueryFailure>
+fn write_whole<W>(encoding: Encoding, pieces: Pieces, deadline: QueryDeadline, write: W) -> Result<(), QueryFailure>
 where
     W: FnOnce(&mut AnswerWriter) -> Result<(), QueryFailure>,
 {

@@ -19,10 +19,10 @@ use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{Remarks, small, success, write_array};
-use crate::query::label_queries::{LabelQuestion, Scope};
+use crate::query::label_queries::{LabelQuery, Scope};
 use crate::query::runner::Times;
 use crate::query::tracking::active::ActiveQuery;
-use crate::query::tracking::history::Heavy;
+use crate::query::tracking::history::QueryTotals;
 use crate::query::tracking::name_use::Use;
 
 const TOP_DEFAULT: usize = 20;
@@ -62,7 +62,7 @@ pub async fn top(State(app): State<Arc<App>>, read: Read, params: Params) -> Res
         write!(out, r#"{{"topN":{count},"maxLifetime":"{lifetime}","search.queryStats.lastQueriesCount":{capacity},"topByCount":"#)?;
         write_array(out, largest(&heavy, count, |heavy| heavy.count).map(heavy_json))?;
         for (list, field, duration) in [
-            ("topByAvgDuration", "avgDurationSeconds", Heavy::average as fn(&Heavy) -> Duration),
+            ("topByAvgDuration", "avgDurationSeconds", QueryTotals::average as fn(&QueryTotals) -> Duration),
             ("topBySumDuration", "sumDurationSeconds", |heavy| heavy.total),
         ] {
             let entry = |heavy| {
@@ -89,7 +89,7 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     let mut selectors = Vec::new();
     enforced_matchers::enforce(&mut selectors, &app, &params)?;
     let scope = Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency: Consistency::Eventual };
-    let found = app.queries.labels(scope, &read.admitted, LabelQuestion::Values("__name__".to_string()), usize::MAX).await?;
+    let found = app.queries.labels(scope, &read.admitted, LabelQuery::Values("__name__".to_string()), usize::MAX).await?;
     let wanted = found.answer.into_iter().filter(|name| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)));
     let mut records: Vec<_> = wanted.map(|name| (app.queries.names().of(&name), name)).collect();
     records.retain(|(uses, _)| requests_max.is_none_or(|most| uses.requests <= most));
@@ -100,12 +100,12 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     Ok(small(&json!({"statsCollectedSince": app.started_ms / 1000, "statsCollectedRecordsTotal": total, "records": records})))
 }
 
-fn largest<K: Ord>(heavy: &[Heavy], count: usize, key: impl Fn(&Heavy) -> K) -> impl Iterator<Item = &Heavy> {
-    let mut sorted: Vec<&Heavy> = heavy.iter().collect();
+fn largest<K: Ord>(heavy: &[QueryTotals], count: usize, key: impl Fn(&QueryTotals) -> K) -> impl Iterator<Item = &QueryTotals> {
+    let mut sorted: Vec<&QueryTotals> = heavy.iter().collect();
     sorted.sort_unstable_by_key(|heavy| (Reverse(key(heavy)), &*heavy.text, heavy.range_seconds));
     sorted.into_iter().take(count)
 }
 
-fn heavy_json(heavy: &Heavy) -> Value {
+fn heavy_json(heavy: &QueryTotals) -> Value {
     json!({"query": &*heavy.text, "timeRangeSeconds": heavy.range_seconds, "count": heavy.count})
 }

@@ -5,9 +5,9 @@ use formats::url_labels::{AddressProblem, extra_label};
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 
-pub type Labels = Vec<(String, String)>;
+pub type ExtraLabels = Vec<(String, String)>;
 
-pub fn extra_labels(params: &Params) -> Result<Labels, NativeFailure> {
+pub fn extra_labels(params: &Params) -> Result<ExtraLabels, NativeFailure> {
     params.all("extra_label").map(|text| extra_label(text).map_err(refused_address)).collect()
 }
 

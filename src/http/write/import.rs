@@ -24,7 +24,7 @@ use crate::http::failure::Failure;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 use crate::http::transport::body::{BodyError, Upload};
-use crate::http::write::extra_labels::{Labels, extra_labels};
+use crate::http::write::extra_labels::{ExtraLabels, extra_labels};
 use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding};
 use crate::ingest::origin::Origin;
@@ -72,7 +72,7 @@ fn refused_early(failure: NativeFailure) -> Response {
 /// A format that is read line by line.
 struct Format {
     decode: DecodeBlock,
-    labels: Labels,
+    labels: ExtraLabels,
     quotes: Quotes,
     hint: &'static str,
 }

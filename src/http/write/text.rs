@@ -13,7 +13,7 @@ use crate::http::App;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
-use crate::http::write::extra_labels::Labels;
+use crate::http::write::extra_labels::ExtraLabels;
 use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding, write};
 use crate::ingest::text_import;
@@ -23,11 +23,17 @@ const HINT: &str = "send lines of the Prometheus text format: http_requests{serv
 /// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics by its content type.
 pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, NativeFailure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
-    write_text(&app, &headers, body, &params, Labels::new()).await
+    write_text(&app, &headers, body, &params, ExtraLabels::new()).await
 }
 
 /// Imports a body once; every series of it gets `labels`.
-pub async fn write_text(app: &App, headers: &HeaderMap, body: Upload, params: &Params, labels: Labels) -> Result<Response, NativeFailure> {
+pub async fn write_text(
+    app: &App,
+    headers: &HeaderMap,
+    body: Upload,
+    params: &Params,
+    labels: ExtraLabels,
+) -> Result<Response, NativeFailure> {
     let now_ms = match params.get("timestamp") {
         Some(text) => text.parse().map_err(|_| NativeFailure::bad_request(format!("timestamp {text:?} is not milliseconds"), HINT))?,
         None => clock::now_ms(),

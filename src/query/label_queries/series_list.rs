@@ -14,7 +14,7 @@ use storage::labels::SeriesId;
 use storage::{LabelTable, Shard};
 use tonic::Status;
 
-use super::{Inquiry, wire_limit};
+use super::{LabelLookup, wire_limit};
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::cut_short;
 
@@ -109,7 +109,7 @@ fn rank(tables: &[LabelTable]) -> (Vec<Label>, Vec<Vec<u32>>) {
     (labels, ranks)
 }
 
-impl Inquiry<'_> {
+impl LabelLookup<'_> {
     /// At most `limit` series are collected for each selector from each shard. Shards share no series, so they are read in parallel.
     pub(super) fn series(&self, limit: usize) -> Result<SeriesList, SourceError> {
         if self.scope.start_ms > self.scope.end_ms {

@@ -10,7 +10,7 @@ use storage::labels::SeriesId;
 use storage::rollup::{self, Resolution, RollupBucket};
 use storage::{Histogram, Reader, SeriesMatcher, Shard, StorageError};
 
-use crate::query::admission::Deadline;
+use crate::query::admission::QueryDeadline;
 use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
 use crate::self_metrics::SelfMetrics;
@@ -47,7 +47,7 @@ impl LocalCursor {
         matchers: &[SeriesMatcher],
         (start_ms, end_ms): (i64, i64),
         hints: &SelectHints,
-        deadline: &Deadline,
+        deadline: &QueryDeadline,
         metrics: Arc<SelfMetrics>,
     ) -> Result<LocalCursor, SourceError> {
         let resolution = resolution_for(hints);
@@ -201,7 +201,7 @@ pub fn bucket_to_engine(bucket: &RollupBucket) -> SampleBucket {
 /// Errors: `Timeout` or `Canceled` when the deadline was missed.
 pub fn select_until<R>(
     matchers: &[SeriesMatcher],
-    deadline: &Deadline,
+    deadline: &QueryDeadline,
     select: impl FnOnce(&[SeriesMatcher]) -> R,
 ) -> Result<R, SourceError> {
     let selected = SeriesMatcher::until(&[matchers], deadline.at, &deadline.is_canceled, |selectors| select(&selectors[0]));
@@ -211,14 +211,14 @@ pub fn select_until<R>(
 /// [`select_until`] for several selectors.
 pub fn select_any_until<R>(
     selectors: &[Vec<SeriesMatcher>],
-    deadline: &Deadline,
+    deadline: &QueryDeadline,
     select: impl FnOnce(&[Vec<SeriesMatcher>]) -> R,
 ) -> Result<R, SourceError> {
     let selectors: Vec<_> = selectors.iter().map(Vec::as_slice).collect();
     SeriesMatcher::until(&selectors, deadline.at, &deadline.is_canceled, select).ok_or_else(|| selection_stopped(deadline))
 }
 
-fn selection_stopped(deadline: &Deadline) -> SourceError {
+fn selection_stopped(deadline: &QueryDeadline) -> SourceError {
     deadline.error("matching label values; use fewer or simpler regular expressions")
 }
 

@@ -15,7 +15,7 @@ use storage::labels::SeriesId;
 use storage::rollup::{Resolution, RollupBucket};
 use storage::{Reader, SeriesMatcher, Shard, StorageError};
 
-use crate::query::admission::Deadline;
+use crate::query::admission::QueryDeadline;
 use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
 use crate::query::shards::local::{SERIES_BYTES_MAX, read_failed, select_any_until};
@@ -70,7 +70,7 @@ impl OrderedCursor {
         shard: &Shard,
         selectors: &[Vec<SeriesMatcher>],
         (start_ms, end_ms): (i64, i64),
-        deadline: &Deadline,
+        deadline: &QueryDeadline,
         metrics: Arc<SelfMetrics>,
     ) -> Result<OrderedCursor, SourceError> {
         let selected = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::config::Consistency;
 use crate::peers::Peers;
-use crate::query::admission::Deadline;
+use crate::query::admission::QueryDeadline;
 use crate::query::progress::{Counted, Progress};
 use crate::query::replicas::Replicas;
 use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire, subplan_to_wire};
@@ -31,7 +31,7 @@ pub struct ClusterSource {
     /// The consistency that peers must provide; the local replicas have already passed their barrier.
     pub consistency: Consistency,
     pub oldest_ms: i64,
-    pub deadline: Deadline,
+    pub deadline: QueryDeadline,
     /// Enforced matchers, added to every selector.
     pub conditions: Vec<Matcher>,
     /// Lets peers distinguish the queries of different clients.

@@ -23,7 +23,7 @@ struct FinishedQuery {
 
 /// The totals of all runs of one query text over one range length.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heavy {
+pub struct QueryTotals {
     pub text: Arc<str>,
     /// From the first to the last time evaluated.
     pub range_seconds: u64,
@@ -31,7 +31,7 @@ pub struct Heavy {
     pub total: Duration,
 }
 
-impl Heavy {
+impl QueryTotals {
     pub fn average(&self) -> Duration {
         self.total / self.count.max(1)
     }
@@ -71,14 +71,14 @@ impl QueryHistory {
     }
 
     /// Totals of the queries that finished within `age`, one per text and range length, in no order.
-    pub fn since(&self, age: Duration) -> Vec<Heavy> {
+    pub fn since(&self, age: Duration) -> Vec<QueryTotals> {
         let mut sums: HashMap<(Arc<str>, u64), (u32, Duration)> = HashMap::new();
         for record in self.records.lock().list.iter().rev().take_while(|record| record.ended.elapsed() <= age) {
             let sum = sums.entry((Arc::clone(&record.text), record.range_seconds)).or_default();
             sum.0 += 1;
             sum.1 += record.took;
         }
-        sums.into_iter().map(|((text, range_seconds), (count, total))| Heavy { text, range_seconds, count, total }).collect()
+        sums.into_iter().map(|((text, range_seconds), (count, total))| QueryTotals { text, range_seconds, count, total }).collect()
     }
 }
 

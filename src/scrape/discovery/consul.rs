@@ -4,7 +4,7 @@ use futures::{StreamExt, TryStreamExt};
 use hyper::header::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use scraping::discovery::consul::{group, services};
-use scraping::discovery::limits::Room;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::prometheus_config::http_config::BasicAuth;
 use scraping::prometheus_config::service_discovery::ConsulSd;
 use scraping::prometheus_config::{HttpConfig, Setting};
@@ -26,7 +26,7 @@ pub fn client(config: &ConsulSd) -> WebClient {
     WebClient::new(&HttpConfig { ..http })
 }
 
-pub async fn look(config: &ConsulSd, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
+pub async fn look(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
     let base = format!("{}://{}{}", config.scheme, config.server, config.path_prefix.trim_end_matches('/'));
     let datacenter = match config.datacenter.is_empty() {
         true => own_datacenter(config, client, room, &base).await?,
@@ -51,14 +51,14 @@ pub async fn look(config: &ConsulSd, client: &WebClient, room: Room) -> Result<V
     futures::stream::iter(instances).buffered(AT_ONCE).map(admitted).try_collect().await
 }
 
-async fn own_datacenter(config: &ConsulSd, client: &WebClient, room: Room, base: &str) -> Result<String, String> {
+async fn own_datacenter(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget, base: &str) -> Result<String, String> {
     let body = get(config, client, room, &format!("{base}/v1/agent/self")).await?;
     let own: serde_json::Value = serde_json::from_slice(&body).map_err(|error| format!("the agent's description: {error}"))?;
     let name = own.pointer("/Config/Datacenter").and_then(serde_json::Value::as_str);
     name.map(str::to_owned).ok_or_else(|| "the agent does not name its datacenter; set datacenter".to_owned())
 }
 
-async fn get(config: &ConsulSd, client: &WebClient, room: Room, url: &str) -> Result<Vec<u8>, String> {
+async fn get(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget, url: &str) -> Result<Vec<u8>, String> {
     let mut headers = HeaderMap::new();
     if !config.token.is_zero() {
         headers.insert("x-consul-token", header_value(&config.token.0)?);

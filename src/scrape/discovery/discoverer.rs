@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use scraping::discovery::limits::Room;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::target_group::TargetGroup;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -24,7 +24,7 @@ impl Discoverer {
     /// `bytes_max` is the setting `scraping.discovery_bytes_max`.
     pub fn begin(provider: Provider, metrics: Arc<ScrapeMetrics>, bytes_max: usize) -> Discoverer {
         let factor = if matches!(provider, Provider::Kubernetes(_)) { KUBERNETES_FACTOR } else { 1 };
-        let results = Arc::new(DiscoveryResults::new(provider.kind(), Room::new(bytes_max.saturating_mul(factor)), metrics));
+        let results = Arc::new(DiscoveryResults::new(provider.kind(), DiscoveryBudget::new(bytes_max.saturating_mul(factor)), metrics));
         let task = AbortOnDropHandle::new(tokio::spawn(provider.clone().run(Arc::clone(&results))));
         Discoverer { provider, results, _task: task }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hyper::header::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use scraping::discovery::limits::Room;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::discovery::{docker, docker_swarm};
 use scraping::prometheus_config::WebUrl;
 use scraping::prometheus_config::service_discovery::{DockerSd, DockerSwarmSd, Filter, SwarmRole};
@@ -15,13 +15,13 @@ use crate::web_client::WebClient;
 /// Where the engine listens.
 struct Engine<'a> {
     client: &'a WebClient,
-    room: Room,
+    room: DiscoveryBudget,
     base: String,
     unix_socket: Option<&'a str>,
 }
 
 impl<'a> Engine<'a> {
-    fn new(host: &'a WebUrl, client: &'a WebClient, room: Room) -> Engine<'a> {
+    fn new(host: &'a WebUrl, client: &'a WebClient, room: DiscoveryBudget) -> Engine<'a> {
         let address = host.0.trim_end_matches('/');
         match address.split_once("://") {
             Some(("unix", path)) => Engine { client, room, base: "http://localhost".to_owned(), unix_socket: Some(path) },
@@ -49,14 +49,14 @@ fn filters(filters: &[Filter]) -> String {
     format!("?filters={}", utf8_percent_encode(&serde_json::json!(by_name).to_string(), NON_ALPHANUMERIC))
 }
 
-pub async fn containers(config: &DockerSd, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
+pub async fn containers(config: &DockerSd, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
     let engine = Engine::new(&config.host, client, room);
     let containers = engine.list(&format!("/containers/json{}", filters(&config.filters))).await?;
     let networks = engine.list("/networks").await?;
     docker::group(config, &containers, &networks, room).map(|group| vec![group]).map_err(|error| error.to_string())
 }
 
-pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
+pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
     let engine = Engine::new(&config.host, client, room);
     // Filters apply only to the objects of the role.
     let of_role = |role| if config.role == Some(role) { filters(&config.filters) } else { String::new() };
@@ -84,7 +84,7 @@ mod tests {
         let client = WebClient::new(&scraping::prometheus_config::HttpConfig::default());
         let reached = |host: &str| {
             let host = WebUrl(host.to_owned());
-            let engine = Engine::new(&host, &client, Room::new(1 << 20));
+            let engine = Engine::new(&host, &client, DiscoveryBudget::new(1 << 20));
             (engine.base.clone(), engine.unix_socket.map(str::to_owned))
         };
         assert_eq!(reached("unix:///run/docker.sock"), ("http://localhost".to_owned(), Some("/run/docker.sock".to_owned())));

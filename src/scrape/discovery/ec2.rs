@@ -9,7 +9,7 @@ use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use scraping::discovery::ec2;
-use scraping::discovery::limits::Room;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::prometheus_config::service_discovery::Ec2Sd;
 use scraping::prometheus_config::{HttpConfig, Setting};
 use scraping::target_group::TargetGroup;
@@ -29,7 +29,7 @@ const PARAMETER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(
 
 type Parameters = BTreeMap<String, String>;
 
-pub async fn look(config: &Ec2Sd, client: &WebClient, mut room: Room) -> Result<Vec<TargetGroup>, String> {
+pub async fn look(config: &Ec2Sd, client: &WebClient, mut room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
     let region = region(config).await?;
     let service = Service { client, region: &region, keys: keys(config, client, &region).await?, endpoint: &config.endpoint };
     let zones = service.ask("ec2", "2016-11-15", "DescribeAvailabilityZones", Parameters::new()).await;

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use scraping::discovery::limits::Room;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::discovery::target_list;
 use scraping::prometheus_config::service_discovery::FileSd;
 use scraping::prometheus_config::{Disk, Files};
@@ -45,7 +45,7 @@ pub async fn follow(config: FileSd, results: &DiscoveryResults) {
 }
 
 /// Reads the files that have changed. An unreadable file keeps its previous targets.
-fn look(config: &FileSd, room: Room, known: &mut BTreeMap<PathBuf, KnownFile>) -> Vec<String> {
+fn look(config: &FileSd, room: DiscoveryBudget, known: &mut BTreeMap<PathBuf, KnownFile>) -> Vec<String> {
     let (mut errors, mut there) = (Vec::new(), Vec::new());
     for pattern in &config.files {
         match Disk.matching(&pattern.0) {
@@ -65,7 +65,7 @@ fn look(config: &FileSd, room: Room, known: &mut BTreeMap<PathBuf, KnownFile>) -
     errors
 }
 
-fn look_at(path: &Path, refresh_interval: Duration, room: Room, known: &mut BTreeMap<PathBuf, KnownFile>) -> Result<(), String> {
+fn look_at(path: &Path, refresh_interval: Duration, room: DiscoveryBudget, known: &mut BTreeMap<PathBuf, KnownFile>) -> Result<(), String> {
     let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
     let found = std::fs::metadata(path).map_err(wrong)?;
     let stamp = (found.mtime(), found.mtime_nsec(), found.ino(), found.size());
@@ -97,10 +97,10 @@ mod tests {
         let targets = |known: &BTreeMap<PathBuf, KnownFile>| {
             known.values().flat_map(|file| &file.groups).map(|group| group.targets.len()).collect::<Vec<_>>()
         };
-        assert_eq!((look(&config, Room::new(1 << 20), &mut known), targets(&known)), (Vec::new(), vec![2, 1]));
+        assert_eq!((look(&config, DiscoveryBudget::new(1 << 20), &mut known), targets(&known)), (Vec::new(), vec![2, 1]));
         std::fs::write(file("a.json"), "[{").expect("write");
         std::fs::remove_file(file("b.json")).expect("remove");
-        let errors = look(&config, Room::new(1 << 20), &mut known);
+        let errors = look(&config, DiscoveryBudget::new(1 << 20), &mut known);
         assert!(errors.len() == 1 && errors[0].contains("a.json"), "{errors:?}");
         assert_eq!(targets(&known), [2]);
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::header::{HeaderMap, HeaderValue};
-use scraping::discovery::limits::Room;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::discovery::{dns, target_list};
 use scraping::prometheus_config::ServiceDiscovery;
 use scraping::prometheus_config::kubernetes_sd::KubernetesSd;
@@ -117,7 +117,7 @@ impl Provider {
         }
     }
 
-    async fn look(&self, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
+    async fn look(&self, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
         match self {
             Provider::Http(config) => look_by_http(config, client, room).await,
             Provider::Dns(config) => look_by_dns(config).await,
@@ -130,7 +130,7 @@ impl Provider {
     }
 }
 
-async fn look_by_http(config: &HttpSd, client: &WebClient, room: Room) -> Result<Vec<TargetGroup>, String> {
+async fn look_by_http(config: &HttpSd, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
     let mut headers = HeaderMap::new();
     headers.insert("x-prometheus-refresh-interval-seconds", HeaderValue::from(config.refresh_interval.as_secs()));
     let response = client.get(&config.url.0, None, headers).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raft::RateLimitedLog;
-use scraping::discovery::limits::Room;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::target_group::TargetGroup;
 
 use crate::scrape::metrics::ScrapeMetrics;
@@ -13,14 +13,14 @@ use crate::scrape::metrics::ScrapeMetrics;
 pub struct DiscoveryResults {
     kind: &'static str,
     /// The memory limit for all targets of the section.
-    pub room: Room,
+    pub room: DiscoveryBudget,
     groups: Mutex<Option<Arc<Vec<TargetGroup>>>>,
     metrics: Arc<ScrapeMetrics>,
     complaints: RateLimitedLog,
 }
 
 impl DiscoveryResults {
-    pub fn new(kind: &'static str, room: Room, metrics: Arc<ScrapeMetrics>) -> DiscoveryResults {
+    pub fn new(kind: &'static str, room: DiscoveryBudget, metrics: Arc<ScrapeMetrics>) -> DiscoveryResults {
         DiscoveryResults { kind, room, groups: Mutex::default(), metrics, complaints: RateLimitedLog::default() }
     }
 

@@ -11,7 +11,7 @@ use crate::manager::documents::AlertRecord;
 use crate::manager::intake::Batch;
 use crate::manager::labels::{LabelSet, label_set_order, notification_order};
 use crate::manager::matcher::all_match_within;
-use crate::manager::notification::{Notification, NotificationId, World, notified_alerts};
+use crate::manager::notification::{Notification, NotificationId, TemplateContext, notified_alerts};
 use crate::manager::routing::{NOTIFY_LABEL, Node};
 use crate::manager::silence::Slots;
 use crate::manager::snapshot::Snapshot;
@@ -192,7 +192,7 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]
         memory: Default::default(),
         fallback_reason: None,
         text_fault: None,
-        world: World { templates: setup.templates.clone(), external_url: setup.external_url.clone(), now_ms },
+        world: TemplateContext { templates: setup.templates.clone(), external_url: setup.external_url.clone(), now_ms },
     };
     notification.rendered_route_labels()
 }

@@ -10,7 +10,7 @@ use super::setting::{DurationMs, Setting};
 use crate::fields::{Fields, UnknownFields, duration_ms};
 use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{AlertMatcher, MatchOp, parse_matchers};
-use crate::manager::time_interval::{Location, MinuteRange, Span, TimeInterval, minute_text, weekday_name};
+use crate::manager::time_interval::{InclusiveRange, Location, MinuteRange, TimeInterval, minute_text, weekday_name};
 
 /// By which labels the alerts of a route are grouped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -228,15 +228,18 @@ pub fn read_time_intervals(list: &Node, known: &mut BTreeMap<String, Vec<TimeInt
 
 fn read_time_interval(node: &Node) -> Result<TimeInterval, YamlError> {
     let mut fields = Fields::of(node, "time_intervals")?;
-    let mut spans = |field: &'static str, parse: fn(&str) -> Result<Span, String>| {
+    let mut spans = |field: &'static str, parse: fn(&str) -> Result<InclusiveRange, String>| {
         let elements = fields.take(field).map_or(Ok(&[][..]), Node::list)?;
-        elements.iter().map(|node| parse(node.text()?).map_err(|message| node.error(message))).collect::<Result<Vec<Span>, YamlError>>()
+        elements
+            .iter()
+            .map(|node| parse(node.text()?).map_err(|message| node.error(message)))
+            .collect::<Result<Vec<InclusiveRange>, YamlError>>()
     };
     let interval = TimeInterval {
-        weekdays: spans("weekdays", Span::weekdays)?,
-        days_of_month: spans("days_of_month", Span::days_of_month)?,
-        months: spans("months", Span::months)?,
-        years: spans("years", Span::years)?,
+        weekdays: spans("weekdays", InclusiveRange::weekdays)?,
+        days_of_month: spans("days_of_month", InclusiveRange::days_of_month)?,
+        months: spans("months", InclusiveRange::months)?,
+        years: spans("years", InclusiveRange::years)?,
         times: fields.take("times").map_or(Ok(&[][..]), Node::list)?.iter().map(read_times).collect::<Result<_, _>>()?,
         location: match fields.take("location") {
             Some(node) => {
@@ -268,9 +271,9 @@ pub fn print_time_interval(interval: &TimeInterval) -> Value {
     let parts = [
         ("times", (!times.is_empty()).then_some(Value::Sequence(times))),
         ("weekdays", texts(interval.weekdays.iter().map(|span| span.text(weekday_name)).collect())),
-        ("days_of_month", texts(interval.days_of_month.iter().map(Span::to_string).collect())),
-        ("months", texts(interval.months.iter().map(Span::to_string).collect())),
-        ("years", texts(interval.years.iter().map(Span::to_string).collect())),
+        ("days_of_month", texts(interval.days_of_month.iter().map(InclusiveRange::to_string).collect())),
+        ("months", texts(interval.months.iter().map(InclusiveRange::to_string).collect())),
+        ("years", texts(interval.years.iter().map(InclusiveRange::to_string).collect())),
         ("location", interval.location.as_ref().and_then(|location| location.name.print())),
     ];
     Value::Mapping(parts.into_iter().filter_map(|(name, value)| Some((name.into(), value?))).collect())

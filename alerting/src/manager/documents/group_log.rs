@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use super::Change;
 use crate::manager::group::Group;
 use crate::manager::labels::LabelSet;
-use crate::manager::told::{Fingerprints, Told};
+use crate::manager::told::{Fingerprints, NotificationLogEntry};
 
 /// A group up to this size is always written whole.
 const SMALL_BYTES: usize = 2 << 10;
-/// The position of `intent.firing` in [`Told::sets_mut`].
+/// The position of `intent.firing` in [`NotificationLogEntry::sets_mut`].
 const INTENT_FIRING: usize = 4;
 
 /// The stored state of one large group.
@@ -33,7 +33,7 @@ impl GroupLog {
         if bytes <= SMALL_BYTES || group.sequence == 0 {
             return None;
         }
-        let sets_of = |told: &mut Told| {
+        let sets_of = |told: &mut NotificationLogEntry| {
             let mut sets: [Fingerprints; 6] = Default::default();
             sets[INTENT_FIRING] = told.firing.clone();
             sets.iter_mut().zip(told.sets_mut()).for_each(|(stored, set)| stored.clone_from(set));

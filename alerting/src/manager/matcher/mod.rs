@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::work::{PREFIX_BYTES_MAX, TooMuchWork, Work};
 
-use self::work::{Pattern, compile_bytes};
+use self::work::{AnalyzedRegex, compile_bytes};
 use super::labels::{LabelSet, value};
 
 /// The cost of checking one label, in steps of [`Work`].
@@ -35,7 +35,7 @@ pub struct AlertMatcher {
     pub name: String,
     pub operator: MatchOp,
     pub value: String,
-    pattern: Option<Arc<Pattern>>,
+    pattern: Option<Arc<AnalyzedRegex>>,
 }
 
 /// A matcher as the API and the store spell it.
@@ -85,7 +85,7 @@ impl AlertMatcher {
     pub fn new(name: impl Into<String>, operator: MatchOp, value: impl Into<String>) -> Result<Self, String> {
         let (name, value) = (name.into(), value.into());
         let regex = operator.is_regex().then(|| AnchoredRegex::for_matching(&value)).transpose().map_err(|error| error.to_string())?;
-        Ok(Self { name, operator, value, pattern: regex.map(|regex| Arc::new(Pattern::new(regex))) })
+        Ok(Self { name, operator, value, pattern: regex.map(|regex| Arc::new(AnalyzedRegex::new(regex))) })
     }
 
     /// A matcher for one exact value.

@@ -40,7 +40,7 @@ impl Work {
 
 /// A regular expression with the results of its static analysis.
 #[derive(Debug)]
-pub(super) struct Pattern {
+pub(super) struct AnalyzedRegex {
     pub regex: AnchoredRegex,
     /// Every value that matches begins with these bytes.
     pub prefix: Vec<u8>,
@@ -50,8 +50,8 @@ pub(super) struct Pattern {
     pub steps_per_byte: usize,
 }
 
-impl Pattern {
-    pub fn new(regex: AnchoredRegex) -> Pattern {
+impl AnalyzedRegex {
+    pub fn new(regex: AnchoredRegex) -> AnalyzedRegex {
         let tree = regex.tree().unwrap_or_else(Hir::empty);
         let prefix = prefix(&tree).iter().copied().take(PREFIX_BYTES_MAX).collect();
         let infix = infix(&tree).iter().copied().take(PREFIX_BYTES_MAX).collect();
@@ -68,7 +68,7 @@ impl Pattern {
         }
         let states = 1 << positions.saturating_sub(6).min(20);
         let for_size = regex.pattern().len() / 512 + regex.memory_bytes() / (128 << 10);
-        Pattern { prefix, infix, steps_per_byte: positions.saturating_mul(8).clamp(1, states) + for_size, regex }
+        AnalyzedRegex { prefix, infix, steps_per_byte: positions.saturating_mul(8).clamp(1, states) + for_size, regex }
     }
 }
 
@@ -156,8 +156,8 @@ fn half_positions(tree: &Hir, after_loop: &mut bool) -> usize {
 mod tests {
     use super::*;
 
-    fn pattern(text: &str) -> Pattern {
-        Pattern::new(AnchoredRegex::for_matching(text).unwrap())
+    fn pattern(text: &str) -> AnalyzedRegex {
+        AnalyzedRegex::new(AnchoredRegex::for_matching(text).unwrap())
     }
 
     #[test]

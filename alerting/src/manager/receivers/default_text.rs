@@ -15,7 +15,7 @@ use crate::manager::config::services::{Jira, OpsGenie, PagerDuty};
 use crate::manager::labels::{LabelSet, value};
 use crate::manager::notification::{FALLBACK_REASON, Notification, NotifiedAlert};
 
-use super::exchange::{Answer, HttpAnswer, cut_bytes};
+use super::exchange::{HttpResponse, ReceiverResponse, cut_bytes};
 use super::texts::Texts;
 
 /// Size limits of the parts of the text. Together they fit the services with the lowest limits: WeChat, and SMS through SNS.
@@ -33,11 +33,11 @@ const SLACK_ERRORS: [&str; 6] = ["attachment", "invalid_blocks", "invalid_argume
 const WECHAT_CODES: [i64; 3] = [40_058, 44_004, 45_002];
 
 /// The service's error, if the last response rejects the message's content and the default text may succeed.
-pub fn refused_content(notification: &Notification, answers: &[Answer]) -> Option<String> {
+pub fn refused_content(notification: &Notification, answers: &[ReceiverResponse]) -> Option<String> {
     let answer = match answers.last().filter(|_| notification.text_fault.is_none())? {
-        Answer::Http(answer) => answer,
-        Answer::MailRefused(cause) => return Some(cause.clone()),
-        Answer::NoAnswer(_) | Answer::MailTaken => return None,
+        ReceiverResponse::Http(answer) => answer,
+        ReceiverResponse::MailRefused(cause) => return Some(cause.clone()),
+        ReceiverResponse::NoAnswer(_) | ReceiverResponse::MailTaken => return None,
     };
     let is_too_large = answer.status == 413 && notification.alerts.len() > WEBHOOK_ALERTS;
     let is_about_content = match &notification.settings {
@@ -54,7 +54,7 @@ pub fn refused_content(notification: &Notification, answers: &[Answer]) -> Optio
     is_about_content.then(|| format!("the service answered {}: {}", answer.status, answer.shown()))
 }
 
-fn member(answer: &HttpAnswer, name: &str) -> Value {
+fn member(answer: &HttpResponse, name: &str) -> Value {
     answer.json().and_then(|body| body.get(name).cloned()).unwrap_or_default()
 }
 

@@ -6,17 +6,19 @@ use jiff::fmt::rfc2822;
 use crate::manager::config::kinds::Email;
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Step, done, refused};
+use super::exchange::{ReceiverResponse, Step, done, refused};
 use super::mail::{Encryption, Login, Mail, addresses, alternatives, header};
 use super::texts::Texts;
 
 /// Sends the email, then reports its outcome. Every server or network error is retried, because even a full mailbox may have room later.
-pub fn step(email: &Email, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(email: &Email, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     match answers.first() {
         None => Ok(Step::Mail(Box::new(mail(email, texts)?))),
-        Some(Answer::MailTaken) => Ok(done()),
-        Some(Answer::NoAnswer(cause) | Answer::MailRefused(cause)) => Err(Outcome::Retry { cause: cause.clone(), after_ms: None }),
-        Some(Answer::Http(_)) => Err(refused("a request's answer came for a mail")),
+        Some(ReceiverResponse::MailTaken) => Ok(done()),
+        Some(ReceiverResponse::NoAnswer(cause) | ReceiverResponse::MailRefused(cause)) => {
+            Err(Outcome::Retry { cause: cause.clone(), after_ms: None })
+        }
+        Some(ReceiverResponse::Http(_)) => Err(refused("a request's answer came for a mail")),
     }
 }
 

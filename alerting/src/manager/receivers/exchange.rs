@@ -77,8 +77,8 @@ impl Request {
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    Http(HttpAnswer),
+pub enum ReceiverResponse {
+    Http(HttpResponse),
     /// No response: a connection error, a TLS error or a timeout. The message must not contain the URL.
     NoAnswer(String),
     /// The mail server accepted the email.
@@ -89,14 +89,14 @@ pub enum Answer {
 
 /// An HTTP response. The body may be truncated at the driver's limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HttpAnswer {
+pub struct HttpResponse {
     pub status: u16,
     /// Header names are in lower case.
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
 
-impl HttpAnswer {
+impl HttpResponse {
     pub fn json(&self) -> Option<Value> {
         serde_json::from_slice(&self.body).ok()
     }
@@ -113,13 +113,13 @@ impl HttpAnswer {
     }
 }
 
-impl Answer {
+impl ReceiverResponse {
     /// The response, if it is a success. Connection errors, 5xx and the statuses in `also_retried` are retried; any other failure is final.
-    pub fn success(&self, also_retried: &[u16]) -> Result<&HttpAnswer, Outcome> {
+    pub fn success(&self, also_retried: &[u16]) -> Result<&HttpResponse, Outcome> {
         let answer = match self {
-            Answer::Http(answer) => answer,
-            Answer::NoAnswer(cause) => return Err(Outcome::Retry { cause: cause.clone(), after_ms: None }),
-            Answer::MailTaken | Answer::MailRefused(_) => return Err(refused("a mail's answer came for a request")),
+            ReceiverResponse::Http(answer) => answer,
+            ReceiverResponse::NoAnswer(cause) => return Err(Outcome::Retry { cause: cause.clone(), after_ms: None }),
+            ReceiverResponse::MailTaken | ReceiverResponse::MailRefused(_) => return Err(refused("a mail's answer came for a request")),
         };
         if answer.status / 100 == 2 {
             return Ok(answer);
@@ -175,9 +175,9 @@ pub fn cut_bytes(text: &str, max: usize) -> String {
 mod tests {
     use super::*;
 
-    fn answer(status: u16) -> Answer {
+    fn answer(status: u16) -> ReceiverResponse {
         let headers = BTreeMap::from([("retry-after".to_owned(), "7".to_owned())]);
-        Answer::Http(HttpAnswer { status, headers, body: b"why".to_vec() })
+        ReceiverResponse::Http(HttpResponse { status, headers, body: b"why".to_vec() })
     }
 
     #[test]
@@ -188,7 +188,7 @@ mod tests {
         assert!(matches!(answer(429).success(&[]), Err(Outcome::Refused { .. })));
         assert!(matches!(answer(429).success(&[429]), Err(Outcome::Retry { .. })));
         assert!(matches!(answer(302).success(&[]), Err(Outcome::Refused { .. })));
-        assert!(matches!(Answer::NoAnswer("timeout".to_owned()).success(&[]), Err(Outcome::Retry { .. })));
+        assert!(matches!(ReceiverResponse::NoAnswer("timeout".to_owned()).success(&[]), Err(Outcome::Retry { .. })));
     }
 
     #[test]

@@ -6,14 +6,14 @@ use crate::manager::config::services::Jira;
 use crate::manager::config::url::{Url, path_escape};
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, HttpAnswer, Request, Step, cut_characters, done, refused};
+use super::exchange::{HttpResponse, ReceiverResponse, Request, Step, cut_characters, done, refused};
 use super::texts::Texts;
 
 const SUMMARY_CHARACTERS_MAX: usize = 255;
 const DESCRIPTION_CHARACTERS_MAX: usize = 32_767;
 
 /// Search for the issue, create or update it, then look up the transition by name and apply it.
-pub fn step(jira: &Jira, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(jira: &Jira, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     let url = jira.api_url.as_ref().ok_or_else(|| refused("api_url missing"))?;
     let is_firing = texts.notification.is_firing();
     let Some((search, answers)) = answers.split_first() else {
@@ -53,8 +53,8 @@ fn request(method: &'static str, url: &str, body: &Value) -> Step {
 }
 
 /// Without a response it is unknown whether the issue was created, and a retry could create a second one. The next flush searches again.
-fn success(answer: &Answer) -> Result<&HttpAnswer, Outcome> {
-    if let Answer::NoAnswer(cause) = answer {
+fn success(answer: &ReceiverResponse) -> Result<&HttpResponse, Outcome> {
+    if let ReceiverResponse::NoAnswer(cause) = answer {
         return Err(refused(cause.clone()));
     }
     answer.success(&[429])

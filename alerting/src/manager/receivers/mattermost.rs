@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 use crate::manager::config::chat::{Field, Mattermost, MattermostAttachment, MattermostPriority};
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, cut_characters, done, refused, without_empty};
+use super::exchange::{ReceiverResponse, Request, Step, cut_characters, done, refused, without_empty};
 use super::texts::Texts;
 
 const TEXT_CHARACTERS_MAX: usize = 16_383;
 
-pub fn step(mattermost: &Mattermost, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(mattermost: &Mattermost, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }

@@ -6,14 +6,14 @@ use crate::manager::config::kinds::{Discord, Pushover, Telegram, Webex};
 use crate::manager::config::url::Url;
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, cut_bytes, cut_characters, done, refused, without_empty};
+use super::exchange::{ReceiverResponse, Request, Step, cut_bytes, cut_characters, done, refused, without_empty};
 use super::texts::Texts;
 
 const TELEGRAM_CHARACTERS_MAX: usize = 4096;
 const PUSHOVER_URL: &str = "https://api.pushover.net/1/messages.json";
 const WEBEX_BYTES_MAX: usize = 7439;
 
-pub fn discord(discord: &Discord, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn discord(discord: &Discord, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }
@@ -29,7 +29,7 @@ pub fn discord(discord: &Discord, texts: &Texts, answers: &[Answer]) -> Result<S
 }
 
 /// Every Telegram error is retried, because the most frequent one is rate limiting.
-pub fn telegram(telegram: &Telegram, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn telegram(telegram: &Telegram, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done()).map_err(|outcome| retried(outcome, answer));
     }
@@ -58,8 +58,8 @@ pub fn telegram(telegram: &Telegram, texts: &Texts, answers: &[Answer]) -> Resul
 }
 
 /// Telegram gives the retry delay in seconds in the body.
-fn retried(outcome: Outcome, answer: &Answer) -> Outcome {
-    let Answer::Http(answer) = answer else { return outcome };
+fn retried(outcome: Outcome, answer: &ReceiverResponse) -> Outcome {
+    let ReceiverResponse::Http(answer) = answer else { return outcome };
     let seconds =
         answer.json().and_then(|body| body["parameters"]["retry_after"].as_i64()).filter(|seconds| (0..=86_400).contains(seconds));
     let cause = match outcome {
@@ -69,7 +69,7 @@ fn retried(outcome: Outcome, answer: &Answer) -> Outcome {
     Outcome::Retry { cause, after_ms: seconds.map(|seconds| seconds * 1000) }
 }
 
-pub fn pushover(pushover: &Pushover, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn pushover(pushover: &Pushover, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }
@@ -98,7 +98,7 @@ pub fn pushover(pushover: &Pushover, texts: &Texts, answers: &[Answer]) -> Resul
     Ok(Step::Request(Request::new("POST", url.as_str())))
 }
 
-pub fn webex(webex: &Webex, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn webex(webex: &Webex, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }

@@ -30,14 +30,14 @@ use super::flush::Outcome;
 use super::notification::Notification;
 use crate::template;
 
-use self::exchange::{Answer, IDEMPOTENCY_HEADER, Step};
+use self::exchange::{IDEMPOTENCY_HEADER, ReceiverResponse, Step};
 use self::texts::{ReadFile, TEMPLATE_FAILED, Texts};
 
 /// The next step of a notification, given the responses to the previous steps.
 ///
 /// A message about thousands of alerts may be too large. It is then rendered for half of them, or a quarter, and reports how many are
 /// omitted. [`Step::DefaultText`] is returned at most once: never for a notification that already uses the default text.
-pub fn step(notification: &Notification, answers: &[Answer], read_file: ReadFile) -> Step {
+pub fn step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Step {
     let Some(fault) = &notification.text_fault else {
         return match step_that_fits(notification, answers, read_file) {
             Step::End(Outcome::Refused { cause }) if cause.starts_with(TEMPLATE_FAILED) => Step::DefaultText(cause),
@@ -48,7 +48,7 @@ pub fn step(notification: &Notification, answers: &[Answer], read_file: ReadFile
     step_that_fits(&Notification { settings, ..notification.clone() }, answers, read_file)
 }
 
-fn step_that_fits(notification: &Notification, answers: &[Answer], read_file: ReadFile) -> Step {
+fn step_that_fits(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Step {
     let mut alerts = notification.alerts.len();
     let mut next_step = next(&Texts::new(notification, read_file), answers);
     while alerts > 1 && matches!(&next_step, Err(Outcome::Refused { cause }) if template::is_too_large(cause)) {
@@ -58,7 +58,7 @@ fn step_that_fits(notification: &Notification, answers: &[Answer], read_file: Re
     next_step.unwrap_or_else(Step::End)
 }
 
-fn next(texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+fn next(texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     let settings = &texts.notification.settings;
     let Some(http) = settings.http() else { return step_of_kind(settings, texts, answers) };
     let mut headers = texts.http_headers(http)?;
@@ -72,7 +72,7 @@ fn next(texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
     Ok(Step::Request(request.with_header(IDEMPOTENCY_HEADER, texts.notification.key())))
 }
 
-fn step_of_kind(settings: &Settings, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+fn step_of_kind(settings: &Settings, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(fault) = default_text::refused_content(texts.notification, answers) {
         return Ok(Step::DefaultText(fault));
     }

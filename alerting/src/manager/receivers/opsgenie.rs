@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 use crate::manager::config::services::OpsGenie;
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, cut_characters, done, refused, without_empty};
+use super::exchange::{ReceiverResponse, Request, Step, cut_characters, done, refused, without_empty};
 use super::texts::Texts;
 
 const MESSAGE_CHARACTERS_MAX: usize = 130;
 
 /// Creates the alert and then, with `update_alerts`, updates its texts, which Opsgenie ignores in a repeated creation.
-pub fn step(opsgenie: &OpsGenie, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(opsgenie: &OpsGenie, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.last() {
         answer.success(&[429])?;
     }

@@ -6,14 +6,14 @@ use crate::manager::config::services::PagerDuty;
 use crate::manager::config::url::Url;
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, cut_characters, done, refused, without_empty};
+use super::exchange::{ReceiverResponse, Request, Step, cut_characters, done, refused, without_empty};
 use super::texts::Texts;
 
 const EVENT_BYTES_MAX: usize = 512_000;
 const SUMMARY_CHARACTERS_MAX: usize = 1024;
 const V1_URL: &str = "https://events.pagerduty.com/generic/2010-04-15/create_event.json";
 
-pub fn step(pagerduty: &PagerDuty, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(pagerduty: &PagerDuty, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     let is_v1 = !pagerduty.service_key.is_empty() || !pagerduty.service_key_file.is_empty();
     if let Some(answer) = answers.first() {
         // Rate limiting: 403 in version 1, 429 in version 2.

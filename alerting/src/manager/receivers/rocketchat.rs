@@ -5,12 +5,12 @@ use serde_json::json;
 use crate::manager::config::chat::RocketChat;
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, cut_characters, done, refused, without_empty};
+use super::exchange::{ReceiverResponse, Request, Step, cut_characters, done, refused, without_empty};
 use super::texts::Texts;
 
 const TITLE_CHARACTERS_MAX: usize = 1024;
 
-pub fn step(rocketchat: &RocketChat, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(rocketchat: &RocketChat, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         let answer = answer.success(&[])?;
         let Some(body) = answer.json() else {

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use crate::manager::config::chat::{Slack, SlackAction};
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, HttpAnswer, Request, Step, cut_characters, refused, without_empty};
+use super::exchange::{HttpResponse, ReceiverResponse, Request, Step, cut_characters, refused, without_empty};
 use super::texts::Texts;
 
 const TITLE_CHARACTERS_MAX: usize = 1024;
 const UPDATE_URL: &str = "https://slack.com/api/chat.update";
 
-pub fn step(slack: &Slack, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(slack: &Slack, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return Ok(Step::End(Outcome::Done { memory: posted(answer.success(&[])?)? }));
     }
@@ -92,7 +92,7 @@ fn button(action: &SlackAction, texts: &Texts) -> Result<Value, Outcome> {
 
 /// Slack reports errors with status 200. A webhook returns `ok`; the API returns JSON that identifies the message, so that it can be
 /// updated.
-fn posted(answer: &HttpAnswer) -> Result<BTreeMap<String, String>, Outcome> {
+fn posted(answer: &HttpResponse) -> Result<BTreeMap<String, String>, Outcome> {
     let is_json = answer.headers.get("content-type").is_some_and(|kind| kind.starts_with("application/json"));
     if !is_json {
         let taken = answer.body == b"ok";

@@ -4,7 +4,7 @@ use crate::manager::config::services::Sns;
 use crate::manager::config::url::query_escape;
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, done, refused};
+use super::exchange::{ReceiverResponse, Request, Step, done, refused};
 use super::sigv4::{Credentials, sign};
 use super::texts::Texts;
 
@@ -14,7 +14,7 @@ const SMS_BYTES_MAX: usize = 1600;
 const SUBJECT_CHARACTERS_MAX: usize = 99;
 
 /// Sends the signed message. With `role_arn` it first requests the role's credentials.
-pub fn step(sns: &Sns, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(sns: &Sns, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     let now_ms = texts.notification.world.now_ms;
     let region = region(sns, texts)?;
     let own = &sns.sigv4;
@@ -99,7 +99,7 @@ fn parameters(sns: &Sns, texts: &Texts) -> Result<Vec<(String, String)>, Outcome
 }
 
 /// Extracts the credentials from the XML response to `AssumeRole`.
-fn role_credentials(answer: &Answer) -> Result<Credentials, Outcome> {
+fn role_credentials(answer: &ReceiverResponse) -> Result<Credentials, Outcome> {
     let body = String::from_utf8_lossy(&answer.success(&[])?.body).into_owned();
     let element = |name: &str| {
         let begin = body.find(&format!("<{name}>"))? + name.len() + 2;

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use crate::manager::config::kinds::{MsTeams, MsTeamsV2};
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, done};
+use super::exchange::{ReceiverResponse, Request, Step, done};
 use super::texts::Texts;
 
-pub fn step(teams: &MsTeams, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(teams: &MsTeams, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }
@@ -24,7 +24,7 @@ pub fn step(teams: &MsTeams, texts: &Texts, answers: &[Answer]) -> Result<Step, 
     Ok(Step::Request(Request::json("POST", url, &body)))
 }
 
-pub fn step_v2(teams: &MsTeamsV2, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step_v2(teams: &MsTeamsV2, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }

@@ -6,12 +6,12 @@ use crate::manager::config::services::VictorOps;
 use crate::manager::config::url::path_escape;
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, cut_characters, done, refused};
+use super::exchange::{ReceiverResponse, Request, Step, cut_characters, done, refused};
 use super::texts::Texts;
 
 const MESSAGE_CHARACTERS_MAX: usize = 20_480;
 
-pub fn step(victorops: &VictorOps, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(victorops: &VictorOps, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }

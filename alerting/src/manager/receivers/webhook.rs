@@ -9,13 +9,13 @@ use crate::manager::config::url::Url;
 use crate::manager::flush::Outcome;
 use crate::manager::notification::NotifiedAlert;
 
-use super::exchange::{Answer, Request, Step, done, refused};
+use super::exchange::{ReceiverResponse, Request, Step, done, refused};
 use super::texts::Texts;
 
 /// The size limit of incident.io.
 const INCIDENTIO_BYTES_MAX: usize = 512 << 10;
 
-pub fn step(webhook: &Webhook, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(webhook: &Webhook, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }
@@ -31,7 +31,7 @@ pub fn step(webhook: &Webhook, texts: &Texts, answers: &[Answer]) -> Result<Step
     Ok(Step::Request(request.with_timeout(webhook.timeout.0)))
 }
 
-pub fn step_incidentio(incidentio: &IncidentIo, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step_incidentio(incidentio: &IncidentIo, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     if let Some(answer) = answers.first() {
         return answer.success(&[429]).map(|_| done());
     }

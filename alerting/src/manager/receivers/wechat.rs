@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::manager::config::kinds::WeChat;
 use crate::manager::flush::Outcome;
 
-use super::exchange::{Answer, Request, Step, done, refused};
+use super::exchange::{ReceiverResponse, Request, Step, done, refused};
 use super::texts::Texts;
 
 /// How long a token is valid.
@@ -14,7 +14,7 @@ const TOKEN_MS: i64 = 2 * 3_600_000;
 const TOKEN_OVER: i64 = 42_001;
 
 /// Gets a token and sends the message. If the token has expired, repeats both once.
-pub fn step(wechat: &WeChat, texts: &Texts, answers: &[Answer]) -> Result<Step, Outcome> {
+pub fn step(wechat: &WeChat, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     match answers {
         [] => token_request(wechat, texts, TOKEN_MS),
         [token] | [_, _, token] => message_request(wechat, texts, token),
@@ -39,7 +39,7 @@ fn token_request(wechat: &WeChat, texts: &Texts, reusable_ms: i64) -> Result<Ste
     Ok(Step::Request(Request { reusable_ms, ..Request::new("GET", url.as_str()) }))
 }
 
-fn message_request(wechat: &WeChat, texts: &Texts, token: &Answer) -> Result<Step, Outcome> {
+fn message_request(wechat: &WeChat, texts: &Texts, token: &ReceiverResponse) -> Result<Step, Outcome> {
     let answer = token.success(&[])?.json().unwrap_or_default();
     let token = answer["access_token"].as_str().filter(|token| !token.is_empty());
     let token = token.ok_or_else(|| refused(format!("invalid APISecret for CorpID: {}", wechat.corp_id)))?;
@@ -57,13 +57,13 @@ fn message_request(wechat: &WeChat, texts: &Texts, token: &Answer) -> Result<Ste
 }
 
 /// WeChat reports errors with status 200 and a code. Any other status is retried.
-fn code(answer: &Answer) -> Result<(i64, String), Outcome> {
+fn code(answer: &ReceiverResponse) -> Result<(i64, String), Outcome> {
     let retry = |cause: String| Outcome::Retry { cause, after_ms: None };
     let answer = match answer {
-        Answer::Http(answer) if answer.status == 200 => answer,
-        Answer::Http(answer) => return Err(retry(format!("unexpected status code {}", answer.status))),
-        Answer::NoAnswer(cause) => return Err(retry(cause.clone())),
-        Answer::MailTaken | Answer::MailRefused(_) => return Err(refused("a mail's answer came for a request")),
+        ReceiverResponse::Http(answer) if answer.status == 200 => answer,
+        ReceiverResponse::Http(answer) => return Err(retry(format!("unexpected status code {}", answer.status))),
+        ReceiverResponse::NoAnswer(cause) => return Err(retry(cause.clone())),
+        ReceiverResponse::MailTaken | ReceiverResponse::MailRefused(_) => return Err(refused("a mail's answer came for a request")),
     };
     let body = answer.json().ok_or_else(|| retry(format!("could not read the answer {}", answer.shown())))?;
     Ok((body["errcode"].as_i64().unwrap_or(0), body["errmsg"].as_str().unwrap_or_default().to_owned()))

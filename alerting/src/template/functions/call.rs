@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::template::context::{Context, Work};
-use crate::template::value::{LabelSet, Value};
+use crate::template::value::{TemplateLabels, Value};
 
 /// A template function. Its error is reported with the position of the call.
 pub type Function = fn(&Call<'_>) -> Result<Value, String>;
@@ -76,7 +76,7 @@ pub fn texts(value: &Value) -> Result<Vec<Arc<str>>, String> {
 }
 
 /// The texts of a map or label set.
-pub fn label_set(value: &Value) -> Option<&LabelSet> {
+pub fn label_set(value: &Value) -> Option<&TemplateLabels> {
     match value {
         Value::TextMap(set) | Value::LabelSet(set) => Some(set),
         _ => None,

@@ -10,7 +10,7 @@ use super::call::{Call, Function, text, wrong_type};
 use super::numbers;
 use super::text::{Rest, matches, replace_all, safe_html, title, to_lower, to_upper};
 use crate::template::escape::url_query;
-use crate::template::value::{Sample, Value};
+use crate::template::value::{TemplateSample, Value};
 
 pub const FUNCTIONS: [(&str, Function); 29] = [
     ("args", args),
@@ -76,7 +76,7 @@ fn query(call: &Call<'_>) -> Result<Value, String> {
     Ok(samples.collect::<Vec<Value>>().into())
 }
 
-fn sample(value: &Value) -> Result<&Sample, String> {
+fn sample(value: &Value) -> Result<&TemplateSample, String> {
     match value {
         Value::Sample(sample) => Ok(sample),
         _ => Err(wrong_type("*template.sample", value)),

@@ -9,7 +9,7 @@ use crate::prometheus_config::service_discovery::DockerSd;
 use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
-use super::limits::Room;
+use super::limits::DiscoveryBudget;
 
 /// The labels of each network by its id; `prefix` is that of the kind of discovery.
 pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String, Labels>, DiscoveryError> {
@@ -26,7 +26,7 @@ pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String
 }
 
 /// All containers as one group.
-pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut room: Room) -> Result<TargetGroup, DiscoveryError> {
+pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut room: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     let containers = parse_list(containers, "the list of containers")?;
     let networks = network_labels(networks, "__meta_docker_")?;
     let mut targets = Vec::new();

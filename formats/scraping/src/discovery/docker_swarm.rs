@@ -9,7 +9,7 @@ use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::docker::network_labels;
 use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
-use super::limits::Room;
+use super::limits::DiscoveryBudget;
 
 const PREFIX: &str = "__meta_dockerswarm_";
 const SOURCE: &str = "DockerSwarm";
@@ -84,7 +84,7 @@ fn tcp_ports(service: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Role `services`: each published port at each virtual address.
-pub fn services(port: u16, services: &[u8], networks: &[u8], mut room: Room) -> Result<TargetGroup, DiscoveryError> {
+pub fn services(port: u16, services: &[u8], networks: &[u8], mut room: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     let networks = network_labels(networks, PREFIX)?;
     let mut targets = Vec::new();
     for service in &parse_list(services, "the list of services")? {
@@ -114,7 +114,7 @@ pub fn tasks(
     services: &[u8],
     nodes: &[u8],
     networks: &[u8],
-    mut room: Room,
+    mut room: DiscoveryBudget,
 ) -> Result<TargetGroup, DiscoveryError> {
     let networks = network_labels(networks, PREFIX)?;
     let services = by_id(parse_list(services, "the list of services")?);

@@ -11,14 +11,14 @@ const OBJECT_BYTES: usize = 640;
 
 /// A memory budget.
 #[derive(Clone, Copy, Debug)]
-pub struct Room {
+pub struct DiscoveryBudget {
     bytes_max: usize,
     taken: usize,
 }
 
-impl Room {
-    pub fn new(bytes_max: usize) -> Room {
-        Room { bytes_max, taken: 0 }
+impl DiscoveryBudget {
+    pub fn new(bytes_max: usize) -> DiscoveryBudget {
+        DiscoveryBudget { bytes_max, taken: 0 }
     }
 
     /// The size limit of a response, in bytes.

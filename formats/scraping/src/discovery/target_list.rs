@@ -9,10 +9,10 @@ use serde_json::Value;
 use crate::target_group::TargetGroup;
 
 use super::json::{DiscoveryError, list, parse};
-use super::limits::Room;
+use super::limits::DiscoveryBudget;
 
 /// Parses a file as JSON or YAML, by its extension. Also fails if its targets do not fit into `room`.
-pub fn read_file(path: &str, text: &str, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
+pub fn read_file(path: &str, text: &str, mut room: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
     const LABEL: &str = "__meta_filepath";
     if path.rsplit('.').next().is_some_and(|ending| ending.eq_ignore_ascii_case("json")) {
         return from_json(text.as_bytes(), path, LABEL, room);
@@ -26,7 +26,7 @@ pub fn read_file(path: &str, text: &str, mut room: Room) -> Result<Vec<TargetGro
 
 /// Parses a server's response. Its `Content-Type` must be `application/json`; see [`check_content_type`]. Also fails if its targets do not
 /// fit into `room`.
-pub fn read_answer(url: &str, body: &[u8], room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
+pub fn read_answer(url: &str, body: &[u8], room: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
     from_json(body, url, "__meta_url", room)
 }
 
@@ -45,7 +45,7 @@ fn named(mut group: TargetGroup, number: usize, place: &str, label: &str) -> Tar
     group
 }
 
-fn from_json(body: &[u8], place: &str, label: &str, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
+fn from_json(body: &[u8], place: &str, label: &str, mut room: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
     room.check_json(body)?;
     let tree = parse(body, place)?;
     let elements = tree.as_array().ok_or_else(|| DiscoveryError(format!("{place} is not a list of groups")))?;

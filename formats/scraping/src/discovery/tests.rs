@@ -10,11 +10,11 @@ use crate::prometheus_config::service_discovery::DockerSd;
 use crate::target_group::ADDRESS;
 
 use super::kubernetes::{Change, Cluster, Kind};
-use super::limits::Room;
+use super::limits::DiscoveryBudget;
 use super::*;
 
-fn ample() -> Room {
-    Room::new(256 << 20)
+fn ample() -> DiscoveryBudget {
+    DiscoveryBudget::new(256 << 20)
 }
 
 /// Checks some labels of a target; the names are given without their prefix.

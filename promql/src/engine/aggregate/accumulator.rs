@@ -36,19 +36,19 @@ pub(super) enum Floats {
     Group(Vec<f64>),
     Min(Vec<f64>),
     Max(Vec<f64>),
-    Variance(Vec<Spread>),
+    Variance(Vec<RunningVariance>),
     Values(Vec<Vec<f64>>),
 }
 
 /// Welford's running variance.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Spread {
+pub(super) struct RunningVariance {
     pub count: f64,
     pub mean: f64,
     pub squares: f64,
 }
 
-impl Spread {
+impl RunningVariance {
     fn add(&mut self, value: f64) {
         self.count += 1.0;
         if self.count == 1.0 {
@@ -61,7 +61,7 @@ impl Spread {
         self.squares += delta * (value - self.mean);
     }
 
-    fn merge(&mut self, other: Spread) {
+    fn merge(&mut self, other: RunningVariance) {
         if self.count == 0.0 || other.count == 0.0 {
             *self = if self.count == 0.0 { other } else { *self };
             return;
@@ -90,7 +90,7 @@ impl Accumulator {
             AggregateOp::Count => Floats::Count(vec![0.0; steps]),
             AggregateOp::Min => Floats::Min(vec![ABSENT; steps]),
             AggregateOp::Max => Floats::Max(vec![ABSENT; steps]),
-            AggregateOp::Stddev | AggregateOp::Stdvar => Floats::Variance(vec![Spread::default(); steps]),
+            AggregateOp::Stddev | AggregateOp::Stdvar => Floats::Variance(vec![RunningVariance::default(); steps]),
             AggregateOp::Quantile => Floats::Values(vec![Vec::new(); steps]),
             _ => Floats::Group(vec![ABSENT; steps]),
         };
@@ -114,7 +114,7 @@ impl Accumulator {
         let floats = match &self.floats {
             Floats::Sum(sums, _) => sums.len() * 2 * size_of::<f64>(),
             Floats::Mean(means) => means.len() * size_of::<Option<Mean>>(),
-            Floats::Variance(spreads) => spreads.len() * size_of::<Spread>(),
+            Floats::Variance(spreads) => spreads.len() * size_of::<RunningVariance>(),
             Floats::Values(lists) => lists.len() * size_of::<Vec<f64>>() + self.values_held * size_of::<f64>(),
             Floats::Count(_) | Floats::Group(_) | Floats::Min(_) | Floats::Max(_) => self.values() * size_of::<f64>(),
         };
@@ -273,7 +273,7 @@ impl Accumulator {
     }
 }
 
-impl Spread {
+impl RunningVariance {
     fn value(self, op: AggregateOp) -> f64 {
         if self.count == 0.0 {
             return ABSENT;

@@ -4,7 +4,7 @@
 use super::super::column::{ABSENT, is_absent};
 use super::super::functions::{HistogramMean, HistogramSum, Mean};
 use super::super::wire::{Malformed, Reader, Wire, Writer, put_floats, take_floats};
-use super::accumulator::{Accumulator, Floats, Spread};
+use super::accumulator::{Accumulator, Floats, RunningVariance};
 use super::histogram_total::HistogramTotal;
 use crate::operator::AggregateOp;
 
@@ -60,7 +60,7 @@ impl Accumulator {
                 let (counts, means) = (take_floats(steps, from)?, take_floats(steps, from)?);
                 let squares = take_floats(steps, from)?;
                 let parts = counts.into_iter().zip(means).zip(squares);
-                *spreads = parts.map(|((count, mean), squares)| Spread { count, mean, squares }).collect();
+                *spreads = parts.map(|((count, mean), squares)| RunningVariance { count, mean, squares }).collect();
             }
             Floats::Values(_) => {}
         }

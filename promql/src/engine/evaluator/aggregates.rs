@@ -14,7 +14,7 @@ use super::super::notes::Notes;
 use super::super::plan::{Aggregate, Node, Text};
 use super::super::same_labels;
 use super::super::wire::Malformed;
-use super::sink::{Offer, PartOptions, Sink, columns_into};
+use super::sink::{PartOptions, Pushdown, Sink, columns_into};
 use super::{Charge, Evaluator, Vector};
 use crate::annotations::AnnotationKind;
 use crate::ast::{Grouping, GroupingMode};
@@ -84,10 +84,10 @@ impl<'a> Evaluator<'a> {
         };
         let absorb_columns = columns_into(&push);
         let offer = if is_mergeable(aggregate.op) {
-            subplan.map(|subplan| Offer { subplan, op: Some(aggregate.op), absorb: &absorb_groups })
+            subplan.map(|subplan| Pushdown { subplan, op: Some(aggregate.op), absorb: &absorb_groups })
         } else {
             let series = subplan.and_then(|_| self.offer_of_columns(&aggregate.child, grid));
-            series.map(|subplan| Offer { subplan, op: None, absorb: &absorb_columns })
+            series.map(|subplan| Pushdown { subplan, op: None, absorb: &absorb_columns })
         };
         let labels = labels_of_groups(&aggregate.grouping);
         let sink = Sink { parts: PartOptions { new: &new, offer: offer.as_ref(), labels: labels.as_ref() }, push: &push };
@@ -116,7 +116,7 @@ impl<'a> Evaluator<'a> {
             let Frame::Columns(columns) = frame else { return Err(Malformed("counts were expected").into()) };
             columns.into_iter().try_for_each(|column| counts.absorb(column, charge))
         };
-        let offer = subplan.map(|subplan| Offer { subplan, op: None, absorb: &absorb });
+        let offer = subplan.map(|subplan| Pushdown { subplan, op: None, absorb: &absorb });
         let labels = labels_of_groups(&aggregate.grouping);
         let sink = Sink { parts: PartOptions { new: &new, offer: offer.as_ref(), labels: labels.as_ref() }, push: &push };
         let mut parts = self.fold(&aggregate.child, grid, &sink, notes)?.into_iter();

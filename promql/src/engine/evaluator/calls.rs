@@ -6,14 +6,14 @@ use super::super::column::{Column, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::functions::absent::{absence, labels_of_matchers, mark_present};
 use super::super::functions::elementwise::part_of_step_times;
-use super::super::functions::histogram_calls::{Histograms, Naming, Question};
+use super::super::functions::histogram_calls::{HistogramFunction, Histograms, Naming};
 use super::super::functions::label_calls::{LabelJoin, LabelReplacement};
 use super::super::functions::sorting::{sort_by_label, sort_by_value};
 use super::super::grid::Grid;
 use super::super::notes::Notes;
 use super::super::plan::{Argument, Call, Node, RangeCall, Text};
 use super::super::same_labels;
-use super::sink::{Offer, PartOptions, Sink, columns_into};
+use super::sink::{PartOptions, Pushdown, Sink, columns_into};
 use super::{Charge, Evaluator, Vector};
 use crate::annotations::AnnotationKind;
 use crate::function_signatures::Function;
@@ -44,13 +44,13 @@ impl<'a> Evaluator<'a> {
             (Function::HistogramQuantile, [quantile, vector]) => {
                 let _held = self.budget.hold_numbers(grid.steps, 1)?;
                 let quantiles = self.quantiles(quantile, grid, notes)?;
-                self.histogram_call(&Question::Quantile(&quantiles), vector, grid, notes)
+                self.histogram_call(&HistogramFunction::Quantile(&quantiles), vector, grid, notes)
             }
             (Function::HistogramFraction, [lower, upper, vector]) => {
                 let _held = self.budget.hold_numbers(grid.steps, 2)?;
                 let lower = self.scalar(&lower.node, grid, notes)?;
                 let upper = self.scalar(&upper.node, grid, notes)?;
-                self.histogram_call(&Question::Fraction { lower: &lower, upper: &upper }, vector, grid, notes)
+                self.histogram_call(&HistogramFunction::Fraction { lower: &lower, upper: &upper }, vector, grid, notes)
             }
             (Function::HistogramQuantiles, [vector, label, quantiles @ ..]) => {
                 self.histogram_quantiles(vector, &text(label)?.value, quantiles, grid, notes)
@@ -142,7 +142,7 @@ impl<'a> Evaluator<'a> {
         };
         let new = || vec![false; grid.steps];
         let absorb = columns_into(&push);
-        let offer = self.offer_of_columns(node, grid).map(|subplan| Offer { subplan, op: None, absorb: &absorb });
+        let offer = self.offer_of_columns(node, grid).map(|subplan| Pushdown { subplan, op: None, absorb: &absorb });
         let sink = Sink { parts: PartOptions { new: &new, offer: offer.as_ref(), labels: None }, push: &push };
         let parts = fold(&sink)?;
         Ok((0..grid.steps).map(|step| parts.iter().any(|present| present[step])).collect())
@@ -158,7 +158,13 @@ impl<'a> Evaluator<'a> {
         Ok(quantiles)
     }
 
-    fn histogram_call(&self, question: &Question, vector: &Argument, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
+    fn histogram_call(
+        &self,
+        question: &HistogramFunction,
+        vector: &Argument,
+        grid: &Grid,
+        notes: &mut Notes,
+    ) -> Result<Vector<'a>, QueryError> {
         let given = self.vector(&vector.node, grid, notes)?;
         let histograms = Histograms::gather(&given.columns, vector.position, self.naming(), notes);
         let answers = histograms.answer(question, grid, self.budget, notes)?;
@@ -181,7 +187,7 @@ impl<'a> Evaluator<'a> {
         let (mut answers, mut charge) = (Vec::new(), self.budget.charge());
         for quantile in quantiles {
             let quantiles = self.quantiles(quantile, grid, notes)?;
-            for answer in histograms.answer(&Question::Quantile(&quantiles), grid, self.budget, notes)? {
+            for answer in histograms.answer(&HistogramFunction::Quantile(&quantiles), grid, self.budget, notes)? {
                 answers.append(&mut label_by_quantile(answer, label, &quantiles, &mut charge)?);
             }
         }

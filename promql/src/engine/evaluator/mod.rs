@@ -31,7 +31,7 @@ use super::options::EngineOptions;
 use super::plan::{EvaluationTimes, Node, VectorVector};
 use super::same_labels;
 use crate::subplan::{QueryText, Subplan};
-use sink::{Offer, PartOptions, Sink};
+use sink::{PartOptions, Pushdown, Sink};
 
 /// Evaluates the nodes of one query.
 pub struct Evaluator<'a> {
@@ -119,7 +119,7 @@ impl<'a> Evaluator<'a> {
             Ok(())
         };
         let absorb = sink::columns_into(&push);
-        let offer = offer.map(|subplan| Offer { subplan, op: None, absorb: &absorb });
+        let offer = offer.map(|subplan| Pushdown { subplan, op: None, absorb: &absorb });
         let sink = Sink { parts: PartOptions { new: &new, offer: offer.as_ref(), labels: None }, push: &push };
         let parts = self.fold_series(node, grid, &sink, notes)?;
         Ok(parts.into_iter().flat_map(|part| part.columns).collect())

@@ -25,7 +25,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 type Cursor<'p> = Box<dyn SeriesCursor + Send + 'p>;
 
 /// The shared state of one part.
-struct Place<S> {
+struct PartState<S> {
     outcome: Mutex<Outcome<S>>,
     changed: Condvar,
 }
@@ -88,9 +88,9 @@ pub(super) fn read<S: Send>(
 ) -> Result<Vec<(S, Notes)>, QueryError> {
     let new = |_: &Part| {
         let outcome = Outcome { turn: 0, state: Some((how.parts.new)()), notes: Notes::new(how.grid) };
-        Place { outcome: Mutex::new(outcome), changed: Condvar::new() }
+        PartState { outcome: Mutex::new(outcome), changed: Condvar::new() }
     };
-    let places: Vec<Place<S>> = parts.iter().map(new).collect();
+    let places: Vec<PartState<S>> = parts.iter().map(new).collect();
     let (slices, rest, workers) = (Vec::new(), VecDeque::new(), vec![0; places.len()]);
     let series: usize = parts.iter().filter_map(Part::series_left).sum();
     let slice_series = series.div_ceil(threads * SLICES_A_THREAD).max(slice_series_min).min(evaluator.options.slice_series).max(1);
@@ -137,7 +137,7 @@ pub(super) fn read<S: Send>(
     Ok(outcomes.map(|outcome| (outcome.state.expect("a part that was read"), outcome.notes)).collect())
 }
 
-fn read_part<S>(evaluator: &Evaluator, part: Part, place: &Place<S>, how: &Reading<S>) -> Result<(), QueryError> {
+fn read_part<S>(evaluator: &Evaluator, part: Part, place: &PartState<S>, how: &Reading<S>) -> Result<(), QueryError> {
     let Outcome { state, notes, .. } = &mut *lock(&place.outcome);
     if let Some(before) = state.take() {
         *state = Some(evaluator.read(part, how, before, notes)?);
@@ -150,7 +150,7 @@ fn read_slice<'p, S>(
     evaluator: &Evaluator,
     mut cursor: Cursor<'p>,
     number: usize,
-    place: &Place<S>,
+    place: &PartState<S>,
     held: &mut Vec<Column>,
     how: &Reading<S>,
 ) -> Result<(), QueryError> {
@@ -202,7 +202,7 @@ fn hand_over<'o, S>(
     evaluator: &Evaluator,
     columns: &mut [Column],
     number: usize,
-    place: &'o Place<S>,
+    place: &'o PartState<S>,
     take: Push<S>,
     notes: &mut Notes,
     how: &Reading<S>,

@@ -12,7 +12,7 @@ use super::super::grid::Grid;
 use super::super::histogram_stats::drop_buckets;
 use super::super::notes::Notes;
 use super::super::wire::Malformed;
-use super::sink::{Offer, PartOptions, Push};
+use super::sink::{PartOptions, Push, Pushdown};
 use super::{Charge, Evaluator};
 use crate::source::{Part, PartAnswer, PartFrame, SeriesBuffer, SeriesCursor};
 
@@ -58,7 +58,7 @@ impl Evaluator<'_> {
     fn read_answer<'p, S>(
         &self,
         mut answer: Box<dyn PartAnswer<'p> + Send + 'p>,
-        offer: &Offer<S>,
+        offer: &Pushdown<S>,
         mut state: S,
         how: &Reading<S>,
         notes: &mut Notes,

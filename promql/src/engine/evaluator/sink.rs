@@ -23,7 +23,7 @@ pub type Absorb<'s, S> = &'s (dyn Fn(&mut S, Frame, &mut Notes) -> Result<(), Qu
 pub struct PartOptions<'s, S> {
     /// Makes the state that each part begins with.
     pub new: &'s (dyn Fn() -> S + Sync),
-    pub offer: Option<&'s Offer<'s, S>>,
+    pub offer: Option<&'s Pushdown<'s, S>>,
     /// The labels that the query needs; `None` for all.
     pub labels: Option<&'s Arc<[Arc<str>]>>,
 }
@@ -44,7 +44,7 @@ pub struct Sink<'s, S> {
 
 /// A pushdown: what a part of the source may evaluate itself, and how its result is merged into the state. The result must be bit-identical
 /// whether or not a part accepts the offer.
-pub struct Offer<'s, S> {
+pub struct Pushdown<'s, S> {
     pub subplan: Subplan,
     /// The aggregation whose groups come back; None for series.
     pub op: Option<AggregateOp>,

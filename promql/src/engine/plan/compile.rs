@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::ast::{AggregateExpr, AtModifier, BinaryExpr, Call as CallExpr, Expr, MatrixSelector, Span, SubqueryExpr, VectorSelector};
+use crate::ast::{AggregateExpr, AtModifier, BinaryExpr, Call as CallExpr, Expr, MatrixSelector, SubqueryExpr, TimeSpan, VectorSelector};
 use crate::function_signatures::Function;
 use crate::matcher::Matcher;
 use crate::operator::{AggregateOp, BinaryOp, UnaryOp};
@@ -278,7 +278,7 @@ impl Compiler {
     /// Collects `@` and offset of the selectors whose series can reach the result, each together with the subqueries around it
     /// (`outer`) up to the innermost `@`.
     fn selector_times(&self, expr: &Expr, outer: (Option<i64>, i64), times: &mut Vec<(Option<i64>, i64)>) -> Result<(), QueryError> {
-        let within = |at: Option<AtModifier>, offset: &Span| {
+        let within = |at: Option<AtModifier>, offset: &TimeSpan| {
             let offset_ms = self.times.resolve(offset, Sign::Any)?;
             Ok::<_, QueryError>(if at.is_some() { (self.at_ms(at), offset_ms) } else { (outer.0, outer.1.saturating_add(offset_ms)) })
         };

@@ -1,6 +1,6 @@
 //! Evaluating duration expressions, which may use the step and the range of the query.
 
-use crate::ast::{DurationExpr, DurationKind, Span};
+use crate::ast::{DurationExpr, DurationKind, TimeSpan};
 use crate::operator::BinaryOp;
 use crate::position::PositionRange;
 
@@ -28,10 +28,10 @@ const SECONDS_MAX: f64 = 9_223_372_036.854_775;
 
 impl EvaluationTimes {
     /// The length of a span in milliseconds.
-    pub fn resolve(&self, span: &Span, sign: Sign) -> Result<i64, QueryError> {
+    pub fn resolve(&self, span: &TimeSpan, sign: Sign) -> Result<i64, QueryError> {
         let expr = match span {
-            Span::Millis(millis) => return Ok(*millis),
-            Span::Expr(expr) => expr,
+            TimeSpan::Millis(millis) => return Ok(*millis),
+            TimeSpan::Expr(expr) => expr,
         };
         let seconds = self.seconds(expr)?;
         if !seconds.is_finite() {

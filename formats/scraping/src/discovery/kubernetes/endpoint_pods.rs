@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::discovery::json::{MetaLabels, address, list, text};
-use crate::discovery::limits::Room;
+use crate::discovery::limits::DiscoveryBudget;
 use crate::labels::Labels;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
 use crate::target_group::ADDRESS;
@@ -22,14 +22,14 @@ pub struct EndpointPods<'c> {
     pub cluster: &'c Cluster,
     pub attach: &'c AttachMetadata,
     pub targets: Vec<Labels>,
-    room: Room,
+    room: DiscoveryBudget,
     /// Each pod with the ports that already are targets.
     seen: BTreeMap<String, (&'c Value, Vec<String>)>,
 }
 
 impl<'c> EndpointPods<'c> {
     pub fn new(cluster: &'c Cluster, attach: &'c AttachMetadata) -> Self {
-        EndpointPods { cluster, attach, targets: Vec::new(), room: Room::new(OBJECT_BYTES_MAX), seen: BTreeMap::new() }
+        EndpointPods { cluster, attach, targets: Vec::new(), room: DiscoveryBudget::new(OBJECT_BYTES_MAX), seen: BTreeMap::new() }
     }
 
     /// Adds the target of an endpoint. `reference` names the object behind it, `node` where it runs.

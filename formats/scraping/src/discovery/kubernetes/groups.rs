@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::discovery::json::{DiscoveryError, MetaLabels, text};
-use crate::discovery::limits::Room;
+use crate::discovery::limits::DiscoveryBudget;
 use crate::prometheus_config::kubernetes_sd::{AttachMetadata, KubernetesRole};
 use crate::target_group::TargetGroup;
 
@@ -44,7 +44,12 @@ pub fn kinds_needed(role: KubernetesRole, attach: &AttachMetadata) -> Vec<Kind> 
 
 impl Cluster {
     /// One group for each object of the role. Fails when they do not fit into `room`.
-    pub fn groups(&self, role: KubernetesRole, attach: &AttachMetadata, mut room: Room) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    pub fn groups(
+        &self,
+        role: KubernetesRole,
+        attach: &AttachMetadata,
+        mut room: DiscoveryBudget,
+    ) -> Result<Vec<TargetGroup>, DiscoveryError> {
         self.all(role.kind()).map(|object| room.admit(self.group(role, attach, object))).collect()
     }
 

@@ -13,14 +13,14 @@ pub struct ClassicBucket {
 
 /// How much counts had to be raised to be monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Mended {
+pub struct MonotonicityFix {
     pub bucket_min: f64,
     pub bucket_max: f64,
     pub difference_max: f64,
 }
 
 /// The `q`-quantile, interpolated linearly. `buckets` must not be empty; it is sorted and made monotonic in place.
-pub fn quantile(q: f64, buckets: &mut Vec<ClassicBucket>) -> (f64, Option<Mended>) {
+pub fn quantile(q: f64, buckets: &mut Vec<ClassicBucket>) -> (f64, Option<MonotonicityFix>) {
     if q.is_nan() {
         return (f64::NAN, None);
     }
@@ -109,8 +109,8 @@ fn sort_and_join(buckets: &mut Vec<ClassicBucket>) -> bool {
 }
 
 /// Ignores tiny differences and raises decreasing counts.
-fn mend(buckets: &mut [ClassicBucket]) -> Option<Mended> {
-    let mut mended: Option<Mended> = None;
+fn mend(buckets: &mut [ClassicBucket]) -> Option<MonotonicityFix> {
+    let mut mended: Option<MonotonicityFix> = None;
     let mut previous = buckets[0].count;
     for bucket in &mut buckets[1..] {
         if bucket.count == previous {
@@ -119,7 +119,8 @@ fn mend(buckets: &mut [ClassicBucket]) -> Option<Mended> {
         if almost_equal(previous, bucket.count) {
             bucket.count = previous;
         } else if bucket.count < previous {
-            let extent = mended.get_or_insert(Mended { bucket_min: f64::INFINITY, bucket_max: f64::NEG_INFINITY, difference_max: 0.0 });
+            let extent =
+                mended.get_or_insert(MonotonicityFix { bucket_min: f64::INFINITY, bucket_max: f64::NEG_INFINITY, difference_max: 0.0 });
             extent.bucket_min = extent.bucket_min.min(bucket.upper);
             extent.bucket_max = extent.bucket_max.max(bucket.upper);
             extent.difference_max = extent.difference_max.max(previous - bucket.count);
@@ -163,7 +164,7 @@ mod tests {
     fn falling_counts_are_raised() {
         let (value, mended) = quantile(0.5, &mut buckets(&[(1.0, 4.0), (2.0, 3.0), (4.0, 8.0), (f64::INFINITY, 8.0)]));
         assert_eq!(value, 1.0);
-        assert_eq!(mended, Some(Mended { bucket_min: 2.0, bucket_max: 2.0, difference_max: 1.0 }));
+        assert_eq!(mended, Some(MonotonicityFix { bucket_min: 2.0, bucket_max: 2.0, difference_max: 1.0 }));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use classic_histogram::ClassicBucket;
 const QUOTED_BYTES_MAX: usize = 16 << 10;
 
 /// What to compute for each histogram; parameters have one value per step.
-pub enum Question<'a> {
+pub enum HistogramFunction<'a> {
     Quantile(&'a [f64]),
     Fraction { lower: &'a [f64], upper: &'a [f64] },
 }
@@ -74,7 +74,7 @@ impl<'a> Histograms<'a> {
     }
 
     /// The results for all histograms at all steps.
-    pub fn answer(&self, question: &Question, grid: &Grid, budget: &Budget, notes: &mut Notes) -> Result<Vec<Column>, QueryError> {
+    pub fn answer(&self, question: &HistogramFunction, grid: &Grid, budget: &Budget, notes: &mut Notes) -> Result<Vec<Column>, QueryError> {
         let (mut ticker, mut charge) = (budget.ticker(), budget.charge());
         let mut conflicts: Vec<Vec<bool>> = self.classic.iter().map(|_| Vec::new()).collect();
         let mut answers = Vec::new();
@@ -113,10 +113,17 @@ impl<'a> Histograms<'a> {
         Ok(answers)
     }
 
-    fn answer_native(&self, question: &Question, histogram: &FloatHistogram, step: usize, labels: &Labels, notes: &mut Notes) -> f64 {
+    fn answer_native(
+        &self,
+        question: &HistogramFunction,
+        histogram: &FloatHistogram,
+        step: usize,
+        labels: &Labels,
+        notes: &mut Notes,
+    ) -> f64 {
         let metric = || labels.metric_name().to_owned();
         match question {
-            Question::Quantile(quantiles) => {
+            HistogramFunction::Quantile(quantiles) => {
                 let result = histogram.quantile(quantiles[step]);
                 match result.note {
                     Some(NanNote::ResultIsNan) => {
@@ -129,7 +136,7 @@ impl<'a> Histograms<'a> {
                 }
                 result.value
             }
-            Question::Fraction { lower, upper } => {
+            HistogramFunction::Fraction { lower, upper } => {
                 let result = histogram.fraction(lower[step], upper[step]);
                 if result.excluded_nan {
                     notes.push(AnnotationKind::FractionOfNanHistogram { metric: metric() }, self.position);
@@ -141,15 +148,15 @@ impl<'a> Histograms<'a> {
 
     fn answer_classic(
         &self,
-        question: &Question,
+        question: &HistogramFunction,
         buckets: &mut Vec<ClassicBucket>,
         series: &ClassicSeries,
         (step, grid): (usize, &Grid),
         notes: &mut Notes,
     ) -> f64 {
         match question {
-            Question::Fraction { lower, upper } => classic_histogram::fraction(lower[step], upper[step], buckets),
-            Question::Quantile(quantiles) => {
+            HistogramFunction::Fraction { lower, upper } => classic_histogram::fraction(lower[step], upper[step], buckets),
+            HistogramFunction::Quantile(quantiles) => {
                 let (value, mended) = classic_histogram::quantile(quantiles[step], buckets);
                 if let Some(mended) = mended {
                     let time_ms = grid.time_ms(step);
