@@ -34,7 +34,7 @@ pub struct Settings {
     pub append_bytes_max: u64,
     /// Recent entries of a group kept in memory for followers and for `apply`.
     pub log_cache_bytes_max: usize,
-    /// The log writer ends a batch at this size and fsyncs it.
+    /// The log writer ends a batch at this size and fsyncs it. The meta group's image is written in parts of an eighth of it.
     pub log_batch_bytes_max: usize,
 
     /// The head of a shard is sealed to disk when it holds this many samples,

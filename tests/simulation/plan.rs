@@ -93,6 +93,8 @@ fn settings(chance: &mut Chance) -> Settings {
         consistency_check_interval: Some(Duration::from_secs(1)),
         snapshot_idle_timeout: Duration::from_secs(5),
         replace_after: chance.per_mille(500).then(|| chance.milliseconds(500, 8_000)),
+        // With the smaller one, the meta group's image has several parts.
+        log_batch_bytes_max: *chance.pick(&[1 << 11, 16 << 20]).unwrap_or(&(1 << 11)),
         ..Settings::default()
     }
 }

@@ -29,9 +29,8 @@ use crate::error::NodeError;
 use crate::groups::group::Group;
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::Request;
-use crate::state_machine::snapshot::{
-    Image, KEY_MARKER, KEY_META_IMAGE, Snapshot, blocking, encode_marker, encode_meta_image, write_marker,
-};
+use crate::state_machine::meta_image;
+use crate::state_machine::snapshot::{Image, KEY_MARKER, Snapshot, blocking, encode_marker, write_marker};
 use crate::transport::network::peer_client;
 use crate::transport::peers::{Lane, Peers};
 use crate::transport::transfer::{self, Head};
@@ -94,7 +93,7 @@ async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, leader: NodeI
     let replace = async {
         let log = LogStore::open(id, context.common.writer.clone(), &context.common.settings)?;
         match image {
-            Image::Meta(image) => log.reset((KEY_META_IMAGE, encode_meta_image(id, &marker, &image)), last).await,
+            Image::Meta(image) => meta_image::reset(&context.common.writer, &log, &marker, image, last).await,
             Image::ReceivedShard(import) => {
                 log.reset((KEY_MARKER, encode_marker(&Marker { image: import.stamp(), ..marker })), last).await?;
                 blocking(move || import.finish()).await.map(drop)

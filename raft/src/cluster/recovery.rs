@@ -45,9 +45,8 @@ use crate::meta::agreed_time::AgreedTime;
 use crate::settings::Settings;
 use crate::state_machine::StateMachine;
 use crate::state_machine::machine::{DurableImage, Machine, MetaMachine};
-use crate::state_machine::snapshot::{
-    Image, KEY_MARKER, KEY_META_IMAGE, blocking, encode_marker, encode_meta_image, read_marker, read_meta_image,
-};
+use crate::state_machine::meta_image;
+use crate::state_machine::snapshot::{Image, KEY_MARKER, blocking, encode_marker, read_marker};
 use crate::transport::network::peer_client;
 use crate::transport::peers::{Lane, Peers, is_left_behind};
 use crate::types::{
@@ -182,14 +181,20 @@ impl Recovery {
                 Origin::Lost => self.engine.drop_shard(shard).map(|()| (None, None)).map_err(|e| NodeError::storage("empty a shard", e))?,
             };
             let image = content.as_ref().map_or(0, |content| content.stamp());
-            let encode = |marker| (KEY_MARKER, encode_marker(&Marker { image, ..marker }));
-            self.restart_log(group_of(shard), last, encode).await.map_err(failed("replace the log of a shard"))?;
+            let replace = async {
+                let (log, marker, last) = self.begin_term(group_of(shard), last).await?;
+                log.reset((KEY_MARKER, encode_marker(&Marker { image, ..marker })), last).await
+            };
+            replace.await.map_err(failed("replace the log of a shard"))?;
             content.into_iter().for_each(|content| done(shard, content.newest_ms()));
         }
         let mut state = self.state.clone();
         state.found_anew(&cluster_id, self.node, grpc, http);
-        let encode = |marker| (KEY_META_IMAGE, encode_meta_image(META_GROUP, &marker, &state.encode().into()));
-        self.restart_log(META_GROUP, Some(self.meta_last), encode).await.map_err(failed("replace the log of the meta group"))?;
+        let replace = async {
+            let (log, marker, last) = self.begin_term(META_GROUP, Some(self.meta_last)).await?;
+            meta_image::reset(&self.writer, &log, &marker, state.encode().into(), last).await
+        };
+        replace.await.map_err(failed("replace the log of the meta group"))?;
         self.finish(&cluster_id, grpc).await.map_err(failed("write the new identity"))?;
         Ok(cluster_id)
     }
@@ -300,14 +305,9 @@ impl Recovery {
         Ok(())
     }
 
-    /// Replaces a group's log by an empty one with this node as the only voter, in one durable step. `fetched` is the last entry of an image
-    /// from elsewhere; `encode` makes the record of the image from its new marker.
-    async fn restart_log(
-        &self,
-        group: GroupId,
-        fetched: Option<LogId>,
-        encode: impl FnOnce(Marker) -> (&'static str, bytes::Bytes),
-    ) -> io::Result<()> {
+    /// Votes in a far later term. Returns the group's log, and the marker and last entry with which to reset it, so that this node is the
+    /// only voter. `fetched` is the last entry of an image from elsewhere.
+    async fn begin_term(&self, group: GroupId, fetched: Option<LogId>) -> io::Result<(LogStore, Marker, LogId)> {
         let mut log = open_log(&self.writer, group)?;
         let voted = log.vote_and_committed().0.map(|vote| vote.leader_id.term);
         let term = voted.max(fetched.map(|id| id.committed_leader_id().term)).unwrap_or(0) + TERM_STEP;
@@ -315,7 +315,7 @@ impl Recovery {
         let alone = Membership::new_with_defaults(vec![BTreeSet::from([self.node])], []);
         let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), alone) };
         log.save_vote(&Vote::new(term, self.node)).await?;
-        log.reset(encode(Marker { meta, ..Marker::default() }), last).await
+        Ok((log, Marker { meta, ..Marker::default() }, last))
     }
 
     async fn finish(&self, cluster_id: &str, grpc: &str) -> io::Result<()> {
@@ -345,7 +345,7 @@ fn reports(status: &wire::NodeStatus, group: GroupId) -> bool {
 
 /// The state of the meta group after its whole local log, and the last entry of that.
 async fn replay_meta(writer: &LogWriter) -> io::Result<(MetaState, Option<LogId>)> {
-    let (marker, image) = read_meta_image(writer, META_GROUP)?;
+    let (marker, image) = meta_image::read(writer.db())?;
     let (published, state) = watch::channel(Arc::<MetaState>::default());
     let machine = Machine::Meta(Box::new(MetaMachine::open(image, published).map_err(io::Error::other)?));
     let (last, _) = replay(writer, META_GROUP, machine, marker).await?.applied_state().await?;

@@ -21,7 +21,8 @@ use crate::settings::Settings;
 use crate::space::SpaceGauge;
 use crate::state_machine::StateMachine;
 use crate::state_machine::machine::{DurableImage, ImageLock, ImageState, Machine, MetaMachine};
-use crate::state_machine::snapshot::{read_marker, read_meta_image};
+use crate::state_machine::meta_image;
+use crate::state_machine::snapshot::read_marker;
 use crate::transport::network::NetworkFactory;
 use crate::transport::peers::Peers;
 use crate::transport::transfer::SnapshotsUnderWay;
@@ -271,6 +272,11 @@ impl Group {
         self.applied.borrow().map(|entry| entry.index)
     }
 
+    /// Term of the last applied entry.
+    pub fn applied_term(&self) -> Option<u64> {
+        self.applied.borrow().map(|entry| entry.term)
+    }
+
     /// Returns when a committed entry is applied; a diverged replica may have another one at its index. False when the group was closed before.
     pub async fn wait_applied(&self, entry: EntryAt) -> bool {
         let mut applied = self.applied.clone();
@@ -286,7 +292,7 @@ fn fit_one_log(left: &LogId, right: &LogId) -> bool {
 
 fn open_machine(id: GroupId, common: &Common, log: &LogStore) -> Result<(Machine, DurableImage), NodeError> {
     let Some(shard) = shard_of(id) else {
-        let (marker, image) = read_meta_image(&common.writer, META_GROUP).map_err(|e| NodeError::storage("read meta image", e))?;
+        let (marker, image) = meta_image::read(common.writer.db()).map_err(|e| NodeError::storage("read meta image", e))?;
         let machine = MetaMachine::open(image, common.meta.clone()).map_err(|e| NodeError::storage("decode meta image", e))?;
         return Ok((Machine::Meta(Box::new(machine)), DurableImage::new(marker)));
     };

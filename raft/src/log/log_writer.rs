@@ -7,9 +7,12 @@
 //! One queue also gives the order that Raft relies on: a marker or a vote is durable only after every entry that was
 //! handed in before it.
 //!
+//! Every group waits for what is before it in the queue, so a large value is handed in part by part ([`LogWriter::put_parts`]).
+//!
 //! A failed write or fsync is never tried again (the kernel may have dropped the pages): the process ends, and the next
 //! start reads what really is on the disk.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -22,6 +25,9 @@ use tokio::sync::{mpsc, oneshot};
 use crate::log::record::LogRecord;
 use crate::runtime::{self, DiskWork, Host};
 use crate::types::{GroupId, TypeConfig};
+
+/// A part of a large value is at most a batch divided by this.
+const PARTS_PER_BATCH: usize = 8;
 
 /// Who is notified when a request is durable.
 pub enum Completion {
@@ -45,6 +51,10 @@ pub enum Request {
     Drop { group: GroupId, kept: Vec<(&'static str, Bytes)> },
     /// Set a small value of the group.
     Meta { group: GroupId, key: &'static str, value: Bytes, completion: Completion },
+    /// Set one part of the group's large value.
+    Part { group: GroupId, number: u64, value: Bytes },
+    /// Remove all parts of the group except these.
+    KeepParts { group: GroupId, kept: Range<u64> },
     /// Nothing to write: completes when everything before it is durable.
     Barrier { completion: Completion },
 }
@@ -57,6 +67,7 @@ pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
 #[derive(Clone)]
 pub struct LogWriter {
     thread: Arc<WriterThread>,
+    part_bytes: usize,
 }
 
 struct WriterThread {
@@ -70,10 +81,11 @@ impl LogWriter {
     /// Starts the thread (in a simulation, a task in its place). A batch is closed at `batch_bytes_max`.
     pub fn start(db: Arc<LogDb>, batch_bytes_max: usize, on_fatal: OnFatal) -> std::io::Result<Self> {
         let (queue, requests) = mpsc::unbounded_channel();
+        let part_bytes = batch_bytes_max.div_ceil(PARTS_PER_BATCH);
         let worker = Worker { db: Arc::clone(&db), requests, batch_bytes_max };
         if let Some(host) = runtime::host() {
             runtime::spawn(worker.run_as_task(host, on_fatal));
-            return Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: None, db }) });
+            return Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: None, db }), part_bytes });
         }
         let handle = thread::Builder::new().name("log-writer".into()).spawn(move || {
             // A panic must not leave a process behind whose writes are never answered.
@@ -83,7 +95,7 @@ impl LogWriter {
                 Err(_) => on_fatal("the log writer panicked"),
             }
         })?;
-        Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: Some(handle), db }) })
+        Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: Some(handle), db }), part_bytes })
     }
 
     /// The process cannot go on without its log.
@@ -112,6 +124,18 @@ impl LogWriter {
         let (completion, done) = oneshot::channel();
         self.submit(Request::Meta { group, key, value, completion: Completion::Waiter(completion) });
         done.await.map_err(|_| stopped())
+    }
+
+    /// Makes the beginning of a value durable as parts, numbered from `first` on. Only one part is in the queue at a time. Returns their
+    /// numbers and the rest of the value, which is no larger than a part.
+    pub async fn put_parts(&self, group: GroupId, first: u64, mut value: Bytes) -> std::io::Result<(Range<u64>, Bytes)> {
+        let mut number = first;
+        while value.len() > self.part_bytes {
+            self.submit(Request::Part { group, number, value: value.split_to(self.part_bytes) });
+            self.barrier().await?;
+            number += 1;
+        }
+        Ok((first..number, value))
     }
 
     /// Returns when all that was submitted before is durable.
@@ -233,6 +257,11 @@ impl SyncRound {
                 self.batch.put_meta(group, key, &value);
                 self.complete(completion);
             }
+            Request::Part { group, number, value } => {
+                self.bytes += value.len();
+                self.batch.put_part(group, number, &value);
+            }
+            Request::KeepParts { group, kept } => self.batch.keep_parts(group, kept),
             Request::Barrier { completion } => self.complete(completion),
         }
     }

@@ -13,6 +13,9 @@ use thiserror::Error;
 /// The newest format this build writes and reads.
 pub const FORMAT: u8 = 1;
 
+/// What JSON adds to the key and the value of an entry of the store, at most.
+const ENTRY_BYTES: usize = 48;
+
 /// Bytes that cannot be read.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum EncodingError {
@@ -25,8 +28,9 @@ pub enum EncodingError {
     Damaged(String),
 }
 
-fn encode(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = vec![FORMAT];
+fn encode(value: &impl Serialize, capacity: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(capacity);
+    bytes.push(FORMAT);
     // Invariant: meta values have string or integer keys, and writing to memory does not fail.
     serde_json::to_writer(&mut bytes, value).expect("meta values can be encoded");
     bytes
@@ -50,7 +54,7 @@ fn not_understood(json: &[u8], reason: String) -> EncodingError {
 
 impl MetaCommand {
     pub fn encode(&self) -> Vec<u8> {
-        encode(self)
+        encode(self, 0)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, EncodingError> {
@@ -60,7 +64,7 @@ impl MetaCommand {
 
 impl MetaAnswer {
     pub fn encode(&self) -> Vec<u8> {
-        encode(self)
+        encode(self, 0)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, EncodingError> {
@@ -70,7 +74,8 @@ impl MetaAnswer {
 
 impl MetaState {
     pub fn encode(&self) -> Vec<u8> {
-        encode(self)
+        // Growing would copy it. Pages that are never written take no memory.
+        encode(self, 2 * self.kv.bytes() + self.kv.len() * ENTRY_BYTES)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, EncodingError> {
@@ -79,7 +84,7 @@ impl MetaState {
 }
 
 fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
@@ -104,14 +109,16 @@ pub(super) mod key_bytes {
     }
 }
 
-/// Any bytes: text as a string after `=`, anything else as hexadecimal digits after `#`.
+/// Any bytes: text as a string after `=`, anything else as hexadecimal digits after `#`. So a byte takes at most two.
 pub(super) mod octets {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
     pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        // JSON needs six bytes for these.
+        let has_controls = bytes.iter().fold(false, |has, byte| has | (*byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')));
         match std::str::from_utf8(bytes) {
-            Ok(text) => serializer.collect_str(&format_args!("={text}")),
-            Err(_) => serializer.collect_str(&format_args!("#{}", super::to_hex(bytes))),
+            Ok(text) if !has_controls => serializer.collect_str(&format_args!("={text}")),
+            _ => serializer.collect_str(&format_args!("#{}", super::to_hex(bytes))),
         }
     }
 
@@ -123,5 +130,23 @@ pub(super) mod octets {
         }
         let bytes = text.strip_prefix('#').and_then(super::from_hex);
         bytes.ok_or_else(|| D::Error::custom("a value must begin with = or #"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::kv::KvChange;
+    use super::*;
+
+    /// Otherwise the image of a full store would be more than a follower accepts.
+    #[test]
+    fn no_byte_of_a_value_takes_more_than_two() {
+        for byte in 0..=u8::MAX {
+            let command =
+                MetaCommand::Write { conditions: Vec::new(), changes: vec![KvChange::Put { key: "k".into(), value: vec![byte; 1000] }] };
+            let encoded = command.encode();
+            assert!(encoded.len() < 2100, "{} bytes for {byte}", encoded.len());
+            assert_eq!(MetaCommand::decode(&encoded), Ok(command));
+        }
     }
 }

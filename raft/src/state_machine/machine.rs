@@ -21,7 +21,8 @@ pub enum Machine {
     Meta(Box<MetaMachine>),
 }
 
-/// The meta group's state; readers follow `published`.
+/// The meta group's state; readers follow `published`. Copies share the store.
+#[derive(Clone)]
 pub struct MetaMachine {
     pub state: MetaState,
     pub published: watch::Sender<Arc<MetaState>>,

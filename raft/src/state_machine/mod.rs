@@ -7,6 +7,7 @@
 
 pub mod applied_batches;
 pub mod machine;
+pub mod meta_image;
 pub mod snapshot;
 
 use std::io;
@@ -19,11 +20,10 @@ use tokio::sync::watch;
 
 use crate::log::log_writer::LogWriter;
 use crate::meta::MetaState;
+use crate::runtime;
 use crate::state_machine::applied_batches::AppliedBatches;
-use crate::state_machine::machine::{DurableImage, ImageLock, ImageState, Machine};
-use crate::state_machine::snapshot::{
-    Image, Snapshot, SnapshotBuilder, SnapshotData, Source, blocking, read_meta_image, write_marker, write_meta_image,
-};
+use crate::state_machine::machine::{DurableImage, ImageLock, ImageState, Machine, MetaMachine};
+use crate::state_machine::snapshot::{Image, Snapshot, SnapshotBuilder, SnapshotData, Source, blocking, write_marker};
 use crate::types::{Answer, Entry, EntryAt, EntryPayload, GroupId, LogId, Marker, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Entries handed to the disk thread at once.
@@ -84,19 +84,11 @@ impl StateMachine {
             }
         }
         match &mut self.machine {
+            Machine::Meta(meta) if run.bytes <= INLINE_BYTES_MAX => apply_to_meta(meta, &mut self.applied_batches, run)?,
             Machine::Meta(meta) => {
-                for (entry, responder) in run.entries {
-                    let answer = match &entry.payload {
-                        EntryPayload::Normal(payload) => {
-                            let answer =
-                                self.applied_batches.apply_command(entry.log_id.index(), payload, |command| meta.apply(command))?;
-                            Answer::Parts(vec![answer])
-                        }
-                        EntryPayload::Blank | EntryPayload::Membership(_) => Answer::Nothing,
-                    };
-                    respond(responder, answer);
-                }
-                meta.publish();
+                let (mut copy, mut applied_batches) = (meta.clone(), std::mem::take(&mut self.applied_batches));
+                let apply = move || apply_to_meta(&mut copy, &mut applied_batches, run).map(|()| (copy, applied_batches));
+                (*meta, self.applied_batches) = runtime::blocking(apply).await??;
             }
             Machine::Shard(shard) => {
                 let shard = Arc::clone(shard);
@@ -127,7 +119,7 @@ impl StateMachine {
         assert!(durable <= applied, "invariant: group {} is durable up to {durable:?} and applied up to {applied:?}", self.group);
         let source = match &mut self.machine {
             _ if *lock == ImageState::Closed => None,
-            Machine::Meta(meta) => Some(Source::Meta { image: meta.state.encode().into() }),
+            Machine::Meta(meta) => Some(Source::Meta(Box::new(meta.state.clone()))),
             Machine::Shard(shard) => Some(Source::Shard { shard: Arc::clone(shard), frozen: shard.freeze().map(Box::new) }),
         };
         SnapshotBuilder {
@@ -155,8 +147,9 @@ impl StateMachine {
                 write_marker(&self.writer, self.group, &marker).await?;
             }
             (Machine::Meta(machine), Image::Meta(image)) => {
-                let state = MetaState::decode(&image).map_err(io::Error::other)?;
-                write_meta_image(&self.writer, self.group, &marker, &image).await?;
+                let encoded = image.clone();
+                let state = runtime::blocking(move || MetaState::decode(&encoded)).await?.map_err(io::Error::other)?;
+                meta_image::write(&self.writer, &marker, image).await?;
                 machine.state = state;
                 machine.publish();
             }
@@ -171,6 +164,21 @@ impl StateMachine {
         self.applied_index.send_replace(self.applied.as_ref().map(EntryAt::from));
         Ok(())
     }
+}
+
+/// Applies a run in order, answers each entry's proposer, and shows readers the result.
+fn apply_to_meta(meta: &mut MetaMachine, applied_batches: &mut AppliedBatches, run: JointEntries) -> io::Result<()> {
+    for (entry, responder) in run.entries {
+        let answer = match &entry.payload {
+            EntryPayload::Normal(payload) => {
+                Answer::Parts(vec![applied_batches.apply_command(entry.log_id.index(), payload, |command| meta.apply(command))?])
+            }
+            EntryPayload::Blank | EntryPayload::Membership(_) => Answer::Nothing,
+        };
+        respond(responder, answer);
+    }
+    meta.publish();
+    Ok(())
 }
 
 /// Applies a run in order and answers each entry's proposer.
@@ -248,10 +256,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // The meta group's commands cannot be applied twice, so its marker is the one inside the image.
         let (marker, image) = match &self.machine {
             Machine::Shard(shard) => (self.durable.marker(), Image::LocalShard(Arc::clone(shard))),
-            Machine::Meta(_) => match read_meta_image(&self.writer, self.group)? {
-                (marker, Some(image)) => (marker, Image::Meta(image)),
-                (_, None) => return Ok(None),
-            },
+            Machine::Meta(_) => {
+                let db = Arc::clone(self.writer.db());
+                let (marker, Some(image)) = runtime::blocking(move || meta_image::read(&db)).await?? else { return Ok(None) };
+                (marker, Image::Meta(image))
+            }
         };
         let Marker { meta, applied_batches, .. } = marker;
         if meta.last_log_id.is_none() {

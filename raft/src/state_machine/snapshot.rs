@@ -20,14 +20,14 @@ use storage::{Frozen, Shard, SnapshotImport};
 
 use crate::convert;
 use crate::log::log_writer::LogWriter;
+use crate::meta::MetaState;
 use crate::runtime;
 use crate::state_machine::machine::{DurableImage, ImageState};
+use crate::state_machine::meta_image;
 use crate::types::{GroupId, Marker, TypeConfig};
 
-/// Key of the marker in the log, for every group.
+/// Key of the marker of a shard in the log.
 pub const KEY_MARKER: &str = "marker";
-/// Key of the meta group's image, which contains its marker.
-pub const KEY_META_IMAGE: &str = "image";
 
 pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -53,7 +53,7 @@ pub enum Image {
 /// What is sealed.
 pub enum Source {
     Shard { shard: Arc<Shard>, frozen: Option<Box<Frozen>> },
-    Meta { image: Bytes },
+    Meta(Box<MetaState>),
 }
 
 /// Seals what was frozen when the builder was made.
@@ -86,9 +86,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 self.seal_shard(&shard, frozen.map(|frozen| *frozen)).await?;
                 Image::LocalShard(shard)
             }
-            Source::Meta { image } => {
+            Source::Meta(state) => {
+                let image = runtime::blocking(move || Bytes::from(state.encode())).await.map_err(io::Error::other)?;
                 self.enter(Stage::Mark);
-                write_meta_image(&self.writer, self.group, &self.marker, &image).await?;
+                meta_image::write(&self.writer, &self.marker, image.clone()).await?;
                 Image::Meta(image)
             }
         };
@@ -146,30 +147,6 @@ pub fn read_marker(writer: &LogWriter, group: GroupId) -> io::Result<Marker> {
         Some(bytes) => decode_marker(bytes),
         None => Ok(Marker::default()),
     }
-}
-
-/// Makes the meta group's image and marker durable in one value, so that they cannot differ.
-pub async fn write_meta_image(writer: &LogWriter, group: GroupId, marker: &Marker, image: &Bytes) -> io::Result<()> {
-    writer.put_meta(group, KEY_META_IMAGE, encode_meta_image(group, marker, image)).await
-}
-
-/// The value of [`KEY_META_IMAGE`].
-pub fn encode_meta_image(group: GroupId, marker: &Marker, image: &Bytes) -> Bytes {
-    let head = proto::raft::SnapshotFrame {
-        head: Some(proto::raft::SnapshotHead { group, vote: None, marker: Some(convert::marker_to_proto(marker)), ..Default::default() }),
-        data: image.clone(),
-    };
-    head.encode_to_vec().into()
-}
-
-/// The meta group's marker and image, if it was ever sealed.
-pub fn read_meta_image(writer: &LogWriter, group: GroupId) -> io::Result<(Marker, Option<Bytes>)> {
-    let Some(bytes) = writer.db().get_meta(group, KEY_META_IMAGE).map_err(io::Error::other)? else {
-        return Ok((Marker::default(), None));
-    };
-    let frame = proto::raft::SnapshotFrame::decode(bytes).map_err(invalid)?;
-    let marker = frame.head.and_then(|head| head.marker).ok_or_else(|| invalid("a meta image without its marker"))?;
-    Ok((convert::marker_from_proto(marker).map_err(invalid)?, Some(frame.data)))
 }
 
 fn decode_marker(bytes: Bytes) -> io::Result<Marker> {

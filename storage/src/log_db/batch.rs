@@ -1,6 +1,10 @@
 //! Changes to the log, collected until they are written together.
 
-use super::keys::{KIND_ENTRY, KIND_META, KIND_PURGED, entry_checksum_seed, entry_key, group_end, group_key, meta_key};
+use std::ops::Range;
+
+use super::keys::{
+    KIND_ENTRY, KIND_META, KIND_PART, KIND_PURGED, entry_checksum_seed, entry_key, group_end, group_key, meta_key, part_key,
+};
 use crate::log_db::high_water::Mark;
 use crate::rocks::Batch;
 
@@ -60,15 +64,29 @@ impl LogBatch {
 
     /// Sets a metadata value of a group (vote, committed index, marker, …).
     pub fn put_meta(&mut self, group: u64, name: &str, value: &[u8]) {
-        let key = meta_key(group, name);
-        let checksum = crc32c::crc32c_append(crc32c::crc32c(&key), value);
+        self.put_checked(&meta_key(group, name), value);
+    }
+
+    /// Sets one numbered part of a value that is too large for one batch.
+    pub fn put_part(&mut self, group: u64, number: u64, value: &[u8]) {
+        self.put_checked(&part_key(group, number), value);
+    }
+
+    /// Removes all parts of a group except these.
+    pub fn keep_parts(&mut self, group: u64, kept: Range<u64>) {
+        self.inner.delete_range_default(&group_key(KIND_PART, group), &part_key(group, kept.start));
+        self.inner.delete_range_default(&part_key(group, kept.end), &group_end(KIND_PART, group));
+    }
+
+    fn put_checked(&mut self, key: &[u8], value: &[u8]) {
+        let checksum = crc32c::crc32c_append(crc32c::crc32c(key), value);
         self.scratch.clear();
         self.scratch.extend_from_slice(&checksum.to_be_bytes());
         self.scratch.extend_from_slice(value);
-        self.inner.put_default(&key, &self.scratch);
+        self.inner.put_default(key, &self.scratch);
     }
 
-    /// Removes everything of a group: entries, metadata, purged index and high-water mark.
+    /// Removes the entries, metadata, purged index and high-water mark of a group, but not its parts.
     pub fn drop_group(&mut self, group: u64) {
         for kind in [KIND_META, KIND_PURGED, KIND_ENTRY] {
             self.inner.delete_range_default(&group_key(kind, group), &group_end(kind, group));

@@ -8,6 +8,7 @@ use crate::fault::{Result, StorageError};
 pub(super) const KIND_META: u8 = 0;
 pub(super) const KIND_PURGED: u8 = 1;
 pub(super) const KIND_ENTRY: u8 = 2;
+pub(super) const KIND_PART: u8 = 3;
 
 pub(super) fn group_key(kind: u8, group: u64) -> [u8; 9] {
     let mut key = [kind; 9];
@@ -27,6 +28,12 @@ pub(super) fn entry_key(group: u64, index: u64) -> [u8; 17] {
     let mut key = [KIND_ENTRY; 17];
     key[1..9].copy_from_slice(&group.to_be_bytes());
     key[9..].copy_from_slice(&index.to_be_bytes());
+    key
+}
+
+pub(super) fn part_key(group: u64, number: u64) -> [u8; 17] {
+    let mut key = entry_key(group, number);
+    key[0] = KIND_PART;
     key
 }
 
@@ -55,7 +62,7 @@ fn split_checksum<'a>(value: &'a [u8], what: &'static str) -> Result<(u32, &'a [
     Ok((u32::from_be_bytes(*checksum), rest))
 }
 
-/// A metadata value, if its checksum matches.
+/// A metadata value or a part, if its checksum matches.
 pub(super) fn check_meta<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8]> {
     let (checksum, payload) = split_checksum(value, "meta value")?;
     if checksum != crc32c::crc32c_append(crc32c::crc32c(key), payload) {

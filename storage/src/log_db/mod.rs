@@ -5,7 +5,7 @@
 //! far durable with one `fdatasync`, whichever groups it came from.
 //!
 //! Keys, big-endian, in one family so that no idle family pins old write-ahead logs:
-//! `0 group name` → meta value; `1 group` → purged index; `2 group index` → crc32c, term, payload.
+//! `0 group name` → meta value; `1 group` → purged index; `2 group index` → crc32c, term, payload; `3 group number` → part of a large value.
 //!
 //! Invariants:
 //! - The checksum of an entry covers (group, index, term, payload), so an entry that turns up under a
@@ -38,7 +38,9 @@ use crate::rocks::{Caching, Durability, FAMILY_DEFAULT, LogTuning, Rocks};
 
 pub use batch::LogBatch;
 use batch::MarkChange;
-use keys::{KIND_ENTRY, KIND_META, KIND_PURGED, check_meta, decode_entry, entry_key, group_end, group_key, group_of, meta_key};
+use keys::{
+    KIND_ENTRY, KIND_META, KIND_PART, KIND_PURGED, check_meta, decode_entry, entry_key, group_end, group_key, group_of, meta_key, part_key,
+};
 
 /// Sizes and times of the log.
 #[derive(Clone, Debug)]
@@ -267,14 +269,17 @@ impl LogDb {
 
     /// A metadata value stored with `LogBatch::put_meta`.
     pub fn get_meta(&self, group: u64, name: &str) -> Result<Option<Bytes>> {
-        self.noting(self.find_meta(group, name))
+        self.noting(self.find_checked(&meta_key(group, name)))
     }
 
-    fn find_meta(&self, group: u64, name: &str) -> Result<Option<Bytes>> {
-        let Some(value) = self.rocks.get(FAMILY_DEFAULT, &meta_key(group, name))? else {
-            return Ok(None);
-        };
-        Ok(Some(Bytes::copy_from_slice(check_meta(&meta_key(group, name), &value)?)))
+    /// A part stored with `LogBatch::put_part`.
+    pub fn get_part(&self, group: u64, number: u64) -> Result<Option<Bytes>> {
+        self.noting(self.find_checked(&part_key(group, number)))
+    }
+
+    fn find_checked(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let Some(value) = self.rocks.get(FAMILY_DEFAULT, key)? else { return Ok(None) };
+        Ok(Some(Bytes::copy_from_slice(check_meta(key, &value)?)))
     }
 
     /// All groups that have a meta value, an entry or a purged index.
@@ -323,17 +328,21 @@ impl LogDb {
         if all < self.options.reclaim_bytes_min {
             return Ok(());
         }
-        let kept_of = |group| -> Result<Range<Vec<u8>>> {
+        let mut kept = Vec::new();
+        for group in self.groups()? {
             let first = self.purged(group)?.map_or(0, |purged| purged + 1);
-            Ok(entry_key(group, first).to_vec()..group_end(KIND_ENTRY, group).to_vec())
-        };
-        let kept = self.groups()?.into_iter().map(kept_of).collect::<Result<Vec<_>>>()?;
+            kept.push(entry_key(group, first).to_vec()..group_end(KIND_ENTRY, group).to_vec());
+            // Parts are numbered upwards, so those that were removed lie before the first.
+            let end = group_end(KIND_PART, group);
+            let parts = self.rocks.scan(FAMILY_DEFAULT, &part_key(group, 0), Some(&end), Caching::Bypass)?;
+            kept.extend(parts.item()?.map(|(first, _)| first.to_vec()..end.to_vec()));
+        }
         let kept_bytes = self.rocks.range_bytes(FAMILY_DEFAULT, &kept)?;
         let worth = if is_scarce { 0 } else { 2 * kept_bytes };
         if all.saturating_sub(kept_bytes) < worth.max(self.options.reclaim_bytes_min) || free_bytes / 2 < kept_bytes {
             return Ok(());
         }
-        self.rocks.compact(FAMILY_DEFAULT, &[KIND_ENTRY], &[KIND_ENTRY + 1])
+        self.rocks.compact(FAMILY_DEFAULT, &[KIND_ENTRY], &[KIND_PART + 1])
     }
 
     /// Bytes of SST files (the write-ahead log, at most `wal_bytes_max`, comes on top).
@@ -414,7 +423,7 @@ impl LogDb {
         while let Some((key, value)) = scan.item()? {
             match key.first() {
                 Some(&KIND_ENTRY) => drop(decode_entry(group_of(key)?, key, value)?),
-                Some(&KIND_META) => drop(check_meta(key, value)?),
+                Some(&(KIND_META | KIND_PART)) => drop(check_meta(key, value)?),
                 _ => {}
             }
             if !pace((key.len() + value.len()) as u64) {

@@ -215,6 +215,28 @@ fn purged_space_comes_back() {
 }
 
 #[test]
+fn parts_are_not_rewritten_until_they_are_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = LogDb::open(directory.path(), small()).unwrap();
+    let write = |change: &dyn Fn(&mut LogBatch)| {
+        let mut batch = LogBatch::new();
+        change(&mut batch);
+        batch.put_entry(1, 1, 1, &[b"entry"]);
+        log.write(batch).unwrap();
+    };
+    write(&|batch| (0..100).for_each(|number| batch.put_part(1, number, &[7; 100_000])));
+    log.rocks.flush(FAMILY_DEFAULT).unwrap();
+    let tables = log.rocks.tables("").unwrap();
+    write(&|_| ());
+    log.reclaim(u64::MAX, false).unwrap();
+    assert_eq!(log.rocks.tables("").unwrap(), tables);
+    write(&|batch| batch.keep_parts(1, 90..92));
+    log.reclaim(u64::MAX, false).unwrap();
+    assert!(log.table_bytes().unwrap() < 1 << 20, "{} bytes left", log.table_bytes().unwrap());
+    assert_eq!([89, 90, 91, 92].map(|number| log.get_part(1, number).unwrap().is_some()), [false, true, true, false]);
+}
+
+#[test]
 fn purged_entries_leave_the_write_ahead_log() {
     let directory = tempfile::tempdir().unwrap();
     let log = LogDb::open(directory.path(), LogOptions::default()).unwrap();

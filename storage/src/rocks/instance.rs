@@ -53,6 +53,8 @@ impl Instance {
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_write_buffer_size(tuning.memtable_bytes);
         options.set_max_write_buffer_number(4);
+        // Otherwise a flush hands the disk a whole memtable at once, and the next sync of the log waits behind it.
+        options.set_bytes_per_sync(MIB as u64);
         // Entries are soon purged in bulk; compacting before that would rewrite each several times. `reclaim` compacts when it is worth it.
         options.set_level_zero_file_num_compaction_trigger(LOG_FILES_UNMERGED);
         options.set_level_zero_slowdown_writes_trigger(2 * LOG_FILES_UNMERGED);
