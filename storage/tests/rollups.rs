@@ -710,3 +710,61 @@ fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
     assert!(peak_of(|| assert_eq!(world.maintain(FIRST_DAY + 3), 1)) < PEAK_MAX, "the rollup");
     assert!(read(&world, 1, 600).unwrap() == expected(&[300, 600]));
 }
+
+/// Decoded, the samples of this day take 69 MB.
+#[test]
+fn the_floats_of_a_dense_series_are_never_decoded_all_at_once() {
+    // Four times a piece: columns double as they grow, and are copied to be sorted.
+    const PEAK_MAX: usize = 64 << 20;
+    let (start_ms, hour_ms) = (FIRST_DAY * DAY_MS, 3_600_000);
+    let mut samples: Vec<(i64, f64)> = (0..DAY_MS / 20).map(|at| (start_ms + at * 20, (at % 7001) as f64 / 10.0)).collect();
+    let mut world = World::new();
+    samples.chunks(500_000).for_each(|part| world.write(part.iter().map(|(time_ms, value)| (1, *time_ms, *value))));
+    let is_refused = |read| matches!(read, Err(tern_storage::StorageError::SeriesTooLarge(_)));
+    let read_head = || world.shard.reader().at_most(1 << 20).read(1, start_ms, i64::MAX, &mut Vec::new(), &mut Vec::new());
+    assert!(peak_of(|| assert!(is_refused(read_head()))) < 4 << 20, "a read of the head");
+    world.seal();
+
+    // A second table, a deletion, a histogram that is reset between two hours, and series before and behind the dense one.
+    let deleted = start_ms + 5 * hour_ms - 100..=start_ms + 5 * hour_ms + 100;
+    world.delete(*deleted.start(), *deleted.end());
+    samples.retain(|(time_ms, _)| !deleted.contains(time_ms));
+    samples.insert(1, (start_ms + 7, 0.5));
+    world.write([(0, start_ms + 7, 1.0), (1, start_ms + 7, 0.5)].into_iter());
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    let [gauge, last] = ["gauge", "last"].map(|name| {
+        let mut canonical = Vec::new();
+        labels::canonicalize(&mut vec![("__name__", name)], &mut canonical).unwrap();
+        builder.define(&canonical)
+    });
+    builder.push_defined(last, start_ms + 7, 2.0);
+    for (after_ms, count) in [(-3, 8), (-1, 9), (1, 1), (3, 2), (5, 3)] {
+        let counts = Counts::Integer { count, zero_count: count, positive: Vec::new(), negative: Vec::new() };
+        builder.push_defined_histogram(
+            gauge,
+            start_ms + hour_ms + after_ms,
+            &Histogram { sum: 1.0, counts, ..Histogram::stale() }.encoded(),
+        );
+    }
+    world.apply(builder);
+    world.seal();
+
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    builder.set_command(&batch::Command::Digest { series: 1..2 });
+    world.apply(builder);
+    let digest = || {
+        let day = world.shard.digest(world.entries, start_ms + DAY_MS).unwrap().unwrap().parts[0].days[&FIRST_DAY];
+        assert_eq!((day.series, day.count), (1, samples.len() as u64 + 5));
+    };
+    let peak = peak_of(digest);
+    assert!(peak < PEAK_MAX, "the digest took {peak} bytes");
+    assert!(peak_of(|| assert_eq!(world.maintain(FIRST_DAY + 3), 1)) < PEAK_MAX, "the rollup");
+
+    let (times, values): (Vec<i64>, Vec<f64>) = samples.into_iter().unzip();
+    for resolution in Resolution::ALL {
+        let mut buckets = Vec::new();
+        rollup::fold(&times, &values, resolution.width_ms(), &mut buckets);
+        assert!(read(&world.shard, 1, FIRST_DAY..FIRST_DAY + 1, resolution) == (buckets, 3), "{resolution:?}");
+        assert_eq!([0, 2].map(|series| count(&read(&world.shard, series, FIRST_DAY..FIRST_DAY + 1, resolution).0)), [1, 1]);
+    }
+}

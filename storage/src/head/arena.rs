@@ -141,11 +141,13 @@ impl Arena {
         }
     }
 
-    /// Appends the chain's samples of `start_ms..=end_ms` to the columns. `numbers` is a reusable buffer.
+    /// Appends the chain's samples of `start_ms..=end_ms` to the columns, or stops when these hold more than `samples_max`. `numbers` is a
+    /// reusable buffer.
     pub fn read(
         &self,
         chain: &Chain,
         (start_ms, end_ms): (i64, i64),
+        samples_max: usize,
         numbers: &mut Vec<u32>,
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
@@ -155,6 +157,10 @@ impl Arena {
         for number in numbers.iter().rev() {
             let block = self.block(*number);
             let place = timestamps.len();
+            // Most of the first block may lie before the range.
+            if place.saturating_sub(usize::from(u8::MAX)) > samples_max {
+                break;
+            }
             timestamps.resize(place + usize::from(block.count), 0);
             values.resize(place + usize::from(block.count), 0.0);
             block.decode(&mut timestamps[place..], &mut values[place..]);
@@ -233,7 +239,7 @@ mod tests {
 
     fn read(arena: &Arena, chain: &Chain, start_ms: i64, end_ms: i64) -> Vec<(i64, u64)> {
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-        arena.read(chain, (start_ms, end_ms), &mut Vec::new(), &mut timestamps, &mut values);
+        arena.read(chain, (start_ms, end_ms), usize::MAX, &mut Vec::new(), &mut timestamps, &mut values);
         timestamps.into_iter().zip(values.into_iter().map(f64::to_bits)).collect()
     }
 

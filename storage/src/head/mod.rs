@@ -44,6 +44,8 @@ pub(crate) struct HeadSamples {
     pub histograms: Vec<Arc<[u8]>>,
     /// The seal of each frozen generation and where its samples end, so that the caller can apply tombstones.
     pub parts: Vec<(u64, usize)>,
+    /// A read may stop once there are more samples than this; they are incomplete then.
+    pub samples_max: Option<usize>,
     /// A buffer for the block numbers of one chain.
     blocks: Vec<u32>,
 }

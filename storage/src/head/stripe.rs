@@ -391,10 +391,10 @@ impl FrozenStripe {
 
 impl Generation {
     fn read(&self, place: u32, chain: &Chain, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) {
-        let from = samples.values.len();
-        self.arena.read(chain, (start_ms, end_ms), &mut samples.blocks, &mut samples.timestamps, &mut samples.values);
+        let (from, samples_max) = (samples.values.len(), samples.samples_max.unwrap_or(usize::MAX));
+        self.arena.read(chain, (start_ms, end_ms), samples_max, &mut samples.blocks, &mut samples.timestamps, &mut samples.values);
         if !self.side.is_empty() && start_ms <= end_ms {
-            for (&(_, time), &bits) in self.side.range((place, start_ms)..=(place, end_ms)) {
+            for (&(_, time), &bits) in self.side.range((place, start_ms)..=(place, end_ms)).take(samples_max.saturating_add(1)) {
                 samples.timestamps.push(time);
                 samples.values.push(f64::from_bits(bits));
             }

@@ -57,6 +57,16 @@ impl EncodedSamples {
         Ok(())
     }
 
+    /// Appends the samples of `other` in these rows.
+    pub fn add_rows(&mut self, other: &Self, rows: &[Row]) {
+        if rows.is_empty() {
+            return;
+        }
+        let before = self.chunks.len() as u32;
+        self.chunks.extend_from_slice(&other.chunks);
+        self.rows.extend(rows.iter().map(|row| Row { chunk: before + row.chunk, ..*row }));
+    }
+
     /// Decodes the samples. If they are in the order of time, each chunk is decoded once, and only chunks that overlap are held together.
     pub fn iter(&self) -> impl Iterator<Item = Result<Sample>> {
         let mut open: Vec<(u32, DecodedChunk)> = Vec::new();

@@ -13,6 +13,7 @@
 //! Deleted samples are left out, judged by the seal of the table that they come from, because the new table gets the number of the newest.
 //! So a bucket with a single table is rewritten too when its tombstones are to be removed.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::chunk::{Encoder, Hint};
@@ -23,7 +24,7 @@ use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks, Scan};
 use crate::shard::reader::merge;
 use crate::shard::state::{ShardState, bucket_last};
-use crate::state_db::keys::{ChunkKind, ChunkPlace, LEVEL_DAY, TableEntry, TableKey, TimeBucket, buckets_of_day, day_of_bucket};
+use crate::state_db::keys::{ChunkKind, ChunkPlace, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, buckets_of_day, day_of_bucket};
 use crate::state_db::sorted_table::{SortedTable, TableList};
 use crate::state_db::table_writer::TableWriter;
 use crate::tombstones::Tombstones;
@@ -157,7 +158,7 @@ impl ShardState {
         loop {
             let (metric, series) = match merged.read_next()? {
                 Next::Series(series) if goes_on() => series,
-                Next::Series(_) | Next::TooLarge => return Ok(None),
+                Next::Series(_) | Next::TooLarge(_) => return Ok(None),
                 Next::End => break,
             };
             let mut fresh = Hint::default();
@@ -206,8 +207,8 @@ pub(super) struct MergedTables<'a> {
 pub(super) enum Next {
     /// A series that has samples.
     Series((MetricId, SeriesId)),
-    /// A series with more samples than may be held. Nothing more can be read.
-    TooLarge,
+    /// A series with more samples than may be held. See [`MergedTables::read_again`].
+    TooLarge((MetricId, SeriesId)),
     End,
 }
 
@@ -226,32 +227,56 @@ impl<'a> MergedTables<'a> {
 
     /// Replaces `samples` by those of the next series.
     pub fn read_next(&mut self) -> Result<Next> {
+        loop {
+            let places = self.cursors.iter().filter_map(|cursor| cursor.place).map(|place| (place.metric, place.series));
+            let Some(series) = places.min() else { return Ok(Next::End) };
+            if !self.read(series, i64::MIN..=i64::MAX, self.samples_max)? {
+                return Ok(Next::TooLarge(series));
+            }
+            if !self.samples.timestamps.is_empty() || !self.samples.histograms.rows.is_empty() {
+                return Ok(Next::Series(series));
+            }
+        }
+    }
+
+    /// Replaces `samples` by those in a range of the series that was too large. Afterwards [`Self::read_next`] goes on behind it.
+    pub fn read_again(&mut self, (metric, series): (MetricId, SeriesId), range: RangeInclusive<i64>) -> Result<()> {
+        for cursor in &mut self.cursors {
+            let key = cursor.table.key;
+            let overlaps = bucket_of(*range.start()) <= key.last_bucket() && key.bucket <= bucket_of(*range.end());
+            // The milliseconds of a day fill far fewer parts.
+            cursor.scan.seek(&key.chunk(cursor.kind, ChunkPlace { metric, series, part: if overlaps { 0 } else { u16::MAX } }));
+            cursor.load()?;
+        }
+        self.read((metric, series), range, usize::MAX).map(drop)
+    }
+
+    /// Reads a series from the cursors that are at it. False when it has more than `samples_max` samples.
+    fn read(&mut self, series: (MetricId, SeriesId), range: RangeInclusive<i64>, samples_max: usize) -> Result<bool> {
         let samples = &mut self.samples;
         samples.timestamps.clear();
         samples.values.clear();
-        loop {
-            samples.histograms.clear();
-            let places = self.cursors.iter().filter_map(|cursor| cursor.place).map(|place| (place.metric, place.series));
-            let Some((metric, series)) = places.min() else { return Ok(Next::End) };
-            let veil = self.tombstones.of_series(series);
-            for cursor in &mut self.cursors {
-                let from = samples.timestamps.len();
-                cursor.take_series(&self.state.db.rocks, metric, series, samples)?;
-                if samples.timestamps.len() > self.samples_max {
-                    return Ok(Next::TooLarge);
-                }
-                if !veil.is_empty() {
-                    let here = from..samples.timestamps.len();
-                    veil.cut(u64::from(cursor.table.key.seal), here, &mut samples.timestamps, &mut samples.values);
-                }
+        samples.histograms.clear();
+        let veil = self.tombstones.of_series(series.1);
+        for cursor in &mut self.cursors {
+            let from = samples.timestamps.len();
+            cursor.take_series(&self.state.db.rocks, series, &range, samples_max, samples)?;
+            if samples.timestamps.len() > samples_max {
+                return Ok(false);
             }
-            // Decoded timestamps of a whole day can be more than tables may hold.
-            self.state.limit_table_memory();
-            if !samples.timestamps.is_empty() {
-                samples.merge();
-                return Ok(Next::Series((metric, series)));
+            if !veil.is_empty() {
+                let here = from..samples.timestamps.len();
+                veil.cut(u64::from(cursor.table.key.seal), here, &mut samples.timestamps, &mut samples.values);
+            }
+            // Any number of tables may have the same times.
+            if samples.timestamps.len() > from.max(DAY_SERIES_SAMPLES_MAX) {
+                merge(&mut samples.timestamps, &mut samples.values);
             }
         }
+        // Decoded timestamps of a whole day can be more than tables may hold.
+        self.state.limit_table_memory();
+        samples.merge();
+        Ok(true)
     }
 }
 
@@ -315,17 +340,24 @@ impl<'a> TableCursor<'a> {
         Ok(())
     }
 
-    /// Appends the series' samples if the cursor is at that series, and advances past it.
-    fn take_series(&mut self, rocks: &Rocks, metric: u32, series: u32, samples: &mut SeriesSamples) -> Result<()> {
-        while self.place.is_some_and(|place| place.metric == metric && place.series == series) {
+    /// Appends the series' samples in the range if the cursor is at that series, and advances past it. Stops at more than `samples_max`.
+    fn take_series(
+        &mut self,
+        rocks: &Rocks,
+        series: (MetricId, SeriesId),
+        range: &RangeInclusive<i64>,
+        samples_max: usize,
+        samples: &mut SeriesSamples,
+    ) -> Result<()> {
+        while self.place.is_some_and(|place| (place.metric, place.series) == series) && samples.timestamps.len() <= samples_max {
             if let Some((_, chunk)) = self.scan.item()? {
                 match self.kind {
                     ChunkKind::Floats => {
-                        self.table.decode(rocks, chunk, i64::MIN, i64::MAX, &mut samples.timestamps, &mut samples.values)?;
+                        self.table.decode(rocks, chunk, *range.start(), *range.end(), &mut samples.timestamps, &mut samples.values)?;
                     }
                     ChunkKind::Histograms => {
                         let from = samples.histograms.rows.len();
-                        self.table.add_histograms(chunk, i64::MIN..=i64::MAX, &mut samples.histograms)?;
+                        self.table.add_histograms(chunk, range.clone(), &mut samples.histograms)?;
                         for place in from..samples.histograms.rows.len() {
                             samples.timestamps.push(samples.histograms.rows[place].time_ms);
                             samples.values.push(histogram::mark_of_place(place));

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::chunk::Aggregates;
-use crate::fault::Result;
+use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
 use crate::histogram::Histogram;
 use crate::index::{DAY_MS, day_of};
@@ -22,6 +22,8 @@ use crate::shard::reader::Reader;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::{DigestView, SeriesView, ShardState};
 
+/// A series that takes more memory is read in pieces.
+const PIECE_BYTES: usize = 16 << 20;
 /// The names of [`Digest::parts`].
 const PARTS: [&str; 3] = ["raw samples", "5m aggregates", "1h aggregates"];
 
@@ -78,11 +80,16 @@ impl Digest {
 impl DigestPart {
     /// Adds the (time, bits) of one series, in the order of time.
     fn add(&mut self, seed: u64, samples: impl Iterator<Item = (i64, u64)>) {
+        self.add_piece(seed, samples, &mut None);
+    }
+
+    /// The same for a piece of a series. `last_day` is that of the pieces before.
+    fn add_piece(&mut self, seed: u64, samples: impl Iterator<Item = (i64, u64)>, last_day: &mut Option<i64>) {
         let mut samples = samples.filter(|(time_ms, _)| *time_ms >= self.start_ms).peekable();
         while let Some(&(first_ms, _)) = samples.peek() {
             let last_ms = first_ms.saturating_add(DAY_MS - 1 - first_ms.rem_euclid(DAY_MS));
             let day = self.days.entry(day_of(first_ms)).or_default();
-            day.series += 1;
+            day.series += u64::from(last_day.replace(day_of(first_ms)) != Some(day_of(first_ms)));
             while let Some((time_ms, bits)) = samples.next_if(|(time_ms, _)| *time_ms <= last_ms) {
                 day.count += 1;
                 day.hash = day.hash.wrapping_add(hash_sample(seed, time_ms, bits));
@@ -119,11 +126,16 @@ impl ShardState {
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         // New readers for each metric: they read ahead, and the next metric's chunks lie elsewhere.
         for of_metric in view.series.chunk_by_mut(|left, right| self.series.metric(left.id) == self.series.metric(right.id)) {
-            let mut reader = Reader::of_tables(Arc::clone(self), Arc::clone(&view.tables)).histograms_as(Histogram::marker);
+            let mut reader =
+                Reader::of_tables(Arc::clone(self), Arc::clone(&view.tables)).histograms_as(Histogram::marker).at_most(PIECE_BYTES);
             let mut rollups = Resolution::ALL.map(|resolution| (resolution, RolledSamples::new(resolution)));
             for SeriesView { id, seed, head } in of_metric {
-                reader.read_beside(*id, std::mem::take(head), parts[0].start_ms, &mut timestamps, &mut values)?;
-                parts[0].add(*seed, timestamps.iter().copied().zip(values.iter().map(|value| value.to_bits())));
+                let (head, mut last_day) = (std::mem::take(head), None);
+                in_pieces(parts[0].start_ms, now_ms, |range| {
+                    reader.read_beside(*id, &head, range, &mut timestamps, &mut values)?;
+                    parts[0].add_piece(*seed, timestamps.iter().copied().zip(values.iter().map(|value| value.to_bits())), &mut last_day);
+                    Ok(())
+                })?;
                 for ((resolution, rolled), part) in rollups.iter_mut().zip(&mut parts[1..]) {
                     let days = &view.tables.rolled;
                     rolled.read(self, days, *id, (part.start_ms, i64::MAX), &view.tables.tombstones.of_series(*id))?;
@@ -148,16 +160,20 @@ impl ShardState {
 
     /// See [`crate::Shard::content_hash`].
     pub fn content_hash(self: &Arc<Self>, start_ms: i64) -> Result<u64> {
-        let mut reader = Reader::new(Arc::clone(self), false).histograms_as(Histogram::marker);
+        let mut reader = Reader::new(Arc::clone(self), false).histograms_as(Histogram::marker).at_most(PIECE_BYTES);
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         let mut total = 0u64;
         // All series: one without samples still counts by its labels.
         let all = self.series.index().matching(&[]);
         for series in all.to_vec() {
-            reader.read(series, start_ms, i64::MAX, &mut timestamps, &mut values)?;
             let seed = self.hash_labels(series);
-            let samples = timestamps.iter().zip(&values).map(|(time_ms, value)| hash_sample(seed, *time_ms, value.to_bits()));
-            total = samples.fold(total.wrapping_add(seed), u64::wrapping_add);
+            total = total.wrapping_add(seed);
+            in_pieces(start_ms, self.db.latest_expiry_ms(), |(first_ms, last_ms)| {
+                reader.read(series, first_ms, last_ms, &mut timestamps, &mut values)?;
+                let samples = timestamps.iter().zip(&values).map(|(time_ms, value)| hash_sample(seed, *time_ms, value.to_bits()));
+                total = samples.fold(total, u64::wrapping_add);
+                Ok(())
+            })?;
         }
         Ok(total)
     }
@@ -167,6 +183,22 @@ impl ShardState {
         self.series.index().canonical(series, &mut canonical);
         xxh3_64_with_seed(&canonical, u64::from(series))
     }
+}
+
+/// Calls `read` with the range from `start_ms` on or, where that has too many samples, with its halves, in the order of time. The first cut
+/// is at `now_ms`, because nearly all of the range lies in the future.
+fn in_pieces(start_ms: i64, now_ms: i64, mut read: impl FnMut((i64, i64)) -> Result<()>) -> Result<()> {
+    let mut ranges = vec![(start_ms, i64::MAX)];
+    while let Some((first_ms, last_ms)) = ranges.pop() {
+        match read((first_ms, last_ms)) {
+            Err(StorageError::SeriesTooLarge(_)) if first_ms < last_ms => {
+                let middle_ms = if (first_ms..last_ms).contains(&now_ms) { now_ms } else { first_ms.midpoint(last_ms).min(last_ms - 1) };
+                ranges.extend([(middle_ms + 1, last_ms), (first_ms, middle_ms)]);
+            }
+            outcome => outcome?,
+        }
+    }
+    Ok(())
 }
 
 fn hash_sample(seed: u64, time_ms: i64, bits: u64) -> u64 {

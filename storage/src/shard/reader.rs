@@ -101,18 +101,23 @@ impl Reader {
         Self { tables, ..Self::new(state, false) }
     }
 
-    /// As [`Self::read`] from `start_ms` on, with samples that were copied from the head when the reader's tables were current.
+    /// As [`Self::read`], with samples that were copied from the head when the reader's tables were current.
     pub(super) fn read_beside(
         &mut self,
         series: SeriesId,
-        head: HeadSamples,
-        start_ms: i64,
+        head: &HeadSamples,
+        (start_ms, end_ms): (i64, i64),
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
     ) -> Result<()> {
-        self.head = head;
+        self.head.clear();
+        self.head.histograms.clone_from(&head.histograms);
+        for (time_ms, value) in head.timestamps.iter().zip(&head.values).filter(|(time_ms, _)| (start_ms..=end_ms).contains(*time_ms)) {
+            self.head.timestamps.push(*time_ms);
+            self.head.values.push(*value);
+        }
         self.state.limit_table_memory();
-        self.merge_all(series, start_ms, i64::MAX, timestamps, values)
+        self.merge_all(series, start_ms, end_ms, timestamps, values)
     }
 
     /// Makes `read` return a float in place of each histogram. It holds one histogram at a time.
@@ -130,6 +135,7 @@ impl Reader {
     /// Changes the limit of [`Self::at_most`].
     pub fn set_bytes_max(&mut self, bytes: usize) {
         self.found.bytes_max = Some(bytes);
+        self.head.samples_max = Some(bytes / SAMPLE_BYTES);
     }
 
     /// Makes `read` include rollups, in this resolution where it is kept. Rolled-up histograms are returned as samples, with the nearest
@@ -157,6 +163,8 @@ impl Reader {
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         self.head.clear();
         let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
+        self.found.bytes = 0;
+        self.found.check_room(self.head.timestamps.len())?;
         // Checked after reading the head: a deletion that removed something from it has been counted by then.
         if released > self.tables.sealed || self.state.tables.deletions() > self.tables.tombstones.last {
             // What left the head meanwhile is in a newer list of tables, or hidden by one.

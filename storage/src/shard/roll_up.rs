@@ -22,11 +22,12 @@ use crate::labels::SeriesId;
 use crate::rocks::Caching;
 use crate::rollup::{self, Resolution};
 use crate::shard::applied::RollUpOrder;
-use crate::shard::compact::{MergedTables, Next};
+use crate::shard::compact::{MergedTables, Next, SeriesSamples};
 use crate::shard::filters::HA_REACH_MS;
 use crate::shard::state::ShardState;
 use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
 use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};
+use crate::state_db::rolled_series::RolledSeries;
 use crate::state_db::rollups::{
     self, DayBytes, RolledDay, RolledDays, RollupKind, RollupMonth, RollupPlace, RollupWriter, base_of, month_of, place_of,
 };
@@ -34,6 +35,8 @@ use crate::state_db::sorted_table::SortedTable;
 use crate::tombstones::{Tombstone, Tombstones};
 
 const NONE: [bool; 2] = [false; 2];
+/// A series with more samples in a day is read hour by hour.
+const SERIES_SAMPLES_MAX: usize = 1 << 20;
 
 fn closing() -> StorageError {
     StorageError::Refused("the node is closing".into())
@@ -61,16 +64,10 @@ impl ShardState {
             return Ok(*known);
         }
         let mut encoder = Encoder::new();
-        let mut merged = MergedTables::open(self, &tables, &list.tombstones, usize::MAX)?;
-        while let Next::Series(_) = merged.read_next()? {
-            if !goes_on() {
-                return Err(closing());
-            }
-            self.limit_table_memory();
-            let samples = (&merged.samples.timestamps[..], &merged.samples.values[..], &merged.samples.histograms);
-            for resolution in Resolution::ALL.into_iter().filter(|resolution| !self.is_past(day, now_ms, *resolution)) {
-                bytes.rollups[resolution as usize] += rollups::record_bytes(&mut encoder, day, resolution, samples)?;
-            }
+        let kept = Resolution::ALL.map(|resolution| !self.is_past(day, now_ms, resolution));
+        let mut merged = MergedTables::open(self, &tables, &list.tombstones, SERIES_SAMPLES_MAX)?;
+        while let Some((_, rolled)) = roll_up_next(&mut merged, day, kept, goes_on)? {
+            rollups::add_record_bytes(&mut encoder, day, &rolled, &mut bytes.rollups)?;
         }
         self.measured_days.lock().insert(day, bytes);
         Ok(bytes)
@@ -146,13 +143,10 @@ impl ShardState {
             } else if before.is_none() {
                 rollups::remove_day(&self.db.rocks, self.owner, day)?;
             }
-            let mut writer = RollupWriter::new(&self.db.rocks, self.owner, day, kept, before.is_some());
-            let mut merged = MergedTables::open(self, &tables, tombstones, usize::MAX)?;
-            while let Next::Series(series) = merged.read_next()? {
-                if !goes_on() {
-                    return Err(closing());
-                }
-                writer.push(series, &merged.samples.timestamps, &merged.samples.values, &merged.samples.histograms)?;
+            let mut writer = RollupWriter::new(&self.db.rocks, self.owner, day, before.is_some());
+            let mut merged = MergedTables::open(self, &tables, tombstones, SERIES_SAMPLES_MAX)?;
+            while let Some((series, rolled)) = roll_up_next(&mut merged, day, kept, goes_on)? {
+                writer.push(series, rolled)?;
             }
             writer.finish()?;
             days.0.insert(day, RolledDay { kept, sealed, cleaned: number });
@@ -262,7 +256,7 @@ impl ShardState {
             tombstone.series.to_vec().into_iter().filter_map(|series| Some((*metrics.get(series as usize)?, series))).collect()
         };
         series.sort_unstable();
-        let mut writer = RollupWriter::new(rocks, self.owner, first, NONE, false);
+        let mut writer = RollupWriter::new(rocks, self.owner, first, false);
         let mut scan = rocks.scan(
             FAMILY_ROLLUPS,
             &month.key(RollupPlace { metric: 0, series: 0, day: first }),
@@ -308,6 +302,34 @@ impl ShardState {
     fn is_past(&self, day: i64, now_ms: i64, resolution: Resolution) -> bool {
         day < now_ms.saturating_sub(self.db.options.rollups.of(resolution)).div_euclid(DAY_MS)
     }
+}
+
+/// The next series of a day's tables, with its rollups in the resolutions that are `kept`.
+fn roll_up_next(
+    merged: &mut MergedTables<'_>,
+    day: i64,
+    kept: [bool; 2],
+    goes_on: &dyn Fn() -> bool,
+) -> Result<Option<((MetricId, SeriesId), RolledSeries)>> {
+    let mut rolled = RolledSeries::new(kept);
+    let mut add = |samples: &SeriesSamples| match goes_on() {
+        true => rolled.add(&samples.timestamps, &samples.values, &samples.histograms),
+        false => Err(closing()),
+    };
+    let series = match merged.read_next()? {
+        Next::End => return Ok(None),
+        Next::Series(series) => add(&merged.samples).map(|()| series)?,
+        Next::TooLarge(series) => {
+            // A bucket includes its end, so the day's first millisecond is in the last hour of the day before.
+            let hour_ms = Resolution::Hour.width_ms();
+            for end_ms in (0..=DAY_MS / hour_ms).map(|hour| base_of(day).saturating_add(hour * hour_ms)) {
+                merged.read_again(series, end_ms.saturating_sub(hour_ms - 1)..=end_ms)?;
+                add(&merged.samples)?;
+            }
+            series
+        }
+    };
+    Ok(Some((series, rolled)))
 }
 
 /// The days for which a batch's outcome depends on whether they are rolled up.

@@ -2,6 +2,7 @@
 
 pub mod keys;
 pub mod catalog;
+pub mod rolled_series;
 pub mod rollups;
 pub mod sorted_table;
 pub mod table_writer;

@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::chunk::Encoder;
 use crate::encoding::varint::{self, Cursor};
 use crate::fault::{Result, StorageError};
-use crate::histogram::{Counts, EncodedSamples, Histogram, ResetHint};
+use crate::histogram::EncodedSamples;
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
 use crate::rocks::{Batch, Caching, Durability, Rocks};
 use crate::rollup::{self, Resolution, RollupBucket};
 use crate::state_db::keys::{FAMILY_ROLLUPS, Owner};
+use crate::state_db::rolled_series::RolledSeries;
 
 const FORMAT: &str = "rolled days";
 /// Days that are stored together; rollups expire month by month.
@@ -219,8 +220,6 @@ pub(crate) struct RollupWriter<'a> {
     rocks: &'a Rocks,
     owner: Owner,
     day: i64,
-    /// Which resolutions are written, as in [`RolledDay`].
-    kept: [bool; 2],
     /// Whether there may be records of the day already; samples that came late are merged into them.
     merges: bool,
     encoder: Encoder,
@@ -228,26 +227,16 @@ pub(crate) struct RollupWriter<'a> {
 }
 
 impl<'a> RollupWriter<'a> {
-    pub fn new(rocks: &'a Rocks, owner: Owner, day: i64, kept: [bool; 2], merges: bool) -> Self {
-        Self { rocks, owner, day, kept, merges, encoder: Encoder::new(), batch: Batch::default() }
+    pub fn new(rocks: &'a Rocks, owner: Owner, day: i64, merges: bool) -> Self {
+        Self { rocks, owner, day, merges, encoder: Encoder::new(), batch: Batch::default() }
     }
 
-    /// Rolls up a series' samples of the day, which are in the order of time.
-    pub fn push(
-        &mut self,
-        (metric, series): (MetricId, SeriesId),
-        times: &[i64],
-        values: &[f64],
-        histograms: &EncodedSamples,
-    ) -> Result<()> {
+    /// Adds the records of a series.
+    pub fn push(&mut self, (metric, series): (MetricId, SeriesId), rolled: RolledSeries) -> Result<()> {
         let place = RollupPlace { metric, series, day: self.day };
-        let kept = self.kept;
-        for resolution in Resolution::ALL.into_iter().filter(|resolution| kept[*resolution as usize]) {
-            let width_ms = resolution.width_ms();
-            let mut buckets = Vec::new();
-            rollup::fold(times, values, width_ms, &mut buckets);
+        for (resolution, buckets, histograms) in rolled.resolutions {
             self.put_buckets(resolution, place, buckets)?;
-            self.put_histograms(resolution, place, one_of_each_bucket(histograms, width_ms)?)?;
+            self.put_histograms(resolution, place, histograms)?;
         }
         self.write_if_large()
     }
@@ -327,57 +316,22 @@ impl<'a> RollupWriter<'a> {
     }
 }
 
-/// Bytes that a series' samples of a day take as records of one resolution, before compression.
-pub(crate) fn record_bytes(
-    encoder: &mut Encoder,
-    day: i64,
-    resolution: Resolution,
-    samples: (&[i64], &[f64], &EncodedSamples),
-) -> Result<u64> {
-    let (times, values, histograms) = samples;
-    let (mut buckets, mut records) = (Vec::new(), Vec::new());
-    rollup::fold(times, values, resolution.width_ms(), &mut buckets);
-    if !buckets.is_empty() {
-        rollup::encode(base_of(day), &buckets, encoder, &mut records);
+/// Adds the bytes that the records of a series take, before compression, to those of each [`Resolution`].
+pub(crate) fn add_record_bytes(encoder: &mut Encoder, day: i64, rolled: &RolledSeries, bytes: &mut [u64; 2]) -> Result<()> {
+    for (resolution, buckets, histograms) in &rolled.resolutions {
+        let mut records = Vec::new();
+        if !buckets.is_empty() {
+            rollup::encode(base_of(day), buckets, encoder, &mut records);
+        }
+        histograms.encode(encoder, base_of(day), &mut records)?;
+        bytes[*resolution as usize] += (STORED_KEY_BYTES + records.len()) as u64;
     }
-    one_of_each_bucket(histograms, resolution.width_ms())?.encode(encoder, base_of(day), &mut records)?;
-    Ok((STORED_KEY_BYTES + records.len()) as u64)
+    Ok(())
 }
 
 /// What the times in the records of a day are counted from.
 pub(crate) fn base_of(day: i64) -> i64 {
     day.saturating_mul(DAY_MS)
-}
-
-/// The last histogram of each bucket, and those around each reset of the counter, so that rates stay what they were.
-fn one_of_each_bucket(samples: &EncodedSamples, width_ms: i64) -> Result<EncodedSamples> {
-    let mut kept = samples.clone();
-    kept.rows.clear();
-    let (mut decoded, mut follows_reset) = (samples.iter(), false);
-    let mut next = decoded.next().transpose()?;
-    for row in &samples.rows {
-        let Some((time_ms, histogram)) = std::mem::replace(&mut next, decoded.next().transpose()?) else { break };
-        let is_last =
-            next.as_ref().is_none_or(|(next_ms, _)| rollup::bucket_of(*next_ms, width_ms) != rollup::bucket_of(time_ms, width_ms));
-        let precedes_reset = next.as_ref().is_some_and(|(_, next)| has_reset(&histogram, next));
-        if !histogram.is_stale() && (is_last || follows_reset || precedes_reset) {
-            kept.rows.push(*row);
-        }
-        follows_reset = precedes_reset;
-    }
-    Ok(kept)
-}
-
-fn has_reset(before: &Histogram, after: &Histogram) -> bool {
-    let count = |counts: &Counts| match counts {
-        Counts::Integer { count, .. } => *count as f64,
-        Counts::Float { count, .. } => *count,
-    };
-    match after.reset_hint {
-        ResetHint::Reset => true,
-        ResetHint::Gauge => false,
-        ResetHint::Unknown | ResetHint::NotReset => count(&after.counts) < count(&before.counts),
-    }
 }
 
 /// Removes all records of one day, which an interrupted rollup left.
