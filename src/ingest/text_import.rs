@@ -4,8 +4,8 @@
 
 use formats::columns::{KeyForm, SampleColumns};
 use formats::decode_error::DecodeError;
-use scraping::exposition::{Format, HistogramOptions, ReadError, Sample, SeriesMemory, Sink, Value, read};
-use scraping::labels::Labels;
+use scraping::exposition::{ExposedSample, Format, HistogramOptions, ReadError, SeriesMemory, Sink, Value, read};
+use scraping::labels::MutableLabels;
 use storage::{Metadata, MetricType};
 
 /// Stages all samples of a body; those without a timestamp get `now_ms`. Lines that cannot be read are listed in `columns.refused`. After an error nothing that was staged may be used.
@@ -47,7 +47,7 @@ impl Sink for Import<'_> {
         self.begun(begun).map(Some)
     }
 
-    fn meet(&mut self, labels: &Labels) -> Result<(), String> {
+    fn meet(&mut self, labels: &MutableLabels) -> Result<(), String> {
         let mark = self.columns.arena_mark();
         labels.iter().for_each(|(name, value)| self.columns.push_pair(name.as_bytes(), value.as_bytes()));
         let begun = self.columns.begin_series_from_arena(mark);
@@ -60,7 +60,7 @@ impl Sink for Import<'_> {
         self.columns.exemplars_refused += 1;
     }
 
-    fn sample(&mut self, (): (), sample: &Sample<'_>) -> Result<(), String> {
+    fn sample(&mut self, (): (), sample: &ExposedSample<'_>) -> Result<(), String> {
         let timestamp_ms = sample.timestamp_ms.unwrap_or(self.now_ms);
         match sample.value {
             Value::Float(value) => self.columns.push_sample(timestamp_ms, value),

@@ -7,7 +7,7 @@ use alerting::manager::alert::PostedAlert;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use scraping::alertmanagers::alertmanager_urls;
-use scraping::labels::Labels;
+use scraping::labels::MutableLabels;
 use scraping::prometheus_config::alerting::AlertmanagerConfig;
 use scraping::relabel::{Rule, relabel};
 use scraping::target_group::TargetGroup;
@@ -131,7 +131,7 @@ impl Section {
 pub fn relabelled(alerts: Vec<PostedAlert>, rules: &[Rule]) -> Vec<PostedAlert> {
     let rewritten = |mut alert: PostedAlert| {
         let notify = alert.labels.remove_entry(NOTIFY_LABEL);
-        let mut labels: Labels = std::mem::take(&mut alert.labels).into_iter().collect();
+        let mut labels: MutableLabels = std::mem::take(&mut alert.labels).into_iter().collect();
         relabel(rules, &mut labels).then(|| {
             alert.labels = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).chain(notify).collect();
             alert

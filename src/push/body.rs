@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use formats::columns::{RefusalCause, SampleColumns, describe_labels};
 use formats::compression;
-use scraping::exposition::{Exemplar, Format, HistogramOptions, ReadError, Sample, SeriesMemory, Sink, Value, read};
-use scraping::labels::{Labels, METRIC_NAME};
+use scraping::exposition::{ExposedExemplar, ExposedSample, Format, HistogramOptions, ReadError, SeriesMemory, Sink, Value, read};
+use scraping::labels::{METRIC_NAME, MutableLabels};
 use storage::{Metadata, MetricType};
 
 use super::failure::PushFailure;
@@ -34,7 +34,7 @@ pub struct Body {
 pub struct Pushed {
     pub series: BTreeMap<SeriesKey, PushedValue>,
     /// Exemplars and metadata are written with the push, and not stored in the group.
-    pub exemplars: HashMap<SeriesKey, Vec<Exemplar>>,
+    pub exemplars: HashMap<SeriesKey, Vec<ExposedExemplar>>,
     pub exemplars_refused: usize,
     pub metadata: Vec<Metadata>,
     /// The size of all series, including rejected ones, by [`PushedValue::bytes`].
@@ -118,7 +118,7 @@ impl Reader<'_> {
         self.memory.grow(MEMORY_FACTOR * bytes).or_else(|error| self.end(error.into()))
     }
 
-    fn take(&mut self, place: usize, sample: &Sample<'_>, mut series: PushedValue) -> Result<(), String> {
+    fn take(&mut self, place: usize, sample: &ExposedSample<'_>, mut series: PushedValue) -> Result<(), String> {
         let (key, name) = self.met[place].as_ref().map_err(String::clone)?;
         if let Some(timestamp_ms) = sample.timestamp_ms {
             let cure = "leave it out, or send such samples to /api/v1/import/prometheus";
@@ -141,7 +141,7 @@ impl Sink for Reader<'_> {
     type Handle = usize;
     const IS_SCRAPE: bool = false;
 
-    fn meet(&mut self, labels: &Labels) -> Result<usize, String> {
+    fn meet(&mut self, labels: &MutableLabels) -> Result<usize, String> {
         let name = labels.get(METRIC_NAME);
         let met =
             self.grouping.key_of(labels.iter()).map(|key| (key, name.to_owned())).map_err(|problem| format!("{name:.200}: {problem}"));
@@ -150,7 +150,7 @@ impl Sink for Reader<'_> {
         Ok(self.met.len() - 1)
     }
 
-    fn sample(&mut self, place: usize, sample: &Sample<'_>) -> Result<(), String> {
+    fn sample(&mut self, place: usize, sample: &ExposedSample<'_>) -> Result<(), String> {
         if self.may_be_import && sample.timestamp_ms.is_some() {
             return self.end(PushFailure::IsImport);
         }
@@ -158,7 +158,7 @@ impl Sink for Reader<'_> {
             Value::Float(value) => PushedValue { bits: value.to_bits(), ..PushedValue::default() },
             Value::Histogram(histogram) => PushedValue { histogram: histogram.encoded(), ..PushedValue::default() },
         };
-        let exemplar_bytes: usize = sample.exemplars.iter().map(|exemplar| size_of::<Exemplar>() + exemplar.labels.bytes()).sum();
+        let exemplar_bytes: usize = sample.exemplars.iter().map(|exemplar| size_of::<ExposedExemplar>() + exemplar.labels.bytes()).sum();
         self.count(series.bytes(&[]) + exemplar_bytes)?;
         if let Err(reason) = self.take(place, sample, series) {
             self.pushed.refused += 1;

@@ -54,7 +54,7 @@ impl Relabeling {
     }
 
     fn apply<'l>(&self, labels: impl Iterator<Item = (&'l str, &'l str)>) -> Outgoing {
-        let mut labels: scraping::labels::Labels = labels.collect();
+        let mut labels: scraping::labels::MutableLabels = labels.collect();
         let hash = labels.iter().fold(0, |hash, (_, value)| xxh3_64_with_seed(value.as_bytes(), hash));
         for (name, value) in self.external_labels.iter().filter(|(name, _)| !labels.contains(name)).collect::<Vec<_>>() {
             labels.set(name, value.clone());

@@ -5,11 +5,11 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use scraping::exposition::{Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, read};
-use scraping::labels::Labels;
+use scraping::exposition::{ExposedSample, Format, HistogramOptions, SeriesMemory, Sink, Value, read};
+use scraping::labels::MutableLabels;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{Global, ScrapeConfig};
-use scraping::scrape_target::{Answer, Batch, Scrape, ScrapeState, targets_of};
+use scraping::scrape_target::{Batch, Scrape, ScrapeResponse, ScrapeState, targets_of};
 use scraping::target_group::TargetGroup;
 
 /// Sums the samples, so that the compiler cannot optimize the parsing away.
@@ -19,12 +19,12 @@ struct Sum(u32, f64);
 impl Sink for Sum {
     type Handle = u32;
 
-    fn meet(&mut self, labels: &Labels) -> Result<u32, String> {
+    fn meet(&mut self, labels: &MutableLabels) -> Result<u32, String> {
         self.0 += labels.len() as u32;
         Ok(self.0)
     }
 
-    fn sample(&mut self, series: u32, sample: &Sample<'_>) -> Result<(), String> {
+    fn sample(&mut self, series: u32, sample: &ExposedSample<'_>) -> Result<(), String> {
         if let Value::Float(value) = sample.value {
             self.1 += value * f64::from(series);
         }
@@ -89,8 +89,8 @@ fn whole_scrape(answers: &[String]) {
     measure("whole scrape (labels joined, duplicates, stale markers)", 1000, |round| {
         let scrape =
             Scrape { job: &job, target: &target, time_ms: round as i64, duration: Duration::ZERO, out_of_order_window: Duration::ZERO };
-        let answer = Answer { format: Format::Text, body: answers[round % 4].as_bytes(), reserve: &mut |_| Ok(()) };
-        let mut store = |_: &Labels| {
+        let answer = ScrapeResponse { format: Format::Text, body: answers[round % 4].as_bytes(), reserve: &mut |_| Ok(()) };
+        let mut store = |_: &MutableLabels| {
             series += 1;
             series
         };

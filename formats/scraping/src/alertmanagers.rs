@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::prometheus_config::alerting::AlertmanagerConfig;
 use crate::relabel::relabel;
 use crate::scrape_target::scrape_url;
@@ -43,7 +43,7 @@ pub fn alertmanager_urls(config: &AlertmanagerConfig, groups: &[TargetGroup]) ->
     urls
 }
 
-fn url(labels: &Labels) -> String {
+fn url(labels: &MutableLabels) -> String {
     scrape_url(labels.get(SCHEME), labels.get(ADDRESS), labels.get(PATH), &BTreeMap::new())
 }
 

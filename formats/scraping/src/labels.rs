@@ -5,11 +5,11 @@ pub use promql::labels::{METRIC_NAME, is_classic_label_name};
 /// Names and values, sorted by name, each name once.
 ///
 /// An empty value means "no such label" for everything that reads. It can nevertheless be kept
-/// ([`Labels::put`]), because `honor_labels` asks whether a target wrote an empty label.
+/// ([`MutableLabels::put`]), because `honor_labels` asks whether a target wrote an empty label.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Labels(Vec<(String, String)>);
+pub struct MutableLabels(Vec<(String, String)>);
 
-impl Labels {
+impl MutableLabels {
     /// No labels.
     pub fn new() -> Self {
         Self::default()
@@ -101,10 +101,10 @@ impl Labels {
     }
 }
 
-impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Labels {
+impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for MutableLabels {
     /// Of two labels with the same name, the last wins. Empty values are kept.
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
-        let mut labels = Labels::new();
+        let mut labels = MutableLabels::new();
         for (name, value) in pairs {
             labels.put(&name.into(), value);
         }
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn labels_stay_sorted_and_empty_ones_are_kept_only_on_demand() {
-        let mut labels: Labels = [("b", "2"), ("a", "1"), ("c", ""), ("a", "0")].into_iter().collect();
+        let mut labels: MutableLabels = [("b", "2"), ("a", "1"), ("c", ""), ("a", "0")].into_iter().collect();
         assert_eq!(labels.iter().collect::<Vec<_>>(), [("a", "0"), ("b", "2"), ("c", "")]);
         labels.set("b", "");
         assert!(!labels.contains("b") && labels.contains("c") && labels.get("c").is_empty());

@@ -1,6 +1,6 @@
 //! Groups of targets: what every kind of discovery yields.
 
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use yaml::{Node, YamlError};
 
 /// The label that holds the address of a target.
@@ -16,20 +16,20 @@ pub struct TargetGroup {
     /// A name that is unique within one discovery: a file and a place in it, an object of Kubernetes.
     pub source: String,
     /// Labels of all targets; a target's own labels take precedence.
-    pub labels: Labels,
+    pub labels: MutableLabels,
     /// The labels of each target, [`ADDRESS`] among them.
-    pub targets: Vec<Labels>,
+    pub targets: Vec<MutableLabels>,
 }
 
 impl TargetGroup {
     /// A target that has nothing but an address.
-    pub fn target(address: impl Into<String>) -> Labels {
+    pub fn target(address: impl Into<String>) -> MutableLabels {
         [(ADDRESS, address.into())].into_iter().collect()
     }
 
     /// The approximate memory of its targets once built: each gets a copy of the common labels.
     pub fn expanded_bytes(&self) -> usize {
-        let own: usize = self.targets.iter().map(Labels::bytes).sum();
+        let own: usize = self.targets.iter().map(MutableLabels::bytes).sum();
         let common = self.labels.bytes();
         size_of::<TargetGroup>() + self.source.len() + common + own + self.targets.len() * (TARGET_BYTES + common)
     }

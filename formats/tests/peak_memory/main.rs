@@ -15,10 +15,10 @@ use formats::columns::SampleColumns;
 use scraping::discovery::limits::DiscoveryBudget;
 use scraping::discovery::{consul, docker, docker_swarm, target_list};
 use scraping::exposition::Format;
-use scraping::labels::Labels;
+use scraping::labels::MutableLabels;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{Global, ScrapeConfig};
-use scraping::scrape_target::{Answer, Batch, Scrape, ScrapeState, targets_of};
+use scraping::scrape_target::{Batch, Scrape, ScrapeResponse, ScrapeState, targets_of};
 use scraping::target_group::TargetGroup;
 
 use allocator::peak_of;
@@ -93,8 +93,8 @@ fn scrape(job: &ScrapeConfig, target_label: &str, format: Format, body: &[u8]) {
     let scrape = Scrape { job, target: &target, time_ms: 0, duration: Duration::ZERO, out_of_order_window: Duration::MAX };
     let (mut left, mut stored) = (2 * MIB, String::new());
     let reserve = &mut |bytes| left.checked_sub(bytes).map(|rest| left = rest).ok_or_else(String::new);
-    let store = &mut |labels: &Labels| labels.iter().for_each(|(_, value)| stored.push_str(value));
-    ScrapeState::new(1).apply(&scrape, Ok(Answer { format, body, reserve }), store, &mut Batch::default());
+    let store = &mut |labels: &MutableLabels| labels.iter().for_each(|(_, value)| stored.push_str(value));
+    ScrapeState::new(1).apply(&scrape, Ok(ScrapeResponse { format, body, reserve }), store, &mut Batch::default());
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn answers_of_service_discovery() {
     check("http_sd", grow::texts(list, 300), bytes_max, |body| {
         drop(target_list::read_answer("http://list/", body, room).map(|groups| targets_of(&job, &groups)));
     });
-    let object = br#"[{"Names":["n"],"Labels":{"a":"b"},"Spec":{"Labels":{"a":"b"}},"NetworkSettings":{"Networks":{"n":{}}},
+    let object = br#"[{"Names":["n"],"MutableLabels":{"a":"b"},"Spec":{"MutableLabels":{"a":"b"}},"NetworkSettings":{"Networks":{"n":{}}},
         "Ports":[{"Type":"tcp"},{"Type":"tcp"},{}],"Endpoint":{"VirtualIPs":[{},{},{}],"Ports":[{"Protocol":"tcp"},{"Protocol":"tcp"},{}]}}]"#;
     check("Docker and Consul", grow::texts(object, 600), bytes_max, |body| {
         if room.check_json(body).is_ok() {

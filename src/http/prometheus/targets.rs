@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::response::Response;
 use formats::time_text::rfc3339;
 use proto::scrape as wire;
-use scraping::labels::Labels;
+use scraping::labels::MutableLabels;
 use scraping::scrape_target::Target;
 use scraping::scrape_target::api::{Health, active_target, dropped_target, steps};
 use serde_json::{Map, Value, json};
@@ -109,7 +109,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     let limit = params.get("limit").filter(|text| !text.is_empty()).map(str::parse::<i64>).transpose();
     let limit = limit.map_err(|_| Failure::bad_data("limit must be a number"))?.and_then(|limit| u32::try_from(limit).ok());
     let metric = params.get("metric").unwrap_or("").to_owned();
-    let mut labels: BTreeMap<(String, u64), Labels> = BTreeMap::new();
+    let mut labels: BTreeMap<(String, u64), MutableLabels> = BTreeMap::new();
     let selector = params.get("match_target").filter(|text| !text.is_empty());
     let selector = selector.map(|text| app.queries.parse_selector(text, &mut PatternBudget::default())).transpose();
     let selector = selector.map_err(|failure| Failure::parameter("match_target", failure))?;

@@ -45,7 +45,7 @@ struct Connection {
 }
 
 /// A connection's slot, released on drop.
-pub struct Place {
+pub struct ConnectionSlot {
     pub activity: Arc<Activity>,
     /// Cancelled when the connection has to close.
     pub evicted: CancellationToken,
@@ -72,7 +72,7 @@ impl Connections {
     }
 
     /// Takes a slot for a new connection from `address`.
-    pub async fn enter(self: &Arc<Connections>, address: IpAddr) -> io::Result<Place> {
+    pub async fn enter(self: &Arc<Connections>, address: IpAddr) -> io::Result<ConnectionSlot> {
         let permit = loop {
             if self.places.available_permits() == 0 {
                 self.make_room();
@@ -86,7 +86,7 @@ impl Connections {
         let id = open.next_id;
         open.next_id += 1;
         open.by_id.insert(id, Connection { address, opened: Instant::now(), activity: Arc::clone(&activity), evicted: evicted.clone() });
-        Ok(Place { activity, evicted, id, connections: Arc::clone(self), _permit: permit })
+        Ok(ConnectionSlot { activity, evicted, id, connections: Arc::clone(self), _permit: permit })
     }
 
     fn make_room(&self) {
@@ -124,7 +124,7 @@ fn rank(phase: Phase, age: Duration) -> Option<(Cost, Duration)> {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.connections.open.lock().by_id.remove(&self.id);
     }
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     /// Fills all slots, from `127.0.0.N` for each number, a second apart.
-    async fn full(addresses: &[u8]) -> (Arc<Connections>, Vec<Place>) {
+    async fn full(addresses: &[u8]) -> (Arc<Connections>, Vec<ConnectionSlot>) {
         let (connections, mut places) = (Connections::new(addresses.len()), Vec::new());
         for &number in addresses {
             places.push(connections.enter([127, 0, 0, number].into()).await.expect("a place"));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     /// Makes room, closes the one evicted connection, and returns its id.
-    fn evict(connections: &Connections, places: &mut Vec<Place>) -> u64 {
+    fn evict(connections: &Connections, places: &mut Vec<ConnectionSlot>) -> u64 {
         connections.make_room();
         let evicted: Vec<_> = places.extract_if(.., |place| place.evicted.is_cancelled()).collect();
         assert_eq!(evicted.len(), 1);

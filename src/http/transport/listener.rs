@@ -28,7 +28,7 @@ use crate::config::WebSettings;
 use crate::http::failure::plain::PlainFailure;
 use crate::http::transport::activity::Activity;
 pub use crate::http::transport::client::PeerAddress;
-use crate::http::transport::connections::{Connections, Place};
+use crate::http::transport::connections::{ConnectionSlot, Connections};
 use crate::http::transport::grpc;
 use crate::http::transport::long_target::{self, LongTargets, Rest};
 use crate::http::transport::paced_body::{Pace, PacedBody};
@@ -91,14 +91,14 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     }
 }
 
-async fn accept(listener: &TcpListener, connections: &Arc<Connections>) -> io::Result<(TcpStream, SocketAddr, Place)> {
+async fn accept(listener: &TcpListener, connections: &Arc<Connections>) -> io::Result<(TcpStream, SocketAddr, ConnectionSlot)> {
     let (stream, peer) = listener.accept().await?;
     stream.set_nodelay(true)?;
     socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     Ok((stream, peer, connections.enter(peer.ip()).await?))
 }
 
-fn start(stream: TcpStream, peer: SocketAddr, place: Place, web: Arc<Web>, watcher: Watcher) {
+fn start(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot, web: Arc<Web>, watcher: Watcher) {
     tokio::spawn(async move {
         let serving = async {
             let Some(tls) = &web.tls else { return converse(stream, peer, &place, &web, watcher).await };
@@ -118,7 +118,7 @@ fn start(stream: TcpStream, peer: SocketAddr, place: Place, web: Arc<Web>, watch
 async fn converse<S>(
     stream: S,
     peer: SocketAddr,
-    place: &Place,
+    place: &ConnectionSlot,
     web: &Arc<Web>,
     watcher: Watcher,
 ) -> Result<(), Box<dyn Error + Send + Sync>>

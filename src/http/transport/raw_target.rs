@@ -80,7 +80,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for EscapedTargets<S> {
 
 /// The position of the next byte within a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Place {
+enum RequestPosition {
     #[default]
     Method,
     Target,
@@ -104,7 +104,7 @@ enum Body {
 
 #[derive(Default)]
 struct Framing {
-    place: Place,
+    place: RequestPosition,
     /// The start of the current line.
     line: Vec<u8>,
     /// The number of targets so far, and the bytes of the current one that were passed on.
@@ -122,21 +122,23 @@ impl Framing {
         while let Some(&byte) = bytes.get(at) {
             let rest = &bytes[at..];
             let (taken, next) = match self.place {
-                Place::Unknown => return bytes.len(),
-                Place::Method if byte == b' ' => (1, self.begin_target()),
-                Place::Method => (1, Place::Method),
-                Place::Target if byte == b' ' => (1, self.end_target()),
-                Place::Target if self.target_bytes >= SHOWN_BYTES && byte > b' ' => return at,
-                Place::Target if matches!(byte, b'"' | b'<' | b'>' | b'`' | b'^' | b'\\' | b'#' | 0x80..) => return at,
-                Place::Target => {
+                RequestPosition::Unknown => return bytes.len(),
+                RequestPosition::Method if byte == b' ' => (1, self.begin_target()),
+                RequestPosition::Method => (1, RequestPosition::Method),
+                RequestPosition::Target if byte == b' ' => (1, self.end_target()),
+                RequestPosition::Target if self.target_bytes >= SHOWN_BYTES && byte > b' ' => return at,
+                RequestPosition::Target if matches!(byte, b'"' | b'<' | b'>' | b'`' | b'^' | b'\\' | b'#' | 0x80..) => return at,
+                RequestPosition::Target => {
                     self.target_bytes += 1;
-                    (1, Place::Target)
+                    (1, RequestPosition::Target)
                 }
-                Place::Body(left) if left > rest.len() as u64 => (rest.len(), Place::Body(left - rest.len() as u64)),
-                Place::Chunk(left) if left > rest.len() as u64 => (rest.len(), Place::Chunk(left - rest.len() as u64)),
-                Place::Body(left) => (left as usize, Place::Method),
-                Place::Chunk(left) => (left as usize, Place::ChunkSize),
-                Place::Version | Place::Header(_) | Place::ChunkSize | Place::Trailer => self.take_line(rest),
+                RequestPosition::Body(left) if left > rest.len() as u64 => (rest.len(), RequestPosition::Body(left - rest.len() as u64)),
+                RequestPosition::Chunk(left) if left > rest.len() as u64 => (rest.len(), RequestPosition::Chunk(left - rest.len() as u64)),
+                RequestPosition::Body(left) => (left as usize, RequestPosition::Method),
+                RequestPosition::Chunk(left) => (left as usize, RequestPosition::ChunkSize),
+                RequestPosition::Version | RequestPosition::Header(_) | RequestPosition::ChunkSize | RequestPosition::Trailer => {
+                    self.take_line(rest)
+                }
             };
             at += taken;
             self.place = next;
@@ -144,16 +146,16 @@ impl Framing {
         at
     }
 
-    fn begin_target(&mut self) -> Place {
+    fn begin_target(&mut self) -> RequestPosition {
         (self.targets, self.target_bytes) = (self.targets + 1, 0);
-        Place::Target
+        RequestPosition::Target
     }
 
-    fn end_target(&mut self) -> Place {
+    fn end_target(&mut self) -> RequestPosition {
         if let Some(rest) = self.rest.take() {
             self.long_targets.add(self.targets, rest);
         }
-        Place::Version
+        RequestPosition::Version
     }
 
     /// `bytes` begin where [`Framing::pass`] has stopped.
@@ -174,36 +176,38 @@ impl Framing {
     }
 
     /// Returns how many of the bytes belong to the current line, and the position after them.
-    fn take_line(&mut self, bytes: &[u8]) -> (usize, Place) {
+    fn take_line(&mut self, bytes: &[u8]) -> (usize, RequestPosition) {
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let part = &bytes[..end.unwrap_or(bytes.len())];
         self.line.extend_from_slice(&part[..part.len().min(LINE_BYTES - self.line.len())]);
         let Some(end) = end else { return (bytes.len(), self.place) };
         self.line.make_ascii_lowercase();
-        let next = self.after_line().unwrap_or(Place::Unknown);
+        let next = self.after_line().unwrap_or(RequestPosition::Unknown);
         self.line.clear();
         (end + 1, next)
     }
 
-    fn after_line(&self) -> Option<Place> {
+    fn after_line(&self) -> Option<RequestPosition> {
         let is_empty = matches!(self.line[..], [] | [b'\r']);
         let whole = |value| std::str::from_utf8(value).ok().map(str::trim).filter(|_| self.line.len() < LINE_BYTES);
         Some(match self.place {
-            Place::Version if self.line.starts_with(b"http/1.") => Place::Header(None),
-            Place::Header(Some(Body::Chunked)) if is_empty => Place::ChunkSize,
-            Place::Header(Some(Body::Bytes(bytes))) if is_empty => Place::Body(bytes),
-            Place::Header(None) if is_empty => Place::Method,
+            RequestPosition::Version if self.line.starts_with(b"http/1.") => RequestPosition::Header(None),
+            RequestPosition::Header(Some(Body::Chunked)) if is_empty => RequestPosition::ChunkSize,
+            RequestPosition::Header(Some(Body::Bytes(bytes))) if is_empty => RequestPosition::Body(bytes),
+            RequestPosition::Header(None) if is_empty => RequestPosition::Method,
             // After trailers nothing more is rewritten: only hyper decides where they end.
-            Place::Trailer if self.line == b"\r" => Place::Method,
-            Place::Header(body) => match (self.line.strip_prefix(b"content-length:"), self.line.strip_prefix(b"transfer-encoding:")) {
-                (None, None) => Place::Header(body),
-                (Some(bytes), _) if body.is_none() => Place::Header(Some(Body::Bytes(whole(bytes)?.parse().ok()?))),
-                (_, Some(coding)) if body.is_none() && whole(coding)? == "chunked" => Place::Header(Some(Body::Chunked)),
-                _ => return None,
-            },
-            Place::ChunkSize => match u64::from_str_radix(whole(&self.line)?, 16).ok()? {
-                0 => Place::Trailer,
-                bytes => Place::Chunk(bytes.checked_add(2)?),
+            RequestPosition::Trailer if self.line == b"\r" => RequestPosition::Method,
+            RequestPosition::Header(body) => {
+                match (self.line.strip_prefix(b"content-length:"), self.line.strip_prefix(b"transfer-encoding:")) {
+                    (None, None) => RequestPosition::Header(body),
+                    (Some(bytes), _) if body.is_none() => RequestPosition::Header(Some(Body::Bytes(whole(bytes)?.parse().ok()?))),
+                    (_, Some(coding)) if body.is_none() && whole(coding)? == "chunked" => RequestPosition::Header(Some(Body::Chunked)),
+                    _ => return None,
+                }
+            }
+            RequestPosition::ChunkSize => match u64::from_str_radix(whole(&self.line)?, 16).ok()? {
+                0 => RequestPosition::Trailer,
+                bytes => RequestPosition::Chunk(bytes.checked_add(2)?),
             },
             _ => return None,
         })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use formats::columns::{KeptLabels, KeyForm, SampleColumns};
 use formats::decode_error::DecodeError;
 use formats::label_forms::push_pair;
-use scraping::labels::Labels;
+use scraping::labels::MutableLabels;
 use scraping::scrape_target::ScrapeState;
 
 /// Unused keys are compacted once they exceed the used ones by this much.
@@ -33,14 +33,14 @@ struct KeyRange {
 }
 
 impl SeriesKeys {
-    pub fn new(target: &Labels) -> SeriesKeys {
+    pub fn new(target: &MutableLabels) -> SeriesKeys {
         let mut common = Vec::new();
         target.iter().for_each(|(name, value)| push_pair(&mut common, name.as_bytes(), value.as_bytes()));
         SeriesKeys { labels: Arc::new(KeptLabels { common, own: Vec::new(), seed: rand::random() }), ranges: Vec::new(), tidy_bytes: 0 }
     }
 
     /// Adds a series and returns its index.
-    pub fn add(&mut self, target: &Labels, labels: &Labels) -> u32 {
+    pub fn add(&mut self, target: &MutableLabels, labels: &MutableLabels) -> u32 {
         let has_common = target.iter().all(|(name, value)| labels.get(name) == value);
         let own = &mut Arc::make_mut(&mut self.labels).own;
         let start = own.len() as u32;
@@ -87,7 +87,7 @@ impl SeriesKeys {
 mod tests {
     use super::*;
 
-    fn labels(pairs: &[(&str, &str)]) -> Labels {
+    fn labels(pairs: &[(&str, &str)]) -> MutableLabels {
         pairs.iter().copied().collect()
     }
 

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
-use scraping::exposition::Exemplar;
+use scraping::exposition::ExposedExemplar;
 use scraping::scrape_target::Batch;
 use storage::chunk::STALE_MARKER_BITS;
 use storage::{Histogram, Metadata};
@@ -64,7 +64,7 @@ pub fn keep_new_exemplars(batch: &mut Batch<u32>, known: &mut HashSet<u64>) {
 /// rejected.
 pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> Result<Vec<SampleColumns>, DecodeError> {
     let mut writes = Writes::default();
-    let mut exemplars: HashMap<u32, Vec<&Exemplar>> = HashMap::new();
+    let mut exemplars: HashMap<u32, Vec<&ExposedExemplar>> = HashMap::new();
     for (series, exemplar) in &batch.exemplars {
         exemplars.entry(*series).or_default().push(exemplar);
     }
@@ -116,16 +116,16 @@ pub fn stale_markers(batch: &Batch<u32>, keys: &SeriesKeys) -> Result<Vec<Sample
 #[cfg(test)]
 mod tests {
     use super::*;
-    use scraping::labels::Labels;
+    use scraping::labels::MutableLabels;
     use storage::MetricType;
 
     #[test]
     fn a_scrape_becomes_columns() {
-        let target: Labels = [("job", "j")].into_iter().collect();
+        let target: MutableLabels = [("job", "j")].into_iter().collect();
         let mut keys = SeriesKeys::new(&target);
-        let named = |name: &str| [("__name__", name), ("job", "j")].into_iter().collect::<Labels>();
+        let named = |name: &str| [("__name__", name), ("job", "j")].into_iter().collect::<MutableLabels>();
         let (a, h) = (keys.add(&target, &named("a")), keys.add(&target, &named("h")));
-        let exemplar = Exemplar { labels: [("trace_id", "t")].into_iter().collect(), value: 2.0, timestamp_ms: Some(5) };
+        let exemplar = ExposedExemplar { labels: [("trace_id", "t")].into_iter().collect(), value: 2.0, timestamp_ms: Some(5) };
         let batch = Batch {
             floats: vec![(a, 5, 1.5)],
             own_floats: 0,
@@ -148,7 +148,8 @@ mod tests {
     fn an_exemplar_is_sent_once() {
         let mut known = HashSet::new();
         let mut sent = |times: &[i64]| {
-            let exemplars = times.iter().map(|time| (0, Exemplar { timestamp_ms: Some(*time), ..Exemplar::default() })).collect();
+            let exemplars =
+                times.iter().map(|time| (0, ExposedExemplar { timestamp_ms: Some(*time), ..ExposedExemplar::default() })).collect();
             let mut batch = Batch { exemplars, ..Batch::default() };
             keep_new_exemplars(&mut batch, &mut known);
             batch.exemplars.len()
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_large_scrape_becomes_several_writes_with_up_first() {
-        let target: Labels = [("job", "j".repeat(10_000))].into_iter().collect();
+        let target: MutableLabels = [("job", "j".repeat(10_000))].into_iter().collect();
         let mut keys = SeriesKeys::new(&target);
         let series = keys.add(&target, &target);
         let batch = Batch { floats: (0..10_001).map(|time_ms| (series, time_ms, 1.0)).collect(), own_floats: 1, ..Batch::default() };

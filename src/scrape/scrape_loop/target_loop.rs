@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use scraping::labels::Labels;
-use scraping::scrape_target::{Answer, Batch, Failure, Report, Scrape, ScrapeState, Target};
+use scraping::labels::MutableLabels;
+use scraping::scrape_target::{Batch, Failure, Report, Scrape, ScrapeResponse, ScrapeState, Target};
 use storage::Metadata;
 use tokio::sync::{oneshot, watch};
 
@@ -315,7 +315,7 @@ impl TargetLoop {
         let mut no_room = if let Err(ScrapeError::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
         let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(no_room.insert(refusal)));
         let answer = match &unpacked {
-            Ok((format, body)) => Ok(Answer { format: *format, body, reserve: &mut reserve }),
+            Ok((format, body)) => Ok(ScrapeResponse { format: *format, body, reserve: &mut reserve }),
             Err(ScrapeError::Failed(failure)) => Err(failure.clone()),
             Err(ScrapeError::NoRoom(refusal)) => Err(Failure::Refused(too_large(refusal))),
         };
@@ -328,7 +328,7 @@ impl TargetLoop {
         // The storage accepts out-of-order samples within the whole retention.
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed(), out_of_order_window: Duration::MAX };
         let mut batch = Batch::default();
-        let mut report = state.apply(&scrape, answer, &mut |labels: &Labels| keys.add(&target.labels, labels), &mut batch);
+        let mut report = state.apply(&scrape, answer, &mut |labels: &MutableLabels| keys.add(&target.labels, labels), &mut batch);
         let has_secret = |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| String::from_utf8_lossy(body).contains(secret));
         if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
             report.failure = report.failure.map(Failure::without_quotes);

@@ -28,7 +28,7 @@ pub fn group(service: &str, datacenter: &str, tag_separator: &str, body: &[u8]) 
     Ok(TargetGroup { source: service.to_owned(), labels: common.labels, targets })
 }
 
-fn target(instance: &Value, tag_separator: &str) -> crate::labels::Labels {
+fn target(instance: &Value, tag_separator: &str) -> crate::labels::MutableLabels {
     let mut meta = MetaLabels::new("__meta_consul_");
     meta.set_all(
         instance,

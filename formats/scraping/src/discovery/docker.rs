@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::Value;
 
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::prometheus_config::service_discovery::DockerSd;
 use crate::target_group::{ADDRESS, TargetGroup};
 
@@ -12,7 +12,7 @@ use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
 use super::limits::DiscoveryBudget;
 
 /// The labels of each network by its id; `prefix` is that of the kind of discovery.
-pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String, Labels>, DiscoveryError> {
+pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String, MutableLabels>, DiscoveryError> {
     let network = |network: &Value| {
         let mut meta = MetaLabels::new(prefix);
         meta.set_all(network, &[("network_id", "/Id"), ("network_name", "/Name"), ("network_scope", "/Scope")]);
@@ -61,9 +61,9 @@ fn networks_of<'v>(container: &'v Value, all: &'v [Value], only_first: bool) -> 
 fn for_each_target(
     container: &Value,
     network: &Value,
-    networks: &HashMap<String, Labels>,
+    networks: &HashMap<String, MutableLabels>,
     config: &DockerSd,
-    mut each: impl FnMut(Labels) -> Result<(), DiscoveryError>,
+    mut each: impl FnMut(MutableLabels) -> Result<(), DiscoveryError>,
 ) -> Result<(), DiscoveryError> {
     let ipv4 = text(network, "/IPAddress");
     let ip = if ipv4.is_empty() { text(network, "/GlobalIPv6Address") } else { ipv4 };

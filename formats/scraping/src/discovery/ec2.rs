@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use roxmltree::{Document, Node};
 
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::json::{DiscoveryError, MetaLabels, address};
@@ -12,7 +12,7 @@ use super::json::{DiscoveryError, MetaLabels, address};
 /// One page of instances.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    pub targets: Vec<Labels>,
+    pub targets: Vec<MutableLabels>,
     /// To be sent as `NextToken` for the next page.
     pub next_token: Option<String>,
 }
@@ -49,7 +49,7 @@ pub fn zone_ids(body: &str) -> Result<HashMap<String, String>, DiscoveryError> {
 }
 
 /// All pages together as one group.
-pub fn group(region: &str, targets: Vec<Labels>) -> TargetGroup {
+pub fn group(region: &str, targets: Vec<MutableLabels>) -> TargetGroup {
     TargetGroup { source: region.to_owned(), targets, ..TargetGroup::default() }
 }
 
@@ -89,7 +89,7 @@ const FIELDS: [(&str, &str); 13] = [
 ];
 
 /// `None` for an instance without an address, such as a terminated one.
-fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option<Labels> {
+fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option<MutableLabels> {
     FIELDS.iter().for_each(|(name, path)| meta.set(name, text(instance, path)));
     let (all, primary) = ipv6_addresses(instance);
     let default = primary.iter().chain(&all).find(|address| !address.is_empty()).cloned().unwrap_or_default();

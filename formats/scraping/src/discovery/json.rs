@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::labels::{Labels, sanitized};
+use crate::labels::{MutableLabels, sanitized};
 
 /// Why a discovery response cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,12 +52,12 @@ pub fn address(host: &str, port: impl std::fmt::Display) -> String {
 /// Builds labels whose names share a prefix.
 pub struct MetaLabels<'p> {
     pub prefix: &'p str,
-    pub labels: Labels,
+    pub labels: MutableLabels,
 }
 
 impl<'p> MetaLabels<'p> {
     pub fn new(prefix: &'p str) -> Self {
-        MetaLabels { prefix, labels: Labels::new() }
+        MetaLabels { prefix, labels: MutableLabels::new() }
     }
 
     /// Sets a label, unless the value is empty.
@@ -75,7 +75,7 @@ impl<'p> MetaLabels<'p> {
         texts(value, pointer).for_each(|(name, value)| self.set(&format!("{prefix}{}", sanitized(name)), value));
     }
 
-    pub fn add(&mut self, others: &Labels) {
+    pub fn add(&mut self, others: &MutableLabels) {
         others.iter().for_each(|(name, value)| self.labels.set(name, value));
     }
 }

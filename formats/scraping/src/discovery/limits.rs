@@ -1,6 +1,6 @@
 //! Memory limits for service discovery responses. Three bytes of JSON can become a target of kilobytes.
 
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::target_group::{TARGET_BYTES, TargetGroup};
 
 use super::json::DiscoveryError;
@@ -50,7 +50,7 @@ impl DiscoveryBudget {
     }
 
     /// Reserves memory for a target, and adds it to a list.
-    pub fn push(&mut self, targets: &mut Vec<Labels>, target: Labels) -> Result<(), DiscoveryError> {
+    pub fn push(&mut self, targets: &mut Vec<MutableLabels>, target: MutableLabels) -> Result<(), DiscoveryError> {
         self.take(TARGET_BYTES + target.bytes())?;
         targets.push(target);
         Ok(())

@@ -6,12 +6,12 @@ use std::collections::HashMap;
 use storage::Histogram;
 use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
 
-use crate::labels::{Labels, METRIC_NAME};
+use crate::labels::{METRIC_NAME, MutableLabels};
 
 use super::feed::Attached;
 use super::number;
 use super::problem::EXEMPLARS_MAX;
-use super::sample::Exemplar;
+use super::sample::ExposedExemplar;
 
 /// The numbers of one classic histogram.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -79,7 +79,7 @@ fn spans_of(indexes: impl Iterator<Item = i32>) -> Vec<Span> {
 /// A histogram that is complete: its labels, its numbers, and time and exemplars.
 pub struct Collected {
     /// With the name of the family, without `le`.
-    pub labels: Labels,
+    pub labels: MutableLabels,
     pub classic: Classic,
     pub attached: Attached,
 }
@@ -91,7 +91,7 @@ pub struct Collector {
     /// The name on the last `TYPE` line. Samples with other names do not belong to it.
     pub family: String,
     /// By labels and time; each with its position in the family.
-    histograms: HashMap<(Labels, Option<i64>), (usize, Classic, Attached)>,
+    histograms: HashMap<(MutableLabels, Option<i64>), (usize, Classic, Attached)>,
 }
 
 /// Which part of a histogram a sample is.
@@ -103,7 +103,7 @@ enum Part {
 
 impl Collector {
     /// Adds a sample under `TYPE histogram`. Returns the bytes of memory needed to keep it, or `None` if it is not part of a histogram.
-    pub fn take(&mut self, mut labels: Labels, value: f64, attached: &Attached) -> Option<usize> {
+    pub fn take(&mut self, mut labels: MutableLabels, value: f64, attached: &Attached) -> Option<usize> {
         let part = part(&mut labels).filter(|_| labels.get(METRIC_NAME) == self.family)?;
         let (position, mut bytes) = (self.histograms.len(), size_of::<(f64, f64)>());
         let (_, classic, kept) = self.histograms.entry((labels, attached.timestamp_ms)).or_insert_with_key(|(labels, _)| {
@@ -111,7 +111,7 @@ impl Collector {
             (position, Classic::default(), attached.times())
         });
         for exemplar in attached.exemplars.iter().take(EXEMPLARS_MAX - kept.exemplars.len()) {
-            bytes += size_of::<Exemplar>() + exemplar.labels.bytes();
+            bytes += size_of::<ExposedExemplar>() + exemplar.labels.bytes();
             kept.exemplars.push(exemplar.clone());
         }
         match part {
@@ -131,7 +131,7 @@ impl Collector {
 }
 
 /// Removes the suffix from the name, and `le` from the labels.
-fn part(labels: &mut Labels) -> Option<Part> {
+fn part(labels: &mut MutableLabels) -> Option<Part> {
     let name = labels.get(METRIC_NAME);
     let (family, part) = if let Some(family) = name.strip_suffix("_bucket") {
         (family, Part::Bucket(number::parse_value(labels.get("le").as_bytes()).filter(|bound| !bound.is_nan())?))

@@ -10,7 +10,7 @@
 use storage::{Metadata, MetricType};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::labels::{Labels, METRIC_NAME};
+use crate::labels::{METRIC_NAME, MutableLabels};
 
 use super::HistogramOptions;
 use super::feed::{Attached, Feed};
@@ -157,7 +157,7 @@ impl<S: Sink> Families<'_, S> {
         self.part(header, metric, Part { suffix: "_sum", bound: None }, &attached.float(sum))
     }
 
-    fn part(&mut self, header: &Header<'_>, metric: &Metric<'_>, part: Part<'_>, sample: &super::Sample<'_>) -> Result<(), Problem> {
+    fn part(&mut self, header: &Header<'_>, metric: &Metric<'_>, part: Part<'_>, sample: &super::ExposedSample<'_>) -> Result<(), Problem> {
         let key = &mut self.key;
         key.clear();
         for bytes in [header.name.as_bytes(), part.suffix.as_bytes()] {
@@ -177,8 +177,8 @@ impl<S: Sink> Families<'_, S> {
     }
 }
 
-fn labels(header: &Header<'_>, metric: &Metric<'_>, part: &Part<'_>) -> Result<Labels, Problem> {
-    let mut labels = Labels::new();
+fn labels(header: &Header<'_>, metric: &Metric<'_>, part: &Part<'_>) -> Result<MutableLabels, Problem> {
+    let mut labels = MutableLabels::new();
     if header.name.is_empty() {
         return Err(Problem::NoName);
     }

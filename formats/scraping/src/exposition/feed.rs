@@ -2,10 +2,10 @@
 
 use storage::Metadata;
 
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 
 use super::problem::{Problem, ReadError};
-use super::sample::{Exemplar, Sample, Sink};
+use super::sample::{ExposedExemplar, ExposedSample, Sink};
 use super::series_memory::{Context, Recall, SeriesMemory};
 
 /// The labels of all series may take this many times the size of the body: a histogram with hundreds of buckets has its labels once in the
@@ -30,7 +30,12 @@ impl<'f, S: Sink> Feed<'f, S> {
     }
 
     /// The handle of a series whose key is known, or a new one for the labels that `labels` then reads.
-    pub fn series(&mut self, key: &[u8], context: Context, labels: impl FnOnce() -> Result<Labels, Problem>) -> Result<S::Handle, Problem> {
+    pub fn series(
+        &mut self,
+        key: &[u8],
+        context: Context,
+        labels: impl FnOnce() -> Result<MutableLabels, Problem>,
+    ) -> Result<S::Handle, Problem> {
         // Known series count too: their keys are assembled and hashed at every scrape.
         self.spend(key.len())?;
         let hash = self.recall.hash(key, context as u64);
@@ -64,7 +69,7 @@ impl<'f, S: Sink> Feed<'f, S> {
     }
 
     /// A sample of a series that is given by its labels.
-    pub fn composed(&mut self, labels: &Labels, sample: &Sample<'_>) -> Result<(), Problem> {
+    pub fn composed(&mut self, labels: &MutableLabels, sample: &ExposedSample<'_>) -> Result<(), Problem> {
         let mut key = std::mem::take(&mut self.key);
         key.clear();
         for (name, value) in labels.iter() {
@@ -76,12 +81,12 @@ impl<'f, S: Sink> Feed<'f, S> {
         let handle = self.series(&key, Context::Composed, || Ok(labels.clone()));
         self.key = key;
         // The exemplars of a single-line histogram are repeated with each of its buckets.
-        self.spend(sample.exemplars.iter().map(|exemplar| size_of::<Exemplar>() + exemplar.labels.bytes()).sum())?;
+        self.spend(sample.exemplars.iter().map(|exemplar| size_of::<ExposedExemplar>() + exemplar.labels.bytes()).sum())?;
         self.sample(handle?, sample)
     }
 
     #[inline]
-    pub fn sample(&mut self, handle: S::Handle, sample: &Sample<'_>) -> Result<(), Problem> {
+    pub fn sample(&mut self, handle: S::Handle, sample: &ExposedSample<'_>) -> Result<(), Problem> {
         self.sink.sample(handle, sample).map_err(Problem::Refused)
     }
 
@@ -115,7 +120,7 @@ impl<'f, S: Sink> Feed<'f, S> {
 pub struct Attached {
     pub timestamp_ms: Option<i64>,
     pub start_ms: Option<i64>,
-    pub exemplars: Vec<Exemplar>,
+    pub exemplars: Vec<ExposedExemplar>,
 }
 
 impl Attached {
@@ -124,11 +129,11 @@ impl Attached {
         Attached { timestamp_ms: self.timestamp_ms, start_ms: self.start_ms, exemplars: Vec::new() }
     }
 
-    pub fn float(&self, value: f64) -> Sample<'_> {
+    pub fn float(&self, value: f64) -> ExposedSample<'_> {
         self.sample(super::sample::Value::Float(value))
     }
 
-    pub fn sample<'a>(&'a self, value: super::sample::Value<'a>) -> Sample<'a> {
-        Sample { value, timestamp_ms: self.timestamp_ms, start_ms: self.start_ms, exemplars: &self.exemplars }
+    pub fn sample<'a>(&'a self, value: super::sample::Value<'a>) -> ExposedSample<'a> {
+        ExposedSample { value, timestamp_ms: self.timestamp_ms, start_ms: self.start_ms, exemplars: &self.exemplars }
     }
 }

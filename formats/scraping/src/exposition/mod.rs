@@ -29,7 +29,7 @@ mod families;
 
 pub use problem::{Problem, ReadError};
 pub use protocol::{Escaping, Format, ScrapeProtocol};
-pub use sample::{Exemplar, Sample, Sink, Value};
+pub use sample::{ExposedExemplar, ExposedSample, Sink, Value};
 pub use series_memory::SeriesMemory;
 
 /// Which histograms a job wants (`scrape_native_histograms` and related settings).

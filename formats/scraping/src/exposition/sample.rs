@@ -2,7 +2,7 @@
 
 use storage::{Histogram, Metadata};
 
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 
 use super::problem::ReadError;
 
@@ -17,14 +17,14 @@ pub enum Value<'a> {
 
 /// An exemplar: a value with a reference, such as a trace id.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Exemplar {
-    pub labels: Labels,
+pub struct ExposedExemplar {
+    pub labels: MutableLabels,
     pub value: f64,
     /// Milliseconds since 1970, if the target gave a time.
     pub timestamp_ms: Option<i64>,
 }
 
-impl Exemplar {
+impl ExposedExemplar {
     /// Converts to the stored form; `timestamp_ms` is used if it has no timestamp.
     pub fn stored(&self, timestamp_ms: i64) -> storage::Exemplar {
         let labels = self.labels.iter().filter(|(_, value)| !value.is_empty());
@@ -35,19 +35,19 @@ impl Exemplar {
 
 /// One sample of a series.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Sample<'a> {
+pub struct ExposedSample<'a> {
     pub value: Value<'a>,
     /// Milliseconds since 1970, if the target gave a time.
     pub timestamp_ms: Option<i64>,
     /// When a counter began, in milliseconds since 1970, if the format says so.
     pub start_ms: Option<i64>,
-    pub exemplars: &'a [Exemplar],
+    pub exemplars: &'a [ExposedExemplar],
 }
 
-impl Sample<'_> {
+impl ExposedSample<'_> {
     /// A float sample without start time or exemplars.
     pub fn float(value: f64, timestamp_ms: Option<i64>) -> Self {
-        Sample { value: Value::Float(value), timestamp_ms, start_ms: None, exemplars: &[] }
+        ExposedSample { value: Value::Float(value), timestamp_ms, start_ms: None, exemplars: &[] }
     }
 }
 
@@ -77,10 +77,10 @@ pub trait Sink {
 
     /// Registers a series that is not cached, with all its labels, including empty ones. The sink may already know it under another
     /// spelling. An error stops parsing and becomes [`super::Problem::Refused`].
-    fn meet(&mut self, labels: &Labels) -> Result<Self::Handle, String>;
+    fn meet(&mut self, labels: &MutableLabels) -> Result<Self::Handle, String>;
 
     /// Called for every sample in the body, in order. An error stops parsing.
-    fn sample(&mut self, series: Self::Handle, sample: &Sample<'_>) -> Result<(), String>;
+    fn sample(&mut self, series: Self::Handle, sample: &ExposedSample<'_>) -> Result<(), String>;
 
     /// Reports a malformed line or protobuf metric. Its series may already be registered. Returns whether to continue with the next one;
     /// otherwise parsing stops with this error. `error` is costly, and should be called for the first few only.

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts};
 use storage::{Histogram, Metadata, MetricType};
 
-use crate::labels::{Labels, METRIC_NAME};
+use crate::labels::{METRIC_NAME, MutableLabels};
 
 use super::*;
 
@@ -14,7 +14,7 @@ struct Lines {
     met: Vec<String>,
     lines: Vec<String>,
     histograms: Vec<Histogram>,
-    exemplars: Vec<Exemplar>,
+    exemplars: Vec<ExposedExemplar>,
     skipped_exemplars: usize,
     families: Vec<Option<Vec<Metadata>>>,
 }
@@ -22,13 +22,13 @@ struct Lines {
 impl Sink for Lines {
     type Handle = u32;
 
-    fn meet(&mut self, labels: &Labels) -> Result<u32, String> {
+    fn meet(&mut self, labels: &MutableLabels) -> Result<u32, String> {
         let others = labels.iter().filter(|(name, _)| *name != METRIC_NAME);
         self.met.push(others.fold(labels.get(METRIC_NAME).to_owned(), |line, (name, value)| format!("{line} {name}={value}")));
         Ok(self.met.len() as u32 - 1)
     }
 
-    fn sample(&mut self, series: u32, sample: &Sample<'_>) -> Result<(), String> {
+    fn sample(&mut self, series: u32, sample: &ExposedSample<'_>) -> Result<(), String> {
         let value = match sample.value {
             Value::Float(value) => number::format_go(value),
             Value::Histogram(histogram) => {

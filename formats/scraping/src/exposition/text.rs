@@ -11,7 +11,7 @@ use memchr::memchr;
 use storage::MetricType;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::labels::{Labels, METRIC_NAME};
+use crate::labels::{METRIC_NAME, MutableLabels};
 
 use super::HistogramOptions;
 use super::classic_histograms::{Classic, Collected, Collector};
@@ -20,7 +20,7 @@ use super::composite::{self, Composite};
 use super::feed::{Attached, Feed};
 use super::number;
 use super::problem::{ENTRY_BYTES_MAX, EXEMPLARS_MAX, FAMILIES_MAX, Problem, ReadError, check_entry, excerpt};
-use super::sample::{Exemplar, Sink, Value};
+use super::sample::{ExposedExemplar, Sink, Value};
 use super::series_memory::Context;
 use super::series_text::{self, is_blank, skip_blanks};
 
@@ -258,7 +258,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     }
 
     /// `# {trace_id="a"} 0.67 1395066363.2`, on a line that ends at `end`.
-    fn exemplar(&mut self, end: usize) -> Result<Exemplar, Problem> {
+    fn exemplar(&mut self, end: usize) -> Result<ExposedExemplar, Problem> {
         if self.body[self.at] != b'#' {
             return Err(Problem::Trailing);
         }
@@ -273,7 +273,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         let has_time = !self.is_line_end() && self.body[self.at] != b'#';
         let word = if has_time { self.word() } else { b"" };
         let timestamp_ms = if has_time { Some(number::parse_seconds(word).ok_or(Problem::BadExemplar)?) } else { None };
-        Ok(Exemplar { labels, value, timestamp_ms })
+        Ok(ExposedExemplar { labels, value, timestamp_ms })
     }
 
     /// A sample under `TYPE histogram` in a job that converts classic histograms to native ones.
@@ -335,7 +335,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         }
     }
 
-    fn classic(&mut self, labels: &Labels, classic: &Classic) -> Result<(), Problem> {
+    fn classic(&mut self, labels: &MutableLabels, classic: &Classic) -> Result<(), Problem> {
         if self.options.classic_to_custom_buckets {
             match classic.to_custom_buckets() {
                 Some(histogram) => self.feed.composed(labels, &self.attached.sample(Value::Histogram(&histogram)))?,
@@ -349,7 +349,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     }
 
     /// The ordinary series of a histogram or summary.
-    fn parts(&mut self, labels: &Labels, classic: &Classic, suffix: &str, bound_label: &str) -> Result<(), Problem> {
+    fn parts(&mut self, labels: &MutableLabels, classic: &Classic, suffix: &str, bound_label: &str) -> Result<(), Problem> {
         let name = labels.get(METRIC_NAME);
         let mut part = labels.clone();
         for (suffix, value) in [("_count", classic.count.unwrap_or_default()), ("_sum", classic.sum)] {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::duration;
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::prometheus_config::Setting;
 use crate::relabel::{Rule, relabel_steps};
 
@@ -45,17 +45,17 @@ pub fn active_target(job_name: &str, target: &Target, health: &Health, outside: 
 }
 
 /// An element of `droppedTargets`.
-pub fn dropped_target(job_name: &str, discovered: &Labels) -> Value {
+pub fn dropped_target(job_name: &str, discovered: &MutableLabels) -> Value {
     json!({ "discoveredLabels": labels(discovered), "scrapePool": job_name })
 }
 
 /// The response of `relabel_steps`: `{steps: [{rule, output, keep}]}`.
-pub fn steps(rules: &[Rule], discovered: &Labels) -> Value {
+pub fn steps(rules: &[Rule], discovered: &MutableLabels) -> Value {
     let step = |step: crate::relabel::Step<'_>| json!({ "rule": rule(step.rule), "output": labels(&step.output), "keep": step.keep });
     json!({ "steps": relabel_steps(rules, discovered).into_iter().map(step).collect::<Vec<_>>() })
 }
 
-fn labels(labels: &Labels) -> Value {
+fn labels(labels: &MutableLabels) -> Value {
     labels.iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<serde_json::Map<_, _>>().into()
 }
 

@@ -3,7 +3,7 @@
 use storage::Histogram;
 
 use crate::exposition::protocol::UnknownFormat;
-use crate::exposition::{Exemplar, ReadError};
+use crate::exposition::{ExposedExemplar, ReadError};
 
 /// The data to write. `S` is the store's reference to a series. It is reused between scrapes to keep its allocations.
 #[derive(Clone, Debug)]
@@ -13,7 +13,7 @@ pub struct Batch<S> {
     /// The number of trailing `floats` that the scraper generated, such as `up`.
     pub own_floats: usize,
     pub histograms: Vec<(S, i64, Histogram)>,
-    pub exemplars: Vec<(S, Exemplar)>,
+    pub exemplars: Vec<(S, ExposedExemplar)>,
     /// Series to mark stale, and whether they were histograms. A marker is written only if the series has no newer sample.
     pub stale: Vec<(S, bool)>,
     /// The time of the stale markers.

@@ -1,6 +1,6 @@
 //! From the labels that a target exposes to those that are stored.
 
-use crate::labels::{Labels, METRIC_NAME};
+use crate::labels::{METRIC_NAME, MutableLabels};
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::try_relabel;
 
@@ -9,7 +9,7 @@ use crate::relabel::try_relabel;
 ///
 /// Where both have a label the target's wins and the exposed one becomes `exported_NAME`; with `honor_labels` the exposed one wins, and an
 /// exposed empty label removes the target's.
-pub fn stored_labels(job: &ScrapeConfig, target: &Labels, exposed: &Labels) -> Result<Option<Labels>, String> {
+pub fn stored_labels(job: &ScrapeConfig, target: &MutableLabels, exposed: &MutableLabels) -> Result<Option<MutableLabels>, String> {
     let mut labels = exposed.clone();
     if job.honor_labels {
         for (name, value) in target.iter().filter(|(name, _)| !exposed.contains(name)) {
@@ -25,7 +25,7 @@ pub fn stored_labels(job: &ScrapeConfig, target: &Labels, exposed: &Labels) -> R
     judge(job, &labels).map(|()| Some(labels))
 }
 
-fn join(labels: &mut Labels, target: &Labels) {
+fn join(labels: &mut MutableLabels, target: &MutableLabels) {
     let mut clashes = Vec::new();
     for (name, value) in target.iter() {
         let exposed = labels.get(name);
@@ -44,7 +44,7 @@ fn join(labels: &mut Labels, target: &Labels) {
     }
 }
 
-fn judge(job: &ScrapeConfig, labels: &Labels) -> Result<(), String> {
+fn judge(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
     let name = labels.get(METRIC_NAME);
     if name.is_empty() {
         return Err("a sample has no metric name after metric_relabel_configs; labelkeep may have taken __name__ away".to_owned());

@@ -2,11 +2,11 @@
 
 use hashbrown::HashTable;
 
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 
 /// One stored series.
 #[derive(Clone, Copy, Debug)]
-pub struct Series<S> {
+pub struct ScrapedSeries<S> {
     /// The hash of its stored labels.
     hash: u64,
     /// The store's reference to it.
@@ -25,7 +25,7 @@ pub struct Series<S> {
 /// Finds series by their labels, and by the index that the scrape cache keeps.
 #[derive(Clone, Debug)]
 pub struct SeriesTable<S> {
-    series: Vec<Series<S>>,
+    series: Vec<ScrapedSeries<S>>,
     by_hash: HashTable<u32>,
     free: Vec<u32>,
 }
@@ -37,13 +37,21 @@ impl<S: Copy> SeriesTable<S> {
 
     /// The index of a series. A 64-bit hash suffices within one target; see `SeriesMemory`. `store` creates the reference for a new series,
     /// and its error is passed on.
-    pub fn place<E>(&mut self, labels: &Labels, store: impl FnOnce(&Labels) -> Result<S, E>) -> Result<u32, E> {
+    pub fn place<E>(&mut self, labels: &MutableLabels, store: impl FnOnce(&MutableLabels) -> Result<S, E>) -> Result<u32, E> {
         let hash = labels.stable_hash();
         let series = &self.series;
         if let Some(place) = self.by_hash.find(hash, |&place| series[place as usize].hash == hash) {
             return Ok(*place);
         }
-        let new = Series { hash, stored: store(labels)?, seen: 0, is_known: false, is_live: false, is_histogram: false, is_tracked: false };
+        let new = ScrapedSeries {
+            hash,
+            stored: store(labels)?,
+            seen: 0,
+            is_known: false,
+            is_live: false,
+            is_histogram: false,
+            is_tracked: false,
+        };
         let place = match self.free.pop() {
             Some(place) => {
                 self.series[place as usize] = new;
@@ -60,12 +68,12 @@ impl<S: Copy> SeriesTable<S> {
     }
 
     #[inline]
-    pub fn get_mut(&mut self, place: u32) -> Option<&mut Series<S>> {
+    pub fn get_mut(&mut self, place: u32) -> Option<&mut ScrapedSeries<S>> {
         self.series.get_mut(place as usize)
     }
 
     /// Records a successful scrape: its series become the known ones. The others are forgotten, and passed to `ended` if they were live.
-    pub fn succeed(&mut self, scrape: u32, mut ended: impl FnMut(&Series<S>)) {
+    pub fn succeed(&mut self, scrape: u32, mut ended: impl FnMut(&ScrapedSeries<S>)) {
         let mut seen = 0;
         for series in &mut self.series {
             let is_seen = series.seen == scrape;
@@ -83,7 +91,7 @@ impl<S: Copy> SeriesTable<S> {
     }
 
     /// Records a failed scrape: all live series are passed to `ended`, and series that only this scrape had are forgotten.
-    pub fn fail(&mut self, mut ended: impl FnMut(&Series<S>)) {
+    pub fn fail(&mut self, mut ended: impl FnMut(&ScrapedSeries<S>)) {
         for series in self.series.iter_mut().filter(|series| series.is_live) {
             ended(series);
             series.is_live = false;
@@ -92,7 +100,7 @@ impl<S: Copy> SeriesTable<S> {
     }
 
     /// The same for a scrape that exceeded the sample limit; its series are known from now on.
-    pub fn fail_after_reading(&mut self, scrape: u32, ended: impl FnMut(&Series<S>)) {
+    pub fn fail_after_reading(&mut self, scrape: u32, ended: impl FnMut(&ScrapedSeries<S>)) {
         for series in &mut self.series {
             series.is_known = series.seen == scrape;
         }
@@ -140,6 +148,6 @@ impl<S: Copy> SeriesTable<S> {
 
     /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
-        self.series.capacity() * size_of::<Series<S>>() + self.by_hash.allocation_size() + self.free.capacity() * 4
+        self.series.capacity() * size_of::<ScrapedSeries<S>>() + self.by_hash.allocation_size() + self.free.capacity() * 4
     }
 }

@@ -8,14 +8,14 @@ use std::time::Duration;
 use storage::exemplar::LABEL_CHARS_MAX;
 use storage::{Histogram, Metadata};
 
-use crate::exposition::{self, Format, ReadError, Sample, SeriesMemory, Sink, Value};
-use crate::labels::{Labels, METRIC_NAME};
+use crate::exposition::{self, ExposedSample, Format, ReadError, SeriesMemory, Sink, Value};
+use crate::labels::{METRIC_NAME, MutableLabels};
 use crate::prometheus_config::ScrapeConfig;
 
 use super::outcome::{Batch, Failure, Report};
 use super::resolution;
 use super::sample_labels::stored_labels;
-use super::series_table::{Series, SeriesTable};
+use super::series_table::{ScrapedSeries, SeriesTable};
 use super::target::Target;
 
 /// Samples further in the future than this are dropped.
@@ -62,7 +62,7 @@ pub struct Scrape<'a> {
 }
 
 /// A response with status 200.
-pub struct Answer<'a> {
+pub struct ScrapeResponse<'a> {
     pub format: Format,
     /// Decompressed.
     pub body: &'a [u8],
@@ -134,8 +134,8 @@ impl<S: Copy> ScrapeState<S> {
     pub fn apply(
         &mut self,
         scrape: &Scrape<'_>,
-        answer: Result<Answer<'_>, Failure>,
-        store: &mut dyn FnMut(&Labels) -> S,
+        answer: Result<ScrapeResponse<'_>, Failure>,
+        store: &mut dyn FnMut(&MutableLabels) -> S,
         batch: &mut Batch<S>,
     ) -> Report {
         batch.clear();
@@ -151,7 +151,7 @@ impl<S: Copy> ScrapeState<S> {
             Ok(answer) => self.read(scrape, answer, store, batch),
             Err(failure) => Report { failure: Some(failure), ..Report::default() },
         };
-        let mut end = |series: &Series<S>| {
+        let mut end = |series: &ScrapedSeries<S>| {
             if series.is_tracked {
                 batch.stale.push((series.stored, series.is_histogram));
             }
@@ -187,7 +187,13 @@ impl<S: Copy> ScrapeState<S> {
         batch.stale.extend(self.own_series.drain(..).map(|stored| (stored, false)));
     }
 
-    fn read(&mut self, scrape: &Scrape<'_>, answer: Answer<'_>, store: &mut dyn FnMut(&Labels) -> S, batch: &mut Batch<S>) -> Report {
+    fn read(
+        &mut self,
+        scrape: &Scrape<'_>,
+        answer: ScrapeResponse<'_>,
+        store: &mut dyn FnMut(&MutableLabels) -> S,
+        batch: &mut Batch<S>,
+    ) -> Report {
         let report = Report::default();
         let (series, exposed_times) = (&mut self.series, &mut self.exposed_times);
         let memory = Memory { reserve: answer.reserve, left: RESERVED_BYTES, refusal: None };
@@ -224,7 +230,7 @@ impl<S: Copy> ScrapeState<S> {
         scrape: &Scrape<'_>,
         report: &Report,
         body_bytes: f64,
-        store: &mut dyn FnMut(&Labels) -> S,
+        store: &mut dyn FnMut(&MutableLabels) -> S,
         batch: &mut Batch<S>,
     ) {
         let values = [
@@ -298,8 +304,8 @@ impl Memory<'_> {
     }
 }
 
-fn new_series_bytes(labels: &Labels, target: &Labels) -> usize {
-    let text_bytes = |labels: &Labels| labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
+fn new_series_bytes(labels: &MutableLabels, target: &MutableLabels) -> usize {
+    let text_bytes = |labels: &MutableLabels| labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
     let has_all = target.iter().all(|(name, value)| labels.get(name) == value);
     let shared = if has_all { text_bytes(target).min(SHARED_LABEL_BYTES) } else { 0 };
     SERIES_BYTES + text_bytes(labels).saturating_sub(shared)
@@ -316,7 +322,7 @@ struct Reading<'a, S> {
     scrape: &'a Scrape<'a>,
     series: &'a mut SeriesTable<S>,
     exposed_times: &'a mut Vec<i64>,
-    store: &'a mut dyn FnMut(&Labels) -> S,
+    store: &'a mut dyn FnMut(&MutableLabels) -> S,
     batch: &'a mut Batch<S>,
     report: Report,
     memory: Memory<'a>,
@@ -327,7 +333,7 @@ struct Reading<'a, S> {
 impl<S: Copy> Sink for Reading<'_, S> {
     type Handle = u32;
 
-    fn meet(&mut self, exposed: &Labels) -> Result<u32, String> {
+    fn meet(&mut self, exposed: &MutableLabels) -> Result<u32, String> {
         let target = &self.scrape.target.labels;
         // The sample that fails the scrape was read, too.
         let stored = stored_labels(self.scrape.job, target, exposed).inspect_err(|_| self.report.scraped += 1);
@@ -341,7 +347,7 @@ impl<S: Copy> Sink for Reading<'_, S> {
         self.series.place(&labels, |labels| self.memory.take(new_series_bytes(labels, target)).map(|()| (self.store)(labels)))
     }
 
-    fn sample(&mut self, place: u32, sample: &Sample<'_>) -> Result<(), String> {
+    fn sample(&mut self, place: u32, sample: &ExposedSample<'_>) -> Result<(), String> {
         self.report.scraped += 1;
         let Some(series) = self.series.get_mut(place) else { return self.memory.take(DROPPED_BYTES) };
         self.memory.take(SAMPLE_BYTES)?;
@@ -419,7 +425,7 @@ impl<S: Copy> Sink for Reading<'_, S> {
 
 impl<S: Copy> Reading<'_, S> {
     /// Exemplars without a timestamp get the sample's. On a histogram, which can have several, they must have their own.
-    fn exemplars(&mut self, stored: S, time_ms: i64, sample: &Sample<'_>) -> Result<(), String> {
+    fn exemplars(&mut self, stored: S, time_ms: i64, sample: &ExposedSample<'_>) -> Result<(), String> {
         for exemplar in sample.exemplars {
             let characters: usize = exemplar.labels.iter().map(|(name, value)| name.chars().count() + value.chars().count()).sum();
             let lacks_time = exemplar.timestamp_ms.is_none() && matches!(sample.value, Value::Histogram(_));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use crate::exposition::Format;
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::prometheus_config::setting::Context;
 use crate::prometheus_config::{Global, ScrapeConfig};
 use crate::target_group::TargetGroup;
@@ -18,7 +18,7 @@ struct Bench {
     job: ScrapeConfig,
     target: Target,
     state: ScrapeState<u32>,
-    stored: Vec<Labels>,
+    stored: Vec<MutableLabels>,
     batch: Batch<u32>,
     now_ms: i64,
     bytes_max: usize,
@@ -48,9 +48,9 @@ impl Bench {
         let scrape = Scrape { job, target, time_ms, duration, out_of_order_window: Duration::ZERO };
         let mut left = self.bytes_max;
         let reserve = &mut |bytes| left.checked_sub(bytes).map(|rest| left = rest).ok_or_else(|| "no room".to_owned());
-        let answer = answer.map(|body| Answer { format: Format::Text, body: body.as_bytes(), reserve });
+        let answer = answer.map(|body| ScrapeResponse { format: Format::Text, body: body.as_bytes(), reserve });
         let stored = &mut self.stored;
-        let mut store = |labels: &Labels| {
+        let mut store = |labels: &MutableLabels| {
             stored.push(labels.clone());
             stored.len() as u32 - 1
         };

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use scraping::exposition::{Exemplar, Format, HistogramOptions, Sample, SeriesMemory, Sink, Value, number, read};
-use scraping::labels::Labels;
+use scraping::exposition::{ExposedExemplar, ExposedSample, Format, HistogramOptions, SeriesMemory, Sink, Value, number, read};
+use scraping::labels::MutableLabels;
 use storage::Metadata;
 use yaml::Node;
 
@@ -11,16 +11,16 @@ use crate::support::{all, cases, field, folder, is_true, labels, text};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Read {
-    labels: Labels,
+    labels: MutableLabels,
     value: String,
     timestamp_ms: Option<i64>,
-    exemplars: Vec<Exemplar>,
+    exemplars: Vec<ExposedExemplar>,
 }
 
 /// Keeps everything it is given.
 #[derive(Default)]
 pub struct Keeper {
-    met: Vec<Labels>,
+    met: Vec<MutableLabels>,
     pub samples: Vec<Read>,
     pub families: Vec<Metadata>,
 }
@@ -28,14 +28,14 @@ pub struct Keeper {
 impl Sink for Keeper {
     type Handle = u32;
 
-    fn meet(&mut self, labels: &Labels) -> Result<u32, String> {
+    fn meet(&mut self, labels: &MutableLabels) -> Result<u32, String> {
         let mut labels = labels.clone();
         labels.retain(|_, value| !value.is_empty());
         self.met.push(labels);
         Ok(self.met.len() as u32 - 1)
     }
 
-    fn sample(&mut self, series: u32, sample: &Sample<'_>) -> Result<(), String> {
+    fn sample(&mut self, series: u32, sample: &ExposedSample<'_>) -> Result<(), String> {
         let value = match sample.value {
             Value::Float(value) => number::format_go(value),
             Value::Histogram(histogram) => format!("{histogram:?}"),
@@ -75,7 +75,7 @@ fn expected(node: &Node) -> Read {
     let exemplar = |node: &Node| {
         let parts = node.elements().unwrap();
         let value = number::parse_value(parts[1].as_text().unwrap().as_bytes()).unwrap();
-        Exemplar { labels: labels(&parts[0]), value, timestamp_ms: time(&parts[2]) }
+        ExposedExemplar { labels: labels(&parts[0]), value, timestamp_ms: time(&parts[2]) }
     };
     let exemplars = parts.get(3).map(|list| list.elements().unwrap().iter().map(exemplar).collect()).unwrap_or_default();
     Read { labels: labels(&parts[0]), value: number(&parts[1]), timestamp_ms: time(&parts[2]), exemplars }

@@ -1,7 +1,7 @@
 //! `targets.yaml` and `samples.yaml`
 
 use scraping::duration;
-use scraping::labels::Labels;
+use scraping::labels::MutableLabels;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{Global, ScrapeConfig};
 use scraping::scrape_target::{stored_labels, targets_of};
@@ -71,7 +71,7 @@ fn the_phase_of_a_target_never_changes() {
     let groups = [TargetGroup { targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() }];
     let config = yaml::parse("job_name: j").unwrap();
     let first = targets_of(&job(&config), &groups).active.remove(0);
-    assert_eq!(first.labels, [("instance", "h:1"), ("job", "j")].into_iter().collect::<Labels>());
+    assert_eq!(first.labels, [("instance", "h:1"), ("job", "j")].into_iter().collect::<MutableLabels>());
     // This number is the same on every node and in every version.
     assert_eq!(first.phase_ms(), 38_377);
 }

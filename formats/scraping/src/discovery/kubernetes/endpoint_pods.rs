@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::discovery::json::{MetaLabels, address, list, text};
 use crate::discovery::limits::DiscoveryBudget;
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
 use crate::target_group::ADDRESS;
 
@@ -21,7 +21,7 @@ const OBJECT_BYTES_MAX: usize = 128 << 20;
 pub struct EndpointPods<'c> {
     pub cluster: &'c Cluster,
     pub attach: &'c AttachMetadata,
-    pub targets: Vec<Labels>,
+    pub targets: Vec<MutableLabels>,
     room: DiscoveryBudget,
     /// Each pod with the ports that already are targets.
     seen: BTreeMap<String, (&'c Value, Vec<String>)>,
@@ -60,7 +60,7 @@ impl<'c> EndpointPods<'c> {
     }
 
     /// All targets, with the ports of the pods that no endpoint covers.
-    pub fn finish(mut self) -> Vec<Labels> {
+    pub fn finish(mut self) -> Vec<MutableLabels> {
         for (pod, covered) in self.seen.into_values() {
             let ip = text(pod, "/status/podIP");
             if ip.is_empty() {

@@ -3,14 +3,14 @@
 use serde_json::Value;
 
 use crate::discovery::json::{MetaLabels, address, list, text};
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
 use super::cluster::{Cluster, Kind, PREFIX, key, object_labels};
 use super::endpoint_pods::EndpointPods;
 use super::service::service_labels;
 
-pub fn endpoints_labels(cluster: &Cluster, endpoints: &Value) -> Labels {
+pub fn endpoints_labels(cluster: &Cluster, endpoints: &Value) -> MutableLabels {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(endpoints, "/metadata/namespace"));
     // The service of the same name.

@@ -3,12 +3,12 @@
 use serde_json::Value;
 
 use crate::discovery::json::{MetaLabels, list, text};
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
 use super::cluster::{PREFIX, object_labels};
 
-pub fn ingress_labels(ingress: &Value) -> Labels {
+pub fn ingress_labels(ingress: &Value) -> MutableLabels {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(ingress, "/metadata/namespace"));
     meta.set("ingress_class_name", text(ingress, "/spec/ingressClassName"));
@@ -16,7 +16,7 @@ pub fn ingress_labels(ingress: &Value) -> Labels {
     meta.labels
 }
 
-pub fn targets(ingress: &Value) -> Vec<Labels> {
+pub fn targets(ingress: &Value) -> Vec<MutableLabels> {
     let tls_hosts: Vec<&str> = list(ingress, "/spec/tls").iter().flat_map(|tls| list(tls, "/hosts")).filter_map(Value::as_str).collect();
     let mut targets = Vec::new();
     for rule in list(ingress, "/spec/rules") {

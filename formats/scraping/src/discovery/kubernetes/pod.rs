@@ -3,14 +3,14 @@
 use serde_json::Value;
 
 use crate::discovery::json::{MetaLabels, address, list, text};
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
 use crate::target_group::ADDRESS;
 
 use super::cluster::{Cluster, Kind, PREFIX, controller, namespaced, object_labels};
 
 /// Labels that every target of a pod has, except its namespace.
-pub fn pod_labels(cluster: &Cluster, attach: &AttachMetadata, pod: &Value) -> Labels {
+pub fn pod_labels(cluster: &Cluster, attach: &AttachMetadata, pod: &Value) -> MutableLabels {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set_all(
         pod,
@@ -65,7 +65,7 @@ pub fn container_labels(container: &Value, is_init: bool, port: Option<&Value>) 
 }
 
 /// A pod without an address has no targets yet; a container without ports is one target at the address alone.
-pub fn targets(pod: &Value) -> Vec<Labels> {
+pub fn targets(pod: &Value) -> Vec<MutableLabels> {
     let ip = text(pod, "/status/podIP");
     let mut targets = Vec::new();
     if ip.is_empty() {

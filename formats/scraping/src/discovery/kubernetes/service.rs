@@ -3,19 +3,19 @@
 use serde_json::Value;
 
 use crate::discovery::json::{MetaLabels, address, list, text};
-use crate::labels::Labels;
+use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
 use super::cluster::{PREFIX, object_labels};
 
-pub fn service_labels(service: &Value) -> Labels {
+pub fn service_labels(service: &Value) -> MutableLabels {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(service, "/metadata/namespace"));
     object_labels(&mut meta, service, "service");
     meta.labels
 }
 
-pub fn targets(service: &Value) -> Vec<Labels> {
+pub fn targets(service: &Value) -> Vec<MutableLabels> {
     let host = format!("{}.{}.svc", text(service, "/metadata/name"), text(service, "/metadata/namespace"));
     let target = |port: &Value| {
         let mut meta = MetaLabels::new(PREFIX);

@@ -14,7 +14,7 @@ use storage::histogram::{Counts, ResetHint, Span, absolute_counts};
 use crate::exposition::classic_histograms::Classic;
 use crate::exposition::feed::Attached;
 use crate::exposition::problem::Problem;
-use crate::exposition::sample::Exemplar;
+use crate::exposition::sample::ExposedExemplar;
 use crate::exposition::wire::Field;
 use crate::protobuf::Cursor;
 
@@ -25,7 +25,7 @@ use super::values::{exemplar, ordinary, timestamp_ms};
 pub struct HistogramForms {
     pub classic: Classic,
     /// One entry per classic bucket.
-    pub bucket_exemplars: Vec<Option<Exemplar>>,
+    pub bucket_exemplars: Vec<Option<ExposedExemplar>>,
     pub native: Option<Histogram>,
 }
 

@@ -3,13 +3,13 @@
 use storage::histogram::NORMAL_NAN_BITS;
 
 use crate::exposition::problem::{LABELS_MAX, Problem};
-use crate::exposition::sample::Exemplar;
+use crate::exposition::sample::ExposedExemplar;
 use crate::exposition::wire::Field;
-use crate::labels::{Labels, METRIC_NAME};
+use crate::labels::{METRIC_NAME, MutableLabels};
 use crate::protobuf::Cursor;
 
 /// The labels of `LabelPair { name 1; value 2 }` messages.
-pub fn read_labels(pairs: &[&[u8]], labels: &mut Labels) -> Result<(), Problem> {
+pub fn read_labels(pairs: &[&[u8]], labels: &mut MutableLabels) -> Result<(), Problem> {
     for pair in pairs {
         let (mut name, mut value) = ("", "");
         let mut fields = Cursor::new(pair);
@@ -39,12 +39,12 @@ pub fn ordinary(value: f64) -> f64 {
 }
 
 /// A malformed exemplar is counted in `bad`; its sample is kept.
-pub fn exemplar(field: Field<'_>, bad: &mut usize) -> Option<Exemplar> {
+pub fn exemplar(field: Field<'_>, bad: &mut usize) -> Option<ExposedExemplar> {
     read_exemplar(field).inspect_err(|_| *bad += 1).ok()
 }
 
-fn read_exemplar(field: Field<'_>) -> Result<Exemplar, Problem> {
-    let (mut exemplar, mut pairs) = (Exemplar::default(), Vec::new());
+fn read_exemplar(field: Field<'_>) -> Result<ExposedExemplar, Problem> {
+    let (mut exemplar, mut pairs) = (ExposedExemplar::default(), Vec::new());
     let mut fields = Cursor::new(field.bytes());
     while let Some((number, field)) = fields.field()? {
         match number {
