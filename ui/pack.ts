@@ -48,12 +48,13 @@ export function pack(ui: string): void {
   console.log(`${String(all).padStart(8)} bytes in all, packed`)
   console.log(`${String(firstBytes).padStart(8)} bytes up to the first graph`)
   if (all > ALL_BYTES_MAX || firstBytes > FIRST_BYTES_MAX) throw new Error(`The page is too large: at most ${ALL_BYTES_MAX} bytes in all, ${FIRST_BYTES_MAX} up to the first graph`)
-  const html = readFileSync(join(ui, '.out/index.html'), 'utf8')
+  // Vite puts the script in the head. There it makes Chromium pause before the body, and paint the bar later.
+  const html = readFileSync(join(ui, '.out/index.html'), 'utf8').replace(/( *<script .*\n)([^]*)(?=<\/body>)/, '$2$1')
   writeFileSync(join(dist, 'index.html'), html)
   // Preloading lets the editor download alongside the frame's code.
   const more = [...editor].filter(name => !html.includes(name))
   const links = more.map(name => `  <link rel="modulepreload" crossorigin href="./assets/${name}">\n`).join('')
-  writeFileSync(join(dist, 'explore.html'), html.replace('</head>', `${links}</head>`))
+  writeFileSync(join(dist, 'explore.html'), html.replace('</body>', `${links}</body>`))
   const entries = assets.map(name => `    ("${name}", include_bytes!("${name}.gz")),\n`).join('')
   writeFileSync(join(dist, 'files.rs'), `// Written by ui/pack.ts.\n&[\n${entries}]\n`)
   const sources = ROOTS.flatMap(root => filesBelow(ui, root)).filter(path => !path.endsWith('.test.ts'))

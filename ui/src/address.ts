@@ -21,11 +21,13 @@ export type Changes = Record<string, string | string[] | null>
 
 /** Parameters that are kept when going to another page. */
 const KEPT = ['t', 'f', 'utc']
+/** As text, so that links are not rendered again when another parameter changes. */
+const kept = computed(() => String(new URLSearchParams(KEPT.flatMap(name => params.value.getAll(name).map(value => [name, value])))))
 
 /** The address of a page, with the range and the filters of this one. */
 export function to(page: string, changes: Changes = {}): string {
   const next = new URL(page, home)
-  for (const name of KEPT) params.value.getAll(name).forEach(value => next.searchParams.append(name, value))
+  new URLSearchParams(kept.value).forEach((value, name) => next.searchParams.append(name, value))
   apply(next.searchParams, changes)
   return next.href
 }

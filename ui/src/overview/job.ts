@@ -1,4 +1,5 @@
 // One job as a page shows it: what to draw, and for which range.
+import {computed} from '@preact/signals'
 import {useEffect, useState} from 'preact/hooks'
 
 import {params} from '../address.ts'
@@ -44,9 +45,11 @@ export function useJob(name: string, extent: 'first' | 'all', isWanted: boolean,
   return {job, fault, shown: rangeOf(job)}
 }
 
+const isRangeChosen = computed(() => params.value.has('t'))
+
 /** Until somebody chooses a range, charts begin with the job's first sample, so that its first minutes fill them. */
 function rangeOf(job: Job | null): Range {
   const whole = range.value
-  if (!job?.beginMs || params.value.has('t')) return whole
+  if (!job?.beginMs || isRangeChosen.value) return whole
   return {...whole, startMs: Math.max(whole.startMs, Math.min(job.beginMs, whole.endMs - RANGE_MS_MIN))}
 }

@@ -1,5 +1,5 @@
 // "What changed?" for the whole system: the series that moved most at a time, grouped by the labels that they share.
-import {useEffect, useLayoutEffect, useMemo, useRef, useState} from 'preact/hooks'
+import {useLayoutEffect, useMemo, useRef, useState} from 'preact/hooks'
 
 import {change, to} from '../address.ts'
 import {type Answer, read} from '../ask.ts'
@@ -39,8 +39,8 @@ export function Moved({field}: {field: string}) {
   const window = useMemo(() => windowOf(field), [field])
   const [state, setState] = useState<Answer<Movements> | string | null>(null)
   const [isWhole, setWhole] = useState(false)
-  useLayoutEffect(() => { box.current!.scrollIntoView({block: 'nearest'}) }, [])
-  useEffect(() => {
+  // A layout effect, so that the request does not wait for a frame.
+  useLayoutEffect(() => {
     setState(window ? null : 'Write a time in the past, such as 13:10, -5m or 13:10..13:25.')
     if (!window) return
     const control = new AbortController()
@@ -48,6 +48,7 @@ export function Moved({field}: {field: string}) {
     read<Movements>('api/v1/series/moved', fields, {signal: control.signal}).then(setState, error => { if (!control.signal.aborted) setState(String(error.message)) })
     return () => control.abort()
   }, [window, filters.value.join()])
+  useLayoutEffect(() => { box.current!.scrollIntoView({block: 'nearest'}) }, [])
   const answer = typeof state === 'object' ? state : null
   const clusters = useMemo(() => clustered(answer?.data.groups ?? []), [answer])
   const text = /^\d{9,}$/.test(field) ? timeText(Number(field) * 1000, isUtc.value) : rangeText(field, Date.now(), isUtc.value)

@@ -1,5 +1,5 @@
 // The graphs of the first page: for each job the few that matter.
-import type {ComponentChildren, RefObject} from 'preact'
+import type {RefObject} from 'preact'
 import {useEffect, useMemo, useRef, useState} from 'preact/hooks'
 
 import {change, params, to} from '../address.ts'
@@ -43,17 +43,25 @@ export function Overview({targets}: {targets: Target[] | null}) {
   const lacksJob = (names: string[]) => range.peek().isLive && (!names.length || [...scraped.keys()].some(job => !names.includes(job)))
   const {loaded: names, fault} = useLoaded(signal => jobNames(range.peek(), signal), true, names => young.length > 0 || lacksJob(names))
   const onAge = (name: string, isYoung: boolean) => setYoung(young => young.includes(name) === isYoung ? young : isYoung ? [...young, name] : young.filter(other => other !== name))
-  // A range that ends in the past was zoomed into: the question is what changed at its start.
-  const compare = <Button title="Which of all series moved? Drag over a graph first to choose the time."
-    onClick={() => change({changed: range.value.isLive ? '-5m' : rangeField.value})}>What changed?</Button>
-  const changed = params.value.get('changed')
   return <>
-    {changed && <Moved field={changed} />}
+    <Comparison />
     {fault && !names && <Notice state="warning">The graphs cannot be shown yet: {fault}</Notice>}
     {names?.length === 0 && <Notice>No series has samples in this range.</Notice>}
-    {names?.slice(0, shown).map((name, at) => <JobCharts key={name} name={name} targets={scraped.get(name) ?? []} isFirst={at === 0} onAge={onAge}>{at === 0 && !changed && compare}</JobCharts>)}
+    {names?.slice(0, shown).map((name, at) => <JobCharts key={name} name={name} targets={scraped.get(name) ?? []} isFirst={at === 0} onAge={onAge} />)}
     {names && names.length > shown && <p><Button onClick={() => setShown(shown + JOBS_SHOWN)}>Show more of the {names.length} jobs</Button></p>}
   </>
+}
+
+/** This and its button read the address themselves, so that opening it does not render all tiles again. */
+function Comparison() {
+  const changed = params.value.get('changed')
+  return changed ? <Moved field={changed} /> : null
+}
+
+function CompareButton() {
+  // A range that ends in the past was zoomed into: the question is what changed at its start.
+  return params.value.get('changed') ? null : <Button title="Which of all series moved? Drag over a graph first to choose the time."
+    onClick={() => change({changed: range.value.isLive ? '-5m' : rangeField.value})}>What changed?</Button>
 }
 
 function byJob(targets: Target[]): Map<string, Target[]> {
@@ -68,7 +76,6 @@ interface JobProps {
   /** The others load after it. */
   isFirst: boolean
   onAge: (name: string, isYoung: boolean) => void
-  children: ComponentChildren
 }
 
 const keyOf = (panel: Panel) => `${panel.title} ${panel.description} ${panel.queries[0].expr}`
@@ -96,7 +103,7 @@ function useChecked(job: string, panels: Panel[] | null, box: RefObject<HTMLElem
   }
 }
 
-function JobCharts({name, targets, isFirst, onAge, children}: JobProps) {
+function JobCharts({name, targets, isFirst, onAge}: JobProps) {
   const box = useRef<HTMLElement>(null)
   const isSeen = useSeen(box)
   const [isWanted, setWanted] = useState(isFirst)
@@ -118,7 +125,7 @@ function JobCharts({name, targets, isFirst, onAge, children}: JobProps) {
       <h2>{jobTitle(name)}</h2><span class="faint">{facts}</span>
       {down > 0 && <a href={to('targets')}><Status state="critical">{down} of {targets.length} targets down</Status></a>}
       {panels.length > 0 && <a href={to('dashboards', {job: name})}>All graphs<span class="hidden"> of {jobTitle(name)}</span></a>}
-      <span class="space" />{children}
+      <span class="space" />{isFirst && <CompareButton />}
     </header>
     {fault && !job && <Notice state="warning">{fault}</Notice>}
     {job && !panels.length && <p class="faint">It has no metrics to draw in this range.</p>}

@@ -4,8 +4,11 @@ import {computed} from '@preact/signals'
 import {change, params} from '../address.ts'
 import {type Labels, matcher} from './labels.ts'
 
+/** As text, so that nothing is rendered again when another parameter changes. */
+const listed = computed(() => JSON.stringify(params.value.getAll('f')))
+
 /** Each as in a selector: `instance="api-7"`. */
-export const filters = computed(() => params.value.getAll('f'))
+export const filters = computed((): string[] => JSON.parse(listed.value))
 
 /** For every call that reads samples. */
 export const extraFilters = computed(() => filters.value.length ? {'extra_filters[]': `{${filters.value.join(',')}}`} : {})
