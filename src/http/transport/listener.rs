@@ -128,7 +128,7 @@ where
     let settings = &web.settings;
     let activity = Arc::clone(&place.activity);
     let timeouts = Timeouts { head: settings.header_timeout, idle: settings.idle_timeout, write: settings.write_timeout };
-    let long_targets = LongTargets::default();
+    let long_targets = LongTargets::new(peer.ip());
     let stream = EscapedTargets::new(TimedStream::new(stream, Arc::clone(&activity), timeouts), long_targets.clone());
     let answering = Arc::clone(web);
     let service = hyper::service::service_fn(move |request| {

@@ -5,21 +5,23 @@
 //! the request's body, which is accounted for and parsed like a form. A request is never served with a part of its target.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
 
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::fairness::Client;
 use crate::http::failure::plain::PlainFailure;
+use crate::ingest::budget::{ByteBudget, Reservation};
 
 /// A target is cut after this many bytes; `Uri` holds 65 534.
 pub const SHOWN_BYTES: usize = 65_000;
 const REST_BYTES_MAX: usize = 1 << 20;
 const BLOCK_BYTES: usize = 64 << 10;
-/// The blocks that all connections may hold together. They are taken before the client is known.
-static BLOCKS: Semaphore = Semaphore::const_new((32 << 20) / BLOCK_BYTES);
+/// What all connections may hold together. It is shared by the connection's address, because the headers come after the target.
+static BUDGET: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(32 << 20));
 /// The paths whose handlers read all their parameters through `Params`. One that ends with a slash is a prefix.
 const PATHS: &str = "/api/v1/query /api/v1/query_range /api/v1/query_exemplars /api/v1/format_query /api/v1/parse_query /api/v1/series \
     /api/v1/labels /api/v1/label/ /api/v1/search/ /federate";
@@ -27,27 +29,24 @@ const PATHS: &str = "/api/v1/query /api/v1/query_range /api/v1/query_exemplars /
 /// An extension of a request whose body is its query string.
 #[derive(Clone)]
 pub struct QueryInBody {
-    _blocks: Arc<Vec<SemaphorePermit<'static>>>,
+    _room: Arc<Reservation>,
 }
 
 /// The bytes of one target that hyper has not seen.
-#[derive(Default)]
 pub struct Rest {
     bytes: Vec<u8>,
-    blocks: Vec<SemaphorePermit<'static>>,
     /// How many bytes were pushed, dropped ones included.
     pushed: usize,
-    /// Set when a byte had to be dropped.
-    refusal: Option<(StatusCode, &'static str)>,
+    /// An error once a byte had to be dropped.
+    room: Result<Reservation, (StatusCode, &'static str)>,
 }
 
 impl Rest {
     pub fn push(&mut self, byte: u8) {
         self.pushed += 1;
-        if self.refusal.is_none()
-            && let Err(refusal) = self.make_room().map(|()| self.bytes.push(byte))
-        {
-            *self = Rest { pushed: self.pushed, refusal: Some(refusal), ..Rest::default() };
+        match self.make_room() {
+            Ok(()) => self.bytes.push(byte),
+            Err(refusal) => (self.bytes, self.room) = (Vec::new(), Err(refusal)),
         }
     }
 
@@ -57,12 +56,13 @@ impl Rest {
     }
 
     fn make_room(&mut self) -> Result<(), (StatusCode, &'static str)> {
+        let room = self.room.as_mut().map_err(|refusal| *refusal)?;
         if self.bytes.len() == REST_BYTES_MAX {
             return Err((StatusCode::URI_TOO_LONG, "the URL is longer than 1 MiB; send the parameters as a form with POST"));
         }
         if self.bytes.len().is_multiple_of(BLOCK_BYTES) {
             let busy = (StatusCode::SERVICE_UNAVAILABLE, "too many URLs over 64 KiB at once; try again, or send a form with POST");
-            self.blocks.push(BLOCKS.try_acquire().map_err(|_| busy)?);
+            room.grow(BLOCK_BYTES).map_err(|_| busy)?;
             self.bytes.reserve_exact(BLOCK_BYTES);
         }
         Ok(())
@@ -70,8 +70,11 @@ impl Rest {
 }
 
 /// The rests of one connection's targets, on their way from its reader to its requests. Clones share them.
-#[derive(Clone, Default)]
-pub struct LongTargets(Arc<Mutex<Waiting>>);
+#[derive(Clone)]
+pub struct LongTargets {
+    address: IpAddr,
+    waiting: Arc<Mutex<Waiting>>,
+}
 
 #[derive(Default)]
 struct Waiting {
@@ -81,13 +84,23 @@ struct Waiting {
 }
 
 impl LongTargets {
+    /// For a connection from this address.
+    pub fn new(address: IpAddr) -> LongTargets {
+        LongTargets { address, waiting: Arc::default() }
+    }
+
+    /// An empty rest.
+    pub fn begin(&self) -> Rest {
+        Rest { bytes: Vec::new(), pushed: 0, room: Ok(BUDGET.reservation(Client::Remote { address: self.address, account: None })) }
+    }
+
     pub fn add(&self, request: u64, rest: Rest) {
-        self.0.lock().rests.push_back((request, rest));
+        self.waiting.lock().rests.push_back((request, rest));
     }
 
     /// The rest of the next request's target, if it was cut. Call it once for every request, in order.
     pub fn take(&self) -> Option<Rest> {
-        let mut waiting = self.0.lock();
+        let mut waiting = self.waiting.lock();
         waiting.served += 1;
         let served = waiting.served;
         waiting.rests.pop_front_if(|(request, _)| *request == served).map(|(_, rest)| rest)
@@ -95,10 +108,8 @@ impl LongTargets {
 }
 
 /// Makes the whole query string the body of `request`.
-pub fn complete(request: &mut Request, Rest { mut bytes, blocks, refusal, .. }: Rest) -> Result<(), PlainFailure> {
-    if let Some((status, text)) = refusal {
-        return Err(PlainFailure::new(status, text));
-    }
+pub fn complete(request: &mut Request, Rest { mut bytes, room, .. }: Rest) -> Result<(), PlainFailure> {
+    let room = room.map_err(|(status, text)| PlainFailure::new(status, text))?;
     let (uri, is_get) = (request.uri(), request.method() == Method::GET);
     let is_listed = PATHS.split(' ').any(|path| uri.path() == path || (path.ends_with('/') && uri.path().starts_with(path)));
     let (true, Some(shown), Ok(path)) = (is_get && is_listed, uri.query(), uri.path().parse::<Uri>()) else {
@@ -108,6 +119,23 @@ pub fn complete(request: &mut Request, Rest { mut bytes, blocks, refusal, .. }: 
     bytes.splice(..0, shown.bytes());
     *request.uri_mut() = path;
     *request.body_mut() = bytes.into();
-    request.extensions_mut().insert(QueryInBody { _blocks: Arc::new(blocks) });
+    request.extensions_mut().insert(QueryInBody { _room: Arc::new(room) });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_address_leaves_room_for_the_longest_target_of_another() {
+        let rest = |number: u8, bytes: usize| {
+            let mut rest = LongTargets::new([127, 0, 0, number].into()).begin();
+            (0..bytes).for_each(|_| rest.push(b'a'));
+            rest
+        };
+        let held: Vec<Rest> = (0..1000).map(|_| rest(3, 1)).collect();
+        assert!(held[0].room.is_ok() && held[999].room.is_err());
+        assert!(rest(2, REST_BYTES_MAX).room.is_ok());
+    }
 }

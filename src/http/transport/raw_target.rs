@@ -28,7 +28,8 @@ pub struct EscapedTargets<S> {
 
 impl<S> EscapedTargets<S> {
     pub fn new(stream: S, long_targets: LongTargets) -> EscapedTargets<S> {
-        EscapedTargets { stream, framing: Framing { long_targets, ..Framing::default() }, waiting: Bytes::new() }
+        let framing = Framing { place: RequestPosition::Method, line: Vec::new(), targets: 0, target_bytes: 0, rest: None, long_targets };
+        EscapedTargets { stream, framing, waiting: Bytes::new() }
     }
 }
 
@@ -79,9 +80,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for EscapedTargets<S> {
 }
 
 /// The position of the next byte within a request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestPosition {
-    #[default]
     Method,
     Target,
     Version,
@@ -102,7 +102,6 @@ enum Body {
     Chunked,
 }
 
-#[derive(Default)]
 struct Framing {
     place: RequestPosition,
     /// The start of the current line.
@@ -163,7 +162,7 @@ impl Framing {
         let mut escaped = Vec::new();
         while let [raw, rest @ ..] = bytes {
             if self.target_bytes >= SHOWN_BYTES {
-                self.rest.get_or_insert_default().push(*raw);
+                self.rest.get_or_insert_with(|| self.long_targets.begin()).push(*raw);
             } else {
                 escaped.extend_from_slice(format!("%{raw:02X}").as_bytes());
                 self.target_bytes += 3;
@@ -222,7 +221,7 @@ mod tests {
     /// What arrives when `sent` comes in pieces of at most `piece` bytes.
     async fn arrives(sent: &str, piece: usize) -> String {
         let (mut far, near) = tokio::io::duplex(piece);
-        let (mut near, mut text) = (EscapedTargets::new(near, LongTargets::default()), String::new());
+        let (mut near, mut text) = (EscapedTargets::new(near, LongTargets::new([127, 0, 0, 1].into())), String::new());
         let sending = async move { far.write_all(sent.as_bytes()).await };
         let (written, read) = tokio::join!(sending, near.read_to_string(&mut text));
         written.and(read).expect("in memory");
