@@ -55,6 +55,10 @@ impl Reservation {
         Ok(())
     }
 
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Grows to `bytes` in all, if it holds fewer.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), OverBudget> {
         if bytes > self.bytes { self.grow(bytes - self.bytes) } else { Ok(()) }

@@ -1,7 +1,7 @@
 //! The write gateway: turns the body of one request into an acknowledged write on every shard that it touches.
 //!
-//! Decompressing, decoding, routing and encoding run as one job on a blocking thread (inline for small requests). At most one job runs per
-//! core, so that parsing cannot starve other work. Then all shards are written in parallel, and their outcomes are merged into one report.
+//! Decompressing, decoding and routing run as one job on a blocking thread, encoding as another (inline for small requests). At most one job
+//! runs per core, so that parsing cannot starve other work. Then all shards are written in parallel, and their outcomes merged into one report.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,12 +42,12 @@ const POOLED_MAX: usize = 64;
 const WAITING_FACTOR: usize = 14;
 /// Timeout for looking up series ids on another node. On timeout the series are sent with their labels.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The memory that routing needs for each series that is not in the cache: indexes, keys, hashes.
 const ROUTING_BYTES: usize = 64;
-
 /// If a request has more new series than this, their ids are left for the next request to look up on a blocking thread.
 const REMEMBERED_MAX: usize = 4096;
+/// A request that holds more memory is encoded on a blocking thread: it would take milliseconds.
+const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
 
 const DISK_FULL: &str = "the disk of this node is nearly full (storage.free_bytes_min); try again, or another node";
 
@@ -196,18 +196,13 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         let topology = self.topology()?;
-        let (mut routed, foreign, _reservation) = self.parse_and_route(origins, body, claimed_bytes, topology, rules, parse).await?;
+        let (mut routed, foreign, reservation) = self.parse_and_route(origins, body, claimed_bytes, topology, rules, parse).await?;
         let silent = self.look_up_elsewhere(&mut routed, &foreign).await;
-        if self.limits.has_selectors() && routed.cache_misses() > 0 {
-            let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), topology.shards);
-            routed.limit_newcomers(&silent, |shard, hash, canonical| rooms.enter(shard, hash, canonical).map_err(str::to_owned));
-        }
-        let start = Instant::now();
-        routed.refuse_out_of_bounds();
-        let exemplars = routed.refuse_exemplars(topology);
         let rules = if routed.columns().must_not_replace { WriteRules { conflicts: ConflictPolicy::Reject, ..rules } } else { rules };
-        let batches = routed.encode(rules.conflicts, topology, |metadata| !self.sent_metadata.knows(metadata));
-        self.metrics.ingest.route.observe_since(start);
+        let (writer, is_large) = (Arc::clone(self), reservation.bytes() > ENCODED_INLINE_BYTES_MAX);
+        let encode = move || (writer.encode(&mut routed, &silent, topology, rules), routed, reservation);
+        let ((batches, exemplars), mut routed, _reservation) =
+            if is_large { self.aside(&self.parsers, origins.client(), encode).await? } else { encode() };
         let report = self.commit(&routed, batches, &exemplars, rules, deadline).await;
         if report.is_ok() {
             self.sent_metadata.remember(&routed.columns().metadata);
@@ -219,6 +214,35 @@ impl Writer {
         }
         self.keep(routed.into_columns());
         report
+    }
+
+    /// Rejects what may not be stored. Returns the batches, and the number of exemplars for each shard.
+    fn encode(&self, routed: &mut Routed, silent: &[ShardId], topology: Topology, rules: WriteRules) -> (Vec<ShardBatch>, Vec<u64>) {
+        if self.limits.has_selectors() && routed.cache_misses() > 0 {
+            let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), topology.shards);
+            routed.limit_newcomers(silent, |shard, hash, canonical| rooms.enter(shard, hash, canonical).map_err(str::to_owned));
+        }
+        let start = Instant::now();
+        routed.refuse_out_of_bounds();
+        let exemplars = routed.refuse_exemplars(topology);
+        let batches = routed.encode(rules.conflicts, topology, |metadata| !self.sent_metadata.knows(metadata));
+        self.metrics.ingest.route.observe_since(start);
+        (batches, exemplars)
+    }
+
+    /// Runs `job` on a blocking thread once the client has one of `parsers`, which it holds until it ends, even if the client disconnects.
+    async fn aside<T: Send + 'static>(
+        &self,
+        parsers: &Arc<FairSemaphore<Client>>,
+        client: &Client,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, WriteFailure> {
+        let parser = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
+        let job = self.parser_runtime.spawn_blocking(move || {
+            let _parser = parser;
+            job()
+        });
+        job.await.map_err(|error| WriteFailure::Internal(format!("parse or encode a write: {error}")))
     }
 
     async fn parse_and_route<P>(
@@ -241,17 +265,13 @@ impl Writer {
             self.pause.record(begun, Instant::now());
             return routed;
         }
-        let parsers = if is_small { &self.small_parsers } else { &self.parsers };
-        let parser = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
-        // Reserve the decompressed size before decompressing.
-        reservation.grow(claimed_bytes.unwrap_or(0).min(self.settings.decompressed_bytes))?;
         let writer = Arc::clone(self);
-        let job = self.parser_runtime.spawn_blocking(move || {
-            // Held until the job ends, even if the client disconnects.
-            let _parser = parser;
+        let job = move || {
+            // Reserve the decompressed size before decompressing.
+            reservation.grow(claimed_bytes.unwrap_or(0).min(writer.settings.decompressed_bytes))?;
             writer.parse_and_route_now(reservation, body, part_starts, topology, rules, parse)
-        });
-        job.await.map_err(|error| WriteFailure::Internal(format!("parse a write: {error}")))?
+        };
+        self.aside(if is_small { &self.small_parsers } else { &self.parsers }, client, job).await?
     }
 
     fn parse_and_route_now<P>(
