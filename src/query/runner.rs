@@ -303,7 +303,13 @@ impl Runner {
             conditions: Vec::new(),
             client: 0,
             progress: Arc::default(),
+            series_bytes_max: usize::MAX,
         }
+    }
+
+    /// `query.memory_bytes`.
+    pub fn memory_bytes_max(&self) -> usize {
+        self.settings.memory_bytes
     }
 
     /// Queries ignore samples older than this.

@@ -1,6 +1,7 @@
 //! `/api/v1/series/moved` finds planted changes among series that only vary.
 
 use serde_json::json;
+use tern_jepsen::cluster::Cluster;
 
 use crate::support::*;
 
@@ -33,5 +34,18 @@ async fn planted_changes_are_named_with_the_labels_that_they_share() -> TestResu
 
     let restricted = client.get("/api/v1/series/moved", &[&window[..], &[("extra_label", "zone=a")]].concat()).await?.data()?;
     assert_eq!((&restricted["compared"], &restricted["moved"]), (&json!(45), &json!(1)), "{restricted}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_series_is_read_only_within_the_memory_of_a_query() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--query-memory-bytes", "16KiB"]).await?;
+    let (client, start) = (cluster.client(1), recent_second() - 3000);
+    expect_status(&client.ingest(&json!((0..2000).map(|at| element("dense", &[], start + at, at)).collect::<Vec<_>>())).await?, 204);
+    for (seconds, fits) in [(500, true), (2000, false)] {
+        let times = [start, start + 200, start + seconds].map(|time| time.to_string());
+        let answer = client.get("/api/v1/series/moved", &[("start", times[0].as_str()), ("time", &times[1]), ("end", &times[2])]).await?;
+        assert_eq!(answer.data().is_ok(), fits, "{seconds} s");
+    }
     Ok(())
 }

@@ -42,7 +42,7 @@ impl Runner {
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
         let cancel = Cancel::default();
         let mut source = self.source(replicas, consistency, cancel.deadline(deadline));
-        source.client = admitted.queue_id();
+        (source.client, source.series_bytes_max) = (admitted.queue_id(), self.memory_bytes_max());
         let job = spawn_blocking(move || {
             let _held = admitted;
             scan(&source, matchers, window)

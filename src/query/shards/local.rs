@@ -68,6 +68,12 @@ impl LocalCursor {
         })
     }
 
+    /// Lowers [`SERIES_BYTES_MAX`].
+    pub fn at_most(mut self, bytes: usize) -> LocalCursor {
+        self.reader.set_bytes_max(bytes.min(SERIES_BYTES_MAX));
+        self
+    }
+
     /// The next series that has samples or buckets in the range; its samples replace those in the two columns.
     pub fn next_into(&mut self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<Option<SeriesId>, SourceError> {
         for at in self.left.by_ref() {

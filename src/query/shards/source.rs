@@ -37,6 +37,8 @@ pub struct ClusterSource {
     /// Lets peers distinguish the queries of different clients.
     pub client: u64,
     pub progress: Arc<Progress>,
+    /// The memory of one local series, for readers other than the engine, which counts for itself.
+    pub series_bytes_max: usize,
 }
 
 type Cursor<'a> = Box<dyn SeriesCursor + Send + 'a>;
@@ -74,7 +76,7 @@ impl ClusterSource {
                 let metrics = Arc::clone(&self.metrics);
                 let cursor =
                     LocalCursor::open(Arc::clone(replica), &matchers, (start_ms, request.end_ms), &request.hints, &self.deadline, metrics)?;
-                Ok(local(Box::new(Counted::new(cursor, Arc::clone(&self.progress)))))
+                Ok(local(Box::new(Counted::new(cursor.at_most(self.series_bytes_max), Arc::clone(&self.progress)))))
             })
             .collect();
         self.metrics.query.select.observe_since(start);
