@@ -11,7 +11,7 @@ const BATCH_ID_BYTES: usize = 24;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId {
     pub node: NodeId,
-    /// Counts the starts of the sending node.
+    /// Grows with each start of the sending node.
     pub start: u64,
     /// Counts the batches sent to the group since that start.
     pub sequence: u64,

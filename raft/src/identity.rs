@@ -92,11 +92,14 @@ pub async fn save_founders(writer: &LogWriter, founders: &wire::Founders) -> io:
     write(writer, KEY_FOUNDERS, founders).await
 }
 
-/// Increments the start number, to a value above `known` if others have seen a later start (the directory was restored from an older copy).
-/// Durable on return: batch ids contain the number, and no two starts may share ids.
+/// Raises the start number, also above `known`, one that others have seen. Durable on return.
+///
+/// Batch ids contain the number, and a batch with a repeated id would be acknowledged and not stored. A counter would repeat when the disk
+/// is set back to a copy or a snapshot, so the number follows the clock, and takes a random step in case the clock is wrong.
 pub async fn count_start(writer: &LogWriter, known: u64) -> io::Result<u64> {
     let counted: wire::Starts = read(writer.db(), KEY_STARTS)?.unwrap_or_default();
-    let start = counted.starts.max(known) + 1;
+    let now_ns = (crate::runtime::clock_ms().max(0) as u64).saturating_mul(1_000_000).min(u64::MAX / 2);
+    let start = counted.starts.max(known).max(now_ns) + rand::random_range(1..1_000_000);
     write(writer, KEY_STARTS, &wire::Starts { starts: start }).await?;
     Ok(start)
 }

@@ -42,7 +42,7 @@ mod suite;
 pub use cluster::probes::{ProbeRound, Probes};
 pub use cluster::{recovery, replacement};
 pub use error::{NodeError, ReadError, WriteError};
-pub use groups::applied_entries::AppliedEntry;
+pub use groups::applied_entries::{AppliedEntry, AppliedLog};
 pub use identity::node_id;
 #[doc(hidden)]
 pub use log::record;

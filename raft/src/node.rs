@@ -31,7 +31,7 @@ use crate::cluster::probes::Probes;
 use crate::cluster::replicas::{Announcement, Keeper};
 use crate::cluster::status;
 use crate::error::{NodeError, ReadError, WriteError};
-use crate::groups::applied_entries::{AppliedEntry, applied_entries};
+use crate::groups::applied_entries::AppliedLog;
 use crate::groups::group::Common;
 use crate::identity::{self, Directory};
 use crate::log::log_writer::LogWriter;
@@ -233,9 +233,9 @@ impl Node {
         self.replica(shard)
     }
 
-    /// The next applied entries of a shard after the index `after`, without gaps; empty if the local log does not have them.
-    pub fn applied_entries(&self, shard: ShardId, after: u64) -> std::io::Result<Vec<AppliedEntry>> {
-        self.context.groups.get(group_of(shard)).map_or(Ok(Vec::new()), |group| applied_entries(&group, after))
+    /// The applied entries of the local replica of a shard.
+    pub fn applied_log(&self, shard: ShardId) -> Option<AppliedLog> {
+        self.context.groups.get(group_of(shard)).map(AppliedLog)
     }
 
     /// Index of the last entry that is purged from the local log of a group.

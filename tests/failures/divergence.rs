@@ -1,9 +1,9 @@
 //! Replicas that could come to differ: nodes restored from copies of different ages, and days that are rolled up at different moments.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde_json::Value;
 use tern_jepsen::cluster::{Cluster, Ground};
 use tern_jepsen::wait;
@@ -18,7 +18,7 @@ fn arguments(retention: &str) -> [&str; 6] {
     ["--web-enable-admin-api", "true", "--raft-consistency-check-interval", "300ms", "--storage-retention", retention]
 }
 
-async fn write(cluster: &Cluster, name: &str, rounds: i64) -> TestResult {
+pub async fn write(cluster: &Cluster, name: &str, rounds: i64) -> TestResult {
     let start = recent_second() - 300;
     for round in 0..rounds {
         let samples: Value = (0..SERIES).map(|n| element(name, &[("n", &n.to_string())], start + round, 1)).collect();
@@ -28,14 +28,25 @@ async fn write(cluster: &Cluster, name: &str, rounds: i64) -> TestResult {
     Ok(())
 }
 
-async fn copy(cluster: &Cluster, node: u64, query: &str) -> anyhow::Result<PathBuf> {
+pub async fn copy(cluster: &Cluster, node: u64, query: &str) -> anyhow::Result<PathBuf> {
     let answer = cluster.client(node).post(&format!("/api/v1/admin/tsdb/snapshot{query}"), &[], "").await?.data()?;
     let (name, copy) = (answer["name"].as_str().context("no name")?, cluster.run_directory().join(format!("copy{node}")));
     std::fs::rename(cluster.data_directory(node)?.join("snapshots").join(name), &copy)?;
     Ok(copy)
 }
 
-async fn restart(cluster: &mut Cluster, nodes: &[u64]) -> TestResult {
+fn copy_folder(from: &Path, to: &Path) -> TestResult {
+    ensure!(std::process::Command::new("cp").arg("-aT").args([from, to]).status()?.success(), "copy {}", from.display());
+    Ok(())
+}
+
+/// Replaces the data directory of a stopped node. The copy can be used again.
+pub fn restore(cluster: &mut Cluster, node: u64, copy: &Path) -> TestResult {
+    cluster.wipe(node)?;
+    copy_folder(copy, cluster.data_directory(node)?)
+}
+
+pub async fn restart(cluster: &mut Cluster, nodes: &[u64]) -> TestResult {
     cluster.kill_all()?;
     nodes.iter().try_for_each(|node| cluster.start_node(*node))?;
     for node in nodes {
@@ -73,8 +84,7 @@ async fn restore_from_copies(rounds_between: i64, rounds_after: i64, elections: 
     copies.push(copy(&cluster, 3, query).await?);
     cluster.kill_all()?;
     for (node, copy) in (1..).zip(copies) {
-        cluster.wipe(node)?;
-        std::fs::rename(copy, cluster.data_directory(node)?)?;
+        restore(&mut cluster, node, &copy)?;
     }
     restart(&mut cluster, &[1, 2]).await?;
     write(&cluster, "after", rounds_after).await?;
@@ -118,6 +128,41 @@ async fn an_unsealed_copy_that_the_restored_cluster_has_overtaken_is_replaced() 
 #[tokio::test]
 async fn a_copy_of_a_later_term_does_not_overrule_the_restored_cluster() -> TestResult {
     restore_from_copies(20, 5, 3, "").await
+}
+
+#[tokio::test]
+async fn copies_that_are_restored_twice_do_not_repeat_their_terms() -> TestResult {
+    let mut cluster = Cluster::start_with(TERN, 3, &arguments("15d")).await?;
+    let copies = [copy(&cluster, 1, "").await?, copy(&cluster, 2, "").await?];
+    for (name, rounds, started) in [("abandoned", 10, &[1, 2, 3][..]), ("kept", 30, &[1, 2])] {
+        cluster.kill_all()?;
+        (1..).zip(&copies).try_for_each(|(node, copy)| restore(&mut cluster, node, copy))?;
+        restart(&mut cluster, started).await?;
+        write(&cluster, name, rounds).await?;
+        first_count(&cluster, started[started.len() - 1], name).await?;
+    }
+    cluster.start_node(3)?;
+    assert_eq!(first_count(&cluster, 3, "kept").await?, Some((30 * SERIES) as f64));
+    assert_eq!(first_count(&cluster, 3, "abandoned").await?, None);
+    cluster.finish()
+}
+
+/// As by the snapshot of a virtual machine or a file system: nothing tells the node that its directory is a copy.
+#[tokio::test]
+async fn a_node_whose_disk_was_set_back_stores_what_it_acknowledges() -> TestResult {
+    let mut cluster = Cluster::start_with(TERN, 3, &arguments("15d")).await?;
+    let snapshot = cluster.run_directory().join("snapshot");
+    cluster.terminate(1).await?;
+    copy_folder(cluster.data_directory(1)?, &snapshot)?;
+    for name in ["before", "after"] {
+        restore(&mut cluster, 1, &snapshot)?;
+        cluster.start_node(1)?;
+        cluster.wait_node_ready(1).await?;
+        write(&cluster, name, 10).await?;
+        assert_eq!(first_count(&cluster, 2, name).await?, Some((10 * SERIES) as f64), "{name}");
+        cluster.terminate(1).await?;
+    }
+    cluster.finish()
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ fn tern(arguments: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(said) } else { Err(said) }
 }
 
-fn recover(cluster: &Cluster, number: u64, more: &[&str]) -> anyhow::Result<Result<String, String>> {
+pub fn recover(cluster: &Cluster, number: u64, more: &[&str]) -> anyhow::Result<Result<String, String>> {
     let (node, folder) = (cluster.node(number)?, cluster.data_directory(number)?.display().to_string());
     Ok(tern(&[&["recover", "--data-dir", &folder, "--http", &node.http.address(), "--grpc", &node.grpc.address()], more].concat()))
 }

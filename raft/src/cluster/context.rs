@@ -42,7 +42,7 @@ pub struct NodeContext {
 }
 
 impl NodeContext {
-    /// `start` counts the starts of this node; see [`crate::identity::count_start`].
+    /// `start` is the start number of this node; see [`crate::identity::count_start`].
     pub fn new(common: Common, start: u64, meta: watch::Receiver<Arc<MetaState>>, shard_map: watch::Receiver<Arc<ShardMap>>) -> Arc<Self> {
         let closing = CancellationToken::new();
         let groups = Arc::new(OpenGroups::new(common.clone(), closing.clone()));

@@ -1,8 +1,9 @@
 //! Copies of a running node's data directory, made of hard links, and the first start from one.
 //!
-//! A copy lacks the votes and batch ids that the node issued after it was made, and other copies may have them. So a restored node raises
-//! its terms and its start number far beyond any that were used in between, as `etcdutl snapshot restore --bump-revision` does with
-//! revisions. Entries that the restored cluster commits then take precedence over those that only a newer copy has.
+//! A copy lacks the votes that the node issued after it was made, and other copies may have them. So a restored node raises its terms far
+//! beyond any that were used in between, as `etcdutl snapshot restore --bump-revision` does with revisions. Entries that the restored
+//! cluster commits then take precedence over those that only a newer copy has. The step grows with the clock: a copy that is restored twice
+//! must not reach the same terms twice, or different entries would have the same id.
 //!
 //! This is why backups hold samples instead of such copies (ARCHITECTURE.md, decision 20).
 
@@ -15,9 +16,9 @@ use openraft::storage::RaftLogStorage;
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::replacement::{self, LOG, STATE};
-use crate::identity;
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::LogWriter;
+use crate::runtime;
 use crate::settings::Settings;
 use crate::state_machine::snapshot::blocking;
 use crate::types::{GroupId, NodeId, Vote};
@@ -65,19 +66,19 @@ pub async fn keep_before_replacing(context: &NodeContext) -> io::Result<()> {
     Ok(())
 }
 
-/// Bumps terms and the start number if the data directory is a copy. No group is open yet.
+/// Bumps the terms if the data directory is a copy. No group is open yet.
 pub async fn bump_if_restored(node: NodeId, writer: &LogWriter, settings: &Settings) -> io::Result<()> {
     let Some(file) = writer.db().directory().map(|log| log.with_file_name(RESTORED_FILE)) else { return Ok(()) };
     if !file.try_exists()? {
         return Ok(());
     }
     tracing::warn!("this node starts from a copy of its data directory");
+    let bump = BUMP + runtime::clock_ms().max(0) as u64;
     for group in writer.db().groups().map_err(io::Error::other)?.into_iter().filter(|group| *group != GroupId::MAX) {
         let mut log = LogStore::open(group, writer.clone(), settings)?;
         if let (Some(vote), _) = log.vote_and_committed() {
-            log.save_vote(&Vote::new(vote.leader_id.term + BUMP, node)).await?;
+            log.save_vote(&Vote::new(vote.leader_id.term + bump, node)).await?;
         }
     }
-    identity::count_start(writer, identity::count_start(writer, 0).await? + BUMP).await?;
     std::fs::remove_file(&file)
 }

@@ -26,7 +26,7 @@ use crate::state_machine::snapshot::read_marker;
 use crate::transport::network::NetworkFactory;
 use crate::transport::peers::Peers;
 use crate::transport::transfer::SnapshotsUnderWay;
-use crate::types::{EntryAt, GroupId, LogId, META_GROUP, Marker, NodeId, TypeConfig, Vote, shard_of};
+use crate::types::{EntryAt, GroupId, LogId, Marker, NodeId, TypeConfig, Vote, shard_of};
 
 /// Raft with our state machine.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -336,6 +336,8 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
         enable_pre_vote: Some(true),
         // Applied state is only in memory, so a restarted leader must be elected again.
         enable_leader_restore: Some(false),
+        // A follower whose disk was set back to a snapshot gets the entries again. Otherwise it would lack them until the next election.
+        allow_log_reversion: Some(true),
         backoff: "100ms 200ms ...500ms".into(),
         ..Default::default()
     };
@@ -434,14 +436,14 @@ mod tests {
             settings,
         };
         let limit = Some(Duration::from_secs(60));
-        let group = Group::open(META_GROUP, &common).await.unwrap();
+        let group = Group::open(crate::types::META_GROUP, &common).await.unwrap();
         group.raft.initialize(BTreeSet::from([1])).await.unwrap();
         group.raft.wait(limit).applied_index_at_least(Some(1), "its first entry as the leader").await.unwrap();
         let entries = group.log.entries(0..2).unwrap();
         group.close().await;
         group.log.wipe().await.unwrap();
 
-        let group = Group::open(META_GROUP, &common).await.unwrap();
+        let group = Group::open(crate::types::META_GROUP, &common).await.unwrap();
         let receive = async |at: usize| {
             let (prev_log_id, entries) = (at.checked_sub(1).map(|before| entries[before].log_id), vec![entries[at].clone()]);
             let request = AppendEntriesRequest { vote: Vote::new_committed(9, 2), prev_log_id, entries, leader_commit: None };

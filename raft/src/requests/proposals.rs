@@ -39,7 +39,7 @@ pub struct Proposals {
 }
 
 impl Proposals {
-    /// `start` counts the starts of this node; see [`identity::count_start`].
+    /// `start` is the start number of this node; see [`identity::count_start`].
     pub fn new(common: Common, open_groups: Arc<OpenGroups>, leaders: Arc<Leaders>, start: u64, closing: CancellationToken) -> Self {
         let forwarder = Forwarder::new(Arc::clone(&common.peers));
         let budget = Semaphore::new(common.settings.in_flight_bytes_max / BUDGET_UNIT_BYTES);
