@@ -7,7 +7,9 @@ use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
+use crate::failures::divergence::{copy, restart, restore, write};
 use crate::failures::membership::{admin, member_id, wait_replaced};
+use crate::failures::recovery::recover;
 use crate::support::*;
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -196,15 +198,61 @@ async fn restarts_reloads_and_retried_writes_send_nothing_twice() -> TestResult 
     store.finish()
 }
 
-/// Prometheus refuses what is an hour older than its newest sample, so the shards must catch up together.
+/// Three of five nodes are copied earlier, so the restored checkpoints are ahead of the logs of their shards.
+#[tokio::test]
+async fn samples_at_reused_indexes_are_sent_after_a_restore() -> TestResult {
+    let (folder, store) = (tempfile::tempdir()?, Cluster::start(TERN, 1).await?);
+    let file = folder.path().join("prometheus.yml");
+    std::fs::write(&file, format!("remote_write: [{{url: 'http://{}/api/v1/write'}}]", store.node(1)?.http.address()))?;
+    let mut cluster =
+        Cluster::start_with(TERN, 5, &["--web-enable-admin-api", "true", "--prometheus-config", &file.to_string_lossy()]).await?;
+    let sent = async |cluster: &Cluster, name: &str, rounds: i64| {
+        write(cluster, name, rounds).await?;
+        let query = format!("sum(count_over_time({name}[1h]))");
+        let stored = cluster.client(1).number(&query, now_ms() as f64 / 1000.0).await?;
+        wait_count(&store.client(1), &query, stored.unwrap_or(-1.0) as i64).await
+    };
+    let mut copies = Vec::new();
+    for (name, nodes) in [("first", 1..=3), ("between", 4..=5)] {
+        sent(&cluster, name, 60).await?;
+        for node in nodes {
+            copies.push(copy(&cluster, node, "").await?);
+        }
+    }
+    cluster.kill_all()?;
+    (1..).zip(&copies).try_for_each(|(node, copy)| restore(&mut cluster, node, copy))?;
+    // Only a newer copy can lead the meta group of these three. Shards with replicas on 2 and 3 may elect an older one.
+    [5, 4, 1].into_iter().try_for_each(|node| cluster.start_node(node))?;
+    let has_leader =
+        || async { cluster.client(1).get("/api/v1/kv/last", &[]).await.ok().and_then(|it| it.data().ok()).ok_or(String::new()) };
+    wait::until("the meta group to elect a leader", LIMIT, has_leader).await?;
+    [2, 3].into_iter().try_for_each(|node| cluster.start_node(node))?;
+    cluster.wait_ready().await?;
+    sent(&cluster, "after", 30).await?;
+    cluster.finish()?;
+    store.finish()
+}
+
 #[tokio::test]
 async fn a_prometheus_gets_a_backlog_of_hours() -> TestResult {
+    backlog_of_hours(false).await
+}
+
+#[tokio::test]
+async fn a_prometheus_gets_a_backlog_of_hours_whose_log_is_gone() -> TestResult {
+    backlog_of_hours(true).await
+}
+
+/// Prometheus refuses what is an hour older than its newest sample, so the shards must catch up together. A recovery drops the logs.
+async fn backlog_of_hours(is_recovered: bool) -> TestResult {
     let folder = tempfile::tempdir()?;
     let store = tern_jepsen::peers::prometheus(folder.path(), "global: {scrape_interval: 1h}\n").await?;
     let file = folder.path().join("tern.yml");
     let to = |address: &str| format!("remote_write:\n  - {{name: copy, url: 'http://{address}/api/v1/write'}}\n");
     std::fs::write(&file, to("127.0.0.1:1"))?;
-    let cluster = Cluster::start_with(TERN, 1, &["--web-lifecycle", "true", "--prometheus-config", &file.to_string_lossy()]).await?;
+    let nodes = if is_recovered { 3 } else { 1 };
+    let mut cluster =
+        Cluster::start_with(TERN, nodes, &["--web-lifecycle", "true", "--prometheus-config", &file.to_string_lossy()]).await?;
     let (client, start) = (cluster.client(1), recent_second() - 4 * 3600);
     let write = async |minute: i64| -> TestResult {
         let samples = (0..SERIES).map(|n| element("sent", &[("n", &n.to_string())], start + minute * 60, 1));
@@ -220,12 +268,23 @@ async fn a_prometheus_gets_a_backlog_of_hours() -> TestResult {
         write(minute).await?;
     }
     wait::until("requests of all shards to fail", LIMIT, || async {
-        let metrics = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
-        let retried = metrics.lines().find(|line| line.starts_with("prometheus_remote_storage_samples_retried_total"));
-        retried.and_then(|line| line.rsplit(' ').next()?.parse::<i64>().ok()).filter(|count| *count > 9 * SERIES).ok_or(String::new())
+        let mut retried = 0;
+        for (_, client) in cluster.clients() {
+            let metrics = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
+            let line = metrics.lines().find(|line| line.starts_with("prometheus_remote_storage_samples_retried_total"));
+            retried += line.and_then(|line| line.rsplit(' ').next()?.parse::<i64>().ok()).unwrap_or(0);
+        }
+        (retried > 9 * SERIES).then_some(()).ok_or(String::new())
     })
     .await?;
+    if is_recovered {
+        wait_count(&client, "sum(count_over_time(sent[5h]))", 60 * SERIES).await?;
+        cluster.kill_all()?;
+        recover(&cluster, 1, &["--lost", "2,3"])?.map_err(anyhow::Error::msg)?;
+        restart(&mut cluster, &[1]).await?;
+    }
     configure(&to(&store.address())).await?;
     wait_count(&store.client(), "sum(count_over_time(sent[5h]))", 60 * SERIES).await?;
+    assert_eq!(cluster.log_lines("the log is too short")?.is_empty(), !is_recovered);
     cluster.finish()
 }

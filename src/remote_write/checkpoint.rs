@@ -39,6 +39,9 @@ pub struct Checkpoint {
     pub owner: Option<NodeId>,
     /// Everything before this position has been sent.
     pub sent: Position,
+    /// No entry that was read has a later term. Nodes that are restored from copies may reuse indexes, but only in later terms.
+    #[serde(default)]
+    pub term: Option<u64>,
     /// The round that starts there, while some of its requests must be retried.
     pub round: Option<Round>,
     /// While there is a backlog: the timestamp that the sender has reached, in Unix milliseconds. Other shards do not run far ahead of it.

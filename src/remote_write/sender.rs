@@ -11,6 +11,7 @@ use anyhow::{Context, ensure};
 use futures::future::join_all;
 use raft::{Node, ShardId, group_of};
 use storage::Shard;
+use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +23,7 @@ use crate::coordination::store::StoreError;
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::{BlockingJob, spawn_blocking};
 
 /// The polling interval for a nearly idle log, or for another node's checkpoint.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,6 +34,8 @@ const LEASE_WITHOUT_LOG: Duration = Duration::from_secs(30);
 /// Prometheus and Mimir reject samples that are an hour older than their newest one. So during a backlog, a round spans at most this many
 /// milliseconds, and no shard runs further ahead of another.
 const LEAD_MS_MAX: i64 = 600_000;
+/// Without a log, samples are sent in spans of this many milliseconds. With [`LEAD_MS_MAX`] it is less than that hour.
+const SPAN_MS: i64 = 1_800_000;
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends one shard to one endpoint.
@@ -65,7 +68,7 @@ impl Sender {
             }
             lease.checkpoint.owner = None;
             // If this fails, the lease expires.
-            let _ = lease.checkpoint.write(&self.node, &mut lease.epoch).await;
+            let _ = self.write(&mut lease).await;
             self.pause(RENEW_INTERVAL).await;
         }
     }
@@ -73,12 +76,20 @@ impl Sender {
     /// Returns when this node owns the checkpoint.
     async fn acquire(&self) -> Lease {
         let key = Checkpoint::key(&self.endpoint.name, self.shard);
-        let (mut seen, mut since) = (None, Instant::now());
+        let (mut seen, mut since, mut empty_until) = (None, Instant::now(), Position::default());
         loop {
             let (found, epoch) = Checkpoint::read(&self.node.meta(), &key);
-            let log_start = self.node.replica(self.shard).map(|replica| self.log_start(&replica));
-            let sent = Position::after(self.start.max(log_start.unwrap_or(0)));
-            let checkpoint = found.unwrap_or(Checkpoint { sent, ..Checkpoint::default() });
+            let replica = self.node.replica(self.shard);
+            let log_start = replica.as_ref().map(|replica| self.log_start(replica));
+            let first = Position::after(log_start.unwrap_or(0));
+            let mut checkpoint = found.unwrap_or(Checkpoint { sent: first.max(Position::after(self.start)), ..Checkpoint::default() });
+            // Entries that stored nothing are not missed, such as the gap that `tern recover` leaves.
+            if replica.is_some_and(|replica| replica.oldest_stored_after(checkpoint.sent.index).is_none()) {
+                empty_until = first;
+            }
+            if checkpoint.sent < empty_until {
+                (checkpoint.sent, checkpoint.round) = (empty_until, None);
+            }
             if seen.as_ref() != Some(&epoch) || checkpoint.sent.index == self.applied() || !self.node.hears_majority() {
                 (seen, since) = (Some(epoch.clone()), Instant::now());
             }
@@ -99,17 +110,18 @@ impl Sender {
         }
     }
 
-    async fn claim(&self, mut checkpoint: Checkpoint, mut epoch: Epoch) -> Option<Lease> {
+    async fn claim(&self, mut checkpoint: Checkpoint, epoch: Epoch) -> Option<Lease> {
         let renewed = Instant::now();
         self.node.barrier(self.shard, renewed + BARRIER_TIMEOUT).await.ok()?;
-        // A checkpoint can be beyond the log only after a restore from backups.
-        let end = Position::after(self.node.applied(group_of(self.shard))?);
+        // After a restore from copies, the entries that were sent may be gone, and others may have their indexes.
+        let (log, term) = (self.node.applied_log(self.shard)?, checkpoint.term.unwrap_or(u64::MAX));
+        let end = Position::after(spawn_blocking(move || log.end_of_term(term)).await.ok()?.ok()?);
         checkpoint.sent = checkpoint.sent.min(end);
-        checkpoint.backlog_ms.take_if(|_| checkpoint.sent == end);
+        checkpoint.backlog_ms.take_if(|_| checkpoint.sent.index >= self.applied());
         checkpoint.round.take_if(|round| round.end > end);
         checkpoint.owner = Some(self.node.id());
-        checkpoint.write(&self.node, &mut epoch).await.ok()?;
-        Some(Lease { checkpoint, epoch, renewed })
+        let mut lease = Lease { checkpoint, epoch, renewed };
+        self.write(&mut lease).await.ok().map(|()| lease)
     }
 
     /// Fails if this node has lost the checkpoint, its replica, or that part of the log.
@@ -172,7 +184,10 @@ impl Sender {
                 && !self.stop.is_cancelled()
             {
                 let changed = async { self.node.watch_meta().wait_for(|meta| Checkpoint::read(meta, &key).1 != version).await.is_ok() };
-                if !matches!(timeout_at(Instant::now() + 2 * LEASE, self.stop.run_until_cancelled(changed)).await, Ok(Some(true))) {
+                if !matches!(
+                    timeout_at(Instant::now() + LEASE_WITHOUT_LOG + LEASE, self.stop.run_until_cancelled(changed)).await,
+                    Ok(Some(true))
+                ) {
                     abandoned.push(version);
                 }
             }
@@ -181,20 +196,22 @@ impl Sender {
 
     /// Reads at least one more entry.
     async fn read(&self, mut reader: EntryReader) -> anyhow::Result<EntryReader> {
-        let (node, shard) = (Arc::clone(&self.node), self.shard);
+        let log = self.node.applied_log(self.shard).context("its replica is gone")?;
         let reading = spawn_blocking(move || {
-            let entries = node.applied_entries(shard, reader.position().index)?;
+            let entries = log.entries(reader.position().index)?;
             ensure!(!entries.is_empty(), "its log does not reach back to the checkpoint");
             reader.read(&entries).map(|()| reader)
         });
         reading.await?
     }
 
-    /// The fallback if no log reaches back to the checkpoint: sends all samples from the oldest timestamp that was written since then.
+    /// The fallback if no log reaches back to the checkpoint: sends all samples from the oldest timestamp that was written since then,
+    /// a span of time after the other, in step with the other shards.
     async fn send_by_time(&self, lease: &mut Lease, replica: &Arc<Shard>) -> anyhow::Result<()> {
         let upto = self.applied();
-        (lease.checkpoint.round, lease.checkpoint.backlog_ms) = (None, None);
-        if let Some(start_ms) = replica.oldest_stored_after(lease.checkpoint.sent.index) {
+        let start_ms = replica.oldest_stored_after(lease.checkpoint.sent.index);
+        (lease.checkpoint.round, lease.checkpoint.backlog_ms) = (None, start_ms);
+        if let Some(start_ms) = start_ms {
             let (endpoint, shard) = (&self.endpoint.name, self.shard);
             tracing::warn!(
                 store = endpoint,
@@ -202,30 +219,50 @@ impl Sender {
                 start_ms,
                 "remote write: the log is too short; samples from this time on are sent, some again"
             );
-            let (replica, metrics, relabeling) = (Arc::clone(replica), Arc::clone(&self.metrics), self.relabeling.clone());
-            let ((sender, mut requests), samples_max) = (tokio::sync::mpsc::channel(1), self.endpoint.request_samples());
-            let reading = spawn_blocking(move || -> anyhow::Result<()> {
-                // Without matchers the deadline has no effect.
-                let deadline = QueryDeadline::at(std::time::Instant::now());
-                let mut cursor = OrderedCursor::open(&replica, &[Vec::new()], (start_ms, i64::MAX), &deadline, metrics)?;
-                let mut samples = Vec::new();
-                while let Some(series) = cursor.next()? {
-                    for sample in relabeling.samples_of(series) {
-                        samples.push(sample);
-                        if samples.len() == samples_max {
-                            sender.blocking_send(Request::new(std::mem::take(&mut samples)))?;
-                        }
-                    }
+            let (mut requests, reading) = self.read_by_time(Arc::clone(replica), start_ms);
+            let (mut span, mut abandoned) = (None, Vec::new());
+            while let Some((span_ms, request)) = self.renewing(lease, requests.recv()).await? {
+                if span.replace(span_ms) != Some(span_ms) {
+                    lease.checkpoint.backlog_ms = Some(span_ms);
+                    self.commit(lease).await?;
+                    self.renewing(lease, self.wait_for_other_shards(span_ms, &mut abandoned)).await?;
                 }
-                Ok(sender.blocking_send(Request::new(samples))?)
-            });
-            while let Some(request) = self.renewing(lease, requests.recv()).await? {
                 self.deliver(lease, vec![request]).await?;
             }
             reading.await??;
         }
         lease.checkpoint.sent = lease.checkpoint.sent.max(Position::after(upto));
+        lease.checkpoint.backlog_ms.take_if(|_| upto == self.applied());
         self.commit(lease).await
+    }
+
+    /// Reads the samples from `start_ms` on into requests, each with the start of its span. Reading ends when the receiver is dropped.
+    fn read_by_time(&self, replica: Arc<Shard>, start_ms: i64) -> (Receiver<(i64, Request)>, BlockingJob<anyhow::Result<()>>) {
+        let (metrics, relabeling) = (Arc::clone(&self.metrics), self.relabeling.clone());
+        let ((sender, requests), samples_max) = (channel(1), self.endpoint.request_samples());
+        let reading = spawn_blocking(move || {
+            // Without matchers the deadline has no effect.
+            let deadline = QueryDeadline::at(std::time::Instant::now());
+            for span_ms in (start_ms..=replica.newest_ms().unwrap_or(i64::MIN)).step_by(SPAN_MS as usize) {
+                ensure!(!sender.is_closed(), "the sender has stopped");
+                let range = (span_ms, span_ms.saturating_add(SPAN_MS - 1));
+                let mut cursor = OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics))?;
+                let mut samples = Vec::new();
+                while let Some(series) = cursor.next()? {
+                    for sample in relabeling.samples_of(series) {
+                        samples.push(sample);
+                        if samples.len() == samples_max {
+                            sender.blocking_send((span_ms, Request::new(std::mem::take(&mut samples))))?;
+                        }
+                    }
+                }
+                if !samples.is_empty() {
+                    sender.blocking_send((span_ms, Request::new(samples)))?;
+                }
+            }
+            Ok(())
+        });
+        (requests, reading)
     }
 
     /// Sends requests concurrently and retries them until all are done. Their progress is recorded in the checkpoint's round.
@@ -264,7 +301,7 @@ impl Sender {
     async fn commit(&self, lease: &mut Lease) -> anyhow::Result<()> {
         loop {
             let begun = Instant::now();
-            match lease.checkpoint.write(&self.node, &mut lease.epoch).await {
+            match self.write(lease).await {
                 Ok(()) => {
                     lease.renewed = begun;
                     return Ok(());
@@ -281,6 +318,11 @@ impl Sender {
                 }
             }
         }
+    }
+
+    async fn write(&self, lease: &mut Lease) -> Result<(), StoreError> {
+        lease.checkpoint.term = lease.checkpoint.term.max(self.node.applied_log(self.shard).and_then(|log| log.term()));
+        lease.checkpoint.write(&self.node, &mut lease.epoch).await
     }
 
     /// This node can read the entries after this index.
