@@ -218,6 +218,9 @@ pub fn texts(samples: usize, scrapes: usize) -> Vec<String> {
     // Those of several machines differ by their rack.
     let mut series: Vec<Series> = series_of(0..samples.div_ceil(SERIES_A_TARGET)).collect();
     series.truncate(samples);
+    for (at, one) in series.iter_mut().enumerate().filter(|(_, one)| one.labels.iter().all(|(name, _)| name != "rack")) {
+        one.labels.push(("rack".to_owned(), format!("rack-{}", at / SERIES_A_TARGET)));
+    }
     let is_own = |name: &str| !["__name__", "cluster", "dc", "env", "instance", "job"].contains(&name);
     let mut random = StdRng::seed_from_u64(SEED);
     let mut text = || {
@@ -450,5 +453,12 @@ mod tests {
         let mut counter = Values::Counter { value: 5, step: 10 };
         let values: Vec<f64> = (0..100).map(|_| counter.next(&mut random)).collect();
         assert!(values.is_sorted());
+    }
+
+    #[test]
+    fn a_target_exposes_each_series_once() {
+        let text = texts(3000, 1).remove(0);
+        let series: std::collections::HashSet<_> = text.lines().filter_map(|line| Some(line.rsplit_once(' ')?.0)).collect();
+        assert_eq!(series.len(), 3000);
     }
 }
