@@ -64,7 +64,7 @@ pub fn run_script_in_parts(text: &str, parts: usize) -> Result<Report, ScriptErr
                 runner.source.clear();
                 continue;
             }
-            CommandKind::Load(load) => match load(&mut runner.source, &load) {
+            CommandKind::Load(series) => match load(&mut runner.source, &series) {
                 Ok(()) => continue,
                 Err(reason) => Err((command.line, "load".to_owned(), reason)),
             },

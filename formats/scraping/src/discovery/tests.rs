@@ -56,12 +56,12 @@ fn consul_services_have_framed_tags_and_the_worst_health() {
 }
 
 const NETWORKS: &[u8] =
-    br#"[{"Id": "n1", "Name": "front", "Scope": "local", "Internal": false, "Ingress": false, "MutableLabels": {"a.b": "c"}}]"#;
+    br#"[{"Id": "n1", "Name": "front", "Scope": "local", "Internal": false, "Ingress": false, "Labels": {"a.b": "c"}}]"#;
 
 #[test]
 fn containers_have_a_target_for_each_tcp_port() {
     let containers = br#"[
-        {"Id": "c1", "Names": ["/web"], "Image": "i", "MutableLabels": {"x.y": "z"}, "HostConfig": {"NetworkMode": "front"},
+        {"Id": "c1", "Names": ["/web"], "Image": "i", "Labels": {"x.y": "z"}, "HostConfig": {"NetworkMode": "front"},
          "Ports": [{"PrivatePort": 80, "PublicPort": 8080, "IP": "0.0.0.0", "Type": "tcp"}, {"PrivatePort": 53, "Type": "udp"}],
          "NetworkSettings": {"Networks": {"z": {"IPAddress": "1.1.1.1", "NetworkID": "n2"}, "front": {"IPAddress": "10.0.0.2", "NetworkID": "n1"}}}},
         {"Id": "c2", "Names": ["/side"], "HostConfig": {"NetworkMode": "container:c1"}, "Ports": [], "NetworkSettings": {"Networks": {}}},
@@ -85,7 +85,7 @@ fn containers_have_a_target_for_each_tcp_port() {
 
 #[test]
 fn a_swarm_has_nodes_services_and_tasks() {
-    let nodes = br#"[{"ID": "m1", "Spec": {"Role": "manager", "Availability": "active", "MutableLabels": {"l": "1"}}, "Description": {"Hostname": "h",
+    let nodes = br#"[{"ID": "m1", "Spec": {"Role": "manager", "Availability": "active", "Labels": {"l": "1"}}, "Description": {"Hostname": "h",
         "Platform": {"Architecture": "x86_64", "OS": "linux"}, "Engine": {"EngineVersion": "29"}}, "Status": {"State": "ready", "Addr": "10.0.0.1"},
         "ManagerStatus": {"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"}}]"#;
     let expected = [(ADDRESS, "10.0.0.1:80"), ("node_manager_leader", "true"), ("node_label_l", "1"), ("node_engine_version", "29")];
