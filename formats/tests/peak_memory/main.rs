@@ -127,7 +127,7 @@ fn answers_of_service_discovery() {
     check("http_sd", grow::texts(list, 300), bytes_max, |body| {
         drop(target_list::read_answer("http://list/", body, room).map(|groups| targets_of(&job, &groups)));
     });
-    let object = br#"[{"Names":["n"],"MutableLabels":{"a":"b"},"Spec":{"MutableLabels":{"a":"b"}},"NetworkSettings":{"Networks":{"n":{}}},
+    let object = br#"[{"Names":["n"],"Labels":{"a":"b"},"Spec":{"Labels":{"a":"b"}},"NetworkSettings":{"Networks":{"n":{}}},
         "Ports":[{"Type":"tcp"},{"Type":"tcp"},{}],"Endpoint":{"VirtualIPs":[{},{},{}],"Ports":[{"Protocol":"tcp"},{"Protocol":"tcp"},{}]}}]"#;
     check("Docker and Consul", grow::texts(object, 600), bytes_max, |body| {
         if room.check_json(body).is_ok() {
