@@ -28,7 +28,7 @@ afterAll(() => browser?.close())
 interface Device {name: string, slowdown: number}
 /**
  * Four times slower is what Lighthouse takes for a mid-range phone. The screen stays large, so that the phone has no less to draw.
- * Both have the same limits. On 2026-12-26 the phone missed those for loading and drawing by two to three times.
+ * Both have the same limits. The slowing keeps one processor busy, and each new window of Chromium 156 takes 0.8 s of another for its own pages.
  */
 const DEVICES: Device[] = [{name: 'a computer', slowdown: 1}, {name: 'a phone', slowdown: 4}]
 

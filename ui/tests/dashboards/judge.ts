@@ -83,6 +83,7 @@ export function loaded(raw: Loose, migrated: Loose): {panel: Loose, isOwnMigrati
   const {defaults = {}, overrides = []} = panel.fieldConfig ?? {}
   // The library throws for negative decimals, which old files have.
   if (defaults.decimals < 0) defaults.decimals = 0
+  for (const property of overrides.flatMap(({properties}: Loose) => properties ?? [])) if (property.id === 'decimals' && property.value < 0) property.value = 0
   defaults.thresholds ??= {mode: 'absolute', steps: [{color: 'green'}, {color: 'red', value: 80}]}
   defaults.thresholds.steps ??= []
   if (!defaults.color?.mode) defaults.color = {mode: ['timeseries', 'piechart'].includes(panel.type) ? 'palette-classic' : 'thresholds'}
