@@ -21,7 +21,9 @@ export const EVERY_PAGE: [string, RegExp][] = [
 export async function launch(): Promise<Browser> {
   const executablePath = [process.env.CHROMIUM, '/usr/bin/chromium', '/usr/bin/chromium-browser'].find(path => path && existsSync(path))
   if (!executablePath) throw new Error('Chromium is not there: apt-get install chromium')
-  return chromium.launch({executablePath, args: ['--no-sandbox', '--disable-gpu', '--disable-dev-shm-usage']})
+  // The popup of the address bar is a page of its own, which takes 0.8 s of a processor in each new window. The others are off in Playwright's list, which this one replaces.
+  const off = '--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PaintHolding,HttpsUpgrades,MediaRouter,OptimizationHints,AimEnabled,LensOverlay'
+  return chromium.launch({executablePath, args: ['--no-sandbox', '--disable-gpu', '--disable-dev-shm-usage', off]})
 }
 
 export interface Watched {
