@@ -1,7 +1,7 @@
 //! A series as it is stored: what remote read, federation and exports write out.
 
 use promql::labels::Labels;
-use storage::histogram::chunk::Sample;
+use storage::histogram::chunk::HistogramSample;
 
 /// A series with all its samples in a range. Timestamps are strictly increasing in each list, and none is in both.
 #[derive(Clone, Debug, Default)]
@@ -12,7 +12,7 @@ pub struct StoredSeries {
     /// As long as `timestamps`; bit for bit as they were written.
     pub values: Vec<f64>,
     /// Native histograms with their times.
-    pub histograms: Vec<Sample>,
+    pub histograms: Vec<HistogramSample>,
 }
 
 /// The format cannot express this series' histograms. Dropping them silently would look as if there were none.

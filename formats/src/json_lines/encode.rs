@@ -8,7 +8,7 @@ use std::io::{self, Write};
 
 use promql::labels::Labels;
 use storage::histogram::NORMAL_NAN_BITS;
-use storage::histogram::chunk::Sample;
+use storage::histogram::chunk::HistogramSample;
 
 use crate::number::{push_integer, push_value};
 use crate::sample_text::{push_histogram_text, word};
@@ -43,7 +43,7 @@ pub fn write_series(out: &mut dyn Write, series: &StoredSeries, rows_max: usize)
     Ok(())
 }
 
-fn put_histograms(out: &mut Vec<u8>, labels: &Labels, histograms: &[Sample]) {
+fn put_histograms(out: &mut Vec<u8>, labels: &Labels, histograms: &[HistogramSample]) {
     out.extend_from_slice(b"{\"metric\":");
     put_labels(out, labels);
     out.extend_from_slice(b",\"values\":[");
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn native_histograms_are_restored_too() {
-        let histograms: Vec<Sample> = (0..1200).map(|at| (at * 1000, histogram(at as u64))).collect();
+        let histograms: Vec<HistogramSample> = (0..1200).map(|at| (at * 1000, histogram(at as u64))).collect();
         let labels = Labels::from_pairs([("__name__", "h")]);
         let series = StoredSeries { labels, timestamps: vec![500], values: vec![1.0], histograms };
         let text = lines(&series, ROWS_DEFAULT);

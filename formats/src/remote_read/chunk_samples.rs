@@ -1,7 +1,7 @@
 //! Splits a series into chunks in time order. Floats and histograms go into separate chunks.
 
 use storage::Histogram;
-use storage::histogram::chunk::Sample;
+use storage::histogram::chunk::HistogramSample;
 
 use crate::stored_series::StoredSeries;
 use crate::tsdb::{histogram_chunk, xor_chunk};
@@ -19,7 +19,7 @@ pub enum ChunkSamples<'s> {
     Histograms {
         /// The sample directly before the first, if it is a histogram.
         before: Option<&'s Histogram>,
-        samples: &'s [Sample],
+        samples: &'s [HistogramSample],
     },
 }
 

@@ -251,7 +251,7 @@ impl Columns {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use storage::histogram::chunk::Sample;
+    use storage::histogram::chunk::HistogramSample;
 
     use super::*;
     use crate::tsdb::{histogram_chunk, xor_chunk};
@@ -287,7 +287,7 @@ mod tests {
         #[test]
         fn histograms_come_back(counts in prop::collection::vec([0..1u64 << 40, 0..9u64, 0..9u64], 1..50), are_floats in any::<bool>()) {
             let mut total = [0u64; 3];
-            let samples: Vec<Sample> = (0i64..).zip(&counts).map(|(at, more)| {
+            let samples: Vec<HistogramSample> = (0i64..).zip(&counts).map(|(at, more)| {
                 total = std::array::from_fn(|side| total[side] + more[side]);
                 let [one, two, three] = total;
                 let counts = if are_floats {

@@ -11,7 +11,7 @@
 //! All samples of a chunk have one layout. Readers assume that no counter reset lies inside a chunk.
 
 use storage::Histogram;
-use storage::histogram::chunk::Sample;
+use storage::histogram::chunk::HistogramSample;
 use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
 
 use crate::tsdb::bit_writer::BitWriter;
@@ -28,7 +28,7 @@ pub const FLAG_GAUGE: u8 = 0xc0;
 pub const FLAG_RESET: u8 = 0x80;
 
 /// How many of the samples (at least one) go into one chunk.
-pub fn run_length(samples: &[Sample]) -> usize {
+pub fn run_length(samples: &[HistogramSample]) -> usize {
     let Some((_, first)) = samples.first() else { return 0 };
     let fitting = (CELLS_MAX / (bucket_count(first) + 4)).clamp(1, SAMPLES_MAX);
     let pairs = samples.iter().zip(&samples[1..]).take(fitting - 1);
@@ -41,7 +41,7 @@ pub fn encoding(first: &Histogram) -> u64 {
 }
 
 /// Appends a chunk of as many samples as [`run_length`] says; `before` is the sample just before the first.
-pub fn encode(before: Option<&Histogram>, samples: &[Sample], out: &mut Vec<u8>) {
+pub fn encode(before: Option<&Histogram>, samples: &[HistogramSample], out: &mut Vec<u8>) {
     let Some((_, first)) = samples.first() else { return };
     debug_assert!(samples.len() <= SAMPLES_MAX);
     out.extend_from_slice(&(samples.len() as u16).to_be_bytes());
@@ -169,7 +169,7 @@ fn integer_row(time: i64, histogram: &Histogram) -> Vec<i64> {
     [vec![time, *count as i64, *zero_count as i64], differences(positive), differences(negative)].concat()
 }
 
-fn put_integers(samples: &[Sample], bits: &mut BitWriter) {
+fn put_integers(samples: &[HistogramSample], bits: &mut BitWriter) {
     let mut sum = Xor::default();
     let (mut before, mut steps): (Vec<i64>, Vec<i64>) = (Vec::new(), Vec::new());
     for (position, (time, histogram)) in samples.iter().enumerate() {
@@ -207,7 +207,7 @@ fn float_row(histogram: &Histogram) -> Vec<f64> {
     }
 }
 
-fn put_floats(samples: &[Sample], bits: &mut BitWriter) {
+fn put_floats(samples: &[HistogramSample], bits: &mut BitWriter) {
     let mut columns: Vec<Xor> = Vec::new();
     let (mut time_before, mut step_before) = (0i64, 0i64);
     for (position, (time, histogram)) in samples.iter().enumerate() {
