@@ -21,7 +21,7 @@ use crate::types::{
 };
 
 /// Why a message is refused.
-pub type Refusal = String;
+pub type InvalidMessage = String;
 
 pub fn log_id_to_proto(id: &LogId) -> wire::LogId {
     let leader = id.committed_leader_id();
@@ -36,7 +36,7 @@ pub fn vote_to_proto(vote: &Vote) -> wire::Vote {
     wire::Vote { term: vote.leader_id().term, node_id: vote.leader_id().node_id, committed: vote.is_committed() }
 }
 
-pub fn vote_from_proto(vote: Option<wire::Vote>) -> Result<Vote, Refusal> {
+pub fn vote_from_proto(vote: Option<wire::Vote>) -> Result<Vote, InvalidMessage> {
     let vote = vote.ok_or("no vote in the message")?;
     Ok(match vote.committed {
         true => Vote::new_committed(vote.term, vote.node_id),
@@ -52,7 +52,7 @@ pub fn membership_to_proto(membership: &Membership) -> wire::Membership {
     }
 }
 
-pub fn membership_from_proto(membership: wire::Membership) -> Result<Membership, Refusal> {
+pub fn membership_from_proto(membership: wire::Membership) -> Result<Membership, InvalidMessage> {
     // A membership that was never set has no configuration at all; openraft's constructor refuses it.
     if membership.configs.is_empty() {
         return Ok(Membership::default());
@@ -71,7 +71,7 @@ pub fn stored_membership_to_proto(stored: &StoredMembership) -> wire::StoredMemb
     }
 }
 
-pub fn stored_membership_from_proto(stored: Option<wire::StoredMembership>) -> Result<StoredMembership, Refusal> {
+pub fn stored_membership_from_proto(stored: Option<wire::StoredMembership>) -> Result<StoredMembership, InvalidMessage> {
     let Some(stored) = stored else { return Ok(StoredMembership::default()) };
     let membership = membership_from_proto(stored.membership.unwrap_or_default())?;
     Ok(StoredMembership::new(stored.log_id.map(log_id_from_proto), membership))
@@ -86,7 +86,7 @@ pub fn marker_to_proto(marker: &Marker) -> wire::Marker {
     }
 }
 
-pub fn marker_from_proto(marker: wire::Marker) -> Result<Marker, Refusal> {
+pub fn marker_from_proto(marker: wire::Marker) -> Result<Marker, InvalidMessage> {
     let meta = SnapshotMeta {
         last_log_id: marker.applied.map(log_id_from_proto),
         last_membership: stored_membership_from_proto(marker.membership)?,
@@ -107,7 +107,7 @@ pub fn entry_to_proto(entry: Entry) -> wire::Entry {
     wire::Entry { term: leader.term, node_id: leader.node_id, index, kind: kind.into(), payload, batch_ids }
 }
 
-pub fn entry_from_proto(entry: wire::Entry) -> Result<Entry, Refusal> {
+pub fn entry_from_proto(entry: wire::Entry) -> Result<Entry, InvalidMessage> {
     let log_id = LogId::new(LeaderId { term: entry.term, node_id: entry.node_id }, entry.index);
     let payload = match wire::EntryKind::try_from(entry.kind) {
         Ok(wire::EntryKind::Blank) => EntryPayload::Blank,
@@ -134,7 +134,7 @@ pub fn append_to_proto(group: GroupId, request: AppendEntriesRequest<TypeConfig>
     }
 }
 
-pub fn append_from_proto(request: wire::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Refusal> {
+pub fn append_from_proto(request: wire::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, InvalidMessage> {
     Ok(AppendEntriesRequest {
         vote: vote_from_proto(request.vote)?,
         prev_log_id: request.previous.map(log_id_from_proto),
@@ -156,7 +156,7 @@ pub fn append_answer_to_proto(result: StreamAppendResult<TypeConfig>) -> wire::A
     }
 }
 
-pub fn append_answer_from_proto(answer: wire::AppendAnswer) -> Result<StreamAppendResult<TypeConfig>, Refusal> {
+pub fn append_answer_from_proto(answer: wire::AppendAnswer) -> Result<StreamAppendResult<TypeConfig>, InvalidMessage> {
     let log_id = answer.log_id.map(log_id_from_proto);
     Ok(match AppendOutcome::try_from(answer.outcome) {
         Ok(AppendOutcome::Matched) => Ok(log_id),
@@ -183,7 +183,7 @@ pub fn vote_request_to_proto(group: GroupId, kind: VoteKind, request: &VoteReque
     }
 }
 
-pub fn vote_request_from_proto(request: wire::VoteRequest) -> Result<VoteRequest<TypeConfig>, Refusal> {
+pub fn vote_request_from_proto(request: wire::VoteRequest) -> Result<VoteRequest<TypeConfig>, InvalidMessage> {
     let mut vote = VoteRequest::new(vote_from_proto(request.vote)?, request.last.map(log_id_from_proto));
     vote.leadership_transfer = request.leadership_transfer;
     Ok(vote)
@@ -197,7 +197,7 @@ pub fn vote_answer_to_proto(answer: &VoteResponse<TypeConfig>) -> wire::VoteAnsw
     }
 }
 
-pub fn vote_answer_from_proto(answer: wire::VoteAnswer) -> Result<VoteResponse<TypeConfig>, Refusal> {
+pub fn vote_answer_from_proto(answer: wire::VoteAnswer) -> Result<VoteResponse<TypeConfig>, InvalidMessage> {
     Ok(VoteResponse::new(vote_from_proto(answer.vote)?, answer.last.map(log_id_from_proto), answer.granted))
 }
 
@@ -210,7 +210,7 @@ pub fn transfer_to_proto(group: GroupId, request: &TransferLeaderRequest<TypeCon
     }
 }
 
-pub fn transfer_from_proto(request: wire::TransferLeaderRequest) -> Result<TransferLeaderRequest<TypeConfig>, Refusal> {
+pub fn transfer_from_proto(request: wire::TransferLeaderRequest) -> Result<TransferLeaderRequest<TypeConfig>, InvalidMessage> {
     let last = request.last.map(log_id_from_proto);
     Ok(TransferLeaderRequest::new(vote_from_proto(request.from)?, request.to, last))
 }
@@ -233,7 +233,7 @@ pub fn transfer_answer_to_proto(answer: TransferLeaderResponse<TypeConfig>) -> w
     message
 }
 
-pub fn transfer_answer_from_proto(answer: wire::TransferLeaderAnswer) -> Result<TransferLeaderResponse<TypeConfig>, Refusal> {
+pub fn transfer_answer_from_proto(answer: wire::TransferLeaderAnswer) -> Result<TransferLeaderResponse<TypeConfig>, InvalidMessage> {
     Ok(match answer.outcome() {
         TransferOutcome::Accepted => Ok(()),
         TransferOutcome::VoteChanged => Err(TransferLeaderError::VoteChanged {

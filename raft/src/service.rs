@@ -68,7 +68,7 @@ fn group(context: &NodeContext, id: GroupId) -> Result<Arc<Group>, Status> {
     context.groups.get(id).ok_or_else(|| Status::not_found(format!("node {} does not hold group {id}", context.local())))
 }
 
-fn invalid(reason: convert::Refusal) -> Status {
+fn invalid(reason: convert::InvalidMessage) -> Status {
     Status::invalid_argument(reason)
 }
 

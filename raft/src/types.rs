@@ -102,7 +102,7 @@ pub type PartAnswer = Result<Proposed, Forgotten>;
 
 /// What applying an entry answers to its proposer.
 #[derive(Debug, Clone)]
-pub enum Answer {
+pub enum ApplyResult {
     /// Blank and membership entries.
     Nothing,
     /// One for each batch joined in the entry; one for a command of the meta group.
@@ -113,7 +113,7 @@ openraft::declare_raft_types!(
     /// Raft with opaque payloads and bare node ids.
     pub TypeConfig:
         D = Payload,
-        R = Answer,
+        R = ApplyResult,
         NodeId = u64,
         Node = (),
         AsyncRuntime = crate::runtime::NodeRuntime,

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use promql::ParserOptions;
 use promql::matcher::MatchOp as LanguageOp;
-use storage::{MatchOp, SeriesMatcher, labels};
+use storage::{SeriesMatchOp, SeriesMatcher, labels};
 
 /// One line of such a setting.
 #[derive(Clone, Debug)]
@@ -47,10 +47,10 @@ fn matchers_of(selector: &str) -> Result<Vec<SeriesMatcher>, String> {
     }
     let to_disk = |matcher: promql::matcher::Matcher| {
         let op = match matcher.op {
-            LanguageOp::Equal => MatchOp::Eq,
-            LanguageOp::NotEqual => MatchOp::Ne,
-            LanguageOp::Regex => MatchOp::Re,
-            LanguageOp::NotRegex => MatchOp::Nre,
+            LanguageOp::Equal => SeriesMatchOp::Eq,
+            LanguageOp::NotEqual => SeriesMatchOp::Ne,
+            LanguageOp::Regex => SeriesMatchOp::Re,
+            LanguageOp::NotRegex => SeriesMatchOp::Nre,
         };
         SeriesMatcher::new(&*matcher.name, op, &*matcher.value).map_err(|error| error.to_string())
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use storage::batch::{self, BatchBuilder, BatchReader, Columns, ConflictPolicy};
 use storage::chunk::{ChunkView, Encoder, Hint, TimesView};
-use storage::histogram::chunk::{self as histogram_chunk, Sample};
+use storage::histogram::chunk::{self as histogram_chunk, HistogramSample};
 use storage::{Engine, Histogram, varint};
 
 /// From this length on a chunk has two bytes of its checksum, else one.
@@ -57,19 +57,19 @@ pub fn histogram(bytes: &[u8]) {
     varint::put(&mut run, chunk.len() as u64);
     run.extend_from_slice(&chunk);
     let _ = histogram_chunk::last_ms(&run, 0);
-    let mut samples: Vec<Sample> = Vec::new();
+    let mut samples: Vec<HistogramSample> = Vec::new();
     if histogram_chunk::decode(&run, 0, i64::MIN, i64::MAX, &mut samples).is_ok() {
         histograms_again(&samples);
     }
 }
 
-fn histograms_again(samples: &[Sample]) {
+fn histograms_again(samples: &[HistogramSample]) {
     let mut encoded = Vec::new();
     histogram_chunk::encode(&mut Encoder::new(), 0, samples, &mut encoded);
     let mut again = Vec::new();
     let read = histogram_chunk::decode(&encoded, 0, i64::MIN, i64::MAX, &mut again);
     assert!(read.is_ok(), "{read:?}");
-    let forms = |samples: &[Sample]| samples.iter().map(|(time, histogram)| (*time, histogram.encoded())).collect::<Vec<_>>();
+    let forms = |samples: &[HistogramSample]| samples.iter().map(|(time, histogram)| (*time, histogram.encoded())).collect::<Vec<_>>();
     assert_eq!(forms(samples), forms(&again));
 }
 

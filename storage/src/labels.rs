@@ -14,7 +14,7 @@ use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{LabelError, Result};
-pub(crate) use label_set_reader::{Label, LabelSetReader};
+pub(crate) use label_set_reader::{ComparedLabel, LabelSetReader};
 
 /// A shard's number, dense from 0.
 pub type ShardId = u32;

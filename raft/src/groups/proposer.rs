@@ -20,7 +20,7 @@ use crate::batch_id::{self, BatchId};
 use crate::groups::group::Group;
 use crate::runtime;
 use crate::settings::Settings;
-use crate::types::{Answer, Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, PartAnswer, Payload, TypeConfig};
+use crate::types::{Applied, ApplyResult, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, PartAnswer, Payload, TypeConfig};
 
 /// Proposals that may queue for one group; the limit on bytes is reached long before.
 const WAITING_MAX: usize = 16 * 1024;
@@ -168,8 +168,8 @@ impl Proposer {
 fn answer_all(waiting: Vec<WaitingProposal>, result: Result<ClientWriteResult<TypeConfig>, Fatal<TypeConfig>>) {
     let rejected = match result {
         Ok(Ok(response)) => match response.data {
-            Answer::Parts(parts) => return answer_each(waiting, parts, EntryAt::from(&response.log_id)),
-            Answer::Nothing => Rejected::Unknown,
+            ApplyResult::Parts(parts) => return answer_each(waiting, parts, EntryAt::from(&response.log_id)),
+            ApplyResult::Nothing => Rejected::Unknown,
         },
         Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Rejected::NotLeader(forward.leader_id),
         Ok(Err(_)) | Err(_) => Rejected::Unknown,

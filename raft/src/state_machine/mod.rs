@@ -24,7 +24,7 @@ use crate::runtime;
 use crate::state_machine::applied_batches::AppliedBatches;
 use crate::state_machine::machine::{DurableImage, ImageLock, ImageState, Machine, MetaMachine};
 use crate::state_machine::snapshot::{Image, Snapshot, SnapshotBuilder, SnapshotData, Source, blocking, write_marker};
-use crate::types::{Answer, Entry, EntryAt, EntryPayload, GroupId, LogId, Marker, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{ApplyResult, Entry, EntryAt, EntryPayload, GroupId, LogId, Marker, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Entries handed to the disk thread at once.
 const RUN_ENTRIES_MAX: usize = 256;
@@ -171,9 +171,9 @@ fn apply_to_meta(meta: &mut MetaMachine, applied_batches: &mut AppliedBatches, r
     for (entry, responder) in run.entries {
         let answer = match &entry.payload {
             EntryPayload::Normal(payload) => {
-                Answer::Parts(vec![applied_batches.apply_command(entry.log_id.index(), payload, |command| meta.apply(command))?])
+                ApplyResult::Parts(vec![applied_batches.apply_command(entry.log_id.index(), payload, |command| meta.apply(command))?])
             }
-            EntryPayload::Blank | EntryPayload::Membership(_) => Answer::Nothing,
+            EntryPayload::Blank | EntryPayload::Membership(_) => ApplyResult::Nothing,
         };
         respond(responder, answer);
     }
@@ -189,16 +189,16 @@ fn apply_to_shard(shard: &Shard, applied_batches: &mut AppliedBatches, run: Join
         let answer = match &entry.payload {
             EntryPayload::Normal(payload) => {
                 let parts = applied_batches.apply_batches(index, payload, |body| shard.apply(index, body).map(|applied| applied.parts))?;
-                Answer::Parts(parts)
+                ApplyResult::Parts(parts)
             }
-            EntryPayload::Blank | EntryPayload::Membership(_) => Answer::Nothing,
+            EntryPayload::Blank | EntryPayload::Membership(_) => ApplyResult::Nothing,
         };
         respond(responder, answer);
     }
     Ok(())
 }
 
-fn respond(responder: Option<ApplyResponder<TypeConfig>>, answer: Answer) {
+fn respond(responder: Option<ApplyResponder<TypeConfig>>, answer: ApplyResult) {
     if let Some(responder) = responder {
         responder.send(answer);
     }
@@ -276,7 +276,7 @@ mod tests {
     use openraft::RaftSnapshotBuilder;
     use openraft::entry::RaftEntry;
     use storage::batch::{self, BatchBuilder, ConflictPolicy, Deletion};
-    use storage::{Engine, EngineOptions, HashKey, LogDb, LogOptions, MatchOp, SeriesMatcher, labels};
+    use storage::{Engine, EngineOptions, HashKey, LogDb, LogOptions, SeriesMatchOp, SeriesMatcher, labels};
     use tempfile::TempDir;
 
     use super::*;
@@ -312,7 +312,7 @@ mod tests {
 
         fn value(&self) -> Option<f64> {
             let shard = self.engine.shard(0).unwrap();
-            let all = SeriesMatcher::new("__name__", MatchOp::Eq, "x").unwrap();
+            let all = SeriesMatcher::new("__name__", SeriesMatchOp::Eq, "x").unwrap();
             let series = shard.select(&[all], TIME, TIME).unwrap();
             let (mut times, mut values) = (Vec::new(), Vec::new());
             let mut reader = shard.reader();
@@ -337,7 +337,7 @@ mod tests {
 
     fn delete() -> Bytes {
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
-        let matchers = vec![SeriesMatcher::new("__name__", MatchOp::Eq, "x").unwrap()];
+        let matchers = vec![SeriesMatcher::new("__name__", SeriesMatchOp::Eq, "x").unwrap()];
         builder.push_deletion(&Deletion { matchers, start_ms: TIME, end_ms: TIME });
         Bytes::from(builder.encode())
     }

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use crate::convert::{self, Refusal, VoteKind};
+use crate::convert::{self, InvalidMessage, VoteKind};
 use crate::settings::Settings;
 use crate::state_machine::snapshot::{Snapshot, SnapshotData};
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers};
@@ -351,6 +351,6 @@ fn streaming_error(status: Status) -> StreamingError<TypeConfig> {
     StreamingError::Unreachable(Unreachable::new(&io::Error::other(status.to_string())))
 }
 
-fn refusal(reason: Refusal) -> CallError {
+fn refusal(reason: InvalidMessage) -> CallError {
     RPCError::Network(NetworkError::new(&io::Error::other(reason)))
 }

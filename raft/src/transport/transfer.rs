@@ -165,7 +165,7 @@ pub struct Head {
 }
 
 impl Head {
-    pub fn parse(head: wire::SnapshotHead) -> Result<Self, convert::Refusal> {
+    pub fn parse(head: wire::SnapshotHead) -> Result<Self, convert::InvalidMessage> {
         let marker = head.marker.ok_or("a snapshot without a marker")?;
         Ok(Self {
             group: head.group,

@@ -8,7 +8,7 @@ use promql::matcher as language;
 use promql::source::SourceError;
 use promql::subplan::{QueryText, SUBPLAN_VERSION, Subplan};
 use proto::query as wire;
-use storage::{MatchOp, Pattern, SeriesLabels, SeriesMatcher};
+use storage::{Pattern, SeriesLabels, SeriesMatchOp, SeriesMatcher};
 
 pub fn matchers_to_disk<'a>(matchers: impl IntoIterator<Item = &'a language::Matcher>) -> Result<Vec<SeriesMatcher>, SourceError> {
     matchers.into_iter().map(disk_matcher_of).collect()
@@ -19,7 +19,7 @@ fn disk_matcher_of(matcher: &language::Matcher) -> Result<SeriesMatcher, SourceE
     let name = &*matcher.name;
     match matcher.op {
         language::MatchOp::Equal => Ok(SeriesMatcher::equal(name, &*matcher.value)),
-        language::MatchOp::NotEqual => disk_matcher(name, MatchOp::Ne, &matcher.value),
+        language::MatchOp::NotEqual => disk_matcher(name, SeriesMatchOp::Ne, &matcher.value),
         language::MatchOp::Regex | language::MatchOp::NotRegex => {
             let prepare = || matcher.regex().cloned().map_or_else(|| Pattern::new(&matcher.value), |regex| Ok(Pattern::from(regex)));
             let pattern = matcher.prepared(prepare).map_err(|error| SourceError::Failed(error.to_string()))?;
@@ -33,10 +33,10 @@ pub fn matchers_from_wire(matchers: &[wire::Matcher]) -> Result<Vec<SeriesMatche
         .iter()
         .map(|matcher| {
             let op = match matcher.operator() {
-                wire::MatchOperator::Equal => MatchOp::Eq,
-                wire::MatchOperator::NotEqual => MatchOp::Ne,
-                wire::MatchOperator::Regex => MatchOp::Re,
-                wire::MatchOperator::NotRegex => MatchOp::Nre,
+                wire::MatchOperator::Equal => SeriesMatchOp::Eq,
+                wire::MatchOperator::NotEqual => SeriesMatchOp::Ne,
+                wire::MatchOperator::Regex => SeriesMatchOp::Re,
+                wire::MatchOperator::NotRegex => SeriesMatchOp::Nre,
             };
             disk_matcher(&matcher.name, op, &matcher.value)
         })
@@ -75,7 +75,7 @@ fn language_matcher(matcher: &wire::Matcher) -> Result<language::Matcher, Source
     language::Matcher::new(op, matcher.name.as_str(), matcher.value.as_str()).map_err(|error| SourceError::Failed(error.to_string()))
 }
 
-fn disk_matcher(name: &str, op: MatchOp, value: &str) -> Result<SeriesMatcher, SourceError> {
+fn disk_matcher(name: &str, op: SeriesMatchOp, value: &str) -> Result<SeriesMatcher, SourceError> {
     SeriesMatcher::new(name, op, value).map_err(|error| SourceError::Failed(error.to_string()))
 }
 

@@ -6,7 +6,7 @@ use promql::histogram::{CounterResetHint, FloatHistogram, Span};
 use promql::sample::is_stale;
 use promql::source::SeriesBuffer;
 use storage::Histogram;
-use storage::histogram::chunk::Sample;
+use storage::histogram::chunk::HistogramSample;
 use storage::histogram::{self as disk, Counts, ResetHint};
 
 /// Converts the histograms of one series, each with its ascending position among the series' samples.
@@ -68,7 +68,7 @@ fn spans(spans: &[disk::Span]) -> Vec<Span> {
 }
 
 /// Takes the histograms at these positions out of the columns of a series, so that only floats stay.
-pub fn take_out(histograms: &mut Vec<(u32, Histogram)>, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Vec<Sample> {
+pub fn take_out(histograms: &mut Vec<(u32, Histogram)>, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Vec<HistogramSample> {
     let positions: Vec<u32> = histograms.iter().map(|(position, _)| *position).collect();
     let taken = histograms.drain(..).map(|(position, histogram)| (timestamps[position as usize], histogram)).collect();
     let mut next = positions.iter().peekable();
@@ -86,7 +86,7 @@ pub fn take_out(histograms: &mut Vec<(u32, Histogram)>, timestamps: &mut Vec<i64
 }
 
 /// Merges time-ordered histograms into the floats of a series.
-pub fn put_in(samples: Vec<Sample>, buffer: &mut SeriesBuffer) {
+pub fn put_in(samples: Vec<HistogramSample>, buffer: &mut SeriesBuffer) {
     let (timestamps, values) = (std::mem::take(&mut buffer.timestamps), std::mem::take(&mut buffer.values));
     let mut floats = timestamps.into_iter().zip(values).peekable();
     let mut placed = Vec::with_capacity(samples.len());

@@ -7,7 +7,7 @@ use formats::stored_series::StoredSeries;
 use promql::source::{PartFrame, SeriesBuffer, SeriesCursor, SourceError, Thinned};
 use proto::query as wire;
 use storage::chunk::ChunkView;
-use storage::histogram::chunk::Sample;
+use storage::histogram::chunk::HistogramSample;
 use storage::labels::ShardId;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -66,7 +66,7 @@ impl RemoteCursor {
     }
 
     /// Fills in the floats, and returns the histograms.
-    fn decode(&self, series: &wire::SeriesSamples, buffer: &mut SeriesBuffer) -> Result<Vec<Sample>, SourceError> {
+    fn decode(&self, series: &wire::SeriesSamples, buffer: &mut SeriesBuffer) -> Result<Vec<HistogramSample>, SourceError> {
         buffer.labels = labels_from_canonical(&series.labels);
         for chunk in &series.chunks {
             ChunkView::parse(chunk, self.base_ms)

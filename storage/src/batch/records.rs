@@ -18,7 +18,7 @@ use super::Columns;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{Error, Result};
 use crate::exemplar::{Exemplar, LABEL_CHARS_MAX, Metadata, MetricType};
-use crate::index::{MatchOp, SeriesMatcher};
+use crate::index::{SeriesMatchOp, SeriesMatcher};
 use crate::labels::SeriesId;
 use crate::rollup::Resolution;
 use crate::series_set::SeriesSet;
@@ -216,10 +216,10 @@ pub(super) fn put_deletion(out: &mut Vec<u8>, deletion: &Deletion) {
     varint::put(out, deletion.matchers.len() as u64);
     for matcher in &deletion.matchers {
         out.push(match matcher.op() {
-            MatchOp::Eq => 0,
-            MatchOp::Ne => 1,
-            MatchOp::Re => 2,
-            MatchOp::Nre => 3,
+            SeriesMatchOp::Eq => 0,
+            SeriesMatchOp::Ne => 1,
+            SeriesMatchOp::Re => 2,
+            SeriesMatchOp::Nre => 3,
         });
         put_text(out, matcher.name());
         put_text(out, matcher.value());
@@ -288,10 +288,10 @@ pub(super) fn read_deletions(body: &[u8]) -> Result<Vec<Deletion>> {
 
 fn read_matcher(cursor: &mut Cursor<'_>) -> Result<SeriesMatcher> {
     let op = match cursor.byte()? {
-        0 => MatchOp::Eq,
-        1 => MatchOp::Ne,
-        2 => MatchOp::Re,
-        3 => MatchOp::Nre,
+        0 => SeriesMatchOp::Eq,
+        1 => SeriesMatchOp::Ne,
+        2 => SeriesMatchOp::Re,
+        3 => SeriesMatchOp::Nre,
         _ => return Err(cursor.corrupt("an unknown comparison")),
     };
     let (name, value) = (read_text(cursor)?, read_text(cursor)?);

@@ -14,7 +14,7 @@
 //! ```
 
 use super::exceptions::Exceptions;
-use super::residuals::{self, Histogram, Mapping, Plan, Planner};
+use super::residuals::{self, BitLengthCounts, Mapping, Plan, Planner};
 use super::sequence::{FLAG_ABOVE, FLAG_EXCEPTIONS, FLAG_GCD, FLAG_REFERENCE, FLAG_SLOPE, FLAG_UNIFORM, Predictor, SLOPE_BITS, Sequence};
 use crate::encoding::bits::{self, BLOCK};
 use crate::encoding::varint::{self, Cursor};
@@ -146,7 +146,7 @@ impl Encoder {
 
 /// Estimates the bits that residuals need: around zero with exceptions, or by their range.
 struct Score {
-    around: Histogram,
+    around: BitLengthCounts,
     count: u32,
     least: i64,
     most: i64,
@@ -154,7 +154,7 @@ struct Score {
 
 impl Score {
     fn new() -> Self {
-        Self { around: Histogram::new(), count: 0, least: i64::MAX, most: i64::MIN }
+        Self { around: BitLengthCounts::new(), count: 0, least: i64::MAX, most: i64::MIN }
     }
 
     #[inline(always)]

@@ -119,7 +119,7 @@ impl Planner {
 ///
 /// Costs are in bits. Those of exceptions are estimates of what `exceptions` writes, plus something for the
 /// time they take to decode.
-pub(super) struct Histogram {
+pub(super) struct BitLengthCounts {
     counts: [u16; 64],
     /// Bit `l` is set when there are numbers of `l` bits.
     present: u64,
@@ -135,7 +135,7 @@ pub(super) const FRAME_BITS: u32 = 24;
 /// A penalty in bits for each exception, so that only those that clearly save space are made.
 const EXCEPTION_PENALTY: u32 = 3;
 
-impl Histogram {
+impl BitLengthCounts {
     pub(super) fn new() -> Self {
         Self { counts: [0; 64], present: 0, count: 0, below: 0, below_lengths: 0 }
     }
@@ -204,11 +204,11 @@ fn lay_out(residuals: &[i64], mapping: Mapping, plan: &mut Plan) {
     if residuals.len() <= BLOCK {
         return lay_out_one(residuals, plan);
     }
-    let mut total = Histogram::new();
+    let mut total = BitLengthCounts::new();
     let mut cost = 0;
     let block_frame_bits = FRAME_BITS / residuals.len().div_ceil(BLOCK) as u32;
     for block in residuals.chunks(BLOCK) {
-        let mut histogram = Histogram::new();
+        let mut histogram = BitLengthCounts::new();
         for &residual in block {
             histogram.add(mapping.apply(residual));
         }
@@ -229,7 +229,7 @@ fn lay_out(residuals: &[i64], mapping: Mapping, plan: &mut Plan) {
 
 /// A single block: uniform by nature.
 fn lay_out_one(residuals: &[i64], plan: &mut Plan) {
-    let mut histogram = Histogram::new();
+    let mut histogram = BitLengthCounts::new();
     for &residual in residuals {
         histogram.add(plan.mapping.apply(residual));
     }

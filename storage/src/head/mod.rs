@@ -29,7 +29,7 @@ use crate::labels::SeriesId;
 use crate::series_set::SeriesSet;
 use crate::tombstones::{Tombstones, Veil};
 pub(crate) use block::BLOCK_BYTES;
-use stripe::{AppendContext, Fate, FrozenStripe, Lateness, STRIPE_SERIES, Stripe};
+use stripe::{AppendContext, AppendOutcome, FrozenStripe, Lateness, STRIPE_SERIES, Stripe};
 
 /// Samples whose memory is prefetched together: about as many cache misses as a core can have outstanding.
 const FETCHED_AT_ONCE: usize = 16;
@@ -391,18 +391,18 @@ fn append_run(
         }
         let bits = value.to_bits();
         let fate = stripe.append(target - series.start, timestamp_ms, bits, policy, today, context);
-        if fate == Fate::Unknown {
+        if fate == AppendOutcome::Unknown {
             return false;
         }
-        if !matches!(fate, Fate::Accepted | Fate::Replaced) {
+        if !matches!(fate, AppendOutcome::Accepted | AppendOutcome::Replaced) {
             tally.skipped.push(*next);
         }
         *next += 1;
         let encoded = if histogram::is_marker(bits) { histograms.next() } else { None };
         match fate {
-            Fate::Accepted | Fate::Replaced => {
+            AppendOutcome::Accepted | AppendOutcome::Replaced => {
                 tally.accepted += 1;
-                if fate == Fate::Replaced {
+                if fate == AppendOutcome::Replaced {
                     tally.replaced += 1;
                     tally.first_replacing.get_or_insert((target, timestamp_ms, bits));
                 }
@@ -410,13 +410,13 @@ fn append_run(
                     stripe.keep_histogram(target - series.start, timestamp_ms, encoded.clone());
                 }
             }
-            Fate::Duplicate => tally.duplicates += 1,
-            Fate::Conflict => {
+            AppendOutcome::Duplicate => tally.duplicates += 1,
+            AppendOutcome::Conflict => {
                 tally.conflicts += 1;
                 tally.first_conflict.get_or_insert((target, timestamp_ms, bits));
             }
-            Fate::Removed => tally.add_unknown(target),
-            Fate::Unknown => {}
+            AppendOutcome::Removed => tally.add_unknown(target),
+            AppendOutcome::Unknown => {}
         }
     }
     true

@@ -23,7 +23,7 @@ const HISTOGRAM_ENTRY_BYTES: usize = 64;
 
 /// The outcome of appending one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum AppendOutcome {
     /// It is there now and was not before.
     Accepted,
     /// It is there now, in the place of another value.
@@ -143,11 +143,11 @@ impl Stripe {
         policy: ConflictPolicy,
         today: &mut Range<i64>,
         context: &mut AppendContext<'_>,
-    ) -> Fate {
+    ) -> AppendOutcome {
         let entry = &mut self.entries[place as usize];
         if timestamp_ms <= entry.time_max {
             if entry.time_max == REMOVED {
-                return Fate::Removed;
+                return AppendOutcome::Removed;
             }
             return self.append_late(place, timestamp_ms, bits, policy, context);
         }
@@ -162,7 +162,7 @@ impl Stripe {
         entry.time_max = timestamp_ms;
         self.open.samples += 1;
         self.open.arena.push(&mut entry.chain, timestamp_ms, bits);
-        Fate::Accepted
+        AppendOutcome::Accepted
     }
 
     /// Keeps the encoded form of a histogram whose marker was accepted just now.
@@ -176,14 +176,21 @@ impl Stripe {
 
     /// Applies a sample that is not the newest of its series.
     #[cold]
-    fn append_late(&mut self, place: u32, timestamp_ms: i64, bits: u64, policy: ConflictPolicy, context: &mut AppendContext<'_>) -> Fate {
+    fn append_late(
+        &mut self,
+        place: u32,
+        timestamp_ms: i64,
+        bits: u64,
+        policy: ConflictPolicy,
+        context: &mut AppendContext<'_>,
+    ) -> AppendOutcome {
         let chain = &self.entries[place as usize].chain;
         if self.open.arena.ends_with(chain, timestamp_ms, bits) {
-            return Fate::Duplicate;
+            return AppendOutcome::Duplicate;
         }
         if let Some(found) = self.open.arena.find(chain, timestamp_ms) {
             let fate = judge(found.bits, bits, policy);
-            if fate == Fate::Replaced {
+            if fate == AppendOutcome::Replaced {
                 self.open.arena.replace(found, bits);
             }
             return fate;
@@ -193,14 +200,14 @@ impl Stripe {
             Some(older) => Some(older),
             None => match (context.sealed)(place, timestamp_ms) {
                 Some(sealed) => sealed,
-                None => return Fate::Unknown,
+                None => return AppendOutcome::Unknown,
             },
         };
-        let fate = older.map_or(Fate::Accepted, |older| judge(older, bits, policy));
-        if matches!(fate, Fate::Accepted | Fate::Replaced) {
+        let fate = older.map_or(AppendOutcome::Accepted, |older| judge(older, bits, policy));
+        if matches!(fate, AppendOutcome::Accepted | AppendOutcome::Replaced) {
             self.open.samples += u64::from(self.open.side.insert((place, timestamp_ms), bits).is_none());
         }
-        if fate != Fate::Conflict {
+        if fate != AppendOutcome::Conflict {
             // Also for a duplicate: a later deletion in the log may have removed the activity from the image.
             context.marks.push((day_of(timestamp_ms), place));
         }
@@ -440,10 +447,10 @@ pub(crate) struct AppendContext<'a> {
     pub marks: &'a mut Vec<(i64, u32)>,
 }
 
-fn judge(older: u64, newer: u64, policy: ConflictPolicy) -> Fate {
+fn judge(older: u64, newer: u64, policy: ConflictPolicy) -> AppendOutcome {
     match policy {
-        _ if older == newer => Fate::Duplicate,
-        ConflictPolicy::LastWriteWins => Fate::Replaced,
-        ConflictPolicy::Reject | ConflictPolicy::OnlyNewest => Fate::Conflict,
+        _ if older == newer => AppendOutcome::Duplicate,
+        ConflictPolicy::LastWriteWins => AppendOutcome::Replaced,
+        ConflictPolicy::Reject | ConflictPolicy::OnlyNewest => AppendOutcome::Conflict,
     }
 }

@@ -33,10 +33,10 @@ const CELLS_MAX: usize = 1 << 20;
 const SPARE_COLUMNS: usize = 32;
 
 /// A histogram and its time.
-pub type Sample = (i64, Histogram);
+pub type HistogramSample = (i64, Histogram);
 
 /// Appends the samples, which are in the order of time, to `out`: as one chunk, or as more where frames change.
-pub fn encode(encoder: &mut Encoder, base_ms: i64, mut samples: &[Sample], out: &mut Vec<u8>) {
+pub fn encode(encoder: &mut Encoder, base_ms: i64, mut samples: &[HistogramSample], out: &mut Vec<u8>) {
     while !samples.is_empty() {
         let (length, buckets) = stretch(samples);
         let (now, later) = samples.split_at(length);
@@ -82,7 +82,7 @@ impl<'a> Layout<'a> {
 }
 
 /// How many of the samples (at least one) fit into one chunk, and their buckets.
-fn stretch(samples: &[Sample]) -> (usize, Buckets) {
+fn stretch(samples: &[HistogramSample]) -> (usize, Buckets) {
     let first = &samples[0].1;
     let mut layout = Layout::of(first);
     let mut largest = layout.buckets();
@@ -119,7 +119,7 @@ fn same_frame(one: &Histogram, other: &Histogram) -> bool {
         && (one.custom_values.is_empty() && other.custom_values.is_empty() || bits(one) == bits(other))
 }
 
-fn encode_one(encoder: &mut Encoder, base_ms: i64, samples: &[Sample], buckets: &Buckets) -> Vec<u8> {
+fn encode_one(encoder: &mut Encoder, base_ms: i64, samples: &[HistogramSample], buckets: &Buckets) -> Vec<u8> {
     let mut out = Vec::new();
     let first = &samples[0].1;
     let is_float = matches!(first.counts, Counts::Float { .. });
@@ -148,9 +148,11 @@ fn encode_one(encoder: &mut Encoder, base_ms: i64, samples: &[Sample], buckets: 
     out
 }
 
-fn put_runs(samples: &[Sample], out: &mut Vec<u8>) {
+fn put_runs(samples: &[HistogramSample], out: &mut Vec<u8>) {
     let mut before = None;
-    let alike = |one: &Sample, other: &Sample| one.1.reset_hint == other.1.reset_hint && Layout::of(&one.1) == Layout::of(&other.1);
+    let alike = |one: &HistogramSample, other: &HistogramSample| {
+        one.1.reset_hint == other.1.reset_hint && Layout::of(&one.1) == Layout::of(&other.1)
+    };
     for run in samples.chunk_by(alike) {
         let histogram = &run[0].1;
         let layout = Layout::of(histogram);
@@ -171,7 +173,7 @@ struct HistogramColumns {
 }
 
 impl HistogramColumns {
-    fn of(samples: &[Sample], buckets: &Buckets) -> Self {
+    fn of(samples: &[HistogramSample], buckets: &Buckets) -> Self {
         let rows = samples.len();
         let mut bits = vec![0i64; (2 + buckets.count()) * rows];
         let positive: Vec<i32> = buckets.positive.iter().copied().collect();
@@ -218,7 +220,7 @@ pub fn last_ms(bytes: &[u8], base_ms: i64) -> Result<i64> {
 
 /// Appends the samples of `start_ms..=end_ms` of chunks that were encoded with the same `base_ms`. Never panics, whatever the
 /// bytes; on an error what was appended is unspecified.
-pub fn decode(bytes: &[u8], base_ms: i64, start_ms: i64, end_ms: i64, samples: &mut Vec<Sample>) -> Result<()> {
+pub fn decode(bytes: &[u8], base_ms: i64, start_ms: i64, end_ms: i64, samples: &mut Vec<HistogramSample>) -> Result<()> {
     for chunk in parts(bytes) {
         let chunk = DecodedChunk::of(chunk?, base_ms)?;
         let wanted = chunk.times.iter().enumerate().filter(|(_, time_ms)| (start_ms..=end_ms).contains(time_ms));
@@ -430,28 +432,28 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn encoded(samples: &[Sample]) -> Vec<u8> {
+    fn encoded(samples: &[HistogramSample]) -> Vec<u8> {
         let mut bytes = Vec::new();
         encode(&mut Encoder::new(), 1_000, samples, &mut bytes);
         bytes
     }
 
-    fn chunks_of(samples: &[Sample]) -> Vec<Vec<u8>> {
+    fn chunks_of(samples: &[HistogramSample]) -> Vec<Vec<u8>> {
         parts(&encoded(samples)).map(|chunk| chunk.unwrap().to_vec()).collect()
     }
 
-    fn assert_come_back(samples: &[Sample]) -> usize {
+    fn assert_come_back(samples: &[HistogramSample]) -> usize {
         let bytes = encoded(samples);
         let mut decoded = Vec::new();
         decode(&bytes, 1_000, i64::MIN, i64::MAX, &mut decoded).unwrap();
         assert_eq!(last_ms(&bytes, 1_000).unwrap(), decoded.last().unwrap().0);
-        let forms = |samples: &[Sample]| samples.iter().map(|(time, histogram)| (*time, histogram.encoded())).collect::<Vec<_>>();
+        let forms = |samples: &[HistogramSample]| samples.iter().map(|(time, histogram)| (*time, histogram.encoded())).collect::<Vec<_>>();
         assert_eq!(forms(&decoded), forms(samples));
         bytes.len()
     }
 
     /// A counter that meets new buckets now and then.
-    fn growing(count: u64) -> Vec<Sample> {
+    fn growing(count: u64) -> Vec<HistogramSample> {
         let grown = |number: u64| {
             let mut histogram = samples::latencies(number + 1);
             let extra = (number / 50) as u32;
@@ -473,7 +475,7 @@ mod tests {
         fn histograms_come_back(list in prop::collection::vec((0..9_000i64, samples::any_histogram(), 1..4usize), 1..12)) {
             let mut time = 0;
             let repeated = list.into_iter().flat_map(|(step, histogram, times)| std::iter::repeat_n((step, histogram), times));
-            let samples: Vec<Sample> = repeated.map(|(step, histogram)| { time += step; (time, histogram) }).collect();
+            let samples: Vec<HistogramSample> = repeated.map(|(step, histogram)| { time += step; (time, histogram) }).collect();
             assert_come_back(&samples);
         }
 
@@ -511,7 +513,8 @@ mod tests {
     #[test]
     fn frames_are_told_apart() {
         let histograms = [samples::latencies(1), samples::custom(1), samples::gauge(1), Histogram::stale(), samples::latencies(2)];
-        let samples: Vec<Sample> = histograms.into_iter().enumerate().map(|(number, histogram)| (number as i64, histogram)).collect();
+        let samples: Vec<HistogramSample> =
+            histograms.into_iter().enumerate().map(|(number, histogram)| (number as i64, histogram)).collect();
         assert_eq!(chunks_of(&samples).len(), 5);
         assert_come_back(&samples);
     }

@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::chunk::{self, DecodedChunk, Sample};
+use super::chunk::{self, DecodedChunk, HistogramSample};
 use crate::chunk::Encoder;
 use crate::error::Result;
 
@@ -68,7 +68,7 @@ impl EncodedSamples {
     }
 
     /// Decodes the samples. If they are in the order of time, each chunk is decoded once, and only chunks that overlap are held together.
-    pub fn iter(&self) -> impl Iterator<Item = Result<Sample>> {
+    pub fn iter(&self) -> impl Iterator<Item = Result<HistogramSample>> {
         let mut open: Vec<(u32, DecodedChunk)> = Vec::new();
         self.rows.iter().map(move |row| {
             open.retain(|(chunk, _)| self.chunks[*chunk as usize].last_ms >= row.time_ms);
@@ -82,7 +82,7 @@ impl EncodedSamples {
     }
 
     /// Decodes the samples, and calls `take` with some megabytes of them at a time.
-    pub fn in_batches(&self, mut take: impl FnMut(&[Sample])) -> Result<()> {
+    pub fn in_batches(&self, mut take: impl FnMut(&[HistogramSample])) -> Result<()> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for sample in self.iter() {
             let sample = sample?;

@@ -25,7 +25,7 @@ const LITERAL_BYTES_PER_PATTERN_BYTE: usize = 32;
 
 /// How a label's value is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum MatchOp {
+pub enum SeriesMatchOp {
     /// `=`
     Eq,
     /// `!=`
@@ -40,24 +40,24 @@ pub enum MatchOp {
 #[derive(Clone, Debug)]
 pub struct SeriesMatcher {
     name: String,
-    op: MatchOp,
+    op: SeriesMatchOp,
     value: String,
     pattern: Option<Arc<Pattern>>,
-    deadline: Option<Arc<Deadline>>,
+    deadline: Option<Arc<RegexDeadline>>,
 }
 
 /// A deadline for running regular expressions. After it matchers accept nothing, so their selection must be discarded.
 #[derive(Debug)]
-pub(crate) struct Deadline {
+pub(crate) struct RegexDeadline {
     at: Instant,
     /// Makes the deadline pass at once.
     is_canceled: Option<Arc<AtomicBool>>,
     is_missed: AtomicBool,
 }
 
-impl Deadline {
-    pub fn new(at: Instant, is_canceled: Option<Arc<AtomicBool>>) -> Arc<Deadline> {
-        Arc::new(Deadline { at, is_canceled, is_missed: AtomicBool::new(false) })
+impl RegexDeadline {
+    pub fn new(at: Instant, is_canceled: Option<Arc<AtomicBool>>) -> Arc<RegexDeadline> {
+        Arc::new(RegexDeadline { at, is_canceled, is_missed: AtomicBool::new(false) })
     }
 
     /// Whether a value was skipped because of the deadline.
@@ -98,24 +98,24 @@ pub(crate) enum Shape {
 
 impl SeriesMatcher {
     /// Errors: `Refused` when `value` is not a regular expression although `op` needs one.
-    pub fn new(name: impl Into<String>, op: MatchOp, value: impl Into<String>) -> Result<Self> {
+    pub fn new(name: impl Into<String>, op: SeriesMatchOp, value: impl Into<String>) -> Result<Self> {
         let value = value.into();
         let pattern = match op {
-            MatchOp::Eq | MatchOp::Ne => None,
-            MatchOp::Re | MatchOp::Nre => Some(Arc::new(Pattern::new(&value)?)),
+            SeriesMatchOp::Eq | SeriesMatchOp::Ne => None,
+            SeriesMatchOp::Re | SeriesMatchOp::Nre => Some(Arc::new(Pattern::new(&value)?)),
         };
         Ok(Self { name: name.into(), op, value, pattern, deadline: None })
     }
 
     /// `name =~ pattern`, or `!~` when negated, with a pattern that was compiled before.
     pub fn with_pattern(name: impl Into<String>, pattern: Arc<Pattern>, is_negated: bool) -> Self {
-        let op = if is_negated { MatchOp::Nre } else { MatchOp::Re };
+        let op = if is_negated { SeriesMatchOp::Nre } else { SeriesMatchOp::Re };
         Self { name: name.into(), op, value: pattern.regex.pattern().to_owned(), pattern: Some(pattern), deadline: None }
     }
 
     /// `name = value`.
     pub fn equal(name: impl Into<String>, value: impl Into<String>) -> Self {
-        Self { name: name.into(), op: MatchOp::Eq, value: value.into(), pattern: None, deadline: None }
+        Self { name: name.into(), op: SeriesMatchOp::Eq, value: value.into(), pattern: None, deadline: None }
     }
 
     /// The label's name.
@@ -124,7 +124,7 @@ impl SeriesMatcher {
     }
 
     /// The comparison.
-    pub fn op(&self) -> MatchOp {
+    pub fn op(&self) -> SeriesMatchOp {
         self.op
     }
 
@@ -136,10 +136,10 @@ impl SeriesMatcher {
     /// Whether a label with this value (empty: no such label) passes.
     pub fn matches(&self, value: &str) -> bool {
         match self.op {
-            MatchOp::Eq => self.value == value,
-            MatchOp::Ne => self.value != value,
-            MatchOp::Re => self.accepts(value),
-            MatchOp::Nre => !self.accepts(value),
+            SeriesMatchOp::Eq => self.value == value,
+            SeriesMatchOp::Ne => self.value != value,
+            SeriesMatchOp::Re => self.accepts(value),
+            SeriesMatchOp::Nre => !self.accepts(value),
         }
     }
 
@@ -164,13 +164,13 @@ impl SeriesMatcher {
         is_canceled: &Arc<AtomicBool>,
         select: impl FnOnce(&[Vec<Self>]) -> R,
     ) -> Option<R> {
-        let deadline = Deadline::new(deadline, Some(Arc::clone(is_canceled)));
+        let deadline = RegexDeadline::new(deadline, Some(Arc::clone(is_canceled)));
         let limited = |matchers: &&[Self]| matchers.iter().map(|matcher| matcher.with_deadline(&deadline)).collect();
         let selected = select(&selectors.iter().map(limited).collect::<Vec<_>>());
         (!deadline.is_missed()).then_some(selected)
     }
 
-    pub(crate) fn with_deadline(&self, deadline: &Arc<Deadline>) -> Self {
+    pub(crate) fn with_deadline(&self, deadline: &Arc<RegexDeadline>) -> Self {
         Self { deadline: self.runs_pattern().then(|| Arc::clone(deadline)), ..self.clone() }
     }
 
@@ -200,14 +200,14 @@ impl SeriesMatcher {
             // Only the shape is looked at, never the regular expression.
             let pattern =
                 group[0].pattern.as_ref().map(|it| Arc::new(Pattern { regex: it.regex.clone(), shape: Shape::Literals(literals) }));
-            plain.push(Self { op: MatchOp::Re, pattern, deadline: None, ..group[0].clone() });
+            plain.push(Self { op: SeriesMatchOp::Re, pattern, deadline: None, ..group[0].clone() });
         }
         plain
     }
 
     /// Whether the operator is a negation.
     pub(crate) fn is_negated(&self) -> bool {
-        matches!(self.op, MatchOp::Ne | MatchOp::Nre)
+        matches!(self.op, SeriesMatchOp::Ne | SeriesMatchOp::Nre)
     }
 
     /// Where the accepted values can be found.
@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     fn shape(text: &str) -> Shape {
-        SeriesMatcher::new("l", MatchOp::Re, text).unwrap().shape().into_owned()
+        SeriesMatcher::new("l", SeriesMatchOp::Re, text).unwrap().shape().into_owned()
     }
 
     fn texts(list: &[&str]) -> Vec<String> {
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_selection_that_misses_its_deadline_is_discarded() {
-        let matchers = [SeriesMatcher::new("l", MatchOp::Re, ".*x").unwrap()];
+        let matchers = [SeriesMatcher::new("l", SeriesMatchOp::Re, ".*x").unwrap()];
         let select = |selectors: &[Vec<SeriesMatcher>]| SeriesMatcher::without_patterns(&selectors[0], |_| vec!["x".into()]).len();
         let later = Instant::now() + std::time::Duration::from_secs(3600);
         let until = |deadline, is_canceled: bool| SeriesMatcher::until(&[&matchers], deadline, &Arc::new(is_canceled.into()), select);
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn whole_values_match_and_the_dot_takes_newlines() {
-        let re = |text| SeriesMatcher::new("l", MatchOp::Re, text).unwrap();
+        let re = |text| SeriesMatcher::new("l", SeriesMatchOp::Re, text).unwrap();
         assert!(re("a.c").matches("a\nc"));
         assert!(!re("a").matches("ab"));
         assert!(!re("a|b").matches("ab"));
@@ -344,7 +344,7 @@ mod tests {
         assert!(!re("a|b.*").matches("ac"));
         assert!(re("a|b.*").matches("bc"));
         assert!(re("(?i)ab").matches("Ab"));
-        assert!(SeriesMatcher::new("l", MatchOp::Nre, "a").unwrap().matches(""));
-        assert!(SeriesMatcher::new("l", MatchOp::Re, "(").is_err());
+        assert!(SeriesMatcher::new("l", SeriesMatchOp::Nre, "a").unwrap().matches(""));
+        assert!(SeriesMatcher::new("l", SeriesMatchOp::Re, "(").is_err());
     }
 }

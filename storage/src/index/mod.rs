@@ -36,8 +36,8 @@ use series_interner::SeriesInterner;
 
 pub use label_table::LabelTable;
 pub(crate) use loader::IndexLoader;
-pub(crate) use matcher::Deadline;
-pub use matcher::{MatchOp, Pattern, SeriesMatcher};
+pub(crate) use matcher::RegexDeadline;
+pub use matcher::{Pattern, SeriesMatchOp, SeriesMatcher};
 
 /// Milliseconds of a UTC day.
 pub const DAY_MS: i64 = 86_400_000;

@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::matcher::{MatchOp, SeriesMatcher, Shape};
+use super::matcher::{SeriesMatchOp, SeriesMatcher, Shape};
 use super::pairs::{NameId, PairId};
 use super::{Index, day_of};
 use crate::labels::SeriesId;
@@ -29,7 +29,7 @@ impl Index {
     /// The series that pass all matchers, whenever they were active.
     pub fn matching(&self, matchers: &[SeriesMatcher]) -> SeriesSet {
         let (equal, others): (Vec<&SeriesMatcher>, Vec<_>) =
-            matchers.iter().partition(|matcher| matcher.op() == MatchOp::Eq && !matcher.value().is_empty());
+            matchers.iter().partition(|matcher| matcher.op() == SeriesMatchOp::Eq && !matcher.value().is_empty());
         let Some(postings) = self.postings(&equal) else { return SeriesSet::default() };
         let mut selected = intersection(postings).unwrap_or_else(|| SeriesSet::below(self.len()));
         selected.subtract(&self.removed);

@@ -6,7 +6,7 @@
 use super::METRIC_LABEL;
 use super::pairs::{LabelPairs, NameId, PairId};
 use crate::error::Result;
-use crate::labels::{Label, LabelSetReader, SeriesId};
+use crate::labels::{ComparedLabel, LabelSetReader, SeriesId};
 
 /// Interns labels, remembering those of the previous series.
 #[derive(Default)]
@@ -43,13 +43,13 @@ impl SeriesInterner {
         let read = self.reader.read(canonical, |position, label| {
             let same_place = before.get(position);
             let known = match (label, same_place) {
-                (Label::Same, Some(known)) => *known,
-                (Label::SameName { value }, Some(known)) => {
+                (ComparedLabel::Same, Some(known)) => *known,
+                (ComparedLabel::SameName { value }, Some(known)) => {
                     known.end_pair(pairs, series);
                     let (pair, pair_since) = intern(pairs, known.name, value, series);
                     InternedLabel { pair, pair_since, ..*known }
                 }
-                (Label::Other { name: text, value }, _) => {
+                (ComparedLabel::Other { name: text, value }, _) => {
                     if let Some(known) = same_place {
                         known.end(pairs, series);
                     }
@@ -58,7 +58,7 @@ impl SeriesInterner {
                     InternedLabel { pair, is_metric: text == METRIC_LABEL, name, name_since: series, pair_since }
                 }
                 // Invariant: both remember the same series.
-                (Label::Same | Label::SameName { .. }, None) => unreachable!("a label like one that was not there"),
+                (ComparedLabel::Same | ComparedLabel::SameName { .. }, None) => unreachable!("a label like one that was not there"),
             };
             labels.push(known);
         });

@@ -45,7 +45,7 @@ fn label_set() -> impl Strategy<Value = LabelSet> {
 
 fn matcher() -> impl Strategy<Value = SeriesMatcher> {
     let name = prop::sample::select(vec!["__name__", "a", "b", "job", "absent"]);
-    let op = prop::sample::select(vec![MatchOp::Eq, MatchOp::Ne, MatchOp::Re, MatchOp::Nre]);
+    let op = prop::sample::select(vec![SeriesMatchOp::Eq, SeriesMatchOp::Ne, SeriesMatchOp::Re, SeriesMatchOp::Nre]);
     let value = prop::sample::select(vec![
         "", "x", "y", "xy", ".*", ".+", "x.*", "x|y", "x?", ".*y", "(x|1).*", "[xy]", "x.y", "(?i)X", "y{0,2}", "longer.+",
     ]);
@@ -57,10 +57,10 @@ fn passes(labels: &LabelSet, matchers: &[SeriesMatcher]) -> bool {
         let value = labels.get(matcher.name()).map_or("", String::as_str);
         let whole = || regex::Regex::new(&format!("^(?s:{})$", matcher.value())).unwrap().is_match(value);
         match matcher.op() {
-            MatchOp::Eq => value == matcher.value(),
-            MatchOp::Ne => value != matcher.value(),
-            MatchOp::Re => whole(),
-            MatchOp::Nre => !whole(),
+            SeriesMatchOp::Eq => value == matcher.value(),
+            SeriesMatchOp::Ne => value != matcher.value(),
+            SeriesMatchOp::Re => whole(),
+            SeriesMatchOp::Nre => !whole(),
         }
     })
 }
@@ -157,7 +157,7 @@ proptest! {
         index.remove(&gone);
         let labels: BTreeSet<(&String, &String)> = sets.iter().flatten().collect();
         let matchers = labels.into_iter().flat_map(|(name, value)| {
-            [(MatchOp::Eq, value.as_str()), (MatchOp::Ne, value), (MatchOp::Re, ".+")].map(|(op, value)| [SeriesMatcher::new(name, op, value).unwrap()])
+            [(SeriesMatchOp::Eq, value.as_str()), (SeriesMatchOp::Ne, value), (SeriesMatchOp::Re, ".+")].map(|(op, value)| [SeriesMatcher::new(name, op, value).unwrap()])
         });
         let matchers: Vec<_> = matchers.collect();
         let answers = |index: &Index| matchers.iter().map(|matcher| index.select(matcher, 0, 1)).collect::<Vec<_>>();
@@ -199,11 +199,11 @@ proptest! {
         prop_assert_eq!(loaded.metrics(), index.metrics());
         prop_assert_eq!(loaded.live(), index.live());
         for (name, value) in sets.iter().flatten().collect::<BTreeSet<_>>() {
-            for op in [MatchOp::Eq, MatchOp::Ne] {
+            for op in [SeriesMatchOp::Eq, SeriesMatchOp::Ne] {
                 let matcher = [SeriesMatcher::new(name, op, value).unwrap()];
                 prop_assert_eq!(loaded.matching(&matcher).to_vec(), index.matching(&matcher).to_vec());
             }
-            let present = [SeriesMatcher::new(name, MatchOp::Re, ".+").unwrap()];
+            let present = [SeriesMatcher::new(name, SeriesMatchOp::Re, ".+").unwrap()];
             prop_assert_eq!(loaded.matching(&present).to_vec(), index.matching(&present).to_vec());
         }
     }
@@ -212,7 +212,7 @@ proptest! {
 /// A copy of the values for each of 300 patterns once took 100 MiB for a label with 20 000 values.
 #[test]
 fn many_patterns_of_one_label_copy_its_values_once() {
-    let matchers: Vec<_> = (0..300).map(|n| SeriesMatcher::new("a", MatchOp::Nre, format!(".*-{n}")).unwrap()).collect();
+    let matchers: Vec<_> = (0..300).map(|n| SeriesMatcher::new("a", SeriesMatchOp::Nre, format!(".*-{n}")).unwrap()).collect();
     let values: Vec<Arc<str>> = (0..1000).map(|n| format!("host-{n}").into()).collect();
     let resolved = SeriesMatcher::without_patterns(&matchers, |_| values.clone());
     assert_eq!(resolved.len(), 1);
@@ -223,7 +223,7 @@ fn many_patterns_of_one_label_copy_its_values_once() {
 fn values_that_come_later_are_found_by_a_remembered_pattern() {
     let mut index = Index::default();
     let one = |value: &str| LabelSet::from([("a".to_string(), value.to_string())]);
-    let matcher = [SeriesMatcher::new("a", MatchOp::Re, ".*x").unwrap()];
+    let matcher = [SeriesMatcher::new("a", SeriesMatchOp::Re, ".*x").unwrap()];
     index.adder().add(&canonical(&one("1x")));
     index.mark_active(0, one_series(0));
     assert_eq!(index.select(&matcher, i64::MIN, i64::MAX), [0]);
@@ -262,7 +262,10 @@ fn values_are_the_same_by_way_of_few_series_and_of_all_values() {
     let naive: std::collections::BTreeSet<String> =
         (0..400).filter(|series| series % 4 == 1).map(|series| format!("p{}", series % 200)).collect();
     assert_eq!(texts(&few), naive.into_iter().collect::<Vec<_>>());
-    assert_eq!(index.label_values("pod", &[SeriesMatcher::new("__name__", MatchOp::Re, "m.*").unwrap()], 0, 0, usize::MAX).len(), 200);
+    assert_eq!(
+        index.label_values("pod", &[SeriesMatcher::new("__name__", SeriesMatchOp::Re, "m.*").unwrap()], 0, 0, usize::MAX).len(),
+        200
+    );
     assert_eq!(index.label_values("pod", &[SeriesMatcher::equal("__name__", "m1")], 0, 0, 3), few[..3]);
 }
 
@@ -282,7 +285,7 @@ fn a_million_series_are_listed_in_no_time() {
     let one_day = (0, DAY_MS - 1);
     let metric = [SeriesMatcher::equal("__name__", "m7")];
     let job = [SeriesMatcher::equal("job", "j7")];
-    let pattern = [SeriesMatcher::new("__name__", MatchOp::Re, "m1.*").unwrap()];
+    let pattern = [SeriesMatcher::new("__name__", SeriesMatchOp::Re, "m1.*").unwrap()];
     let no_matcher: [SeriesMatcher; 0] = [];
     let questions: [(&str, &[SeriesMatcher], (i64, i64)); 5] = [
         ("all", &no_matcher, everything),

@@ -12,7 +12,7 @@ use crate::error::{Error, LabelError, Result};
 const FORMAT: &str = "label set";
 
 /// A label, compared with the one at its position in the previous set.
-pub(crate) enum Label<'a> {
+pub(crate) enum ComparedLabel<'a> {
     Same,
     SameName { value: &'a str },
     Other { name: &'a str, value: &'a str },
@@ -23,12 +23,12 @@ pub(crate) enum Label<'a> {
 pub(crate) struct LabelSetReader {
     /// The previous set, and the positions of its labels.
     before: Vec<u8>,
-    places_before: Vec<Place>,
-    places: Vec<Place>,
+    places_before: Vec<LabelRanges>,
+    places: Vec<LabelRanges>,
 }
 
 #[derive(Clone)]
-struct Place {
+struct LabelRanges {
     label: Range<usize>,
     name: Range<usize>,
 }
@@ -36,7 +36,7 @@ struct Place {
 impl LabelSetReader {
     /// Passes the labels of the next set to `each`, from position 0 on. Errors: the bytes are not canonical; the next set is then compared
     /// with the last valid one.
-    pub fn read(&mut self, canonical: &[u8], mut each: impl FnMut(usize, Label<'_>)) -> Result<()> {
+    pub fn read(&mut self, canonical: &[u8], mut each: impl FnMut(usize, ComparedLabel<'_>)) -> Result<()> {
         if canonical.is_empty() {
             return Err(Error::Labels(LabelError::Empty));
         }
@@ -49,14 +49,14 @@ impl LabelSetReader {
             let (place, label) = match known {
                 Some(known) => {
                     let name = at + known.name.start - known.label.start..at + known.name.end - known.label.start;
-                    (Place { label: at..at + known.label.len(), name }, Label::Same)
+                    (LabelRanges { label: at..at + known.label.len(), name }, ComparedLabel::Same)
                 }
                 None => {
                     let (name, value, length) = first(&canonical[at..])?;
                     let start = at + varint::len(name.len() as u64);
                     let is_same_name = other.is_some_and(|other| self.before[other.name.clone()] == *name.as_bytes());
-                    let label = if is_same_name { Label::SameName { value } } else { Label::Other { name, value } };
-                    (Place { label: at..at + length, name: start..start + name.len() }, label)
+                    let label = if is_same_name { ComparedLabel::SameName { value } } else { ComparedLabel::Other { name, value } };
+                    (LabelRanges { label: at..at + length, name: start..start + name.len() }, label)
                 }
             };
             // Two neighbours that were both in the previous set are in order.

@@ -26,7 +26,7 @@ proptest! {
         let mut label_sets = LabelSetReader::default();
         for set in sets {
             let mut labels = Vec::new();
-            let read = label_sets.read(&set, |position, label| labels.push((position, matches!(label, Label::Same))));
+            let read = label_sets.read(&set, |position, label| labels.push((position, matches!(label, ComparedLabel::Same))));
             prop_assert_eq!(read.is_ok(), validate(&set).is_ok(), "{:?}", set);
             prop_assert!(read.is_err() || labels.len() == iter(&set).count());
         }

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::index::{Deadline, Index, SeriesMatcher};
+use crate::index::{Index, RegexDeadline, SeriesMatcher};
 use crate::shard::state::ShardState;
 
 /// How long patterns may run under the lock. Their partial results are cached for the next query.
@@ -20,7 +20,7 @@ impl ShardState {
         }
         {
             let index = self.series.index();
-            let deadline = Deadline::new(Instant::now() + LOCKED_TIME_MAX, None);
+            let deadline = RegexDeadline::new(Instant::now() + LOCKED_TIME_MAX, None);
             let answer = read(&index, &matchers.iter().map(|matcher| matcher.with_deadline(&deadline)).collect::<Vec<_>>());
             if !deadline.is_missed() {
                 return answer;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
-use crate::histogram::{self, EncodedSamples, Histogram, chunk::Sample};
+use crate::histogram::{self, EncodedSamples, Histogram, chunk::HistogramSample};
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
@@ -368,7 +368,7 @@ pub(crate) fn merge(timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
 }
 
 /// Splits merged samples into floats, which stay, and histograms, which are decoded.
-pub(crate) fn split(samples: &mut HeadSamples) -> Result<Vec<Sample>> {
+pub(crate) fn split(samples: &mut HeadSamples) -> Result<Vec<HistogramSample>> {
     let mut histograms = Vec::new();
     let mut kept = 0;
     for at in 0..samples.values.len() {

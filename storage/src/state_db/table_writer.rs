@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::chunk::{self, Encoder, Hint};
 use crate::disk::temporary_file::TemporaryFile;
 use crate::fault::Result;
-use crate::histogram::{self, chunk::Sample};
+use crate::histogram::{self, chunk::HistogramSample};
 use crate::index::MetricId;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
@@ -67,7 +67,7 @@ impl TableWriter {
     }
 
     /// Adds histograms of a series. Those of one series must come one call after the other, in the order of time.
-    pub fn push_histograms(&mut self, encoder: &mut Encoder, metric: MetricId, series: SeriesId, samples: &[Sample]) {
+    pub fn push_histograms(&mut self, encoder: &mut Encoder, metric: MetricId, series: SeriesId, samples: &[HistogramSample]) {
         self.samples += samples.len() as u64;
         let start = self.bytes.len();
         // A chunk of histograms is decoded as a whole, so none is longer than a bucket.
