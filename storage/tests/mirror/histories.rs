@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tern_storage::batch::{BatchBuilder, Command, ConflictPolicy, SeriesRemoval};
 use tern_storage::chunk::STALE_MARKER_BITS;
-use tern_storage::{Exemplar, Frozen, MatchOp, SeriesId, SeriesMatcher, SnapshotReader, UNKNOWN_SERIES};
+use tern_storage::{Exemplar, Frozen, SeriesId, SeriesMatchOp, SeriesMatcher, SnapshotReader, UNKNOWN_SERIES};
 
 use crate::replicas::{Replica, canonical, command, deletion, payload, removal};
 use crate::steps::BASE_MS;
@@ -58,7 +58,7 @@ struct History {
 }
 
 fn all() -> SeriesMatcher {
-    SeriesMatcher::new("job", MatchOp::Re, ".+").unwrap()
+    SeriesMatcher::new("job", SeriesMatchOp::Re, ".+").unwrap()
 }
 
 impl History {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy, SeriesRemoval};
 use tern_storage::{
-    Deletion, Engine, EngineOptions, EntryOutcome, Exemplar, Frozen, MatchOp, Metadata, SeriesId, SeriesMatcher, Shard, UNKNOWN_SERIES,
-    keys, labels,
+    Deletion, Engine, EngineOptions, EntryOutcome, Exemplar, Frozen, Metadata, SeriesId, SeriesMatchOp, SeriesMatcher, Shard,
+    UNKNOWN_SERIES, keys, labels,
 };
 
 use crate::steps::*;
@@ -208,7 +208,7 @@ impl World {
     pub fn delete(&mut self, metric: Option<u8>, (start_ms, end_ms): (i64, i64)) {
         let matcher = match metric {
             Some(metric) => SeriesMatcher::equal("__name__", format!("metric_{metric}")),
-            None => SeriesMatcher::new("job", MatchOp::Re, "job.*").unwrap(),
+            None => SeriesMatcher::new("job", SeriesMatchOp::Re, "job.*").unwrap(),
         };
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
         builder.push_deletion(&Deletion { matchers: vec![matcher], start_ms, end_ms });
@@ -385,7 +385,7 @@ impl World {
     pub fn check_all(&self) {
         let shard = self.shard();
         let mut reader = shard.reader();
-        let matcher = SeriesMatcher::new("job", MatchOp::Re, "job.*").unwrap();
+        let matcher = SeriesMatcher::new("job", SeriesMatchOp::Re, "job.*").unwrap();
         let selected = shard.select(&[matcher], i64::MIN, i64::MAX).unwrap();
         assert_eq!(selected.len(), self.days.values().filter(|days| !days.is_empty()).count());
         for id in selected {
@@ -406,8 +406,8 @@ impl World {
 
     pub fn check_beside(&self, shard: &Shard) {
         let jobs = [
-            vec![SeriesMatcher::new("job", MatchOp::Re, "job[0-4]").unwrap()],
-            vec![SeriesMatcher::new("job", MatchOp::Re, "job[2-9]").unwrap()],
+            vec![SeriesMatcher::new("job", SeriesMatchOp::Re, "job[0-4]").unwrap()],
+            vec![SeriesMatcher::new("job", SeriesMatchOp::Re, "job[2-9]").unwrap()],
         ];
         let mut found: BTreeMap<u8, Vec<Exemplar>> = BTreeMap::new();
         for (labels, exemplars) in shard.exemplars(&jobs, i64::MIN, i64::MAX) {
@@ -442,7 +442,7 @@ impl World {
         }
         assert_eq!(replica.content_hash(i64::MIN).unwrap(), self.shard().content_hash(i64::MIN).unwrap());
         self.check_beside(&replica);
-        let named = [SeriesMatcher::new("job", MatchOp::Ne, "").unwrap()];
+        let named = [SeriesMatcher::new("job", SeriesMatchOp::Ne, "").unwrap()];
         for time in [i64::MIN, BASE_MS - DAY_MS, BASE_MS, BASE_MS + 2 * HOUR_MS] {
             let end = if time == i64::MIN { i64::MAX } else { time };
             assert_eq!(replica.select(&named, time, end).unwrap(), self.shard().select(&named, time, end).unwrap(), "active at {time}");
