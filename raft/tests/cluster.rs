@@ -135,9 +135,9 @@ fn a_node_that_was_away_too_long_gets_snapshots() {
             cluster.write(1, &format!("round {round}"), 10).await;
             cluster.seal().await;
         }
+        cluster.wait("the logs are purged", Duration::from_secs(60), |cluster| cluster.purged(1) && cluster.purged(2)).await;
         cluster.start(3).await;
         cluster.assert_everywhere(40).await;
-        assert!(cluster.purged(1).await, "the log is still there: this tests nothing");
         cluster.write(3, "after", 10).await;
         cluster.assert_everywhere(50).await;
         cluster.stop().await;

@@ -261,7 +261,7 @@ impl Cluster {
         }
     }
 
-    pub async fn purged(&self, id: NodeId) -> bool {
+    pub fn purged(&self, id: NodeId) -> bool {
         self.status(id).groups.iter().filter(|group| group.group > 0).all(|group| group.purged_index > 0)
     }
 
