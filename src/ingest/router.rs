@@ -355,7 +355,6 @@ impl Routed {
     /// which `is_news` is true.
     pub fn encode(&self, policy: ConflictPolicy, topology: Topology, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
         let mut encoders: Vec<ShardEncoder> = (0..topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
-        encoders.iter_mut().for_each(|encoder| encoder.reserve(self.columns.sample_count() / topology.shards as usize));
         let check = [RefusalCause::TooOld, RefusalCause::TooFarInFuture].into_iter().any(|cause| self.refusals.has(cause))
             || !self.kept_shorter.is_empty();
         let exemplars = Exemplars::new(self);

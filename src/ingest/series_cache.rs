@@ -15,8 +15,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use crate::system::huge_pages;
-
 /// Slots of a fresh table.
 const SLOTS_AT_FIRST: usize = 1 << 14;
 const SLOTS_A_LINE: usize = 4;
@@ -143,7 +141,8 @@ impl ShortKey {
 
 impl Table {
     fn new(slots: usize) -> Table {
-        Table { lines: huge_pages::slice_of(slots / SLOTS_A_LINE), used: AtomicUsize::new(0) }
+        let lines = std::iter::repeat_with(Line::default).take(slots / SLOTS_A_LINE).collect();
+        Table { lines, used: AtomicUsize::new(0) }
     }
 
     fn slots(&self) -> usize {

@@ -54,11 +54,6 @@ impl ShardEncoder {
         ShardEncoder { shard, builder: BatchBuilder::new(policy), label_bytes: 0, histograms: 0, done: Vec::new() }
     }
 
-    /// Makes room for about this many samples.
-    pub fn reserve(&mut self, samples: usize) {
-        self.builder.reserve((samples + samples / 8).min(BATCH_SAMPLES_MAX));
-    }
-
     /// See [`BatchBuilder::set_ha_replica`].
     pub fn set_ha_replica(&mut self, replica: u32, interval_ms: u32) {
         self.builder.set_ha_replica(replica, interval_ms);

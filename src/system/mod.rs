@@ -4,7 +4,6 @@ pub mod process_stats;
 pub mod open_files;
 pub mod disk_space;
 pub mod service_manager;
-pub mod huge_pages;
 pub mod priority;
 pub mod blocking;
 pub mod inline_pause;

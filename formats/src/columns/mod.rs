@@ -101,13 +101,6 @@ impl SampleColumns {
         self.presumes = false;
     }
 
-    /// Makes room for this many series with one sample each.
-    pub fn reserve(&mut self, series: usize) {
-        self.series.reserve(series);
-        self.timestamps.reserve(series);
-        self.values.reserve(series);
-    }
-
     /// Clears what was staged, but keeps the label to remove.
     pub(crate) fn restart(&mut self) {
         let left_out = self.left_out.take();

@@ -101,13 +101,6 @@ impl BatchBuilder {
         self.policy = policy;
     }
 
-    /// Makes room for this many more samples of series whose numbers are known.
-    pub fn reserve(&mut self, samples: usize) {
-        self.known.targets.reserve(samples);
-        self.known.timestamps.reserve(samples);
-        self.known.values.reserve(samples);
-    }
-
     /// Adds a sample of a series whose number is known.
     #[inline]
     pub fn push(&mut self, series: SeriesId, timestamp_ms: i64, value: f64) {

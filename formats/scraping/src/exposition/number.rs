@@ -6,28 +6,28 @@ use storage::histogram::NORMAL_NAN_BITS;
 /// A sample's value. `None` if the bytes are not a number.
 #[inline]
 pub fn parse_value(bytes: &[u8]) -> Option<f64> {
-    if let Some(value) = parse_decimal(bytes) {
-        return Some(value);
+    if let Some(whole) = parse_digits(bytes) {
+        return Some(whole as f64);
     }
     let value: f64 = std::str::from_utf8(bytes).ok()?.parse().ok()?;
     Some(if value.is_nan() { f64::from_bits(NORMAL_NAN_BITS) } else { value })
 }
 
-/// Up to 15 digits with an optional point between them. A float holds them and the power of ten exactly, so the division rounds correctly.
+/// Up to 15 digits, which a float holds exactly.
 #[inline]
-fn parse_decimal(bytes: &[u8]) -> Option<f64> {
+fn parse_digits(bytes: &[u8]) -> Option<u64> {
     if bytes.is_empty() || bytes.len() > 15 {
         return None;
     }
-    let (mut number, mut decimals) = (0, 0);
-    for (at, byte) in bytes.iter().enumerate() {
-        match byte {
-            b'0'..=b'9' => number = number * 10 + i64::from(byte - b'0'),
-            b'.' if decimals == 0 && at + 1 < bytes.len() => decimals = (bytes.len() - at - 1) as u32,
-            _ => return None,
+    let mut number = 0;
+    for byte in bytes {
+        let digit = byte.wrapping_sub(b'0');
+        if digit > 9 {
+            return None;
         }
+        number = number * 10 + u64::from(digit);
     }
-    Some(if decimals == 0 { number as f64 } else { number as f64 / 10i64.pow(decimals) as f64 })
+    Some(number)
 }
 
 /// Converts fractional seconds to milliseconds. NaN and infinity are rejected; a value beyond 64 bits becomes the largest timestamp, which
@@ -62,11 +62,6 @@ mod tests {
         fn numbers_read_back(value: f64) {
             let read = parse_value(format_go(value).as_bytes()).unwrap();
             prop_assert!(read.to_bits() == value.to_bits() || value.is_nan());
-        }
-
-        #[test]
-        fn short_decimals_are_read_as_the_standard_library_reads_them(text in "[0-9]{0,9}\\.?[0-9]{0,9}\\.?") {
-            prop_assert_eq!(parse_value(text.as_bytes()).map(f64::to_bits), text.parse::<f64>().ok().map(f64::to_bits));
         }
     }
 }

@@ -195,7 +195,6 @@ impl<S: Copy> ScrapeState<S> {
         batch: &mut Batch<S>,
     ) -> Report {
         let report = Report::default();
-        batch.floats.reserve(self.series.len() + OWN_SERIES.len());
         let (series, exposed_times) = (&mut self.series, &mut self.exposed_times);
         let memory = Memory { reserve: answer.reserve, left: RESERVED_BYTES, refusal: None };
         let mut reading = Reading { scrape, series, exposed_times, store, batch, report, memory, number: self.scrape, metadata: None };
