@@ -62,6 +62,6 @@ test('18 and 19: a reader sees every page, and what changes something says what 
 })
 
 async function isRefused(button: Locator, why: string): Promise<void> {
-  await button.and(button.page().locator(':disabled')).waitFor()
-  expect(await button.getAttribute('title')).toBe(why)
+  // A button may be disabled for another reason until the page knows the account's role.
+  await button.and(button.page().locator(':disabled')).and(button.page().getByTitle(why, {exact: true})).waitFor()
 }
