@@ -176,13 +176,17 @@ impl Drop for Present {
 /// The interval between the shared ticks of all groups; see [`NodeRuntime::sleep_until`].
 static TICK_MICROS: AtomicU64 = AtomicU64::new(1);
 
+/// The shortest time that openraft waits for a response; see [`NodeRuntime::timeout`].
+static TIMEOUT_MICROS_MIN: AtomicU64 = AtomicU64::new(0);
+
 /// Shorter than any tick.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
 /// Call before groups are opened. A heartbeat waits for the next tick; with four ticks per interval, two heartbeats still fit into an
 /// election timeout.
-pub fn set_heartbeat(interval: Duration) {
-    TICK_MICROS.store(interval.as_micros() as u64 / 4, Ordering::Relaxed);
+pub fn set_timing(heartbeat_interval: Duration, election_timeout_min: Duration) {
+    TICK_MICROS.store(heartbeat_interval.as_micros() as u64 / 4, Ordering::Relaxed);
+    TIMEOUT_MICROS_MIN.store(election_timeout_min.as_micros() as u64, Ordering::Relaxed);
 }
 
 /// Tokio for openraft, whose tasks have a host like all others.
@@ -232,8 +236,10 @@ impl AsyncRuntime for NodeRuntime {
         TokioRuntime::sleep_until(deadline + Duration::from_micros((period - behind) % period))
     }
 
+    /// openraft gives up on a heartbeat after one heartbeat interval, and a leader without responses accepts no writes. So a slower network
+    /// or a busy peer would stop the cluster. Here a heartbeat gets as long as a vote request does.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        TokioRuntime::timeout(duration.max(Duration::from_micros(TIMEOUT_MICROS_MIN.load(Ordering::Relaxed))), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: TokioInstant, future: F) -> Self::Timeout<R, F> {
@@ -266,7 +272,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn ticks_share_their_moments_and_short_waits_stay_short() {
-        set_heartbeat(Duration::from_millis(100));
+        set_timing(Duration::from_millis(100), Duration::from_millis(275));
         let wait = async |duration: Duration| {
             let begun = TokioInstant::now();
             NodeRuntime::sleep_until(begun + duration).await;

@@ -121,9 +121,9 @@ impl Network {
         Timeout { action, id: self.peers.local(), target: self.target, timeout }
     }
 
-    async fn heartbeat(&self, request: AppendEntriesRequest<TypeConfig>, limit: Duration) -> AppendResult {
+    async fn heartbeat(&self, request: AppendEntriesRequest<TypeConfig>) -> AppendResult {
         let request = convert::append_to_proto(self.group, request);
-        let answer = self.within(limit, RPCTypes::AppendEntries, self.call_heartbeat(request)).await?;
+        let answer = self.within(self.settings.election_timeout_min, RPCTypes::AppendEntries, self.call_heartbeat(request)).await?;
         convert::append_answer_from_proto(answer).map_err(refusal)
     }
 
@@ -253,7 +253,7 @@ async fn send_next(
 }
 
 impl NetStreamAppend<TypeConfig> for Network {
-    fn stream_append<'s, S>(&'s mut self, mut input: S, option: RPCOption) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, CallError>>
+    fn stream_append<'s, S>(&'s mut self, mut input: S, _: RPCOption) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, CallError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -264,7 +264,7 @@ impl NetStreamAppend<TypeConfig> for Network {
                 return Ok(Box::pin(futures::stream::empty()) as BoxStream<'s, AppendResult>);
             };
             if self.purpose == Purpose::Heartbeat {
-                let answer = self.heartbeat(first, option.hard_ttl()).await;
+                let answer = self.heartbeat(first).await;
                 return Ok(Box::pin(futures::stream::iter([answer])) as BoxStream<'s, AppendResult>);
             }
             let stream = self.open_stream(first, input).await?;
