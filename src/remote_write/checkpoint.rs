@@ -64,6 +64,14 @@ impl Checkpoint {
         (store::json(&meta.kv, key), Epoch::of(&meta.kv, key))
     }
 
+    /// The last entry that may be purged from a log that has reached `term`.
+    ///
+    /// After a restore from copies, entries of later terms may have indexes before `sent`. So the log is kept until the next owner has
+    /// looked for them, which brings the checkpoint's term up to date.
+    pub fn purge_limit(&self, term: Option<u64>) -> u64 {
+        if self.term.is_some() && self.term < term { 0 } else { self.sent.index }
+    }
+
     /// Deletes the checkpoints of all other endpoints, unless they have changed since `meta`. An endpoint that is added again starts
     /// afresh.
     pub async fn delete_others(node: &Node, meta: &MetaState, endpoints: &[String]) -> Result<(), StoreError> {
@@ -79,5 +87,17 @@ impl Checkpoint {
     /// Commits the checkpoint and advances the epoch.
     pub async fn write(&self, node: &Node, epoch: &mut Epoch) -> Result<(), StoreError> {
         epoch.advance(node, self, Vec::new(), Instant::now() + TIMEOUT).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_is_kept_until_a_checkpoint_has_seen_its_term() {
+        let checkpoint = |term| Checkpoint { sent: Position::after(70), term, ..Checkpoint::default() };
+        assert_eq!([4, 5, 6].map(|term| checkpoint(Some(5)).purge_limit(Some(term))), [70, 70, 0]);
+        assert_eq!(checkpoint(None).purge_limit(Some(6)), 70, "written by 0.1.0");
     }
 }

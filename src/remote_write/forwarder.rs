@@ -92,10 +92,10 @@ impl Forwarder {
         endpoints.senders.retain(|_, sender| !sender.is_finished());
         let meta = self.node.meta();
         for shard in 0..self.node.shard_map().shard_count() {
-            let mut positions = BTreeMap::new();
+            let (mut positions, term) = (BTreeMap::new(), self.node.applied_log(shard).and_then(|log| log.term()));
             for endpoint in &endpoints.all {
                 let key = Checkpoint::key(&endpoint.name, shard);
-                positions.insert(endpoint.name.clone(), Checkpoint::read(&meta, &key).0.map_or(0, |checkpoint| checkpoint.sent.index));
+                positions.insert(endpoint.name.clone(), Checkpoint::read(&meta, &key).0.map_or(0, |it| it.purge_limit(term)));
                 if !endpoints.senders.contains_key(&key) {
                     let sender = self.sender(endpoints, endpoint, shard);
                     endpoints.senders.insert(key, AbortOnDropHandle::new(tokio::spawn(sender.run())));
