@@ -390,19 +390,19 @@ fn append_run(
             stripe.fetch(coming.map(|target| target.wrapping_sub(series.start)));
         }
         let bits = value.to_bits();
-        let fate = stripe.append(target - series.start, timestamp_ms, bits, policy, today, context);
-        if fate == AppendOutcome::Unknown {
+        let outcome = stripe.append(target - series.start, timestamp_ms, bits, policy, today, context);
+        if outcome == AppendOutcome::Unknown {
             return false;
         }
-        if !matches!(fate, AppendOutcome::Accepted | AppendOutcome::Replaced) {
+        if !matches!(outcome, AppendOutcome::Accepted | AppendOutcome::Replaced) {
             tally.skipped.push(*next);
         }
         *next += 1;
         let encoded = if histogram::is_marker(bits) { histograms.next() } else { None };
-        match fate {
+        match outcome {
             AppendOutcome::Accepted | AppendOutcome::Replaced => {
                 tally.accepted += 1;
-                if fate == AppendOutcome::Replaced {
+                if outcome == AppendOutcome::Replaced {
                     tally.replaced += 1;
                     tally.first_replacing.get_or_insert((target, timestamp_ms, bits));
                 }

@@ -189,11 +189,11 @@ impl Stripe {
             return AppendOutcome::Duplicate;
         }
         if let Some(found) = self.open.arena.find(chain, timestamp_ms) {
-            let fate = judge(found.bits, bits, policy);
-            if fate == AppendOutcome::Replaced {
+            let outcome = judge(found.bits, bits, policy);
+            if outcome == AppendOutcome::Replaced {
                 self.open.arena.replace(found, bits);
             }
-            return fate;
+            return outcome;
         }
         let in_head = self.open.side.get(&(place, timestamp_ms)).copied();
         let older = match in_head.or_else(|| self.find_frozen(place, timestamp_ms, context.hidden)) {
@@ -203,15 +203,15 @@ impl Stripe {
                 None => return AppendOutcome::Unknown,
             },
         };
-        let fate = older.map_or(AppendOutcome::Accepted, |older| judge(older, bits, policy));
-        if matches!(fate, AppendOutcome::Accepted | AppendOutcome::Replaced) {
+        let outcome = older.map_or(AppendOutcome::Accepted, |older| judge(older, bits, policy));
+        if matches!(outcome, AppendOutcome::Accepted | AppendOutcome::Replaced) {
             self.open.samples += u64::from(self.open.side.insert((place, timestamp_ms), bits).is_none());
         }
-        if fate != AppendOutcome::Conflict {
+        if outcome != AppendOutcome::Conflict {
             // Also for a duplicate: a later deletion in the log may have removed the activity from the image.
             context.marks.push((day_of(timestamp_ms), place));
         }
-        fate
+        outcome
     }
 
     /// The value at this time in the newest frozen generation that has one.
