@@ -102,6 +102,8 @@ raft:
   # The interval between a leader's heartbeats. A shorter one detects a dead leader sooner and costs more messages.
   heartbeat: 75ms
   # A follower starts an election when it has not heard from the leader for the maximum plus a random time between minimum and maximum.
+  # The minimum is also the timeout of heartbeats and votes, so it must be well above the round-trip time between nodes. Across
+  # continents, raise both on all nodes.
   election_timeout_min: 275ms
   election_timeout_max: 550ms
   # When a shard has eight log entries in flight, further writes are merged into one entry, for at most this time and up to this size.

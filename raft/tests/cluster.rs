@@ -26,6 +26,22 @@ fn three_nodes_found_a_cluster_and_replicate() {
     });
 }
 
+/// An idle leader has only its heartbeats to know that a majority is there, and without one it accepts no writes.
+#[test]
+fn nodes_serve_when_a_round_trip_is_longer_than_the_heartbeat_interval() {
+    support::run(async {
+        let settings = Settings { heartbeat_interval: Duration::from_millis(50), ..settings() };
+        let (round_trip, lease) = (2 * settings.heartbeat_interval, settings.election_timeout_max);
+        let cluster = Cluster::found_with_latency(21_005, 3, settings, round_trip).await;
+        for node in 1..=3 {
+            tokio::time::sleep(2 * lease).await;
+            cluster.write(node, &format!("from node {node}"), 10).await;
+        }
+        cluster.assert_everywhere(30).await;
+        cluster.stop().await;
+    });
+}
+
 #[test]
 fn one_node_alone_serves_and_comes_back() {
     support::run(async {

@@ -1,5 +1,7 @@
 //! A cluster in one process: start, stop, write, compare.
 
+mod latency;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -46,6 +48,8 @@ pub struct Cluster {
     settings: Settings,
     /// With a CA, nodes use TLS.
     authority: Option<Authority>,
+    /// The proxies through which nodes are reached, if any.
+    proxies: BTreeMap<NodeId, SocketAddr>,
     directories: TempDir,
     nodes: BTreeMap<NodeId, Running>,
 }
@@ -58,18 +62,31 @@ struct Running {
 
 impl Cluster {
     pub async fn found(port: u16, founders: NodeId, settings: Settings) -> Self {
-        Self::start_first(port, founders, settings, None).await
+        Self::new(port, founders, settings).started().await
     }
 
     pub async fn found_with_tls(port: u16, founders: NodeId, settings: Settings) -> Self {
-        Self::start_first(port, founders, settings, Some(Authority::create().unwrap())).await
+        Self { authority: Some(Authority::create().unwrap()), ..Self::new(port, founders, settings) }.started().await
     }
 
-    async fn start_first(port: u16, founders: NodeId, settings: Settings, authority: Option<Authority>) -> Self {
+    pub async fn found_with_latency(port: u16, founders: NodeId, settings: Settings, round_trip: Duration) -> Self {
+        let mut cluster = Self::new(port, founders, settings);
+        for id in 1..=founders {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            cluster.proxies.insert(id, listener.local_addr().unwrap());
+            tokio::spawn(latency::proxy(listener, cluster.address(id), round_trip));
+        }
+        cluster.started().await
+    }
+
+    fn new(port: u16, founders: NodeId, settings: Settings) -> Self {
         let directories = TempDir::new().unwrap();
-        let mut cluster = Self { port, founders, settings, authority, directories, nodes: BTreeMap::new() };
-        cluster.start_all().await;
-        cluster
+        Self { port, founders, settings, authority: None, proxies: BTreeMap::new(), directories, nodes: BTreeMap::new() }
+    }
+
+    async fn started(mut self) -> Self {
+        self.start_all().await;
+        self
     }
 
     /// A fresh certificate for a node's id.
@@ -92,12 +109,16 @@ impl Cluster {
         SocketAddr::from(([127, 0, 0, 1], self.port + id as u16))
     }
 
+    fn advertised(&self, id: NodeId) -> String {
+        self.proxies.get(&id).copied().unwrap_or(self.address(id)).to_string()
+    }
+
     fn directory(&self, id: NodeId) -> PathBuf {
         self.directories.path().join(format!("node-{id}"))
     }
 
     fn founder(&self, id: NodeId) -> Bootstrap {
-        let peers = (1..=self.founders).map(|peer| (peer, self.address(peer).to_string())).collect();
+        let peers = (1..=self.founders).map(|peer| (peer, self.advertised(peer))).collect();
         Bootstrap::Founder { id, peers }
     }
 
@@ -111,7 +132,7 @@ impl Cluster {
         let config = NodeConfig {
             bootstrap,
             listen: self.address(id),
-            grpc_address: self.address(id).to_string(),
+            grpc_address: self.advertised(id),
             http_address: format!("http-{id}"),
             settings: self.settings.clone(),
             tls: self.authority.is_some().then(|| self.certificate(id)),
@@ -133,7 +154,7 @@ impl Cluster {
     }
 
     pub async fn join(&mut self, id: NodeId) {
-        let members = self.nodes.keys().map(|&node| (node, self.address(node).to_string())).collect();
+        let members = self.nodes.keys().map(|&node| (node, self.advertised(node))).collect();
         let running = self.launch(id, Bootstrap::Join { members }).await.unwrap();
         self.nodes.insert(id, running);
     }
