@@ -13,6 +13,7 @@ mod search;
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
@@ -40,6 +41,7 @@ const DFA_BYTES_MAX: usize = 2 << 20;
 pub struct AnchoredRegex {
     pattern: String,
     compiled: meta::Regex,
+    compiled_bytes: usize,
     /// The names of groups with their numbers, from the left. Several groups may share a name.
     names: Arc<[(String, usize)]>,
 }
@@ -62,7 +64,8 @@ impl AnchoredRegex {
     fn with_captures(pattern: &str, captures: WhichCaptures) -> Result<Self, RegexError> {
         let parsed = syntax::parse(pattern)?;
         let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
-        Ok(Self { pattern: pattern.to_owned(), compiled: compile(&anchored, captures, pattern.len())?, names: parsed.names.into() })
+        let compiled = compile(&anchored, captures, pattern.len())?;
+        Ok(Self { pattern: pattern.to_owned(), compiled_bytes: compiled.memory_usage(), compiled, names: parsed.names.into() })
     }
 
     /// The expression as a tree, without the anchors around it: the index looks for literals in it.
@@ -78,6 +81,13 @@ impl AnchoredRegex {
     /// The approximate memory of the compiled pattern and of a search with it.
     pub fn memory_bytes(&self) -> usize {
         self.pattern.len() + search_bytes(&self.compiled)
+    }
+
+    /// About the longest that [`Self::is_match`] can take for `value`, if every byte visits every state. It cannot be interrupted, so
+    /// whoever has a deadline asks before. Usual patterns are thousands of times faster.
+    pub fn match_time_max(&self, value: &str) -> Duration {
+        const VISITED_BYTES_PER_NANOSECOND: u64 = 4;
+        Duration::from_nanos((value.len() as u64).saturating_mul(self.compiled_bytes as u64) / VISITED_BYTES_PER_NANOSECOND)
     }
 
     /// Whether the whole of `value` matches.
@@ -224,6 +234,19 @@ mod tests {
         assert!(AnchoredRegex::new(r"(\pL{1000}|\pN{1000}){1}").is_err());
         assert!(AnchoredRegex::new(&"a".repeat(PATTERN_BYTES_MAX + 1)).is_err());
         assert!(AnchoredRegex::new(&vec!["service-name"; 10_000].join("|")).is_ok());
+    }
+
+    #[test]
+    fn repetitions_nest_no_deeper_without_parentheses_than_with_them() {
+        for between in ["(?i)", r"\Q\E"] {
+            let stacked = |count: usize| format!("{between}*").repeat(count);
+            assert!(matches(&format!("a{}", stacked(400)), "aa"));
+            for pattern in [format!("a{}", stacked(600)), format!("{}a{}", "(".repeat(30), format!("{})", stacked(30)).repeat(30))] {
+                assert!(AnchoredRegex::for_matching(&pattern).is_err_and(|error| error.0.starts_with("expression nests too deeply")));
+            }
+        }
+        let deepest = format!("{}a*{}", "(b|c".repeat(250), ")*".repeat(250));
+        assert!(AnchoredRegex::for_matching(&deepest).is_ok_and(|regex| regex.is_match("ccb")));
     }
 
     #[test]

@@ -155,7 +155,13 @@ impl Loaded {
                 (record.stored_ends_ms, record.bytes) = (record.alert.ends_ms, record.alert.bytes());
                 self.alerts.insert(fingerprint(&record.alert.labels), record);
             }
-            Some(("silence", _)) => self.silences.push(read(value)?),
+            Some(("silence", _)) => match read(value) {
+                // 0.1.0 accepted such patterns. Without the silence, notifications go on; without the manager, they would not.
+                Err(cause) if cause.contains("expression nests too deeply") => {
+                    self.repairs.push(Change { key: key.to_owned(), value: None })
+                }
+                silence => self.silences.push(silence?),
+            },
             Some(("group", id)) => {
                 let mut group = read(value)?;
                 self.group_logs.extend(GroupLog::begin(&mut group, value.len()).map(|log| (id.to_owned(), log)));
@@ -178,6 +184,14 @@ impl Loaded {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_silence_whose_pattern_is_too_deep_now_is_removed() {
+        let matcher = serde_json::json!({"name": "a", "value": format!("a{}", "(?i)*".repeat(600)), "isRegex": true, "isEqual": true});
+        let silence = serde_json::json!({"matchers": [matcher]}).to_string();
+        let loaded = load([("silence/1", silence.as_bytes())]).unwrap();
+        assert_eq!((loaded.silences.len(), loaded.repairs), (0, vec![Change { key: "silence/1".to_owned(), value: None }]));
+    }
 
     #[test]
     fn broken_documents_are_named() {

@@ -12,6 +12,8 @@ use super::{PATTERN_BYTES_MAX, RegexError, class};
 const REPEAT_MAX: u32 = 1000;
 /// Limit on nested groups: the compiler recurses over them.
 const NESTING_MAX: usize = 250;
+/// Limit on the height of the tree, in repetitions and groups. Repetitions can nest without parentheses, as in `a*(?i)*`.
+const HEIGHT_MAX: usize = 2 * NESTING_MAX + 1;
 /// Limit on the character ranges in all named classes of a pattern. The three bytes of `\pL` expand to about 700 ranges.
 const CLASS_RANGES_MAX: usize = 1 << 20;
 
@@ -63,15 +65,18 @@ struct Flags {
     ungreedy: bool,
 }
 
-/// A part of the pattern, and the greatest product of nested counts in it.
+/// A part of the pattern.
 struct Piece {
     hir: Hir,
+    /// The greatest product of nested counts in it.
     repeats: u32,
+    /// The most repetitions and groups that it has inside one another.
+    height: usize,
 }
 
 impl Piece {
     fn plain(hir: Hir) -> Self {
-        Self { hir, repeats: 1 }
+        Self { hir, repeats: 1, height: 0 }
     }
 }
 
@@ -110,13 +115,13 @@ impl<'a> Parser<'a> {
     /// Alternatives up to a closing parenthesis or the end.
     fn alternation(&mut self) -> Result<Piece, RegexError> {
         let mut alternatives = Vec::new();
-        let mut repeats = 1;
+        let (mut repeats, mut height) = (1, 0);
         loop {
             let piece = self.concatenation()?;
-            repeats = repeats.max(piece.repeats);
+            (repeats, height) = (repeats.max(piece.repeats), height.max(piece.height));
             alternatives.push(piece.hir);
             if !self.accept('|') {
-                return Ok(Piece { hir: Hir::alternation(alternatives), repeats });
+                return Ok(Piece { hir: Hir::alternation(alternatives), repeats, height });
             }
         }
     }
@@ -135,6 +140,9 @@ impl<'a> Parser<'a> {
                     return Err(refused("invalid nested repetition operator", stacked));
                 }
                 let piece = pieces.pop().ok_or_else(|| refused("missing argument to repetition operator", written))?;
+                if piece.height >= HEIGHT_MAX {
+                    return Err(refused("expression nests too deeply", self.pattern));
+                }
                 pieces.push(repeated(piece, &repeat, !lazy, written)?);
                 last_repeat = Some(start);
                 continue;
@@ -144,7 +152,8 @@ impl<'a> Parser<'a> {
             self.atom(character, start, &mut pieces)?;
         }
         let repeats = pieces.iter().map(|piece| piece.repeats).max().unwrap_or(1);
-        Ok(Piece { hir: Hir::concat(pieces.into_iter().map(|piece| piece.hir).collect()), repeats })
+        let height = pieces.iter().map(|piece| piece.height).max().unwrap_or(0);
+        Ok(Piece { hir: Hir::concat(pieces.into_iter().map(|piece| piece.hir).collect()), repeats, height })
     }
 
     /// `*`, `+`, `?`, `{n}`, `{n,}`, `{n,m}`. A brace that is none of these is a literal.
@@ -363,6 +372,7 @@ impl<'a> Parser<'a> {
         }
         self.flags = outside;
         self.nesting -= 1;
+        piece.height += 1;
         if capture == Grouping::Capture {
             // Names stay outside of the automaton, where they would have to be unique.
             piece.hir = Hir::capture(Capture { index, name: None, sub: Box::new(piece.hir) });
@@ -461,7 +471,7 @@ fn repeated(piece: Piece, repeat: &Repeat, greedy: bool, written: &str) -> Resul
         }
     }
     let hir = Hir::repetition(Repetition { min: repeat.min, max: repeat.max, greedy, sub: Box::new(piece.hir) });
-    Ok(Piece { hir, repeats })
+    Ok(Piece { hir, repeats, height: piece.height + 1 })
 }
 
 /// The digits of a count: no sign, no leading zero. Any huge number is over the limit all the same.
