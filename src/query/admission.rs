@@ -65,6 +65,18 @@ impl Admitted {
         self.began + self.timeout
     }
 
+    /// The items that are `wanted`. Fails at the deadline: a client's regular expression can take hours for a long list.
+    pub fn filter<T>(&self, items: impl IntoIterator<Item = T>, wanted: impl Fn(&T) -> bool) -> Result<Vec<T>, QueryFailure> {
+        let mut found = Vec::new();
+        for item in items {
+            if Instant::now() >= self.deadline() {
+                return Err(QueryFailure::Timeout("query timed out while matching; use a simpler regular expression".to_owned()));
+            }
+            found.extend(Some(item).filter(&wanted));
+        }
+        Ok(found)
+    }
+
     /// The deadline, shortened to the client's timeout if that is lower.
     pub fn deadline_within(&self, asked: Option<Duration>) -> Instant {
         self.began + asked.map_or(self.timeout, |asked| asked.min(self.timeout))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::column::{Column, SAMPLE_BYTES};
 use super::error::QueryError;
@@ -103,6 +103,14 @@ impl Budget {
             return Err(QueryError::Timeout(phase));
         }
         Ok(())
+    }
+
+    /// Like [`Self::check_time`], before work that may take `time` and cannot be interrupted.
+    pub fn check_time_for(&self, time: Duration) -> Result<(), QueryError> {
+        match self.deadline.is_some_and(|deadline| Instant::now() + time >= deadline) {
+            true => Err(QueryError::Timeout(EVALUATION)),
+            false => self.check_time(),
+        }
     }
 
     /// Checks the deadline before processing `samples` samples, if they are many.

@@ -72,3 +72,12 @@ fn what_is_read_series_by_series_holds_little() {
         run(80_000, query).expect(query);
     }
 }
+
+#[test]
+fn info_begins_no_match_that_may_outlast_the_query() {
+    let doubled = |inner: String, _| format!(r#"label_join({inner}, "__name__", "", "__name__", "__name__")"#);
+    let query = format!(r#"info({}, {{__name__=~`\d\w{{1000}}`}})"#, (0..24).fold(r#"a{n="1"}"#.to_owned(), doubled));
+    let expr = parse(&query, ParserOptions { experimental_functions: true, ..ParserOptions::default() }).unwrap();
+    let engine = Engine::new(EngineOptions { memory_bytes_max: 1 << 30, ..EngineOptions::default() });
+    assert!(matches!(engine.instant(&source(), &expr, 0, &QueryOptions::default()), Err(QueryError::Timeout(_))));
+}

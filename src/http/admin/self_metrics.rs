@@ -11,6 +11,7 @@ use storage::{EngineStats, ShardStats};
 
 use crate::http::App;
 use crate::http::admin::metric_families::family_json;
+use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
@@ -27,12 +28,12 @@ pub async fn page(State(app): State<Arc<App>>) -> Response {
 }
 
 /// `GET /api/v1/status/self_metrics`: the same metrics as families in protobuf JSON form. `metric_name_pattern=` must match the whole name.
-pub async fn families(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
+pub async fn families(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let pattern = params.get("metric_name_pattern").map(AnchoredRegex::new).transpose();
     let pattern = pattern.map_err(|error| Failure::bad_data(format!("invalid metric_name_pattern: {error}")))?;
     let families = collect(&app).await.into_families();
-    let wanted = families.iter().filter(|family| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&family.name)));
-    Ok(small(&wanted.map(family_json).collect()))
+    let wanted = read.admitted.filter(&families, |family| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&family.name)))?;
+    Ok(small(&wanted.into_iter().map(family_json).collect()))
 }
 
 /// Reports scrape and rule files as one reload, because Prometheus has them in one configuration.

@@ -115,7 +115,12 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     let selector = selector.map_err(|failure| Failure::parameter("match_target", failure))?;
     for (job, pool) in app.scraper.pools().iter() {
         let is_wanted = |target: &&Arc<Target>| selector.iter().flatten().all(|matcher| matcher.matches(target.labels.get(&matcher.name)));
-        labels.extend(pool.active.iter().filter(is_wanted).map(|target| ((job.clone(), target.hash), target.labels.clone())));
+        labels.extend(
+            read.admitted
+                .filter(pool.active.iter(), is_wanted)?
+                .into_iter()
+                .map(|target| ((job.clone(), target.hash), target.labels.clone())),
+        );
     }
     if labels.is_empty() || limit == Some(0) {
         return Ok(small(&json!([])));

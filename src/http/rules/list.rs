@@ -18,6 +18,7 @@ use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{Remarks, small, success};
 use crate::http::request;
+use crate::query::admission::Admitted;
 use crate::rules::GroupView;
 
 /// Estimated number of JSON values per rule. Large responses are serialized on a blocking thread.
@@ -29,7 +30,7 @@ pub async fn rules(State(app): State<Arc<App>>, read: Read, params: Params) -> R
     let selectors = request::plain_selectors(&app, &params).map_err(Failure::bad_data)?;
     let filter = Filter::read(&params, selectors)?;
     let page = Page::read(&params)?;
-    let (groups, next_token) = page.cut(shown::groups(&app).await?, &filter)?;
+    let (groups, next_token) = page.cut(shown::groups(&app).await?, &filter, &read.admitted)?;
     let values = groups.iter().map(|(_, rules)| rules.len() * VALUES_A_RULE).sum();
     success(read, Remarks::default(), values, move |out| {
         out.write_all(b"{\"groups\":[")?;
@@ -104,18 +105,18 @@ impl Filter {
     }
 
     /// The indexes of the group's rules that pass the filter.
-    fn rules_of(&self, view: &GroupView) -> Vec<usize> {
+    fn rules_of(&self, view: &GroupView, admitted: &Admitted) -> Result<Vec<usize>, Failure> {
         let group = &view.group.group;
         let is_named = |names: &[String], name: &str| names.is_empty() || names.iter().any(|known| known == name);
         if !is_named(&self.groups, &group.name) || !is_named(&self.files, &group.file) {
-            return Vec::new();
+            return Ok(Vec::new());
         }
         let passes = |rule: &Rule| {
             self.is_alert.is_none_or(|is_alert| is_alert == rule.definition.is_alert())
                 && is_named(&self.names, &rule.definition.name)
                 && (self.selectors.is_empty() || has_labels(rule, &self.selectors))
         };
-        group.rules.iter().enumerate().filter(|(_, rule)| passes(rule)).map(|(index, _)| index).collect()
+        Ok(admitted.filter(0..group.rules.len(), |index| passes(&group.rules[*index]))?)
     }
 }
 
@@ -146,7 +147,7 @@ impl Page {
     }
 
     /// The groups of this page that have rules to show, and the token of the next page.
-    fn cut(&self, groups: Vec<GroupView>, filter: &Filter) -> Result<Cut, Failure> {
+    fn cut(&self, groups: Vec<GroupView>, filter: &Filter, admitted: &Admitted) -> Result<Cut, Failure> {
         let start = match &self.token {
             None => 0,
             Some(token) => groups.iter().position(|view| token_of(view) == *token).ok_or_else(|| {
@@ -155,7 +156,7 @@ impl Page {
         };
         let mut shown = Vec::new();
         for view in groups.into_iter().skip(start) {
-            let rules = filter.rules_of(&view);
+            let rules = filter.rules_of(&view, admitted)?;
             if rules.is_empty() {
                 continue;
             }
@@ -213,12 +214,13 @@ pub async fn alertmanagers(State(app): State<Arc<App>>) -> Response {
 mod tests {
     use super::*;
 
-    #[test]
-    fn parameters_are_checked_as_upstream() {
+    #[tokio::test]
+    async fn parameters_are_checked_as_upstream() {
+        let read = Read::of_test().await;
         let check = |query: &str| {
             let params = Params::from_query(query);
             Filter::read(&params, Vec::new())?;
-            Page::read(&params)?.cut(Vec::new(), &Filter::read(&params, Vec::new())?).map(drop)
+            Page::read(&params)?.cut(Vec::new(), &Filter::read(&params, Vec::new())?, &read.admitted).map(drop)
         };
         let failure = |query| check(query).expect_err(query).text;
         assert_eq!(failure("type=Other"), "invalid parameter \"type\": not supported value \"other\"");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use formats::time_text::{EARLIEST_MS, LATEST_MS};
-use promql::regex::AnchoredRegex;
+use promql::matcher::{MatchOp, Matcher};
 use promql::time_text::format_duration_ms;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{Remarks, small, success, write_array};
+use crate::http::prometheus::envelope::{Remarks, success, write_array};
 use crate::query::label_queries::{LabelQuery, Scope};
 use crate::query::runner::Times;
 use crate::query::tracking::active::ActiveQuery;
@@ -84,20 +84,27 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     let limit = params.limit("limit")?.unwrap_or(NAMES_DEFAULT);
     let requests_max = params.limit("le")?.map(|requests| requests as u64);
     let requests_max = if params.get("le") == Some("0") { Some(0) } else { requests_max };
-    let pattern = params.get("match_pattern").map(AnchoredRegex::new).transpose();
+    let pattern = params.get("match_pattern").map(|pattern| Matcher::new(MatchOp::Regex, "__name__", pattern)).transpose();
     let pattern = pattern.map_err(|error| Failure::parameter("match_pattern", error))?;
-    let mut selectors = Vec::new();
+    let mut selectors = pattern.into_iter().map(|pattern| vec![pattern]).collect();
     enforced_matchers::enforce(&mut selectors, &app, &params)?;
     let scope = Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency: Consistency::Eventual };
     let found = app.queries.labels(scope, &read.admitted, LabelQuery::Values("__name__".to_string()), usize::MAX).await?;
-    let wanted = found.answer.into_iter().filter(|name| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)));
-    let mut records: Vec<_> = wanted.map(|name| (app.queries.names().of(&name), name)).collect();
+    let mut records: Vec<_> = found.answer.into_iter().map(|name| (app.queries.names().of(&name), name)).collect();
     records.retain(|(uses, _)| requests_max.is_none_or(|most| uses.requests <= most));
     records.sort_by(|left, right| left.0.requests.cmp(&right.0.requests).then_with(|| left.1.cmp(&right.1)));
     let total = records.len();
-    let record = |(uses, name): &(Use, Arc<str>)| json!({"metricName": &**name, "queryRequestsCount": uses.requests, "lastRequestTimestamp": uses.last_ms / 1000});
-    let records: Vec<Value> = records.iter().take(limit).map(record).collect();
-    Ok(small(&json!({"statsCollectedSince": app.started_ms / 1000, "statsCollectedRecordsTotal": total, "records": records})))
+    records.truncate(limit);
+    let since = app.started_ms / 1000;
+    success(read, Remarks::default(), records.len(), move |out| {
+        let record = |(uses, name): &(Use, Arc<str>)| {
+            json!({"metricName": &**name, "queryRequestsCount": uses.requests, "lastRequestTimestamp": uses.last_ms / 1000})
+        };
+        write!(out, r#"{{"statsCollectedSince":{since},"statsCollectedRecordsTotal":{total},"records":"#)?;
+        write_array(out, records.iter().map(record))?;
+        out.write_all(b"}")
+    })
+    .await
 }
 
 fn largest<K: Ord>(heavy: &[QueryTotals], count: usize, key: impl Fn(&QueryTotals) -> K) -> impl Iterator<Item = &QueryTotals> {

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use go_regex::AnchoredRegex;
 use regex_syntax::hir::Hir;
@@ -22,6 +22,8 @@ const LITERALS_MAX: usize = 4096;
 /// The memory of these literals: this much, and so much more for each byte of the pattern.
 const LITERAL_BYTES: usize = 8 << 10;
 const LITERAL_BYTES_PER_PATTERN_BYTE: usize = 32;
+/// A match that may be slow begins only if this much time is left. Deadlines under a lock or on an HTTP thread are shorter.
+const SLOW_MATCH_TIME: Duration = Duration::from_millis(50);
 
 /// How a label's value is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -65,9 +67,10 @@ impl RegexDeadline {
         self.is_missed.load(Ordering::Relaxed)
     }
 
-    fn has_passed(&self) -> bool {
+    /// Whether it is too late to begin a match that may take this long.
+    fn is_too_late_for(&self, time: Duration) -> bool {
         let is_canceled = self.is_canceled.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
-        if !self.is_missed() && (is_canceled || Instant::now() >= self.at) {
+        if !self.is_missed() && (is_canceled || Instant::now() + time.min(SLOW_MATCH_TIME) >= self.at) {
             self.is_missed.store(true, Ordering::Relaxed);
         }
         self.is_missed()
@@ -146,7 +149,10 @@ impl SeriesMatcher {
     /// Whether the value equals the operand or matches its pattern, ignoring negation.
     pub(crate) fn accepts(&self, value: &str) -> bool {
         match &self.pattern {
-            Some(pattern) => !self.deadline.as_ref().is_some_and(|deadline| deadline.has_passed()) && pattern.accepts(value),
+            Some(pattern) => {
+                let is_late = self.deadline.as_ref().is_some_and(|deadline| deadline.is_too_late_for(pattern.regex.match_time_max(value)));
+                !is_late && pattern.accepts(value)
+            }
             None => self.value == value,
         }
     }
@@ -332,6 +338,15 @@ mod tests {
         let later = Instant::now() + std::time::Duration::from_secs(3600);
         let until = |deadline, is_canceled: bool| SeriesMatcher::until(&[&matchers], deadline, &Arc::new(is_canceled.into()), select);
         assert_eq!([until(later, false), until(Instant::now(), false), until(later, true)], [Some(1), None, None]);
+    }
+
+    #[test]
+    fn a_match_that_may_outlast_a_short_deadline_is_not_begun() {
+        // This pattern fails at the first byte, but its size does not say so.
+        let matchers = [SeriesMatcher::new("l", SeriesMatchOp::Re, r"\d\w{1000}").unwrap()];
+        let value = "-".repeat(16_000);
+        let until = |time| SeriesMatcher::until(&[&matchers], Instant::now() + time, &Arc::default(), |it| it[0][0].matches(&value));
+        assert_eq!([until(SLOW_MATCH_TIME), until(Duration::from_secs(3600))], [None, Some(false)]);
     }
 
     #[test]

@@ -19,7 +19,7 @@ impl<'a> Evaluator<'a> {
     pub(super) fn info(&self, call: &Call, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
         let base = self.vector(node, grid, notes)?;
         let query = InfoQuery::new(&call.matchers)?;
-        let infos = match query.selection(&base.columns)? {
+        let infos = match query.selection(&base.columns, self.budget)? {
             Some(matchers) => self.info_series(call, matchers, grid, notes)?,
             None => self.charged(Vec::new())?,
         };

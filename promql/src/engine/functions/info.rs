@@ -37,18 +37,29 @@ impl InfoQuery {
     }
 
     /// Info series themselves stay as they are.
-    fn is_info_series(&self, labels: &Labels) -> bool {
-        self.name_matchers.iter().all(|matcher| matcher.matches(labels.metric_name()))
+    fn is_info_series(&self, labels: &Labels, budget: &Budget) -> Result<bool, QueryError> {
+        let name = labels.metric_name();
+        for matcher in &self.name_matchers {
+            // `label_join` can make a name of megabytes.
+            budget.check_time_for(matcher.regex().map(|regex| regex.match_time_max(name)).unwrap_or_default())?;
+            if !matcher.matches(name) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// The matchers that select the info series of `base`. None: no series of it has an identifying label.
-    pub fn selection(&self, base: &[Column]) -> Result<Option<Vec<Matcher>>, QueryError> {
-        let mut matchers = Vec::new();
+    pub fn selection(&self, base: &[Column], budget: &Budget) -> Result<Option<Vec<Matcher>>, QueryError> {
+        let (mut matchers, mut identified) = (Vec::new(), Vec::new());
+        for column in base {
+            if is_identified(&column.labels) && !self.is_info_series(&column.labels, budget)? {
+                identified.push(column);
+            }
+        }
         for name in IDENTIFYING_LABELS {
-            let enriched = base.iter().filter(|column| !self.is_info_series(&column.labels));
-            let identified = enriched.filter(|column| is_identified(&column.labels));
             // With the empty value where a series has only the other label.
-            let values: BTreeSet<&str> = identified.map(|column| column.labels.get(name)).collect();
+            let values: BTreeSet<&str> = identified.iter().map(|column| column.labels.get(name)).collect();
             if !values.is_empty() {
                 let pattern = values.into_iter().map(regex::escape).collect::<Vec<_>>().join("|");
                 matchers.push(regex_matcher(name, &pattern)?);
@@ -74,7 +85,7 @@ impl InfoQuery {
         }
         for column in base {
             ticker.tick(grid.steps)?;
-            if self.is_info_series(&column.labels) {
+            if self.is_info_series(&column.labels, budget)? {
                 charge.add_bytes(column.bytes())?;
                 combined.push(column.clone());
                 continue;
