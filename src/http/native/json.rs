@@ -7,42 +7,44 @@ use promql::labels::{Labels, METRIC_NAME};
 use promql::sample::SampleValue;
 use promql::value::{Sample, Series};
 
-use crate::http::prometheus::query_json::{push_pairs, push_text, write_list};
+use crate::http::prometheus::json_writer::JsonWriter;
 
 /// `{"series":[{"metric":"x","labels":{…},"values":[[t,v],…]},…],"warnings":[…]}`
 pub fn write_series(out: &mut dyn Write, series: &[Series], warnings: &[String]) -> io::Result<()> {
-    let mut buffer = b"{\"series\":".to_vec();
-    write_list(out, &mut buffer, series, |buffer, series| {
-        buffer.push(b'{');
-        push_identity(buffer, &series.labels);
-        buffer.extend_from_slice(b",\"values\":[");
-        for (at, (time_ms, value)) in series.floats.iter().enumerate() {
-            buffer.extend_from_slice(if at > 0 { b",[" } else { b"[" });
-            push_timestamp(buffer, *time_ms);
-            buffer.push(b',');
-            push_json_value(buffer, *value);
-            buffer.push(b']');
-        }
-        buffer.extend_from_slice(b"]}");
+    let mut json = JsonWriter::new(out);
+    json.raw(b"{\"series\":");
+    json.list(series, |json, series| {
+        write_identity(json, &series.labels)?;
+        json.raw(b",\"values\":");
+        json.plain_list(&series.floats, |out, (time_ms, value)| {
+            out.push(b'[');
+            push_timestamp(out, *time_ms);
+            out.push(b',');
+            push_json_value(out, *value);
+            out.push(b']');
+        })?;
+        json.raw(b"}");
+        Ok(())
     })?;
-    push_warnings(&mut buffer, warnings);
-    buffer.push(b'}');
-    out.write_all(&buffer)
+    push_warnings(&mut json.buffer, warnings);
+    json.raw(b"}");
+    json.finish()
 }
 
 /// `{"results":[{"metric":"x","labels":{…},"value":v,"timestamp":t},…],"warnings":[…]}`
 pub fn write_samples(out: &mut dyn Write, samples: &[Sample], warnings: &[String]) -> io::Result<()> {
-    let mut buffer = b"{\"results\":".to_vec();
-    write_list(out, &mut buffer, samples, |buffer, sample| {
-        buffer.push(b'{');
-        push_identity(buffer, &sample.labels);
-        buffer.push(b',');
-        push_value_and_time(buffer, number_of(sample), sample.time_ms);
-        buffer.push(b'}');
+    let mut json = JsonWriter::new(out);
+    json.raw(b"{\"results\":");
+    json.list(samples, |json, sample| {
+        write_identity(json, &sample.labels)?;
+        json.raw(b",");
+        push_value_and_time(&mut json.buffer, number_of(sample), sample.time_ms);
+        json.raw(b"}");
+        Ok(())
     })?;
-    push_warnings(&mut buffer, warnings);
-    buffer.push(b'}');
-    out.write_all(&buffer)
+    push_warnings(&mut json.buffer, warnings);
+    json.raw(b"}");
+    json.finish()
 }
 
 /// `{"value":v,"timestamp":t,"warnings":[…]}`
@@ -69,16 +71,15 @@ fn push_value_and_time(out: &mut Vec<u8>, value: f64, time_ms: i64) {
     push_timestamp(out, time_ms);
 }
 
-/// Writes the metric name separately from the other labels, as in the native write format.
-fn push_identity(out: &mut Vec<u8>, labels: &Labels) {
+/// Opens an object with the metric name apart from the other labels, as in the native write format.
+fn write_identity(json: &mut JsonWriter<'_>, labels: &Labels) -> io::Result<()> {
+    json.raw(b"{");
     if labels.has(METRIC_NAME) {
-        out.extend_from_slice(b"\"metric\":");
-        push_text(out, labels.metric_name());
-        out.push(b',');
+        json.pair("metric", labels.metric_name())?;
+        json.raw(b",");
     }
-    out.extend_from_slice(b"\"labels\":");
-    let others = labels.iter().filter(|label| &*label.name != METRIC_NAME);
-    push_pairs(out, others.map(|label| (&*label.name, &*label.value)));
+    json.raw(b"\"labels\":");
+    json.object(labels.iter().filter(|label| &*label.name != METRIC_NAME), |json, label| json.pair(&label.name, &label.value))
 }
 
 fn push_warnings(out: &mut Vec<u8>, warnings: &[String]) {

@@ -15,7 +15,7 @@ use crate::http::enforced_matchers;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks};
-use crate::http::prometheus::query_json::{push_pair, push_text, write_list};
+use crate::http::prometheus::json_writer::{JsonWriter, push_pair};
 use crate::http::request;
 use crate::query::label_queries::{Found, LabelQuery, Scope, SeriesList};
 
@@ -67,9 +67,9 @@ async fn texts(app: &App, read: Read, headers: &HeaderMap, params: &Params, ques
     texts.truncate(limit.unwrap_or(usize::MAX));
     let values = texts.len();
     let write = move |out: &mut dyn Write| {
-        let mut buffer = Vec::new();
-        write_list(out, &mut buffer, &texts, |buffer, text| push_text(buffer, text))?;
-        out.write_all(&buffer)
+        let mut json = JsonWriter::new(out);
+        json.list(&texts, |json, text| json.text(text))?;
+        json.finish()
     };
     envelope::success(read, remarks, values, write).await
 }
@@ -100,13 +100,9 @@ pub async fn series(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
 /// Each distinct label is serialized once and copied for the other series that have it.
 fn write_series(out: &mut dyn Write, series: &SeriesList) -> io::Result<()> {
     let (mut texts, mut text_of) = (Vec::new(), vec![0..0; series.labels().len()]);
-    let mut buffer = Vec::new();
-    write_list(out, &mut buffer, series.iter(), |buffer, labels| {
-        buffer.push(b'{');
-        for (at, &label) in labels.iter().enumerate() {
-            if at > 0 {
-                buffer.push(b',');
-            }
+    let mut json = JsonWriter::new(out);
+    json.list(series.iter(), |json, labels| {
+        json.object(labels, |json, &label| {
             let text = &mut text_of[label as usize];
             if text.end == 0 {
                 let (name, value) = &series.labels()[label as usize];
@@ -114,11 +110,11 @@ fn write_series(out: &mut dyn Write, series: &SeriesList) -> io::Result<()> {
                 push_pair(&mut texts, name, value);
                 *text = start..texts.len();
             }
-            buffer.extend_from_slice(&texts[text.clone()]);
-        }
-        buffer.push(b'}');
+            json.raw(&texts[text.clone()]);
+            Ok(())
+        })
     })?;
-    out.write_all(&buffer)
+    json.finish()
 }
 
 /// `GET /api/v1/series/count`: counts all series, or those that match one selector.

@@ -3,6 +3,7 @@
 //! Modules are listed bottom-up: each imports only those above it.
 
 pub mod envelope;
+pub mod json_writer;
 pub mod query_json;
 pub mod query_stats;
 pub mod freshness;

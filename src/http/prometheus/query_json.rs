@@ -7,13 +7,11 @@ use std::io::{self, Write};
 
 use formats::number::{push_json_value, push_timestamp, push_value};
 use promql::histogram::FloatHistogram;
-use promql::labels::Labels;
 use promql::sample::SampleValue;
 use promql::value::{Sample, Series, Value};
 use promql::value_type::ValueType;
 
-/// Bytes collected before they go to the stream.
-const PIECE_BYTES: usize = 32 * 1024;
+use crate::http::prometheus::json_writer::JsonWriter;
 
 /// The number of values in a result. A result with histograms, which have many values each, always counts as large.
 pub fn values(value: &Value) -> usize {
@@ -33,23 +31,23 @@ pub fn values(value: &Value) -> usize {
 /// `"resultType":…,"result":…`, without the braces around them, so that statistics can follow. With `column_step_ms`, dense series are
 /// written as columns: `{"metric":{…},"start":1795442400,"column":[1.5,null,2]}`, one number per step.
 pub fn write_result(out: &mut dyn Write, value: &Value, column_step_ms: Option<i64>) -> io::Result<()> {
-    let mut buffer = Vec::new();
-    buffer.extend_from_slice(b"\"resultType\":\"");
-    buffer.extend_from_slice(type_name(value.value_type()).as_bytes());
-    buffer.extend_from_slice(b"\",\"result\":");
+    let mut json = JsonWriter::new(out);
+    json.raw(b"\"resultType\":\"");
+    json.raw(type_name(value.value_type()).as_bytes());
+    json.raw(b"\",\"result\":");
     match value {
-        Value::Scalar { time_ms, value } => push_point(&mut buffer, *time_ms, *value),
+        Value::Scalar { time_ms, value } => push_point(&mut json.buffer, *time_ms, *value),
         Value::String { time_ms, value } => {
-            buffer.push(b'[');
-            push_timestamp(&mut buffer, *time_ms);
-            buffer.push(b',');
-            push_text(&mut buffer, value);
-            buffer.push(b']');
+            json.raw(b"[");
+            push_timestamp(&mut json.buffer, *time_ms);
+            json.raw(b",");
+            json.text(value)?;
+            json.raw(b"]");
         }
-        Value::Vector(samples) => write_list(out, &mut buffer, samples, push_sample)?,
-        Value::Matrix(series) => write_list(out, &mut buffer, series, |out, series| push_series(out, series, column_step_ms))?,
+        Value::Vector(samples) => json.list(samples, write_sample)?,
+        Value::Matrix(series) => json.list(series, |json, series| write_series(json, series, column_step_ms))?,
     }
-    out.write_all(&buffer)
+    json.finish()
 }
 
 fn type_name(value_type: ValueType) -> &'static str {
@@ -61,74 +59,42 @@ fn type_name(value_type: ValueType) -> &'static str {
     }
 }
 
-/// Writes `[…]`, handing full pieces to the stream between items.
-pub fn write_list<T>(
-    out: &mut dyn Write,
-    buffer: &mut Vec<u8>,
-    items: impl IntoIterator<Item = T>,
-    mut push: impl FnMut(&mut Vec<u8>, T),
-) -> io::Result<()> {
-    buffer.push(b'[');
-    for (at, item) in items.into_iter().enumerate() {
-        if at > 0 {
-            buffer.push(b',');
+fn write_sample(json: &mut JsonWriter<'_>, sample: &Sample) -> io::Result<()> {
+    json.raw(b"{\"metric\":");
+    json.labels(&sample.labels)?;
+    match &sample.value {
+        SampleValue::Float(value) => {
+            json.raw(b",\"value\":");
+            push_point(&mut json.buffer, sample.time_ms, *value);
         }
-        push(buffer, item);
-        if buffer.len() >= PIECE_BYTES {
-            out.write_all(buffer)?;
-            buffer.clear();
+        SampleValue::Histogram(histogram) => {
+            json.raw(b",\"histogram\":");
+            push_histogram_point(&mut json.buffer, sample.time_ms, histogram);
         }
     }
-    buffer.push(b']');
+    json.raw(b"}");
     Ok(())
 }
 
-fn push_sample(out: &mut Vec<u8>, sample: &Sample) {
-    out.extend_from_slice(b"{\"metric\":");
-    push_labels(out, &sample.labels);
-    match &sample.value {
-        SampleValue::Float(value) => {
-            out.extend_from_slice(b",\"value\":");
-            push_point(out, sample.time_ms, *value);
-        }
-        SampleValue::Histogram(histogram) => {
-            out.extend_from_slice(b",\"histogram\":");
-            push_histogram_point(out, sample.time_ms, histogram);
-        }
-    }
-    out.push(b'}');
-}
-
-fn push_series(out: &mut Vec<u8>, series: &Series, column_step_ms: Option<i64>) {
-    out.extend_from_slice(b"{\"metric\":");
-    push_labels(out, &series.labels);
+fn write_series(json: &mut JsonWriter<'_>, series: &Series, column_step_ms: Option<i64>) -> io::Result<()> {
+    json.raw(b"{\"metric\":");
+    json.labels(&series.labels)?;
     if let Some(step_ms) = column_step_ms.filter(|step_ms| fills_column(&series.floats, *step_ms)) {
-        out.extend_from_slice(b",\"start\":");
-        push_timestamp(out, series.floats[0].0);
-        out.extend_from_slice(b",\"column\":[");
-        push_column(out, &series.floats, step_ms);
-        out.push(b']');
+        json.raw(b",\"start\":");
+        push_timestamp(&mut json.buffer, series.floats[0].0);
+        json.raw(b",\"column\":[");
+        push_column(&mut json.buffer, &series.floats, step_ms);
+        json.raw(b"]");
     } else if !series.floats.is_empty() {
-        out.extend_from_slice(b",\"values\":[");
-        for (at, (time_ms, value)) in series.floats.iter().enumerate() {
-            if at > 0 {
-                out.push(b',');
-            }
-            push_point(out, *time_ms, *value);
-        }
-        out.push(b']');
+        json.raw(b",\"values\":");
+        json.plain_list(&series.floats, |out, (time_ms, value)| push_point(out, *time_ms, *value))?;
     }
     if !series.histograms.is_empty() {
-        out.extend_from_slice(b",\"histograms\":[");
-        for (at, (time_ms, histogram)) in series.histograms.iter().enumerate() {
-            if at > 0 {
-                out.push(b',');
-            }
-            push_histogram_point(out, *time_ms, histogram);
-        }
-        out.push(b']');
+        json.raw(b",\"histograms\":");
+        json.plain_list(&series.histograms, |out, (time_ms, histogram)| push_histogram_point(out, *time_ms, histogram))?;
     }
-    out.push(b'}');
+    json.raw(b"}");
+    Ok(())
 }
 
 /// Whether a column is shorter than a list of points. For a series with two distant points it would be thousands of times longer.
@@ -194,45 +160,10 @@ fn push_histogram_point(out: &mut Vec<u8>, time_ms: i64, histogram: &FloatHistog
     out.extend_from_slice(b"}]");
 }
 
-/// `{"__name__":"up","job":"x"}`.
-pub fn push_labels(out: &mut Vec<u8>, labels: &Labels) {
-    push_pairs(out, labels.iter().map(|label| (&*label.name, &*label.value)));
-}
-
-/// The same from borrowed pairs.
-pub fn push_pairs<'a>(out: &mut Vec<u8>, pairs: impl Iterator<Item = (&'a str, &'a str)>) {
-    out.push(b'{');
-    for (at, (name, value)) in pairs.enumerate() {
-        if at > 0 {
-            out.push(b',');
-        }
-        push_pair(out, name, value);
-    }
-    out.push(b'}');
-}
-
-/// `"job":"x"`.
-pub fn push_pair(out: &mut Vec<u8>, name: &str, value: &str) {
-    push_text(out, name);
-    out.push(b':');
-    push_text(out, value);
-}
-
-/// Writes a JSON string. Almost no label needs escaping, which one pass over the bytes detects.
-pub fn push_text(out: &mut Vec<u8>, text: &str) {
-    if text.bytes().all(|byte| byte >= 0x20 && byte != b'"' && byte != b'\\') {
-        out.push(b'"');
-        out.extend_from_slice(text.as_bytes());
-        out.push(b'"');
-    } else {
-        // Writing text to a Vec cannot fail.
-        let _ = serde_json::to_writer(out, text);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use promql::labels::Labels;
 
     fn written(value: &Value) -> String {
         written_as(value, None)
@@ -283,6 +214,31 @@ mod tests {
             written_as(&Value::Matrix(vec![series]), Some(1_000)),
             r#"{"resultType":"matrix","result":[{"metric":{},"values":[[0,"1"],[10000,"2"]]}]}"#
         );
+    }
+
+    #[test]
+    fn one_large_series_flows_in_pieces() {
+        struct Pieces(Vec<u8>);
+        impl Write for Pieces {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                assert!(bytes.len() < 256 << 10, "{} bytes at once", bytes.len());
+                self.0.write(bytes)
+            }
+
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let long = "\u{1}é€".repeat(100_000);
+        let labels = (0..2_000).map(|at| (format!("short{at}"), "x".repeat(200))).chain([("long".to_owned(), long.clone())]);
+        let histogram = FloatHistogram::default();
+        let histograms = (0..20_000).map(|at| (at, histogram.clone().into())).collect();
+        let series = Series { labels: Labels::from_pairs(labels), floats: vec![(1, 1.0); 50_000], histograms };
+        let mut out = Pieces(b"{".to_vec());
+        write_result(&mut out, &Value::Matrix(vec![series]), None).expect("in memory");
+        out.0.push(b'}');
+        let json: serde_json::Value = serde_json::from_slice(&out.0).expect("JSON");
+        assert!(json["result"][0]["metric"]["long"] == long.as_str());
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::small;
+use crate::http::prometheus::envelope::{Remarks, small, success, write_array};
 use crate::http::request;
 use crate::query::label_queries::Scope;
 use crate::query::top_series::HeadTotals;
@@ -42,27 +42,29 @@ pub async fn tsdb(State(app): State<Arc<App>>, read: Read, params: Params) -> Re
     let top = app.queries.top_series(scope, &read.admitted, limit, focus).await?;
     let head = HeadTotals::collect(&app.node);
     let (oldest_ms, newest_ms) = head.range_ms.unwrap_or((i64::MAX, i64::MIN));
-    let mut answer = json!({
-        "headStats": {
-            "numSeries": top.series,
-            "numLabelPairs": top.label_pairs,
-            "chunkCount": head.pieces,
-            "minTime": oldest_ms,
-            "maxTime": newest_ms,
-        },
-        "seriesCountByMetricName": list(&top.series_by_metric),
-        "labelValueCountByLabelName": list(&top.values_by_label),
-        "memoryInBytesByLabelName": list(&top.bytes_by_label),
-        "seriesCountByLabelValuePair": list(&top.series_by_pair),
+    let head_stats = json!({
+        "numSeries": top.series,
+        "numLabelPairs": top.label_pairs,
+        "chunkCount": head.pieces,
+        "minTime": oldest_ms,
+        "maxTime": newest_ms,
     });
-    if is_focused {
-        answer["seriesCountByFocusLabelValue"] = list(&top.series_by_focus_value);
-    }
-    Ok(small(&answer))
-}
-
-fn list(entries: &[(String, u64)]) -> Value {
-    entries.iter().map(|(name, value)| json!({"name": name, "value": value})).collect()
+    let mut lists = vec![
+        ("seriesCountByMetricName", top.series_by_metric),
+        ("labelValueCountByLabelName", top.values_by_label),
+        ("memoryInBytesByLabelName", top.bytes_by_label),
+        ("seriesCountByLabelValuePair", top.series_by_pair),
+    ];
+    lists.extend(is_focused.then_some(("seriesCountByFocusLabelValue", top.series_by_focus_value)));
+    success(read, Remarks::default(), lists.len() * limit, move |out| {
+        write!(out, r#"{{"headStats":{head_stats}"#)?;
+        for (field, entries) in &lists {
+            write!(out, r#","{field}":"#)?;
+            write_array(out, entries.iter().map(|(name, value)| json!({"name": name, "value": value})))?;
+        }
+        out.write_all(b"}")
+    })
+    .await
 }
 
 fn limit(params: &Params) -> Result<usize, Failure> {
