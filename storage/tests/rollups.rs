@@ -709,6 +709,11 @@ fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
     assert!(read(&world, 199, 202).unwrap() == expected(&[199, 200, 201, 202]));
     assert!(peak_of(|| assert_eq!(world.maintain(FIRST_DAY + 3), 1)) < PEAK_MAX, "the rollup");
     assert!(read(&world, 1, 600).unwrap() == expected(&[300, 600]));
+
+    let mut world = World::new();
+    (0..6).for_each(|batch| write(&mut world, &mut (1..=100).map(|at| batch * 100 + at)));
+    assert!(peak_of(|| world.seal()) < PEAK_MAX, "a seal");
+    assert!(read(&world, 31, 34).unwrap() == expected(&[31, 32, 33, 34]));
 }
 
 /// Decoded, the samples of this day take 69 MB.

@@ -82,25 +82,30 @@ impl EncodedSamples {
     }
 
     /// Decodes the samples, and calls `take` with some megabytes of them at a time.
-    pub fn in_batches(&self, mut take: impl FnMut(&[HistogramSample])) -> Result<()> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        for sample in self.iter() {
-            let sample = sample?;
-            bytes += sample.1.memory_bytes();
-            batch.push(sample);
-            if bytes >= BATCH_BYTES {
-                take(&std::mem::take(&mut batch));
-                bytes = 0;
-            }
-        }
-        if !batch.is_empty() {
-            take(&batch);
-        }
-        Ok(())
+    pub fn in_batches(&self, take: impl FnMut(&[HistogramSample])) -> Result<()> {
+        in_batches(self.iter(), take)
     }
 
     /// Appends the samples, which must be in the order of time, to `out` as new chunks.
     pub fn encode(&self, encoder: &mut Encoder, base_ms: i64, out: &mut Vec<u8>) -> Result<()> {
         self.in_batches(|batch| chunk::encode(encoder, base_ms, batch, out))
     }
+}
+
+/// Calls `take` with some megabytes of `samples` at a time.
+pub(crate) fn in_batches(samples: impl Iterator<Item = Result<HistogramSample>>, mut take: impl FnMut(&[HistogramSample])) -> Result<()> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for sample in samples {
+        let sample = sample?;
+        bytes += sample.1.memory_bytes();
+        batch.push(sample);
+        if bytes >= BATCH_BYTES {
+            take(&std::mem::take(&mut batch));
+            bytes = 0;
+        }
+    }
+    if !batch.is_empty() {
+        take(&batch);
+    }
+    Ok(())
 }

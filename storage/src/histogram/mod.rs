@@ -19,7 +19,7 @@ mod encoded_samples;
 #[cfg(test)]
 pub(crate) mod samples;
 
-pub(crate) use encoded_samples::EncodedSamples;
+pub(crate) use encoded_samples::{EncodedSamples, in_batches};
 pub use validate::HistogramProblem;
 
 use xxhash_rust::xxh3::xxh3_64;

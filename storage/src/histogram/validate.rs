@@ -63,6 +63,12 @@ pub(super) fn validate(histogram: &Histogram) -> Result<(), HistogramProblem> {
     };
     check_spans("positive", &histogram.positive_spans, positives)?;
     check_spans("negative", &histogram.negative_spans, negatives)?;
+    if positives + negatives > BUCKETS_MAX {
+        return Err(HistogramProblem::Spans {
+            side: "negative",
+            detail: format!("more than {BUCKETS_MAX} buckets with the positive side"),
+        });
+    }
     check_counts(histogram)
 }
 
@@ -178,6 +184,16 @@ mod tests {
         match &mut histogram.counts {
             Counts::Integer { count, positive, .. } => (count, positive),
             Counts::Float { .. } => panic!("not an integer histogram"),
+        }
+    }
+
+    #[test]
+    fn what_is_valid_can_be_decoded_again() {
+        for length in [BUCKETS_MAX / 2, BUCKETS_MAX / 2 + 1] {
+            let spans = vec![Span { offset: 0, length: length as u32 }];
+            let counts = Counts::Integer { count: 0, zero_count: 0, positive: vec![0; length], negative: vec![0; length] };
+            let histogram = Histogram { sum: 0.0, counts, positive_spans: spans.clone(), negative_spans: spans, ..Histogram::stale() };
+            assert_eq!(histogram.validate().is_ok(), Histogram::decode(&histogram.encoded()).is_ok(), "{length} a side");
         }
     }
 

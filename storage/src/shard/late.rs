@@ -57,7 +57,13 @@ impl ShardState {
             let (start_ms, end_ms) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
             for samples in bucket.chunk_by(|left, right| left.2 == right.2) {
                 let series = samples[0].2;
-                reader.read(series, start_ms, end_ms, &mut timestamps, &mut values)?;
+                reader.read_at(
+                    series,
+                    (start_ms, end_ms),
+                    samples.iter().map(|sample| sample.3).collect(),
+                    &mut timestamps,
+                    &mut values,
+                )?;
                 let value = |time: i64| timestamps.binary_search(&time).ok().map(|at| values[at].to_bits());
                 sealed.extend(samples.iter().map(|&(_, _, _, time)| ((series, time), value(time))));
             }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
-use crate::histogram::{self, EncodedSamples, Histogram, chunk::HistogramSample};
+use crate::histogram::{self, EncodedSamples, Histogram};
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
@@ -79,6 +79,8 @@ pub struct Reader {
     sealed_histograms: EncodedSamples,
     histograms: Vec<(u32, Histogram)>,
     rolled: Option<RolledSamples>,
+    /// See [`Self::read_at`].
+    wanted_times: Option<Vec<i64>>,
 }
 
 /// Where a table's chunks come from.
@@ -92,8 +94,20 @@ impl Reader {
     /// With `skips_damage`, what cannot be read is left out.
     pub(crate) fn new(state: Arc<ShardState>, skips_damage: bool) -> Self {
         let tables = state.tables.list();
-        let (head, found, sealed_histograms, histograms) = Default::default();
-        Self { state, skips_damage, tables, range: None, sources: Vec::new(), head, found, sealed_histograms, histograms, rolled: None }
+        let (head, found, sealed_histograms, histograms, rolled, wanted_times) = Default::default();
+        Self {
+            state,
+            skips_damage,
+            tables,
+            range: None,
+            sources: Vec::new(),
+            head,
+            found,
+            sealed_histograms,
+            histograms,
+            rolled,
+            wanted_times,
+        }
     }
 
     /// For [`Self::read_beside`].
@@ -177,6 +191,22 @@ impl Reader {
         self.state.noting(read)
     }
 
+    /// As [`Self::read`], but only the samples at the `wanted` times, which are sorted, are sure to be there and right. Other histograms
+    /// are not decoded: each can take milliseconds.
+    pub(super) fn read_at(
+        &mut self,
+        series: SeriesId,
+        (start_ms, end_ms): (i64, i64),
+        wanted: Vec<i64>,
+        timestamps: &mut Vec<i64>,
+        values: &mut Vec<f64>,
+    ) -> Result<()> {
+        self.wanted_times = Some(wanted);
+        let read = self.read(series, start_ms, end_ms, timestamps, values);
+        self.wanted_times = None;
+        read
+    }
+
     fn merge_all(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         timestamps.clear();
         values.clear();
@@ -230,8 +260,9 @@ impl Reader {
 
     /// Decodes the head's histograms; `values` are those that came from the head.
     fn take_from_head(&mut self, values: &mut [f64]) -> Result<()> {
-        for value in values {
-            if let Some(place) = histogram::place_of_mark(*value) {
+        for (time_ms, value) in self.head.timestamps.iter().zip(values) {
+            let is_wanted = || self.wanted_times.as_ref().is_none_or(|wanted| wanted.binary_search(time_ms).is_ok());
+            if let Some(place) = histogram::place_of_mark(*value).filter(|_| is_wanted()) {
                 *value = self.found.add(Histogram::decode(&self.head.histograms[place])?)?;
             }
         }
@@ -295,6 +326,9 @@ impl Reader {
                         skip_damage(table.read_one_histograms(rocks, metric, series, range, histograms))?;
                     }
                 }
+            }
+            if let Some(wanted) = &self.wanted_times {
+                histograms.rows.retain(|row| wanted.binary_search(&row.time_ms).is_ok());
             }
             rise &= histograms.rows.is_empty() && rises(&timestamps[from.saturating_sub(1)..timestamps.len().min(from + 1)]);
             self.found.check_room(timestamps.len())?;
@@ -365,25 +399,6 @@ pub(crate) fn merge(timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         timestamps.push(time);
         values.push(value);
     }
-}
-
-/// Splits merged samples into floats, which stay, and histograms, which are decoded.
-pub(crate) fn split(samples: &mut HeadSamples) -> Result<Vec<HistogramSample>> {
-    let mut histograms = Vec::new();
-    let mut kept = 0;
-    for at in 0..samples.values.len() {
-        let (time, value) = (samples.timestamps[at], samples.values[at]);
-        match histogram::place_of_mark(value).and_then(|place| samples.histograms.get(place)) {
-            Some(encoded) => histograms.push((time, Histogram::decode(encoded)?)),
-            None => {
-                (samples.timestamps[kept], samples.values[kept]) = (time, value);
-                kept += 1;
-            }
-        }
-    }
-    samples.timestamps.truncate(kept);
-    samples.values.truncate(kept);
-    Ok(histograms)
 }
 
 /// The chunks of one kind in a table.

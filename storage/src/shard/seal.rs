@@ -18,8 +18,9 @@ use std::sync::Arc;
 use crate::chunk::{Encoder, Hint};
 use crate::fault::{Result, StorageError};
 use crate::head::{FrozenHead, HeadSamples};
+use crate::histogram::{self, Histogram};
 use crate::index::MetricId;
-use crate::shard::reader::{merge, split};
+use crate::shard::reader::merge;
 use crate::shard::seal_numbers::SealNumbers;
 use crate::shard::series::SeriesImage;
 use crate::shard::state::{Sealing, ShardState};
@@ -133,14 +134,16 @@ impl Frozen {
             head.read(series, &tombstones.of_series(series), &mut samples);
             merge(&mut samples.timestamps, &mut samples.values);
             if !samples.histograms.is_empty() {
-                let histograms = split(&mut samples)?;
-                let metric = metrics[series as usize];
-                for (bucket, part) in by_bucket(&histograms, |sample| sample.0) {
-                    if !self.state.db.is_expired(bucket) {
-                        let writer = writers.entry(bucket).or_insert_with(|| TableWriter::new(self.table_key(bucket)));
-                        writer.push_histograms(encoder, metric, series, part);
+                let (histograms, metric) = (take_histograms(&mut samples), metrics[series as usize]);
+                let decoded = histograms.iter().map(|&(time, place)| Ok((time, Histogram::decode(&samples.histograms[place])?)));
+                histogram::in_batches(decoded, |batch| {
+                    for (bucket, part) in by_bucket(batch, |sample| sample.0) {
+                        if !self.state.db.is_expired(bucket) {
+                            let writer = writers.entry(bucket).or_insert_with(|| TableWriter::new(self.table_key(bucket)));
+                            writer.push_histograms(encoder, metric, series, part);
+                        }
                     }
-                }
+                })?;
             }
             let HeadSamples { timestamps, values, .. } = &samples;
             let mut from = 0;
@@ -232,4 +235,22 @@ fn by_bucket<T>(samples: &[T], time: impl Fn(&T) -> i64) -> impl Iterator<Item =
         rest = later;
         Some((bucket, part))
     })
+}
+
+/// Leaves only the floats in the columns. Returns the time of each histogram, and its position in `samples.histograms`.
+fn take_histograms(samples: &mut HeadSamples) -> Vec<(i64, usize)> {
+    let (mut histograms, mut kept) = (Vec::new(), 0);
+    for at in 0..samples.values.len() {
+        let (time, value) = (samples.timestamps[at], samples.values[at]);
+        match histogram::place_of_mark(value).filter(|place| *place < samples.histograms.len()) {
+            Some(place) => histograms.push((time, place)),
+            None => {
+                (samples.timestamps[kept], samples.values[kept]) = (time, value);
+                kept += 1;
+            }
+        }
+    }
+    samples.timestamps.truncate(kept);
+    samples.values.truncate(kept);
+    histograms
 }
