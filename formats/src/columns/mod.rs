@@ -119,6 +119,7 @@ impl SampleColumns {
             + self.staged.capacity() * size_of::<StagedHistogram>()
             + self.histogram_bytes.capacity()
             + self.symbols.capacity() * 8
+            + self.references.capacity() * 4
     }
 
     /// Bytes of the request that is staged.
@@ -128,6 +129,8 @@ impl SampleColumns {
             + self.timestamps.len() * 16
             + self.histogram_bytes.len()
             + self.side_bytes
+            + self.symbols.len() * 8
+            + self.references.len() * 4
     }
 
     /// Whether a request of `body_bytes` may stage another exemplar. A decoder whose format shares one string among many series checks this

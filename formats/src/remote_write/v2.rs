@@ -80,6 +80,7 @@ fn find_symbols(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeEr
                 let start = request.at() as u32;
                 request.bytes()?;
                 columns.symbols.push((start, request.at() as u32));
+                check_decoded_bytes(columns.symbols.len() * 8)?;
             }
             other => request.skip(other)?,
         }
@@ -308,6 +309,7 @@ fn parse_references(mut packed: Cursor, columns: &mut SampleColumns) -> Result<(
     while !packed.is_empty() {
         let reference = reference(&mut packed)?;
         columns.references.push(reference);
+        check_decoded_bytes(columns.references.len() * 4)?;
     }
     Ok(())
 }
