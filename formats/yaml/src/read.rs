@@ -12,7 +12,7 @@ use super::node::{Key, Kind, Node};
 
 /// Limit on the size of the input.
 const TEXT_BYTES_MAX: usize = 64 << 20;
-/// How deep lists and maps may be nested.
+/// How deep lists and maps may be nested, aliases counted in full: whoever reads the tree recurses.
 const DEPTH_MAX: usize = 64;
 /// Limit on the values of a document. An alias counts each time it is used, so that a few lines cannot expand to billions.
 const NODES_MAX: usize = 2_000_000;
@@ -84,13 +84,15 @@ struct Open {
     /// How many nodes there were before it.
     nodes_before: usize,
     values: Vec<Node>,
+    /// The most lists and maps that one of the values has inside each other.
+    height: usize,
 }
 
 #[derive(Default)]
 struct Builder {
     open: Vec<Open>,
-    /// Anchors by name, each with the number of nodes that it expands to.
-    anchors: HashMap<String, (Node, usize)>,
+    /// Anchors by name, each with the number of nodes that it expands to, and its height.
+    anchors: HashMap<String, (Node, usize, usize)>,
     root: Option<Node>,
     nodes: usize,
     nodes_max: usize,
@@ -105,18 +107,19 @@ impl Builder {
                 let text = if self.has_stand_ins { restored(&text, style) } else { text };
                 let kind = scalar(&text, style == Style::Plain, &tag).map_err(|message| YamlError::new(position, message))?;
                 self.count(1 + text.len() / BYTES_PER_NODE, position)?;
-                self.add(Node { position, kind }, anchor, nodes_before);
+                self.add(Node { position, kind }, anchor, nodes_before, 0);
             }
             Event::Alias(anchor) => {
-                let Some((node, nodes)) = self.anchors.get(&anchor) else {
+                let Some((node, nodes, height)) = self.anchors.get(&anchor) else {
                     return Err(YamlError::new(
                         position,
                         format!("no complete value has the anchor &{anchor} before this alias; a value cannot hold itself"),
                     ));
                 };
-                let (node, nodes) = (Node { position, kind: node.kind.clone() }, *nodes);
+                let (node, nodes, height) = (Node { position, kind: node.kind.clone() }, *nodes, *height);
+                self.check_depth(height, position)?;
                 self.count(nodes, position)?;
-                self.add(node, String::new(), nodes_before);
+                self.add(node, String::new(), nodes_before, height);
             }
             Event::ListStart { anchor } => self.begin(position, false, anchor)?,
             Event::MapStart { anchor } => self.begin(position, true, anchor)?,
@@ -132,28 +135,34 @@ impl Builder {
         if self.nodes > self.nodes_max { Err(YamlError::new(position, message())) } else { Ok(()) }
     }
 
+    fn check_depth(&self, height: usize, position: Position) -> Result<(), YamlError> {
+        let message = || format!("more than {DEPTH_MAX} lists and maps inside each other");
+        if self.open.len() + height > DEPTH_MAX { Err(YamlError::new(position, message())) } else { Ok(()) }
+    }
+
     fn begin(&mut self, position: Position, is_map: bool, anchor: String) -> Result<(), YamlError> {
-        if self.open.len() >= DEPTH_MAX {
-            return Err(YamlError::new(position, format!("more than {DEPTH_MAX} lists and maps inside each other")));
-        }
+        self.check_depth(1, position)?;
         let nodes_before = self.nodes;
-        self.open.push(Open { position, is_map, anchor, nodes_before, values: Vec::new() });
+        self.open.push(Open { position, is_map, anchor, nodes_before, values: Vec::new(), height: 0 });
         self.count(1, position)
     }
 
     fn end(&mut self) -> Result<(), YamlError> {
         let Some(open) = self.open.pop() else { return Ok(()) };
         let kind = if open.is_map { map(open.values)? } else { Kind::List(open.values.into()) };
-        self.add(Node { position: open.position, kind }, open.anchor, open.nodes_before);
+        self.add(Node { position: open.position, kind }, open.anchor, open.nodes_before, open.height + 1);
         Ok(())
     }
 
-    fn add(&mut self, node: Node, anchor: String, nodes_before: usize) {
+    fn add(&mut self, node: Node, anchor: String, nodes_before: usize, height: usize) {
         if !anchor.is_empty() {
-            self.anchors.insert(anchor, (node.clone(), self.nodes - nodes_before));
+            self.anchors.insert(anchor, (node.clone(), self.nodes - nodes_before, height));
         }
         match self.open.last_mut() {
-            Some(open) => open.values.push(node),
+            Some(open) => {
+                open.values.push(node);
+                open.height = open.height.max(height);
+            }
             None => self.root = Some(node),
         }
     }

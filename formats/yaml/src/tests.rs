@@ -96,6 +96,8 @@ fn a_short_text_cannot_stand_for_a_huge_tree() {
     let long = format!("a: &a {}\nb: [{}]", "x".repeat(1 << 20), vec!["*a"; 1000].join(", "));
     assert!(refusal(&long).contains("aliases counted in full"));
     assert!(refusal(&"[".repeat(100)).contains("inside each other"));
+    let wrapped = |levels: usize| (1..levels).fold("- &a0 []".to_owned(), |text, level| format!("{text}\n- &a{level} [*a{}]", level - 1));
+    assert!(parse(&wrapped(63)).is_ok() && refusal(&wrapped(64)).contains("inside each other"));
 }
 
 #[derive(Debug, PartialEq, Deserialize)]
