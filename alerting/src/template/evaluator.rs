@@ -211,7 +211,7 @@ impl<'a> Evaluator<'a> {
     fn commands(&self, scope: &mut Scope<'a>, pipeline: &'a Pipeline, dot: &Value) -> Outcome<Value> {
         let mut value = None;
         for command in &pipeline.commands {
-            self.work.spend(1).map_err(|why| failure(scope, command.place, why))?;
+            self.work.spend(1 + command.arguments.len() / 4).map_err(|why| failure(scope, command.place, why))?;
             value = Some(self.command(scope, command, dot, value)?);
         }
         Ok(value.unwrap_or_default())
@@ -294,10 +294,11 @@ impl<'a> Evaluator<'a> {
         self.counted(function(&call).map_err(|why| format!("error calling {name}: {why}"))?)
     }
 
-    /// A field shares its text; a method with arguments, and `String`, make a new one.
+    /// A field shares its value; a method with arguments, and these without, make a new one.
     fn field(&self, owner: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
-        let value = field(owner, name, arguments)?;
-        if arguments.is_empty() && name != "String" { Ok(value) } else { self.counted(value) }
+        let value = field(owner, name, arguments, self.work)?;
+        let is_new = !arguments.is_empty() || matches!(name, "String" | "Firing" | "Resolved" | "SortedPairs" | "Names" | "Values");
+        if is_new { self.counted(value) } else { Ok(value) }
     }
 
     /// Checks a value that was just made against the limits, and charges it.
@@ -309,7 +310,7 @@ impl<'a> Evaluator<'a> {
         if length > self.work.limits().output_bytes_max {
             return Err(self.work.too_long());
         }
-        self.work.spend(length / 64)?;
+        self.work.spend(value.own_bytes() / 64)?;
         Ok(value)
     }
 

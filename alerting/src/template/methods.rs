@@ -1,5 +1,6 @@
 //! Evaluates `.name`: a method if the value has one of that name, otherwise a field or key.
 
+use super::context::Work;
 use super::functions::{integer, texts, wrong_type};
 use super::print;
 use super::time::Time;
@@ -9,7 +10,7 @@ use crate::zone::Zone;
 const RFC_3339: &str = "2006-01-02T15:04:05.999999999Z07:00";
 
 /// `value.name` with arguments, which only methods take.
-pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
+pub fn field(value: &Value, name: &str, arguments: &[Value], work: &Work) -> Result<Value, String> {
     let method = match value {
         Value::LabelSet(set) if name == "String" => Some(print::pairs(&set.sorted_pairs()).into()),
         Value::Pairs(pairs) if name == "String" => Some(print::pairs(pairs).into()),
@@ -20,7 +21,7 @@ pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, St
             "Resolved" => Some(Value::Alerts(alerts.iter().filter(|alert| !alert.firing).cloned().collect())),
             _ => None,
         },
-        Value::List(_) if name == "Join" => Some(join(value, arguments)?),
+        Value::List(_) if name == "Join" => Some(join(value, arguments, work)?),
         Value::Time(time) => time_method(time, name, arguments)?,
         Value::Named(named) if name == "String" => Some(named.name.into()),
         Value::Zone(zone) if name == "String" => Some(zone.name().into()),
@@ -82,10 +83,14 @@ fn pair_list(pairs: &[Pair], name: &str) -> Option<Value> {
     }
 }
 
-fn join(list: &Value, arguments: &[Value]) -> Result<Value, String> {
+fn join(list: &Value, arguments: &[Value], work: &Work) -> Result<Value, String> {
     let [separator] = arguments else { return Err(format!("wrong number of args for Join: want 1 got {}", arguments.len())) };
     let separator = separator.as_text().ok_or_else(|| wrong_type("string", separator))?;
-    Ok(texts(list)?.join(&**separator).into())
+    let texts = texts(list)?;
+    if texts.iter().map(|text| text.len() + separator.len()).sum::<usize>() > work.limits().output_bytes_max + separator.len() {
+        return Err(work.too_long());
+    }
+    Ok(texts.join(&**separator).into())
 }
 
 fn exactly<'a, const N: usize>(method: &str, arguments: &'a [Value]) -> Result<&'a [Value; N], String> {

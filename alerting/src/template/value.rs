@@ -1,6 +1,6 @@
 //! The values of templates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use promql::labels::Labels;
@@ -78,6 +78,19 @@ impl Map {
 }
 
 impl Value {
+    /// The memory of a text, or of the slots of a list or map; what is in them is shared.
+    pub(super) fn own_bytes(&self) -> usize {
+        match self {
+            Value::Text(text) | Value::Safe(_, text) => text.len(),
+            Value::List(list) => size_of_val(list.elements()),
+            Value::Map(map) => map.entries().len() * 2 * size_of::<(Arc<str>, Value)>(),
+            Value::TextMap(set) | Value::LabelSet(set) => size_of_val(set.pairs()),
+            Value::Pairs(pairs) => size_of_val(&**pairs),
+            Value::Alerts(alerts) => size_of_val(&**alerts),
+            _ => 0,
+        }
+    }
+
     /// The nesting depth of lists and maps. (Records are created by Tern, not by templates.)
     pub(super) fn depth(&self) -> u32 {
         match self {
@@ -242,7 +255,8 @@ impl TemplateLabels {
 
     /// The set without some names.
     pub fn without(&self, names: &[&str]) -> TemplateLabels {
-        TemplateLabels(self.0.iter().filter(|pair| !names.contains(&&*pair.name)).cloned().collect())
+        let names: BTreeSet<&str> = names.iter().copied().collect();
+        TemplateLabels(self.0.iter().filter(|pair| !names.contains(&*pair.name)).cloned().collect())
     }
 }
 

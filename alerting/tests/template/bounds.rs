@@ -25,6 +25,12 @@ fn what_would_not_end_is_ended() {
 }
 
 #[test]
+fn arguments_are_charged() {
+    let error = expand_rule(&format!("{{{{ range 2000 }}}}{{{{ $x := args {} }}}}{{{{ end }}}}", "1 ".repeat(2000))).unwrap_err();
+    assert!(error.contains("steps"), "{error}");
+}
+
+#[test]
 fn deep_nesting_fits_the_stack() {
     let parentheses = |depth| format!("{{{{ {}1{} }}}}", "(".repeat(depth), ")".repeat(depth));
     assert_eq!(expand_rule(&parentheses(49)).unwrap(), "1");
