@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
+use alerting::rules::NOTIFY_LABEL;
 use bytes::Bytes;
 use formats::time_text::rfc3339;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
@@ -12,7 +13,6 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::queue::{Queue, Queued};
-use crate::rules::native_rule::NOTIFY_LABEL;
 use crate::self_metrics::{Counter, DurationHistogram};
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use alerting::manager::alert::PostedAlert;
+use alerting::rules::NOTIFY_LABEL;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use scraping::alertmanagers::alertmanager_urls;
@@ -15,7 +16,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::alertmanager::{Alertmanager, queued};
 use super::queue::{Queue, Queued};
-use crate::rules::native_rule::NOTIFY_LABEL;
 use crate::scrape::{Discoverer, Provider, providers};
 use crate::web_client::WebClient;
 

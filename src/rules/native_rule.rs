@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use alerting::rules::{GroupDefinition, RuleDefinition, RuleKind, Texts};
+use alerting::rules::{GroupDefinition, NOTIFY_LABEL, RuleDefinition, RuleKind, Texts};
 use formats::time_text::parse_duration;
 use promql::ast::Expr;
 use promql::function_signatures::Function;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The label that names an alert's destination: a receiver, a webhook URL or an email address.
-pub const NOTIFY_LABEL: &str = "__notify__";
 /// The namespace under which these rules are listed.
 pub const NAMESPACE: &str = "alerts";
 /// Shorter than Prometheus' default, so that a first alert fires quickly.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use alerting::rules::NOTIFY_LABEL;
 use bytes::Bytes;
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
@@ -17,7 +18,6 @@ use storage::batch::ConflictPolicy;
 use storage::chunk::STALE_MARKER_BITS;
 use storage::histogram::{Counts, ResetHint, Span as DiskSpan};
 
-use super::native_rule::NOTIFY_LABEL;
 use crate::coordination::batcher::Batcher;
 use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Origins, Protocol};

@@ -11,9 +11,7 @@ const GROUP_WAIT_MS: i64 = 30_000;
 const GROUP_INTERVAL_MS: i64 = 300_000;
 const REPEAT_INTERVAL_MS: i64 = 4 * 3_600_000;
 
-/// An alert with this label goes to the receiver that it names, bypassing the routing tree. Rules of the native API set it. It is never
-/// displayed.
-pub const NOTIFY_LABEL: &str = "__notify__";
+pub use crate::rules::NOTIFY_LABEL;
 
 /// A node of the tree, with its inherited settings.
 #[derive(Clone, Debug)]

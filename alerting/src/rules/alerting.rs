@@ -16,6 +16,9 @@ use crate::template::{Context, Record, Template, TemplateLabels, Value};
 
 /// The label that holds an alert's name.
 pub const ALERT_NAME: &str = "alertname";
+/// An alert with this label goes to the receiver, webhook URL or email address that it names, bypassing the routing tree. Only a rule's
+/// own labels can set it. It is never displayed.
+pub const NOTIFY_LABEL: &str = "__notify__";
 /// The series with the state of every alert.
 const STATE_SERIES: &str = "ALERTS";
 /// The series that records when each alert became active, in Unix seconds.
@@ -165,6 +168,8 @@ fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut Scale
         };
         let mut labels = LabelsBuilder::from_labels(&sample.labels);
         labels.remove(METRIC_NAME);
+        // Otherwise whoever writes a series could choose an address for the server to call.
+        labels.remove(NOTIFY_LABEL);
         for (name, template) in &rule.labels {
             labels.set(name.clone(), expanded(name, template)?);
         }

@@ -43,7 +43,7 @@ mod reload;
 mod view;
 pub mod testing;
 
-pub use alerting::ALERT_NAME;
+pub use alerting::{ALERT_NAME, NOTIFY_LABEL};
 pub use definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
 pub use file::{NameScheme, ReadOptions, RuleFile, read_file, read_group, read_usable};
 pub use group::{Group, GroupDefaults, Rule};

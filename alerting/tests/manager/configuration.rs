@@ -134,6 +134,7 @@ fn refusals_beyond_the_files_have_the_words_of_alertmanager() {
 fn addresses_are_receivers_without_any_file() {
     let mut config = Config::parse("none", WITHOUT_FILE).unwrap();
     config.add_direct("http://a.test/{{ x").unwrap();
+    assert_eq!(config.template_errors(&default_templates([]).unwrap()), [""; 0], "an address is no template");
     let name = config.add_direct("http://a.test/secret").unwrap();
     assert_eq!(config.add_direct("http://a.test/secret").unwrap(), name);
     assert!(name.starts_with("http://a.test/") && !name.contains("secret"), "{name}");

@@ -54,6 +54,15 @@ const UP: [(&str, Option<f64>); 1] = [("a", Some(20.0))];
 const DOWN: [(&str, Option<f64>); 1] = [("a", Some(5.0))];
 
 #[test]
+fn only_a_rule_chooses_whom_its_alerts_notify() {
+    for (labels, expected) in [("{}", None), ("{__notify__: ops}", Some("ops"))] {
+        let mut course = Course::new(&format!("rules: [{{alert: A, expr: probe > 10, labels: {labels}}}]"));
+        course.world.write(&Labels::from_pairs([("__name__", "probe"), ("__notify__", "http://inner.test/")]), 20.0);
+        assert_eq!(course.step(&[])[0].labels.get("__notify__").map(String::as_str), expected);
+    }
+}
+
+#[test]
 fn a_for_below_the_interval_fires_at_the_second_evaluation() {
     let mut course = Course::new("rules: [{alert: A, expr: probe > 10, for: 1s}]");
     assert_eq!(course.step(&UP), []);

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use alerting::rules::NOTIFY_LABEL;
 use serde_json::Value;
 
 use crate::http::App;
 use crate::http::failure::{Failure, Kind};
 use crate::rules::GroupView;
 use crate::rules::catalog::RuleGroup;
-use crate::rules::native_rule::{NOTIFY_LABEL, shown_address};
+use crate::rules::native_rule::shown_address;
 
 /// All groups with their states.
 pub async fn groups(app: &App) -> Result<Vec<GroupView>, Failure> {

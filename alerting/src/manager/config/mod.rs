@@ -103,6 +103,8 @@ impl Config {
             return Ok(name);
         }
         let (list, field) = if address.contains("://") { ("webhook_configs", "url") } else { ("email_configs", "to") };
+        // These fields are templates, and an address may be made of a series' labels.
+        let address = address.replace("{{", r#"{{ "{{" }}"#);
         // JSON is YAML, and escapes any character in the address.
         let text = serde_json::json!({"name": name, list: [{"send_resolved": true, field: address}]}).to_string();
         let receiver = load(&text).and_then(|documents| Receiver::read(&documents.first, &self.global, &mut UnknownFields::rejected()));
