@@ -3,8 +3,9 @@
 //! Peers keep their streams open for ever, so a graceful shutdown of the server would never come to an end, and tonic's
 //! connections outlive the server that accepted them. Each connection therefore watches the node's closing itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -22,7 +23,7 @@ use tonic::transport::server::Connected;
 use crate::rate_limited_log::RateLimitedLog;
 use crate::types::NodeId;
 
-/// TLS handshakes under way at once; further connections wait.
+/// TLS handshakes under way at once; see [`Handshakes`].
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -43,6 +44,26 @@ enum Transport {
 #[derive(Clone, Debug)]
 pub struct PeerCertificate(pub Option<Arc<BTreeSet<NodeId>>>);
 
+/// The handshakes under way, the oldest first. If further connections had to wait, strangers who send nothing could lock the other nodes
+/// out. So the oldest handshake of the address with the most is ended.
+#[derive(Default)]
+struct Handshakes(Vec<(IpAddr, CancellationToken)>);
+
+impl Handshakes {
+    /// The token is cancelled if the handshake must end. Its owner cancels it when the handshake is over.
+    fn begin(&mut self, address: IpAddr) -> CancellationToken {
+        self.0.retain(|(_, end)| !end.is_cancelled());
+        if self.0.len() >= HANDSHAKES_MAX {
+            let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
+            self.0.iter().for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
+            self.0.iter().rev().max_by_key(|(address, _)| counts[address]).inspect(|(_, end)| end.cancel());
+        }
+        let end = CancellationToken::new();
+        self.0.push((address, end.clone()));
+        end
+    }
+}
+
 /// The connections of a listener, with `TCP_NODELAY`, at most `connections_max` at a time. Further ones are closed at once.
 pub fn connections(
     listener: TcpListener,
@@ -52,16 +73,22 @@ pub fn connections(
 ) -> impl Stream<Item = io::Result<Connection>> {
     let complaints = Arc::new(RateLimitedLog::default());
     let places = Arc::new(Semaphore::new(connections_max));
+    let mut handshakes = Handshakes::default();
     let opened = TcpListenerStream::new(listener).map(move |stream| {
+        let peer = stream.as_ref().ok().filter(|_| tls.is_some()).and_then(|stream| stream.peer_addr().ok());
+        let end = peer.map(|peer| handshakes.begin(peer.ip())).unwrap_or_default();
         let (tls, closing, complaints, places) = (tls.clone(), closing.clone(), Arc::clone(&complaints), Arc::clone(&places));
         async move {
             // A client without a certificate takes no slot, or strangers could lock the other nodes out.
-            let (stream, certificate) = open(stream?, tls.as_deref(), &complaints).await?;
+            let _over = end.drop_guard_ref();
+            let opened = end.run_until_cancelled(open(stream?, tls.as_deref(), &complaints)).await;
+            let (stream, certificate) = opened.ok_or(io::ErrorKind::ConnectionAborted)??;
             let place = places.try_acquire_owned().map_err(|_| io::Error::other("too many connections of other nodes"))?;
             Ok(Connection { _place: place, stream, certificate, closing: Box::pin(closing.cancelled_owned()) })
         }
     });
-    opened.buffer_unordered(HANDSHAKES_MAX)
+    // With room for those that were ended and have not noticed yet.
+    opened.buffer_unordered(2 * HANDSHAKES_MAX)
 }
 
 async fn open(stream: TcpStream, tls: Option<&NodeTls>, complaints: &RateLimitedLog) -> io::Result<(Transport, PeerCertificate)> {
@@ -141,5 +168,21 @@ impl AsyncWrite for Connection {
             Transport::Plain(stream) => stream.is_write_vectored(),
             Transport::Secure(stream) => stream.is_write_vectored(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_strangers_end_only_their_own_handshakes() {
+        let mut handshakes = Handshakes::default();
+        let peer = handshakes.begin([10, 0, 0, 1].into());
+        let strangers: Vec<_> = (0..2 * HANDSHAKES_MAX).map(|_| handshakes.begin([10, 0, 0, 2].into())).collect();
+        let (old, new) = strangers.split_at(HANDSHAKES_MAX + 1);
+        assert!(
+            !peer.is_cancelled() && old.iter().all(CancellationToken::is_cancelled) && !new.iter().any(CancellationToken::is_cancelled)
+        );
     }
 }
