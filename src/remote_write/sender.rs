@@ -80,7 +80,7 @@ impl Sender {
         loop {
             let (found, epoch) = Checkpoint::read(&self.node.meta(), &key);
             let replica = self.node.replica(self.shard);
-            let log_start = replica.as_ref().map(|replica| self.log_start(replica));
+            let log_start = replica.as_ref().map(|replica| self.log_start(self.shard, replica));
             let first = Position::after(log_start.unwrap_or(0));
             let mut checkpoint = found.unwrap_or(Checkpoint { sent: first.max(Position::after(self.start)), ..Checkpoint::default() });
             // Entries that stored nothing are not missed, such as the gap that `tern recover` leaves.
@@ -127,7 +127,7 @@ impl Sender {
     /// Fails if this node has lost the checkpoint, its replica, or that part of the log.
     async fn send_log(&self, lease: &mut Lease) -> anyhow::Result<()> {
         let replica = self.node.replica(self.shard).context("it has no replica")?;
-        if self.log_start(&replica) > lease.checkpoint.sent.index {
+        if self.log_start(self.shard, &replica) > lease.checkpoint.sent.index {
             self.send_by_time(lease, &replica).await?;
         }
         let mut reader = EntryReader::new(Arc::clone(&replica), self.relabeling.clone(), lease.checkpoint.sent);
@@ -178,7 +178,8 @@ impl Sender {
     async fn wait_for_other_shards(&self, time_ms: i64, abandoned: &mut Vec<Epoch>) {
         for shard in (0..self.node.shard_map().shard_count()).filter(|shard| *shard != self.shard) {
             let key = Checkpoint::key(&self.endpoint.name, shard);
-            while let (Some(Checkpoint { backlog_ms: Some(backlog_ms), .. }), version) = Checkpoint::read(&self.node.meta(), &key)
+            while let (Some(checkpoint), version) = Checkpoint::read(&self.node.meta(), &key)
+                && let Some(backlog_ms) = checkpoint.backlog_ms.or_else(|| self.backlog_without_log_ms(shard, &checkpoint))
                 && backlog_ms + LEAD_MS_MAX < time_ms
                 && !abandoned.contains(&version)
                 && !self.stop.is_cancelled()
@@ -192,6 +193,12 @@ impl Sender {
                 }
             }
         }
+    }
+
+    /// Where a shard's sender will begin if the log does not reach back to its checkpoint. It may have died before it committed that.
+    fn backlog_without_log_ms(&self, shard: ShardId, checkpoint: &Checkpoint) -> Option<i64> {
+        let replica = self.node.replica(shard).filter(|replica| self.log_start(shard, replica) > checkpoint.sent.index)?;
+        replica.oldest_stored_after(checkpoint.sent.index)
     }
 
     /// Reads at least one more entry.
@@ -326,8 +333,8 @@ impl Sender {
     }
 
     /// This node can read the entries after this index.
-    fn log_start(&self, replica: &Shard) -> u64 {
-        self.node.purged(group_of(self.shard)).unwrap_or(0).max(replica.journal_purged())
+    fn log_start(&self, shard: ShardId, replica: &Shard) -> u64 {
+        self.node.purged(group_of(shard)).unwrap_or(0).max(replica.journal_purged())
     }
 
     fn applied(&self) -> u64 {
