@@ -326,7 +326,7 @@ impl Engine {
             goes_on
         };
         for family in [FAMILY_SERIES, FAMILY_META] {
-            let read = self.db.rocks.scan(family, &[], None, Caching::Bypass).and_then(|mut scan| {
+            let read = self.db.rocks.scan(family, &[], None, Caching::BypassWithDeleted).and_then(|mut scan| {
                 while let Some((key, value)) = scan.item()? {
                     if !pace((key.len() + value.len()) as u64) {
                         break;

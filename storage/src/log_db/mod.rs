@@ -411,7 +411,7 @@ impl LogDb {
         water.file.replace(Reach { marks, last_write })
     }
 
-    /// Reads everything and verifies checksums. `pace` gets the size of each piece and may sleep, or return false to stop.
+    /// Reads everything, purged entries too, and verifies checksums. `pace` gets each piece's size and may sleep, or return false to stop.
     ///
     /// Errors: `Corrupt`, and a note that keeps the next start from trusting this log.
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
@@ -419,7 +419,7 @@ impl LogDb {
     }
 
     fn read_all(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
-        let mut scan = self.rocks.scan(FAMILY_DEFAULT, &[], None, Caching::Bypass)?;
+        let mut scan = self.rocks.scan(FAMILY_DEFAULT, &[], None, Caching::BypassWithDeleted)?;
         while let Some((key, value)) = scan.item()? {
             match key.first() {
                 Some(&KIND_ENTRY) => drop(decode_entry(group_of(key)?, key, value)?),
@@ -453,11 +453,12 @@ impl LogDb {
         }
     }
 
+    /// After a failed write nothing more is written. It may fail for damage that a compaction has met.
     fn poisoning<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(error) = &result {
             let _first_reason_stays = self.poison.set(error.to_string());
         }
-        result
+        self.noting(result)
     }
 }
 

@@ -302,6 +302,47 @@ fn damage_met_while_running_is_not_forgotten() {
     assert!(error.is_damage() && error.to_string().contains("log entry"), "{error}");
 }
 
+/// A log with a flipped bit in the middle of its only table, among entries that are purged: no read of an entry meets it.
+fn log_with_damage_in_purged_entries(directory: &Path) -> LogDb {
+    let options = LogOptions { memtable_bytes: 16 << 20, ..small() };
+    let log = LogDb::open(directory, options.clone()).unwrap();
+    put(&log, 1, 1..40_000, 1);
+    log.rocks.flush(FAMILY_DEFAULT).unwrap();
+    let table = newest_with(directory, ".sst");
+    let mut batch = LogBatch::new();
+    batch.purge_entries(1, 39_990);
+    log.write(batch).unwrap();
+    drop(log);
+    let mut bytes = std::fs::read(&table).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(&table, bytes).unwrap();
+    let log = LogDb::open(directory, options).unwrap();
+    assert_eq!(log.read_entries(1, 39_991..40_000, usize::MAX).unwrap().len(), 9);
+    log
+}
+
+/// Otherwise the damage waits for a compaction, which may come when another node is damaged too.
+#[test]
+fn a_scrub_finds_damage_in_purged_entries() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = log_with_damage_in_purged_entries(directory.path());
+    assert!(log.scrub(&mut |_| true).is_err_and(|error| error.is_damage()));
+}
+
+/// Chaos seed 3805: RocksDB refused all writes after such a compaction, and the node ended at every start.
+#[test]
+fn damage_that_a_compaction_meets_is_not_forgotten() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = log_with_damage_in_purged_entries(directory.path());
+    log.rocks.compact(FAMILY_DEFAULT, &[KIND_ENTRY], &[KIND_PART + 1]).unwrap();
+    let mut batch = LogBatch::new();
+    batch.put_entry(1, 40_000, 1, &[b"payload"]);
+    assert!(log.write(batch).is_err_and(|error| error.is_damage()));
+    drop(log);
+    assert!(LogDb::open(directory.path(), small()).is_err_and(|error| error.is_damage()));
+}
+
 fn copy_files(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -198,6 +198,8 @@ impl Database for Instance {
             options.set_iterate_upper_bound(to);
         }
         options.fill_cache(caching == Caching::Fill);
+        #[expect(deprecated, reason = "rocksdb 0.25 has no binding of `VerifyChecksum`, and nothing else reads deleted ranges")]
+        options.set_ignore_range_deletions(caching == Caching::BypassWithDeleted);
         let mut iterator = self.database.raw_iterator_cf_opt(&handle, options);
         iterator.seek(from);
         Ok(Box::new(InstanceScan { iterator, what: what_of(family) }))

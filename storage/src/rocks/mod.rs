@@ -62,6 +62,8 @@ pub(crate) enum Caching {
     Fill,
     /// One pass over everything (compaction, snapshots) must not push the hot blocks out.
     Bypass,
+    /// As `Bypass`, and keys in deleted ranges are returned too while a file has them. Scrubbing must read what a compaction would read.
+    BypassWithDeleted,
 }
 
 /// An open instance.
