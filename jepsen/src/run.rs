@@ -46,6 +46,8 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 /// The load goes on for a while after the recovery.
 const COOL_DOWN: Duration = Duration::from_secs(5);
 const REPLICAS_EQUAL_LIMIT: Duration = Duration::from_secs(60);
+/// A node that ends at every start causes thousands of faults.
+const FAULTS_LISTED_MAX: usize = 20;
 /// Data directories grow to a few hundred MiB; images are sparse.
 const DISK_BYTES: u64 = 4 << 30;
 
@@ -427,7 +429,11 @@ impl Run {
         }
         let doubted = if self.doubts.is_empty() { Verdict::Valid } else { Verdict::Unknown };
         let faulty = if faults.is_empty() { Verdict::Valid } else { Verdict::Invalid };
-        let mut reasons: Vec<String> = faults.iter().chain(&self.doubts).map(|reason| reason.chars().take(300).collect()).collect();
+        let listed = faults.iter().take(FAULTS_LISTED_MAX).chain(&self.doubts);
+        let mut reasons: Vec<String> = listed.map(|reason| reason.chars().take(300).collect()).collect();
+        if faults.len() > FAULTS_LISTED_MAX {
+            reasons.push(format!("{} more faults", faults.len() - FAULTS_LISTED_MAX));
+        }
         if judgement.verdict() != Verdict::Valid {
             reasons.push(format!("checkers: {judgement}").chars().take(1000).collect());
         }

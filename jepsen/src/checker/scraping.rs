@@ -31,6 +31,8 @@ const SETTLING_MS: i64 = 10_000;
 const LONG_SETTLING_MS: i64 = 20_000;
 /// The maximum timestamp error from a node with a wrong clock: beyond it the node uses the cluster's time.
 const FALSE_CLOCK_MS: i64 = 130_000;
+/// A node keeps to its own clock while that is this close to the cluster's time (ARCHITECTURE.md, decision 10).
+const CLOCK_SKEW_MS: i64 = 500;
 /// How much earlier than planned a scrape may begin, and how much earlier than its sample's time a request may seem to come.
 const SLACK_MS: i64 = 50;
 
@@ -256,7 +258,9 @@ impl Judge<'_> {
         for &(time_ms, _) in target.scrapes.iter().filter(|(_, value)| value.is_none()) {
             // A partitioned node withholds its `up` 0 forever, and its stale markers until it reconnects; those are correct if the target
             // was broken.
-            let is_right = down.contains(&time_ms) || self.has_answered(target, time_ms, false);
+            let was_broken = |time_ms| self.has_answered(target, time_ms, false);
+            let is_right =
+                down.contains(&time_ms) || was_broken(time_ms) || (self.has_false_clock(time_ms) && was_broken(time_ms - CLOCK_SKEW_MS));
             match is_right || time_ms >= run.until_ms - SLACK_MS {
                 true => self.report.markers += 1,
                 false => self.report.false_marker.add(|| format!("target {number}: its series at {time_ms}")),
@@ -433,6 +437,18 @@ mod tests {
         assert_eq!(judge(1, 20, 0, &[("clock-jump", 98_000, 110_000)]), 0, "it may be of another time");
         assert_eq!(judge(1, 20, 0, &[("client-partition", 98_000, 110_000), KILL]), 1);
         assert_eq!(judge(1, 20, 0, &[("client-partition", 98_000, 110_000), ("partition-ring", 99_000, 105_000)]), 0);
+    }
+
+    /// Seed 3803: the node's clock was 478 ms ahead, and it withheld its `up` 0 while it was cut off.
+    #[test]
+    fn a_marker_may_be_dated_half_a_second_ahead_after_a_clock_fault() {
+        let judge = |ahead_ms: i64, faults: &[(&str, i64, i64)]| {
+            let mut planted = Planted::new(faults);
+            planted.of(0).scrapes[5].0 += ahead_ms;
+            planted.judge().false_marker.count
+        };
+        let jump = [("clock-jump", 10_000, 20_000)];
+        assert_eq!([judge(478, &jump), judge(478, &[]), judge(700, &jump)], [0, 1, 1]);
     }
 
     #[test]

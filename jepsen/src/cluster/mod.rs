@@ -315,6 +315,15 @@ impl Cluster {
         Ok(())
     }
 
+    /// Removes the disks of retired nodes, which may be in memory, except those that a fault still uses.
+    pub fn remove_retired_disks(&mut self, is_in_use: impl Fn(u64) -> bool) {
+        for node in self.nodes.iter_mut().filter(|node| node.retired && !is_in_use(node.number)) {
+            // A fault that ended after the node had left has started it again.
+            node.process = None;
+            node.image = None;
+        }
+    }
+
     /// Notes the id that the cluster has given to a joined node.
     pub fn set_id(&mut self, number: u64, id: u64) -> anyhow::Result<()> {
         self.node_mut(number)?.id = Some(id);

@@ -219,8 +219,9 @@ pub async fn damage(world: &World, deed: Deed, dice: &mut StdRng) -> anyhow::Res
         return Ok(Effect::Skipped(format!("node {node} has no files yet")));
     }
     let done = inflict(deed, &found[dice.random_range(0..found.len())], dice.random())?;
+    let scrubs_before = scrubs(world, node).await?;
     world.cluster().await.start_node(node)?;
-    let fate = judge_damaged(world, &claim, node).await?;
+    let fate = judge_damaged(world, &claim, node, scrubs_before).await?;
     Ok(Effect::Seen(format!("node {node}: {done}; {fate}")))
 }
 
@@ -238,11 +239,23 @@ async fn start_again(world: &World, node: u64) -> anyhow::Result<()> {
     }
 }
 
+/// How often a node has verified all checksums on its disk, as it does after each start.
+async fn scrubs(world: &World, node: u64) -> anyhow::Result<usize> {
+    let log = world.cluster().await.log_file(node);
+    Ok(String::from_utf8_lossy(&fs::read(log)?).matches(": scrubbed ").count())
+}
+
 /// Checks how the damaged node recovers, and then acts as its operator.
-async fn judge_damaged(world: &World, claim: &Claim<'_>, node: u64) -> anyhow::Result<&'static str> {
+async fn judge_damaged(world: &World, claim: &Claim<'_>, node: u64, scrubs_before: usize) -> anyhow::Result<&'static str> {
     if wait_ready(world, node, DAMAGED_START_LIMIT).await {
         // A node that lost its log comes back under a new id and is ready before it has taken the old one's place everywhere.
         let recovery = async {
+            // Until then it may not know of the damage, and the next fault would be a second loss.
+            let has_scrubbed = || async {
+                let count = scrubs(world, node).await.map_err(|error| format!("{error:#}"))?;
+                if count > scrubs_before { Ok(()) } else { Err("no scrub has ended".to_owned()) }
+            };
+            world.until_done(&format!("node {node} to scrub its disk"), member::CATCH_UP_LIMIT, has_scrubbed).await?;
             member::wait_whole(world, member::CATCH_UP_LIMIT).await?;
             member::wait_caught_up(world, member::CATCH_UP_LIMIT).await
         };

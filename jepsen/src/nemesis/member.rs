@@ -43,6 +43,7 @@ async fn command(world: &World, path: &str) -> anyhow::Result<()> {
 async fn join(world: &World, dice: Option<&mut StdRng>) -> anyhow::Result<u64> {
     let number = {
         let mut cluster = world.cluster().await;
+        cluster.remove_retired_disks(|node| world.is_claimed(node));
         let running: Vec<u64> = cluster.numbers().into_iter().filter(|&number| cluster.running(number).is_some()).collect();
         let through = dice.and_then(|dice| pick(&running, dice)).or_else(|| running.first().copied()).context("no node runs")?;
         cluster.join(through).await?
