@@ -289,6 +289,11 @@ impl Node {
         self.context.time.is_exact()
     }
 
+    /// Waits for the majority's time. Call it once a quorum has answered: [`Node::knows_time`] also becomes true on a node that was alone.
+    pub async fn wait_for_time(&self) {
+        self.context.time.wait_until_told().await;
+    }
+
     /// A lower bound of the present time, so that a clock that is ahead hides no samples; see
     /// `crate::cluster::cluster_time::ClusterTime::earliest_now_ms`.
     pub fn earliest_now_ms(&self) -> i64 {

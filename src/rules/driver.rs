@@ -159,14 +159,11 @@ impl RuleDriver {
     }
 
     async fn sync_groups(&self) {
-        // A node that has restarted quickly still owns its groups, but its clock may be wrong.
-        while !self.evaluator.node.knows_time() {
-            tokio::time::sleep(SYNC_INTERVAL / 4).await;
-        }
-        // Its groups may also have moved while it was down.
+        // After a restart, this node's groups may have moved, and its clock may be wrong.
         while self.evaluator.node.meta_barrier(Instant::now() + SYNC_INTERVAL_MAX).await.is_err() {
             tokio::time::sleep(SYNC_INTERVAL / 4).await;
         }
+        self.evaluator.node.wait_for_time().await;
         let mut tasks: HashMap<String, Task> = HashMap::new();
         let mut changes = self.evaluator.node.watch_meta();
         let mut last = None;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tern_jepsen::cluster::{Cluster, Ground};
+use tern_jepsen::process::Signal;
 use tern_jepsen::wait;
 
 use crate::failures::healing::wait_healed;
@@ -174,6 +175,15 @@ async fn one_clock_that_is_ahead_expires_nothing_and_refuses_nothing() -> TestRe
     cluster.finish()
 }
 
+async fn wait_clock_ahead(cluster: &Cluster, number: u64, seconds: f64) -> TestResult {
+    let noticed = wait::until("a node to notice that its clock is wrong", LIMIT, || async {
+        let page = cluster.client(number).get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
+        let ahead = page.lines().find_map(|line| line.strip_prefix("tern_clock_ahead_seconds ")?.parse::<f64>().ok());
+        if ahead.is_some_and(|ahead| (ahead - seconds).abs() < 5.0) { Ok(()) } else { Err(format!("{ahead:?}")) }
+    });
+    Ok(noticed.await?)
+}
+
 /// Rules, alerts and scrapes go by the time of the cluster, also when a clock is only a little wrong.
 #[tokio::test]
 async fn a_clock_that_is_a_minute_off_is_not_followed() -> TestResult {
@@ -181,12 +191,7 @@ async fn a_clock_that_is_a_minute_off_is_not_followed() -> TestResult {
     let cluster = Cluster::start_on(ground, TERN, 3, &[]).await?;
     for (clock, wrong_by) in [("+60s x1.0", 60.0), ("-60s x1.0", -60.0)] {
         cluster.set_clock(2, clock)?;
-        wait::until("node 2 to notice that its clock is wrong", LIMIT, || async {
-            let page = cluster.client(2).get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
-            let ahead = page.lines().find_map(|line| line.strip_prefix("tern_clock_ahead_seconds ")?.parse::<f64>().ok());
-            if ahead.is_some_and(|ahead| (ahead - wrong_by).abs() < 5.0) { Ok(()) } else { Err(format!("{ahead:?}")) }
-        })
-        .await?;
+        wait_clock_ahead(&cluster, 2, wrong_by).await?;
         let mut times = Vec::new();
         for (_, client) in cluster.clients() {
             let answer = client.get("/api/v1/query", &[("query", "time()")]).await?.data()?;
@@ -194,6 +199,48 @@ async fn a_clock_that_is_a_minute_off_is_not_followed() -> TestResult {
         }
         let apart = times.iter().copied().fold(f64::MIN, f64::max) - times.iter().copied().fold(f64::MAX, f64::min);
         ensure!(apart < 20.0, "the nodes' times are {apart} s apart: {times:?}");
+    }
+    cluster.finish()
+}
+
+/// One node is away, and the meta leader restarts with a clock that is an hour behind. The third node remembers the time. Rules that were
+/// evaluated an hour ago found no samples, and resolved their alerts (seed 3804).
+#[tokio::test]
+async fn a_leader_that_restarts_with_a_clock_behind_turns_no_time_back() -> TestResult {
+    let ground = Ground { clocks: Some(0), ..Ground::loopback() };
+    let mut cluster = Cluster::start_on(ground, TERN, 3, &[]).await?;
+    for number in 0..12 {
+        let group = format!("{{name: g{number}, interval: 1s, rules: [{{alert: A{number}, expr: vector(1)}}]}}");
+        expect_status(&cluster.client(1).post("/api/v1/rules/n", &[("content-type", "application/yaml")], group).await?, 202);
+    }
+    wait::until("all alerts to fire", LIMIT, || async {
+        let answer = cluster.client(1).get("/api/v1/alerts", &[]).await.map_err(|error| error.to_string())?;
+        let count = answer.data().map_err(|error| error.to_string())?["alerts"].as_array().map_or(0, Vec::len);
+        if count == 12 { Ok(()) } else { Err(format!("{count} alerts")) }
+    })
+    .await?;
+    // The second time it stays alone until it goes by its own clock.
+    for alone in [Duration::ZERO, Duration::from_secs(8)] {
+        let (_, leader) = cluster.leaders(1).await?.into_iter().find(|(group, _)| *group == 0).context("no meta leader")?;
+        let (away, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        // To see that it was told the time.
+        cluster.set_clock(third, "+30s x1.0")?;
+        wait_clock_ahead(&cluster, third, 30.0).await?;
+        cluster.kill(away)?;
+        cluster.kill(leader)?;
+        cluster.signal(third, Signal::Pause)?;
+        cluster.start_node(leader)?;
+        cluster.set_clock(leader, "-3600s x1.0")?;
+        wait::pace(alone).await;
+        cluster.signal(third, Signal::Resume)?;
+        wait_clock_ahead(&cluster, leader, -3600.0).await?;
+        for number in [leader, third] {
+            cluster.set_clock(number, "+0s x1.0")?;
+            wait_clock_ahead(&cluster, number, 0.0).await?;
+        }
+        cluster.start_node(away)?;
+        cluster.wait_ready().await?;
+        assert_eq!(cluster.log_lines("the clock was ahead")?, Vec::<String>::new(), "alone for {alone:?}");
     }
     cluster.finish()
 }

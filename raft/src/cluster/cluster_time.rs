@@ -23,6 +23,7 @@ const TOLD_MAX: usize = 4;
 
 /// A node that has heard no time for so long since its start goes by its own clock.
 const PATIENCE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The readings of the cluster's time that this node has received since it started.
 pub struct ClusterTime {
@@ -68,6 +69,14 @@ impl ClusterTime {
     /// Whether [`ClusterTime::now_ms`] is exact; the committed time alone may be one step old.
     pub fn is_exact(&self) -> bool {
         !self.heard.lock().told.is_empty() || self.begun.elapsed() > PATIENCE
+    }
+
+    /// Waits until the meta leader has told the time, for at most [`PATIENCE`] from now.
+    pub async fn wait_until_told(&self) {
+        let begun = Instant::now();
+        while self.told_ms().is_none() && begun.elapsed() <= PATIENCE {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Milliseconds since 1970: this node's clock, or the majority's time if this clock is wrong.

@@ -30,6 +30,9 @@ const LIVE_AFTER: Duration = Duration::from_secs(5);
 /// A node that has not answered for this long is down, and no step waits for it. [`crate::Settings::replace_after`] says when its replicas
 /// move to other nodes.
 const DOWN_AFTER: Duration = Duration::from_secs(60);
+/// How far a replica may be behind its leader in applying and still count as caught up. Entries arrive much faster than they are applied,
+/// and a voter serves reads. Generous, because the two statuses of a busy shard are from different moments.
+const UNAPPLIED_ENTRIES_MAX: u64 = 1024;
 
 /// The loop of one node; idle unless it leads the meta group.
 pub struct Controller {
@@ -110,7 +113,9 @@ impl Controller {
         let members = state.members.values().filter(|member| !member.is_removed()).count();
         let clocks = statuses.values().filter_map(|status| status.clock_ms).collect();
         let term = self.context.groups.get(META_GROUP).map(|meta| meta.view().term);
-        let Some((now_ms, term)) = majority_time(clocks, members, self.context.time.told_ms()).zip(term) else { return };
+        // A leader that has just started was told no time yet, but others may remember it.
+        let before_ms = self.context.time.told_ms().or_else(|| statuses.values().filter_map(|status| status.cluster_time_ms).max());
+        let Some((now_ms, term)) = majority_time(clocks, members, before_ms).zip(term) else { return };
         self.context.time.be_told(now_ms);
         if let Some(command) = agreed_time::next_command(state, now_ms, term) {
             self.write(command).await;
@@ -139,10 +144,10 @@ impl Controller {
             for group in status.groups.iter().filter(|group| group.leader == Some(node) && group.role == "leader") {
                 // After a leader change two nodes may claim to lead: the higher term wins.
                 let newer = observed.groups.get(&group.group).is_none_or(|seen: &ObservedGroup| {
-                    seen.leader.and_then(|leader| term_of(statuses, leader, group.group)) < Some(group.term)
+                    seen.leader.and_then(|leader| Some(group_at(statuses, leader, group.group)?.term)) < Some(group.term)
                 });
                 if newer {
-                    observed.groups.insert(group.group, group_view(group));
+                    observed.groups.insert(group.group, group_view(group, statuses));
                 }
             }
         }
@@ -219,17 +224,40 @@ impl Sight {
     }
 }
 
-fn term_of(statuses: &BTreeMap<NodeId, wire::NodeStatus>, node: NodeId, group: GroupId) -> Option<u64> {
-    statuses.get(&node)?.groups.iter().find(|status| status.group == group).map(|status| status.term)
+fn group_at(statuses: &BTreeMap<NodeId, wire::NodeStatus>, node: NodeId, group: GroupId) -> Option<&wire::GroupStatus> {
+    statuses.get(&node)?.groups.iter().find(|status| status.group == group)
 }
 
-fn group_view(status: &wire::GroupStatus) -> ObservedGroup {
+/// A group as its leader reports it in `status`.
+fn group_view(status: &wire::GroupStatus, statuses: &BTreeMap<NodeId, wire::NodeStatus>) -> ObservedGroup {
+    let has_applied = |lag: &&wire::MemberLag| {
+        let member = group_at(statuses, lag.node_id, status.group);
+        member.is_some_and(|member| status.applied_index.saturating_sub(member.applied_index) <= UNAPPLIED_ENTRIES_MAX)
+    };
     ObservedGroup {
         leader: status.leader,
         leader_age_ms: status.leader_age_ms,
         voters: status.voters.iter().copied().collect(),
         learners: status.learners.iter().copied().collect(),
         changing: status.changing,
-        lag_entries: status.lags.iter().map(|lag| (lag.node_id, lag.entries)).collect(),
+        lag_entries: status.lags.iter().filter(has_applied).map(|lag| (lag.node_id, lag.entries)).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Chaos seed 3801: a new replica received 20 000 entries within a second, and served reads for the 23 seconds in which it applied them.
+    #[test]
+    fn a_replica_has_caught_up_only_once_it_has_applied_its_log() {
+        let lags = [2, 3, 4].map(|node_id| wire::MemberLag { node_id, entries: 0 }).to_vec();
+        let leader = wire::GroupStatus { group: 1, applied_index: 20_000, lags, ..Default::default() };
+        let member = |applied_index| wire::NodeStatus {
+            groups: vec![wire::GroupStatus { group: 1, applied_index, ..Default::default() }],
+            ..Default::default()
+        };
+        let view = group_view(&leader, &BTreeMap::from([(2, member(19_900)), (3, member(500))]));
+        assert_eq!([2, 3, 4].map(|node| view.has_caught_up(node)), [true, false, false]);
     }
 }

@@ -45,6 +45,7 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         members: members.collect(),
         disk_full: context.common.space.get() != Space::Ample,
         clock_ms: Some(runtime::clock_ms()),
+        cluster_time_ms: context.time.told_ms(),
         damaged_groups: damaged_groups(context),
         disk_free_bytes: room.map(|room| room.free),
         disk_bytes: room.map(|room| room.total),
@@ -142,12 +143,16 @@ pub async fn of_members(context: &NodeContext) -> BTreeMap<NodeId, wire::NodeSta
         let mut status = tokio::time::timeout(ASK_TIMEOUT, client.peer_status(question)).await.ok()?.ok()?.into_inner();
         // If this process was paused meanwhile, it is unknown when the answer was given.
         let took = asked.elapsed();
-        status.clock_ms = status.clock_ms.filter(|_| took <= ASK_TIMEOUT);
+        if took > ASK_TIMEOUT {
+            (status.clock_ms, status.cluster_time_ms) = (None, None);
+        }
         Some((asked + took / 2, status))
     });
     let answers = futures::future::join_all(asks).await.into_iter().flatten();
     let present = |(read, mut status): (Instant, wire::NodeStatus)| {
-        status.clock_ms = status.clock_ms.map(|clock_ms| clock_ms.saturating_add(read.elapsed().as_millis() as i64));
+        for time_ms in [&mut status.clock_ms, &mut status.cluster_time_ms].into_iter().flatten() {
+            *time_ms = time_ms.saturating_add(read.elapsed().as_millis() as i64);
+        }
         (status.node_id, status)
     };
     let answers = answers.map(present).collect();
