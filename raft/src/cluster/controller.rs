@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::cluster::context::NodeContext;
 use crate::cluster::founding;
 use crate::cluster::status;
-use crate::meta::agreed_time::{self, majority_time};
+use crate::meta::agreed_time::{self, AgreedTime, majority_time};
 use crate::meta::observed::{Health, Observed, ObservedGroup};
 use crate::meta::plan::{Action, necessary_actions, next_actions};
 use crate::meta::{MetaCommand, MetaState};
@@ -111,10 +111,11 @@ impl Controller {
     /// Computes the majority's time and commits it periodically. The other nodes receive it with the next status request.
     async fn write_time(&self, state: &MetaState, statuses: &BTreeMap<NodeId, wire::NodeStatus>) {
         let members = state.members.values().filter(|member| !member.is_removed()).count();
-        let clocks = statuses.values().filter_map(|status| status.clock_ms).collect();
+        let clocks: Vec<i64> = statuses.values().filter_map(|status| status.clock_ms).collect();
         let term = self.context.groups.get(META_GROUP).map(|meta| meta.view().term);
-        // A leader that has just started was told no time yet, but others may remember it.
+        // A leader that has just started was told no time yet, but others may remember it. If none does, the committed time helps.
         let before_ms = self.context.time.told_ms().or_else(|| statuses.values().filter_map(|status| status.cluster_time_ms).max());
+        let before_ms = before_ms.or_else(|| AgreedTime::of(state)?.earliest_since(&clocks));
         let Some((now_ms, term)) = majority_time(clocks, members, before_ms).zip(term) else { return };
         self.context.time.be_told(now_ms);
         if let Some(command) = agreed_time::next_command(state, now_ms, term) {

@@ -78,6 +78,11 @@ impl AgreedTime {
         (length_ms > 0).then_some(Pause { length_ms, end_ms, is_usual })
     }
 
+    /// The earliest of these clocks that is not behind the committed time: the best guess when no node remembers the present time.
+    pub fn earliest_since(self, clocks_ms: &[i64]) -> Option<i64> {
+        clocks_ms.iter().copied().filter(|clock_ms| *clock_ms >= self.now_ms).min()
+    }
+
     /// What [`Self::expiry_ms`] will be once `now_ms` is committed.
     pub fn expiry_ms_at(self, now_ms: i64) -> i64 {
         self.after(now_ms, self.term).expiry_ms()
@@ -185,6 +190,18 @@ mod tests {
             (vec![], 0, None),
         ] {
             assert_eq!(majority_time(clocks.clone(), members, None), expected, "{clocks:?} of {members}");
+        }
+    }
+
+    #[test]
+    fn of_two_restarted_nodes_a_clock_behind_the_committed_time_does_not_decide() {
+        let committed = AgreedTime::first(START, 1);
+        for (clocks, expected) in [
+            (vec![START + 5, START - HOUR], START + 5),
+            (vec![START + 5, START + HOUR], START + 5),
+            (vec![START - 5, START - HOUR], START - HOUR),
+        ] {
+            assert_eq!(majority_time(clocks.clone(), 3, committed.earliest_since(&clocks)), Some(expected), "{clocks:?}");
         }
     }
 
