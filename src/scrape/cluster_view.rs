@@ -1,11 +1,14 @@
 //! The health and metadata of all targets, collected from the nodes that scrape them.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use prost::Message;
 use proto::scrape as wire;
 use raft::NodeId;
+use tokio::task::JoinError;
 use tonic::{Response, Status};
 
 use super::scrape_loop::target_loop::Outcome;
@@ -13,9 +16,18 @@ use super::scraper::Scraper;
 use super::sharing::leader::{ScrapePeer, peer};
 use super::sharing::own_targets::TargetId;
 use crate::coordination::members::Members;
+use crate::system::blocking::spawn_blocking;
 
 /// A node that takes longer is reported as not responding.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A node adds no further target to the metadata for one request once it has this size.
+pub(super) const METADATA_BYTES_MAX: usize = 16 << 20;
+
+/// The memory that these entries take.
+pub(super) fn metadata_bytes(metrics: &[wire::MetricMetadata]) -> usize {
+    size_of_val(metrics) + metrics.iter().map(Message::encoded_len).sum::<usize>()
+}
 
 /// The health of a target, as reported by its node.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,18 +89,24 @@ impl Scraper {
         cluster_health
     }
 
-    /// Returns the metric metadata of the requested targets, or of all if none is named.
-    pub async fn metadata(&self, request: wire::MetadataRequest) -> Vec<wire::TargetMetadata> {
-        let mut found = self.own_metadata(&request);
+    /// Returns the metric metadata of the requested targets, or of all if none is named, and whether a node has reached
+    /// [`METADATA_BYTES_MAX`].
+    pub async fn metadata(self: &Arc<Self>, request: wire::MetadataRequest) -> Result<(Vec<wire::TargetMetadata>, bool), JoinError> {
+        let (scraper, own_request) = (Arc::clone(self), request.clone());
+        let own = spawn_blocking(move || scraper.own_metadata(&own_request)).await?;
         let answers = self.ask_others(|mut client| {
             let request = request.clone();
             async move { client.metadata(request).await }
         });
-        found.extend(answers.await.into_iter().filter_map(|(_, answer)| answer).flat_map(|answer| answer.targets));
+        let mut of_nodes: Vec<_> = answers.await.into_iter().filter_map(|(_, answer)| Some(answer?.targets)).collect();
+        of_nodes.insert(0, own);
+        let bytes = |targets: &Vec<wire::TargetMetadata>| targets.iter().map(|target| metadata_bytes(&target.metrics)).sum::<usize>();
+        let is_truncated = of_nodes.iter().any(|targets| bytes(targets) >= METADATA_BYTES_MAX);
+        let mut found: Vec<_> = of_nodes.into_iter().flatten().collect();
         let key = |metadata: &wire::TargetMetadata| metadata.target.clone().map(|target| (target.job, target.hash));
         found.sort_by_cached_key(key);
         found.dedup_by_key(|metadata| key(metadata));
-        found
+        Ok((found, is_truncated))
     }
 
     async fn ask_others<A, F>(&self, question: impl Fn(ScrapePeer) -> F) -> Vec<(NodeId, Option<A>)>

@@ -12,6 +12,7 @@ use scraping::prometheus_config::Config;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::cluster_view::{METADATA_BYTES_MAX, metadata_bytes};
 use super::configuration::document::{Document, unused_sections};
 use super::configuration::files::{CONFIG, ScrapeFiles};
 use super::discovery::{Discoverer, Provider};
@@ -236,7 +237,7 @@ impl Scraper {
         own.iter().filter_map(|(id, target)| Some((id.clone(), target.outcome()?))).collect()
     }
 
-    /// The metric metadata of this node's targets.
+    /// The metric metadata of this node's targets, until it has [`METADATA_BYTES_MAX`].
     pub fn own_metadata(&self, request: &wire::MetadataRequest) -> Vec<wire::TargetMetadata> {
         let wanted: BTreeSet<TargetId> = request.targets.iter().map(|target| (target.job.clone(), target.hash)).collect();
         let targets: Vec<_> = {
@@ -247,9 +248,9 @@ impl Scraper {
                 .collect()
         };
         let mut left = if request.limit == 0 { usize::MAX } else { request.limit as usize };
-        let mut found = Vec::new();
+        let (mut found, mut bytes) = (Vec::new(), 0);
         for ((job, hash), target) in targets {
-            if left == 0 {
+            if left == 0 || bytes >= METADATA_BYTES_MAX {
                 break;
             }
             let families = target.metadata(|family| request.metric.is_empty() || family.metric == request.metric);
@@ -261,6 +262,7 @@ impl Scraper {
             });
             let metrics: Vec<_> = metrics.collect();
             left = left.saturating_sub(metrics.len());
+            bytes += metadata_bytes(&metrics);
             if !metrics.is_empty() {
                 found.push(wire::TargetMetadata { target: Some(wire::TargetId { job, hash }), metrics });
             }

@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 
 use crate::http::App;
 use crate::http::admission::Read;
-use crate::http::failure::Failure;
+use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks, small};
 use crate::query::patterns::PatternBudget;
@@ -130,9 +130,12 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
         None => Vec::new(),
     };
     let shows_metric = metric.is_empty();
-    let found = app.scraper.metadata(wire::MetadataRequest { targets, metric, limit: limit.unwrap_or(0) }).await;
+    let request = wire::MetadataRequest { targets, metric, limit: limit.unwrap_or(0) };
+    let (found, is_truncated) = app.scraper.metadata(request).await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
+    let warning = is_truncated.then(|| "results truncated due to their size; ask for less with match_target or metric".to_owned());
+    let remarks = Remarks { warnings: warning.into_iter().collect(), ..Remarks::default() };
     let values = found.iter().map(|of_target| of_target.metrics.len() * TARGET_VALUES).sum();
-    envelope::success(read, Remarks::default(), values, move |out| {
+    envelope::success(read, remarks, values, move |out| {
         let known = found.iter().filter_map(|of_target| {
             let id = of_target.target.as_ref()?;
             Some((labels.get(&(id.job.clone(), id.hash))?, &of_target.metrics))

@@ -35,6 +35,9 @@ const WITHHELD_MAX: usize = 4;
 /// A new owner also does a scrape that was due this recently, because the previous owner may have stopped just before it.
 const HAND_OVER_MS: i64 = 1000;
 
+/// A scrape costs time in proportion to the cache too, for example for stale markers. Up to this size that is negligible.
+const SMALL_CACHE_BYTES: usize = 256 << 10;
+
 /// What all loops of a node share.
 pub struct LoopContext {
     pub outbox: Arc<Outbox>,
@@ -163,7 +166,8 @@ impl TargetLoop {
         loop {
             let command = commands.borrow_and_update().clone();
             let Command::Scrape(assignment) = command else {
-                let Some(target) = &target else { return };
+                // A loop that has not scraped yet has no series to end.
+                let Some(target) = target.as_ref().filter(|_| last.is_some()) else { return };
                 if self.wait_for_end(target, &mut commands).await {
                     return;
                 }
@@ -282,7 +286,7 @@ impl TargetLoop {
         }
     }
 
-    /// Parses large responses on a blocking thread. An error is internal to this node.
+    /// Parses large responses, and those that follow one, on a blocking thread. An error is internal to this node.
     async fn parse_off_thread_if_large(
         self: &Arc<Self>,
         assignment: &Arc<Assignment>,
@@ -291,7 +295,7 @@ impl TargetLoop {
         answer: Result<RawResponse, ScrapeError>,
         held: Lease,
     ) -> Result<ParsedScrape, String> {
-        if answer.as_ref().ok().is_none_or(RawResponse::is_small) {
+        if answer.as_ref().ok().is_none_or(RawResponse::is_small) && self.cache.lock().state.heap_bytes() <= SMALL_CACHE_BYTES {
             return self.parse(assignment, time_ms, began, answer, held);
         }
         let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));

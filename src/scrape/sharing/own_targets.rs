@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft::NodeId;
+use scraping::scrape_target::Target;
 use tokio::sync::watch;
 
 use super::pools::{Pool, Pools};
@@ -12,6 +14,11 @@ use crate::scrape::scrape_loop::target_loop::{Assignment, Command, LoopContext, 
 
 /// Identifies a target in the cluster by its job and its hash.
 pub type TargetId = (String, u64);
+
+/// Memory for the loops of targets that have disappeared. Each waits two intervals, and service discovery can choose the interval.
+const GONE_BYTES_MAX: usize = 64 << 20;
+/// What a loop is counted with besides its labels.
+const LOOP_BYTES: usize = 2 << 10;
 
 /// The scrape loops of this node.
 pub struct OwnTargets {
@@ -22,6 +29,8 @@ pub struct OwnTargets {
 struct Running {
     commands: watch::Sender<Command>,
     target_loop: Arc<TargetLoop>,
+    /// As it was last listed.
+    target: Arc<Target>,
 }
 
 impl OwnTargets {
@@ -68,6 +77,12 @@ impl OwnTargets {
                 !running.commands.is_closed()
             }
         });
+        let gone = self.loops.iter().filter(|(id, _)| !listed.contains_key(id));
+        let bytes = |target: &Target| LOOP_BYTES + target.labels.bytes() + target.discovered.bytes() + target.url.len();
+        for id in beyond_limit(gone.map(|(id, Running { target, .. })| (target.interval, bytes(target), id.clone())).collect()) {
+            // Without stale markers: its series end with the lookback delta.
+            self.loops.remove(&id);
+        }
     }
 
     fn start_or_update(&mut self, id: TargetId, pool: &Pool, place: usize) {
@@ -84,7 +99,8 @@ impl OwnTargets {
             }
             Command::Gone => false,
         };
-        if let Some(running) = self.loops.get(&id).filter(|running| !running.commands.is_closed()) {
+        if let Some(running) = self.loops.get_mut(&id).filter(|running| !running.commands.is_closed()) {
+            running.target = Arc::clone(target);
             if !is_same(&running.commands.borrow()) {
                 running.commands.send_replace(Command::Scrape(Arc::new(assignment)));
             }
@@ -93,6 +109,28 @@ impl OwnTargets {
         let target_loop = Arc::new(TargetLoop::new(Arc::clone(&self.context), &assignment));
         let (commands, received) = watch::channel(Command::Scrape(Arc::new(assignment)));
         tokio::spawn(Arc::clone(&target_loop).run(received));
-        self.loops.insert(id, Running { commands, target_loop });
+        self.loops.insert(id, Running { commands, target_loop, target: Arc::clone(target) });
+    }
+}
+
+/// Of loops with their intervals and bytes, those that do not fit into [`GONE_BYTES_MAX`]. The ones that will end soonest fit first.
+fn beyond_limit<T: Ord>(mut gone: Vec<(Duration, usize, T)>) -> impl Iterator<Item = T> {
+    gone.sort_unstable();
+    let mut total = 0;
+    gone.into_iter().filter_map(move |(_, bytes, id)| {
+        total += bytes;
+        (total > GONE_BYTES_MAX).then_some(id)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gone_targets_with_the_longest_intervals_are_given_up_first() {
+        let (usual, year) = (Duration::from_secs(15), Duration::from_secs(365 * 86_400));
+        let gone = vec![(year, 40 << 20, "second"), (year, 30 << 20, "first"), (usual, LOOP_BYTES, "usual")];
+        assert_eq!(beyond_limit(gone).collect::<Vec<_>>(), ["second"]);
     }
 }

@@ -75,7 +75,12 @@ pub(super) struct Recall<'m, H> {
     next: usize,
     read: Vec<Line<H>>,
     by_hash: Option<HashTable<u32>>,
+    /// Bytes that [`Recall::expected`] has hashed in vain.
+    missed_bytes: usize,
 }
+
+/// After this many bytes hashed in vain, no line is expected any more: each of many short lines could cost the length of a long one.
+const MISSED_BYTES_MAX: usize = 64 << 20;
 
 /// How many lines are tried before the hash table, to skip a few vanished series cheaply.
 const LOOK_AHEAD: usize = 4;
@@ -83,7 +88,7 @@ const LOOK_AHEAD: usize = 4;
 impl<'m, H: Copy> Recall<'m, H> {
     pub fn new(memory: &'m mut SeriesMemory<H>) -> Self {
         let read = Vec::with_capacity(memory.lines.len());
-        Recall { memory, next: 0, read, by_hash: None }
+        Recall { memory, next: 0, read, by_hash: None, missed_bytes: 0 }
     }
 
     /// The hash of a series text. `context` distinguishes equal texts that mean different series under another `TYPE`.
@@ -97,7 +102,11 @@ impl<'m, H: Copy> Recall<'m, H> {
     pub fn expected(&mut self, rest: &[u8], context: u64, is_whole: impl Fn(usize) -> bool) -> Option<(H, usize)> {
         let line = *self.memory.lines.get(self.next)?;
         let text = rest.get(..line.length as usize)?;
-        if !is_whole(text.len()) || self.hash(text, context) != line.hash {
+        if !is_whole(text.len()) || self.missed_bytes > MISSED_BYTES_MAX {
+            return None;
+        }
+        if self.hash(text, context) != line.hash {
+            self.missed_bytes += text.len();
             return None;
         }
         self.next += 1;
@@ -122,7 +131,9 @@ impl<'m, H: Copy> Recall<'m, H> {
         let table = self.by_hash.get_or_insert_with(|| {
             let mut table = HashTable::with_capacity(lines.len());
             for (place, line) in lines.iter().enumerate() {
-                table.insert_unique(line.hash, place as u32, |&place| lines[place as usize].hash);
+                // A repeated line is entered once: many equal hashes take quadratic time.
+                let hash_at = |&place: &u32| lines[place as usize].hash;
+                table.entry(line.hash, |known| hash_at(known) == line.hash, hash_at).or_insert(place as u32);
             }
             table
         });
@@ -142,5 +153,38 @@ impl<'m, H: Copy> Recall<'m, H> {
     pub fn finish(self, metadata_hash: u64) -> bool {
         self.memory.lines = self.read;
         std::mem::replace(&mut self.memory.metadata_hash, metadata_hash) == metadata_hash
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn memory_of(texts: &[&[u8]]) -> SeriesMemory<usize> {
+        let mut memory = SeriesMemory::new(7);
+        let mut recall = Recall::new(&mut memory);
+        for (handle, text) in texts.iter().enumerate() {
+            recall.add(recall.hash(text, 0), text.len(), handle);
+        }
+        recall.finish(0);
+        memory
+    }
+
+    #[test]
+    fn a_repeated_line_is_in_the_table_once() {
+        let mut memory = memory_of(&[vec![&b"a"[..]; 1000], vec![b"b"]].concat());
+        let mut recall = Recall::new(&mut memory);
+        assert_eq!(recall.find(recall.hash(b"b", 0), 1), Some(1000));
+        assert_eq!(recall.by_hash.map(|table| table.len()), Some(2));
+    }
+
+    #[test]
+    fn a_long_line_that_has_gone_is_not_looked_for_at_every_short_one() {
+        let (long, body) = (vec![b'a'; 1 << 20], vec![b'b'; 1 << 20]);
+        let mut memory = memory_of(&[&long]);
+        let mut recall = Recall::new(&mut memory);
+        assert!((0..200).all(|_| recall.expected(&body, 0, |_| true).is_none()));
+        assert!(recall.missed_bytes <= MISSED_BYTES_MAX + long.len());
+        assert_eq!(recall.find(recall.hash(&long, 0), long.len()), Some(0));
     }
 }

@@ -47,6 +47,8 @@ const SERIES_BYTES: usize = 48;
 const SHARED_LABEL_BYTES: usize = 1 << 10;
 /// Memory is reserved in steps of this size; the first step is free.
 const RESERVED_BYTES: usize = 16 << 10;
+/// The metadata of one target is kept up to this size: about 20 000 ordinary metric families.
+const METADATA_BYTES_MAX: usize = 4 << 20;
 
 /// The parameters of one scrape.
 #[derive(Clone, Copy, Debug)]
@@ -418,8 +420,22 @@ impl<S: Copy> Sink for Reading<'_, S> {
     }
 
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
-        // Metadata is kept until the target changes it. The clone has no spare capacity.
-        self.metadata = families.map(|families| families.into_iter().map(|family| family.shortened().clone()).collect());
+        let Some(families) = families else { return };
+        let (mut kept, mut bytes) = (Vec::new(), 0);
+        for family in families.into_iter().map(Metadata::shortened) {
+            bytes += size_of::<Metadata>() + family.metric.len() + family.help.len() + family.unit.len();
+            if bytes > METADATA_BYTES_MAX {
+                let name = &family.metric;
+                self.leave_out(&|| {
+                    format!("the metadata from {name:.200} on is not kept: a target may have 4 MiB; shorten the help texts")
+                });
+                break;
+            }
+            // Metadata is kept until the target changes it. The clone has no spare capacity.
+            kept.push(family.clone());
+        }
+        kept.shrink_to_fit();
+        self.metadata = Some(kept);
     }
 }
 

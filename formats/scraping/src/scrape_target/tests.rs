@@ -270,3 +270,13 @@ fn relabelling_that_doubles_labels_fails_the_scrape() {
         assert!(failure.is_some_and(|failure| failure.to_string().contains("relabelling makes more")), "{rule}");
     }
 }
+
+#[test]
+fn a_target_keeps_no_more_than_its_share_of_metadata() {
+    let mut bench = Bench::new("");
+    let page: String = (0..2000).map(|number| format!("# HELP m{number} {}\n", "h".repeat(4000))).collect();
+    let report = bench.apply(Ok(&format!("{page}a 1\n")));
+    assert_eq!((report.failure, bench.samples()), (None, vec![("a".to_owned(), 1.0)]));
+    assert!(report.left_out.is_some_and(|(_, reason)| reason.contains("shorten the help texts")));
+    assert!((1000..1050).contains(&bench.state.metadata().len()), "{}", bench.state.metadata().len());
+}
