@@ -38,8 +38,8 @@ pub async fn look(config: &Ec2Sd, client: &WebClient, mut room: DiscoveryBudget)
     let (mut parameters, mut targets) = (filters(config), Vec::new());
     for _ in 0..PAGES_MAX {
         let body = service.ask("ec2", "2016-11-15", "DescribeInstances", parameters.clone()).await?;
-        let page = ec2::page(&region, config.port, &zones, &body).map_err(|error| error.to_string())?;
-        page.targets.into_iter().try_for_each(|target| room.push(&mut targets, target)).map_err(|error| error.to_string())?;
+        let page = ec2::page(&region, config.port, &zones, &body, &mut room).map_err(|error| error.to_string())?;
+        targets.extend(page.targets);
         match page.next_token {
             Some(token) => drop(parameters.insert("NextToken".to_owned(), token)),
             None => return Ok(vec![ec2::group(&region, targets)]),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hyper::header::HeaderMap;
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use raft::RateLimitedLog;
 use scraping::discovery::kubernetes::{Change, Cluster, Kind, kinds_needed};
 use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
 use tokio::sync::Notify;
@@ -16,7 +17,7 @@ use super::kubernetes_access::Access;
 use super::results::DiscoveryResults;
 use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
-use crate::web_client::answer::next_piece;
+use crate::web_client::answer::{ReadFailure, next_piece};
 
 /// The wait after a failure.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -28,14 +29,14 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// The limit for one watch event.
 const LINE_BYTES_MAX: usize = 16 << 20;
-/// A large cluster has some hundred megabytes of objects.
-const LIST_BYTES_MAX: usize = 512 << 20;
 
 /// What all watches of one section share.
 struct Shared {
     server: String,
     client: WebClient,
     cluster: Mutex<Cluster>,
+    /// A large cluster has some hundred megabytes of objects.
+    list_bytes_max: usize,
     changed: Notify,
     /// Initial lists that have not arrived yet.
     missing: AtomicUsize,
@@ -66,7 +67,8 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
     let shared = Arc::new(Shared {
         server: access.server,
         client: WebClient::new(&access.http),
-        cluster: Mutex::default(),
+        cluster: Mutex::new(Cluster::new(results.room)),
+        list_bytes_max: results.room.answer_bytes_max(),
         changed: Notify::new(),
         missing: AtomicUsize::new(0),
     });
@@ -82,6 +84,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
             watches.spawn(watch.run(failures.clone()));
         }
     }
+    let complaints = RateLimitedLog::default();
     loop {
         tokio::select! {
             () = shared.changed.notified() => {}
@@ -95,7 +98,22 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
             continue;
         }
         let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), results.room);
-        let Ok(groups) = spawn_blocking(move || shared.cluster.lock().groups(role, &attach, room)).await else { return };
+        let building = spawn_blocking(move || {
+            let (mut count, mut first) = (0_usize, None);
+            let groups = shared.cluster.lock().groups(role, &attach, room, |kind, key| {
+                count += 1;
+                first.get_or_insert_with(|| format!("{kind:?} {key:.512}"));
+            });
+            (groups, count, first)
+        });
+        let Ok((groups, count, first)) = building.await else { return };
+        if let Some(first) = first.filter(|_| complaints.is_due()) {
+            tracing::warn!(
+                count,
+                first,
+                "Kubernetes objects are too large and are skipped; shrink them or raise scraping.discovery_bytes_max"
+            );
+        }
         match groups {
             Ok(groups) => results.found(groups),
             Err(error) => results.failed(&error.to_string()),
@@ -153,8 +171,11 @@ impl Watch {
     /// Lists the objects and returns the resource version to watch from.
     async fn list(&self) -> Result<String, String> {
         let url = self.url("resourceVersion=0");
-        let asking = tokio::time::timeout(LIST_TIMEOUT, self.shared.client.get_list(&url, None, HeaderMap::new(), LIST_BYTES_MAX));
-        let body = asking.await.map_err(|_| format!("no answer within {LIST_TIMEOUT:?}"))??;
+        let asking = self.shared.client.get_list(&url, None, HeaderMap::new(), self.shared.list_bytes_max);
+        let asking = tokio::time::timeout(LIST_TIMEOUT, asking);
+        let body = asking.await.map_err(|_| format!("no answer within {LIST_TIMEOUT:?}"))?;
+        let too_large = ReadFailure::TooLarge(self.shared.list_bytes_max).to_string();
+        let body = body.map_err(|error| if error == too_large { error + "; raise scraping.discovery_bytes_max" } else { error })?;
         let (shared, kind, namespace) = (Arc::clone(&self.shared), self.kind, self.namespace.clone());
         let taking = spawn_blocking(move || shared.cluster.lock().replace(kind, namespace.as_deref(), &body));
         taking.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())

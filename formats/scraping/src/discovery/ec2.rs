@@ -8,6 +8,7 @@ use crate::labels::MutableLabels;
 use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::json::{DiscoveryError, MetaLabels, address};
+use super::limits::DiscoveryBudget;
 
 /// One page of instances.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -54,7 +55,13 @@ pub fn group(region: &str, targets: Vec<MutableLabels>) -> TargetGroup {
 }
 
 /// Reads one page.
-pub fn page(region: &str, port: u16, zones: &HashMap<String, String>, body: &str) -> Result<Page, DiscoveryError> {
+pub fn page(
+    region: &str,
+    port: u16,
+    zones: &HashMap<String, String>,
+    body: &str,
+    room: &mut DiscoveryBudget,
+) -> Result<Page, DiscoveryError> {
     let document = document(body)?;
     let root = document.root_element();
     let mut page = Page { targets: Vec::new(), next_token: Some(text(root, "nextToken")).filter(|token| !token.is_empty()) };
@@ -65,7 +72,9 @@ pub fn page(region: &str, port: u16, zones: &HashMap<String, String>, body: &str
             meta.set("region", region);
             meta.set("owner_id", owner.clone());
             meta.set("availability_zone_id", zones.get(&text(instance, "placement/availabilityZone")).cloned().unwrap_or_default());
-            page.targets.extend(target(instance, port, meta));
+            if let Some(target) = target(instance, port, meta) {
+                room.push(&mut page.targets, target)?;
+            }
         }
     }
     Ok(page)

@@ -23,6 +23,38 @@ pub fn parse_list(body: &[u8], what: &str) -> Result<Vec<Value>, DiscoveryError>
     }
 }
 
+/// Splits the text of a list or an object at its own commas, without parsing the parts. `None` if it has other brackets.
+pub fn raw_parts(text: &[u8], open: u8, close: u8) -> Option<impl Iterator<Item = &[u8]>> {
+    let inner = text.trim_ascii().strip_prefix(&[open])?.strip_suffix(&[close])?;
+    let (mut depth, mut in_string, mut is_escaped) = (0_isize, false, false);
+    let parts = inner.split(move |byte| {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            _ if in_string => {}
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth -= 1,
+            b',' => return depth == 0,
+            _ => {}
+        }
+        false
+    });
+    Some(parts.map(<[u8]>::trim_ascii).filter(|part| !part.is_empty()))
+}
+
+/// The text of a field in the text of an object.
+pub fn raw_field<'t>(text: &'t [u8], name: &str) -> Option<&'t [u8]> {
+    let name = format!("\"{name}\"");
+    raw_parts(text, b'{', b'}')?.find_map(|part| part.strip_prefix(name.as_bytes())?.trim_ascii().strip_prefix(b":"))
+}
+
+/// The string at a path of names in the text of an object; empty if there is none.
+pub fn raw_text(text: &[u8], path: &[&str]) -> String {
+    let field = path.iter().try_fold(text, |text, name| raw_field(text, name));
+    field.and_then(|field| serde_json::from_slice(field).ok()).unwrap_or_default()
+}
+
 /// A string, number or boolean at a JSON pointer; empty if there is none.
 pub fn text(value: &Value, pointer: &str) -> String {
     match value.pointer(pointer) {

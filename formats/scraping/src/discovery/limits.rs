@@ -1,5 +1,7 @@
 //! Memory limits for service discovery responses. Three bytes of JSON can become a target of kilobytes.
 
+use serde_json::Value;
+
 use crate::labels::MutableLabels;
 use crate::target_group::{TARGET_BYTES, TargetGroup};
 
@@ -8,6 +10,21 @@ use super::json::DiscoveryError;
 /// Memory overhead of a parsed JSON value and of a JSON object.
 const VALUE_BYTES: usize = 80;
 const OBJECT_BYTES: usize = 640;
+
+/// One object of many may take this fraction of a budget.
+const OBJECT_SHARE: usize = 16;
+
+/// The memory that parsed JSON takes.
+pub fn value_bytes(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len(),
+        Value::Array(elements) => VALUE_BYTES + elements.iter().map(|element| VALUE_BYTES + value_bytes(element)).sum::<usize>(),
+        Value::Object(fields) => {
+            OBJECT_BYTES + fields.iter().map(|(name, field)| VALUE_BYTES + name.len() + value_bytes(field)).sum::<usize>()
+        }
+        _ => 0,
+    }
+}
 
 /// A memory budget.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +41,16 @@ impl DiscoveryBudget {
     /// The size limit of a response, in bytes.
     pub fn answer_bytes_max(self) -> usize {
         self.bytes_max / 4
+    }
+
+    /// The budget of a single object, so that it cannot use up that of all others.
+    pub fn for_one_object(self) -> DiscoveryBudget {
+        DiscoveryBudget::new(self.bytes_max / OBJECT_SHARE)
+    }
+
+    /// Fails if this many bytes would not fit. Reserves nothing.
+    pub fn check_bytes(mut self, bytes: usize) -> Result<(), DiscoveryError> {
+        self.take(bytes)
     }
 
     /// Fails if the parsed JSON would not fit. Reserves nothing, because the tree is freed once the targets are built.
@@ -54,6 +81,15 @@ impl DiscoveryBudget {
         self.take(TARGET_BYTES + target.bytes())?;
         targets.push(target);
         Ok(())
+    }
+
+    /// Reserves memory for each target before the next one is built.
+    pub fn collect(&mut self, targets: impl Iterator<Item = MutableLabels>) -> Result<Vec<MutableLabels>, DiscoveryError> {
+        let mut all = Vec::new();
+        for target in targets {
+            self.push(&mut all, target)?;
+        }
+        Ok(all)
     }
 
     /// Reserves memory for a group, and returns the group.

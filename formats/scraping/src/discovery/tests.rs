@@ -114,7 +114,7 @@ fn instances_of_ec2_have_their_tags_and_zones() {
         <subnetId>s1</subnetId><privateIpAddress>10.0.0.9</privateIpAddress><networkInterfaceSet><item><subnetId>s1</subnetId></item><item>
         <subnetId>s2</subnetId></item></networkInterfaceSet><tagSet><item><key>team:x</key><value>core</value></item></tagSet></item>
         <item><instanceId>i-2</instanceId></item></instancesSet></item></reservationSet><nextToken>more</nextToken></DescribeInstancesResponse>"#;
-    let page = ec2::page("eu", 80, &HashMap::from([("eu-1a".to_owned(), "z7".to_owned())]), body).unwrap();
+    let page = ec2::page("eu", 80, &HashMap::from([("eu-1a".to_owned(), "z7".to_owned())]), body, &mut ample()).unwrap();
     let expected = [
         (ADDRESS, "10.0.0.9:80"),
         ("tag_team_x", "core"),
@@ -140,7 +140,7 @@ fn list_of(object: &str) -> Vec<u8> {
 }
 
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::default();
+    let mut cluster = Cluster::new(ample());
     let service = r#"{"metadata": {"name": "cart", "namespace": "shop", "labels": {"tier": "web"}},
         "spec": {"type": "ClusterIP", "clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 80, "protocol": "TCP"}]}}"#;
     let replica_set = r#"{"metadata": {"name": "cart-7", "namespace": "shop",
@@ -177,7 +177,7 @@ const META: &str = "__meta_kubernetes_";
 #[test]
 fn pods_have_a_target_for_each_port() {
     let attach = AttachMetadata { deployment: true, node: true, namespace: true, ..AttachMetadata::default() };
-    let group = cluster().groups(KubernetesRole::Pod, &attach, ample()).unwrap().remove(0);
+    let group = cluster().groups(KubernetesRole::Pod, &attach, ample(), |_, _| ()).unwrap().remove(0);
     let of_group = [
         ("namespace", "shop"),
         ("pod_name", "cart-7f"),
@@ -200,13 +200,13 @@ fn pods_have_a_target_for_each_port() {
 #[test]
 fn endpoints_and_slices_bring_the_labels_of_their_pods_and_services() {
     let cluster = cluster();
-    let group = cluster.groups(KubernetesRole::Endpoints, &AttachMetadata::default(), ample()).unwrap().remove(0);
+    let group = cluster.groups(KubernetesRole::Endpoints, &AttachMetadata::default(), ample(), |_, _| ()).unwrap().remove(0);
     expect(&group.labels, META, &[("endpoints_name", "cart"), ("service_label_tier", "web"), ("namespace", "shop")]);
     let addresses: Vec<&str> = group.targets.iter().map(|target| target.get(ADDRESS)).collect();
     assert_eq!(addresses, ["10.2.0.7:80", "10.2.0.8:80", "10.2.0.7:81"], "the last one is a port of the pod that no endpoint covers");
     expect(&group.targets[0], META, &[("endpoint_ready", "true"), ("pod_name", "cart-7f"), ("pod_container_port_name", "http")]);
     expect(&group.targets[1], META, &[("endpoint_ready", "false"), ("pod_name", "")]);
-    let group = cluster.groups(KubernetesRole::EndpointSlice, &AttachMetadata::default(), ample()).unwrap().remove(0);
+    let group = cluster.groups(KubernetesRole::EndpointSlice, &AttachMetadata::default(), ample(), |_, _| ()).unwrap().remove(0);
     expect(&group.labels, META, &[("endpointslice_name", "cart-x"), ("endpointslice_address_type", "IPv4"), ("service_name", "cart")]);
     let of_first =
         [("endpointslice_port", "80"), ("endpointslice_endpoint_conditions_ready", "true"), ("endpointslice_endpoint_zone", "a")];
@@ -217,7 +217,7 @@ fn endpoints_and_slices_bring_the_labels_of_their_pods_and_services() {
 #[test]
 fn services_nodes_and_ingresses_are_targets_too() {
     let cluster = cluster();
-    let first = |role| cluster.groups(role, &AttachMetadata::default(), ample()).unwrap().remove(0);
+    let first = |role| cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ()).unwrap().remove(0);
     let service = first(KubernetesRole::Service);
     expect(&service.targets[0], META, &[(ADDRESS, "cart.shop.svc:80"), ("service_cluster_ip", "10.9.0.1"), ("service_port_number", "80")]);
     let node = first(KubernetesRole::Node);
@@ -245,6 +245,83 @@ fn a_watch_changes_single_objects_and_says_when_to_list_again() {
     assert_eq!((gone.source.as_str(), gone.targets.len()), ("pod/shop/cart-7f", 0));
 }
 
+/// The sources of the groups that have targets, and the objects that are skipped.
+fn found_and_skipped(cluster: &Cluster, role: KubernetesRole, room: DiscoveryBudget) -> (Vec<String>, Vec<String>) {
+    let mut skipped = Vec::new();
+    let groups = cluster.groups(role, &AttachMetadata::default(), room, |_, key| skipped.push(key.to_owned())).unwrap();
+    (groups.into_iter().filter(|group| !group.targets.is_empty()).map(|group| group.source).collect(), skipped)
+}
+
+#[test]
+fn an_object_with_too_large_targets_is_skipped_by_itself() {
+    // Has the fields of all roles.
+    let object = |name: &str, size: usize| {
+        let (long, many) = ("a".repeat(100 * size), vec!["{}"; size].join(","));
+        format!(
+            r#"{{"metadata": {{"name": "{name}"}}, "status": {{"podIP": "1"}}, "spec": {{"containers": [{{"image": "{long}", "ports": [{many}]}}],
+            "clusterIP": "{long}", "ports": [{many}], "rules": [{{"host": "{long}", "http": {{"paths": [{many}]}}}}]}},
+            "subsets": [{{"ports": [{many}], "addresses": [{{"ip": "{long}"}}]}}], "ports": [{many}], "endpoints": [{{"addresses": ["{long}"]}}]}}"#
+        )
+    };
+    use KubernetesRole::{EndpointSlice, Endpoints, Ingress, Pod, Service};
+    for role in [Pod, Service, Ingress, Endpoints, EndpointSlice] {
+        let mut cluster = Cluster::new(ample());
+        cluster.replace(role.kind(), None, &list_of(&format!("{},{}", object("bad", 300), object("good", 1)))).unwrap();
+        let expected = (vec![format!("{}/good", role.as_str())], vec!["bad".to_owned()]);
+        assert_eq!(found_and_skipped(&cluster, role, DiscoveryBudget::new(4 << 20)), expected);
+    }
+}
+
+#[test]
+fn an_object_too_large_to_parse_is_skipped_by_itself() {
+    let room = DiscoveryBudget::new(1 << 20);
+    let bad = POD.replace("cart-7f", "bad").replace(r#""uid": "u""#, &format!(r#""x": [{}0]"#, r#"{"": 0},"#.repeat(5000)));
+    let expected = (vec!["pod/shop/cart-7f".to_owned()], vec!["shop/bad".to_owned()]);
+    let mut cluster = Cluster::new(room);
+    cluster.replace(Kind::Pod, None, &list_of(&format!("{bad},{POD}"))).unwrap();
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, room), expected);
+    cluster.change(Kind::Pod, format!(r#"{{"type": "MODIFIED", "object": {bad}}}"#).as_bytes()).unwrap();
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, room), expected);
+}
+
+#[test]
+fn the_objects_of_a_cluster_are_charged_while_they_are_kept() {
+    let mut cluster = Cluster::new(DiscoveryBudget::new(1 << 20));
+    let pod = |number: usize| POD.replace("cart-7f", &number.to_string());
+    let mut change =
+        |kind: &str, number| cluster.change(Kind::Pod, format!(r#"{{"type": "{kind}", "object": {}}}"#, pod(number)).as_bytes());
+    let refused = (0..1000).find(|number| change("ADDED", *number).is_err()).unwrap();
+    change("MODIFIED", 10).unwrap();
+    change("DELETED", 10).unwrap();
+    change("DELETED", 11).unwrap();
+    change("ADDED", refused).unwrap();
+    let list = |count| list_of(&(0..count).map(pod).collect::<Vec<_>>().join(","));
+    assert!(cluster.replace(Kind::Pod, None, &list(1000)).unwrap_err().to_string().contains("scraping.discovery_bytes_max"));
+    let whole = list(2);
+    assert!((0..whole.len()).all(|end| cluster.replace(Kind::Pod, None, &whole[..end]).is_err()), "a list that is cut off");
+    assert_eq!(cluster.all(Kind::Pod).count(), refused - 1);
+    cluster.replace(Kind::Pod, None, &list(refused)).unwrap();
+}
+
+#[test]
+fn ordinary_pods_fit_in_large_numbers() {
+    // A hundredth of 80,000 pods in a hundredth of the default budget.
+    let managed = format!(r#""managedFields": [{}{{}}]"#, r#"{"f:a": {}},"#.repeat(100));
+    let pods: Vec<String> = (0..800).map(|number| POD.replace("cart-7f", &number.to_string()).replace(r#""uid": "u""#, &managed)).collect();
+    let room = DiscoveryBudget::new((2 << 30) / 100);
+    let mut cluster = Cluster::new(room);
+    cluster.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, room).0.len(), 800);
+}
+
+#[test]
+fn instances_of_ec2_are_charged_as_they_are_built() {
+    let (owner, instances) = ("o".repeat(10_000), "<item><privateIpAddress>1</privateIpAddress></item>".repeat(1000));
+    let body =
+        format!("<r><reservationSet><item><ownerId>{owner}</ownerId><instancesSet>{instances}</instancesSet></item></reservationSet></r>");
+    assert!(ec2::page("r", 1, &HashMap::new(), &body, &mut DiscoveryBudget::new(1 << 20)).is_err());
+}
+
 proptest! {
     #[test]
     fn damaged_answers_are_no_panic(place: usize, byte in "[\\[\\]{}\":,0nt]") {
@@ -252,14 +329,14 @@ proptest! {
         let place = (0..=place % pod.len()).rev().find(|place| pod.is_char_boundary(*place)).unwrap();
         pod.replace_range(place..place + 1, &byte);
         for (kind, role) in [(Kind::Pod, KubernetesRole::Pod), (Kind::Service, KubernetesRole::Service), (Kind::Ingress, KubernetesRole::Ingress)] {
-            let mut cluster = Cluster::default();
+            let mut cluster = Cluster::new(ample());
             if cluster.replace(kind, None, &list_of(&pod)).is_ok() {
-                cluster.groups(role, &AttachMetadata::default(), ample()).unwrap();
+                cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ()).unwrap();
             }
         }
         let _ = consul::group("a", "b", ",", format!("[{pod}]").as_bytes());
         let _ = docker::group(&DockerSd::default(), format!("[{pod}]").as_bytes(), b"[]", ample());
         let _ = target_list::read_answer("u", pod.as_bytes(), ample());
-        let _ = ec2::page("r", 1, &HashMap::new(), &pod);
+        let _ = ec2::page("r", 1, &HashMap::new(), &pod, &mut ample());
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::discovery::json::{DiscoveryError, MetaLabels, list, parse, text};
+use crate::discovery::json::{DiscoveryError, MetaLabels, list, parse, raw_field, raw_parts, raw_text, text};
+use crate::discovery::limits::{DiscoveryBudget, value_bytes};
 
 /// The prefix of all labels.
 pub const PREFIX: &str = "__meta_kubernetes_";
@@ -57,10 +58,66 @@ pub enum Change {
     Expired,
 }
 
+/// Lists and objects that no label comes from. They are most of an ordinary pod.
+const UNUSED_FIELDS: [&str; 15] = [
+    "affinity",
+    "env",
+    "images",
+    "lastState",
+    "livenessProbe",
+    "managedFields",
+    "readinessProbe",
+    "resources",
+    "securityContext",
+    "startupProbe",
+    "state",
+    "template",
+    "tolerations",
+    "volumeMounts",
+    "volumes",
+];
+
 /// All objects, by kind and `NAMESPACE/NAME`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Cluster {
-    objects: BTreeMap<(Kind, String), Value>,
+    objects: BTreeMap<(Kind, String), Object>,
+    /// The memory that the objects take, and its limit.
+    bytes: usize,
+    pub(super) room: DiscoveryBudget,
+}
+
+#[derive(Clone, Debug)]
+struct Object {
+    value: Value,
+    bytes: usize,
+    /// It was too large to parse, so only its name is known.
+    is_skipped: bool,
+}
+
+impl Object {
+    fn read(text: &[u8], room: DiscoveryBudget) -> Result<Object, DiscoveryError> {
+        let is_skipped = room.for_one_object().check_json(text).is_err();
+        let mut value = if is_skipped {
+            let field = |name| raw_text(text, &["metadata", name]);
+            json!({"metadata": {"name": field("name"), "namespace": field("namespace"), "resourceVersion": field("resourceVersion")}})
+        } else {
+            parse(text, "an object")?
+        };
+        drop_unused(&mut value);
+        Ok(Object { bytes: size_of::<((Kind, String), Object)>() + key(&value).len() + value_bytes(&value), value, is_skipped })
+    }
+}
+
+/// Labels and annotations stay whatever their names are, because they are strings.
+fn drop_unused(value: &mut Value) {
+    match value {
+        Value::Array(elements) => elements.iter_mut().for_each(drop_unused),
+        Value::Object(fields) => {
+            fields.retain(|name, field| field.is_string() || !UNUSED_FIELDS.contains(&name.as_str()));
+            fields.values_mut().for_each(drop_unused);
+        }
+        _ => {}
+    }
 }
 
 /// `NAMESPACE/NAME`, or just the name for a cluster-scoped object.
@@ -73,49 +130,72 @@ pub fn namespaced(namespace: &str, name: &str) -> String {
 }
 
 impl Cluster {
+    /// The objects must fit into `room`.
+    pub fn new(room: DiscoveryBudget) -> Cluster {
+        Cluster { objects: BTreeMap::new(), bytes: 0, room }
+    }
+
     /// Replaces all objects of the kind, within `namespace` if given, with those of a list response. Returns the resource version to watch
-    /// from.
+    /// from. Objects are parsed one at a time; after a failure those known before stay.
     pub fn replace(&mut self, kind: Kind, namespace: Option<&str>, body: &[u8]) -> Result<String, DiscoveryError> {
-        let answer = parse(body, "the list of objects")?;
-        let Some(items) = answer.pointer("/items") else {
-            return Err(DiscoveryError(format!("the API server answered no list: {}", text(&answer, "/message"))));
+        let items = raw_field(body, "items").map(|items| if items.trim_ascii() == b"null" { b"[]".as_slice() } else { items });
+        let Some(items) = items.and_then(|items| raw_parts(items, b'[', b']')) else {
+            return Err(DiscoveryError(format!("the API server answered no list: {}", raw_text(body, &["message"]))));
         };
         let is_covered = |key: &str| namespace.is_none_or(|namespace| key.split_once('/').is_some_and(|(own, _)| own == namespace));
-        self.objects.retain(|(other, key), _| *other != kind || !is_covered(key));
-        for object in items.as_array().into_iter().flatten() {
-            self.objects.insert((kind, key(object)), object.clone());
+        let stays = |(other, key): &(Kind, String)| *other != kind || !is_covered(key);
+        let mut bytes: usize = self.objects.iter().filter(|(place, _)| stays(place)).map(|(_, object)| object.bytes).sum();
+        let mut listed = Vec::new();
+        for item in items {
+            let object = Object::read(item, self.room)?;
+            bytes += object.bytes;
+            self.room.check_bytes(bytes)?;
+            listed.push(((kind, key(&object.value)), object));
         }
-        Ok(text(&answer, "/metadata/resourceVersion"))
+        self.objects.retain(|place, _| stays(place));
+        self.objects.extend(listed);
+        self.bytes = self.objects.values().map(|object| object.bytes).sum();
+        Ok(raw_text(body, &["metadata", "resourceVersion"]))
     }
 
     /// Applies one watch event. Returns the change and the resource version to continue from.
     pub fn change(&mut self, kind: Kind, line: &[u8]) -> Result<(Change, String), DiscoveryError> {
-        let event = parse(line, "the line of the watch")?;
-        let object = event.pointer("/object").ok_or_else(|| DiscoveryError("the line of the watch has no object".to_owned()))?;
-        let (key, version) = (key(object), text(object, "/metadata/resourceVersion"));
-        let change = match text(&event, "/type").as_str() {
+        let object = raw_field(line, "object").ok_or_else(|| DiscoveryError("the line of the watch has no object".to_owned()))?;
+        let object = Object::read(object, self.room)?;
+        let (key, version) = (key(&object.value), text(&object.value, "/metadata/resourceVersion"));
+        let place = (kind, key.clone());
+        let others_bytes = self.bytes - self.objects.get(&place).map_or(0, |old| old.bytes);
+        let change = match raw_text(line, &["type"]).as_str() {
             "ADDED" | "MODIFIED" => {
-                self.objects.insert((kind, key.clone()), object.clone());
+                self.room.check_bytes(others_bytes + object.bytes)?;
+                self.bytes = others_bytes + object.bytes;
+                self.objects.insert(place, object);
                 Change::Changed(key)
             }
             "DELETED" => {
-                self.objects.remove(&(kind, key.clone()));
+                self.bytes = others_bytes;
+                self.objects.remove(&place);
                 Change::Deleted(key)
             }
             "BOOKMARK" => Change::Bookmark,
-            "ERROR" if text(object, "/code") == "410" => Change::Expired,
-            "ERROR" => return Err(DiscoveryError(format!("the API server ended the watch: {}", text(object, "/message")))),
+            "ERROR" if text(&object.value, "/code") == "410" => Change::Expired,
+            "ERROR" => return Err(DiscoveryError(format!("the API server ended the watch: {}", text(&object.value, "/message")))),
             other => return Err(DiscoveryError(format!("the API server sent the unknown event {other:?}"))),
         };
         Ok((change, version))
     }
 
     pub fn get(&self, kind: Kind, key: &str) -> Option<&Value> {
-        self.objects.get(&(kind, key.to_owned()))
+        self.objects.get(&(kind, key.to_owned())).map(|object| &object.value)
+    }
+
+    /// The objects that were too large to parse.
+    pub(super) fn skipped(&self) -> impl Iterator<Item = &(Kind, String)> {
+        self.objects.iter().filter(|(_, object)| object.is_skipped).map(|(place, _)| place)
     }
 
     pub fn all(&self, kind: Kind) -> impl Iterator<Item = &Value> {
-        self.objects.range((kind, String::new())..).take_while(move |((other, _), _)| *other == kind).map(|(_, object)| object)
+        self.objects.range((kind, String::new())..).take_while(move |((other, _), _)| *other == kind).map(|(_, object)| &object.value)
     }
 }
 

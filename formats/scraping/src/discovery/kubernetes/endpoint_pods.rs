@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, address, list, text};
+use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
 use crate::discovery::limits::DiscoveryBudget;
 use crate::labels::MutableLabels;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
@@ -13,30 +13,24 @@ use crate::target_group::ADDRESS;
 use super::cluster::{Cluster, Kind, attached_labels, key, namespaced};
 use super::pod::{container_labels, containers, pod_labels};
 
-/// Memory limit for the targets of one object. Each has all annotations of its pod, and an object can reference one pod thousands of times.
-/// Targets beyond the limit are dropped; other objects are unaffected.
-const OBJECT_BYTES_MAX: usize = 128 << 20;
-
 /// The targets of one object, and the pods that they reference.
 pub struct EndpointPods<'c> {
     pub cluster: &'c Cluster,
     pub attach: &'c AttachMetadata,
     pub targets: Vec<MutableLabels>,
+    /// Each target has all annotations of its pod, and an object can reference one pod thousands of times.
     room: DiscoveryBudget,
     /// Each pod with the ports that already are targets.
     seen: BTreeMap<String, (&'c Value, Vec<String>)>,
 }
 
 impl<'c> EndpointPods<'c> {
-    pub fn new(cluster: &'c Cluster, attach: &'c AttachMetadata) -> Self {
-        EndpointPods { cluster, attach, targets: Vec::new(), room: DiscoveryBudget::new(OBJECT_BYTES_MAX), seen: BTreeMap::new() }
+    pub fn new(cluster: &'c Cluster, attach: &'c AttachMetadata, room: DiscoveryBudget) -> Self {
+        EndpointPods { cluster, attach, targets: Vec::new(), room, seen: BTreeMap::new() }
     }
 
     /// Adds the target of an endpoint. `reference` names the object behind it, `node` where it runs.
-    pub fn add(&mut self, mut meta: MetaLabels<'_>, reference: Option<&Value>, node: &str, port: &str) {
-        if self.room.check_targets(1).is_err() {
-            return;
-        }
+    pub fn add(&mut self, mut meta: MetaLabels<'_>, reference: Option<&Value>, node: &str, port: &str) -> Result<(), DiscoveryError> {
         let refers_to = |kind: &str| reference.filter(|reference| text(reference, "/kind") == kind);
         if self.attach.node {
             let name = refers_to("Node").filter(|_| node.is_empty()).map_or(node.to_owned(), |reference| text(reference, "/name"));
@@ -56,11 +50,11 @@ impl<'c> EndpointPods<'c> {
             }
             self.seen.entry(key(pod)).or_insert_with(|| (pod, Vec::new())).1.push(port.to_owned());
         }
-        self.room.push(&mut self.targets, meta.labels).ok();
+        self.room.push(&mut self.targets, meta.labels)
     }
 
     /// All targets, with the ports of the pods that no endpoint covers.
-    pub fn finish(mut self) -> Vec<MutableLabels> {
+    pub fn finish(mut self) -> Result<Vec<MutableLabels>, DiscoveryError> {
         for (pod, covered) in self.seen.into_values() {
             let ip = text(pod, "/status/podIP");
             if ip.is_empty() {
@@ -72,12 +66,10 @@ impl<'c> EndpointPods<'c> {
                     let mut meta = container_labels(container, is_init, Some(port));
                     meta.add(&pod_labels(self.cluster, self.attach, pod));
                     meta.labels.set(ADDRESS, address(&ip, text(port, "/containerPort")));
-                    if self.room.push(&mut self.targets, meta.labels).is_err() {
-                        return self.targets;
-                    }
+                    self.room.push(&mut self.targets, meta.labels)?;
                 }
             }
         }
-        self.targets
+        Ok(self.targets)
     }
 }

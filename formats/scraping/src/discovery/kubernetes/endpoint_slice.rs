@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, address, list, text, texts};
+use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text, texts};
 use crate::labels::{MutableLabels, sanitized};
 use crate::target_group::ADDRESS;
 
@@ -36,9 +36,9 @@ fn is_second_family(cluster: &Cluster, slice: &Value) -> bool {
     })
 }
 
-pub fn add_targets(slice: &Value, pods: &mut EndpointPods<'_>) {
+pub fn add_targets(slice: &Value, pods: &mut EndpointPods<'_>) -> Result<(), DiscoveryError> {
     if is_second_family(pods.cluster, slice) {
-        return;
+        return Ok(());
     }
     for endpoint in list(slice, "/endpoints") {
         for port in list(slice, "/ports") {
@@ -46,10 +46,11 @@ pub fn add_targets(slice: &Value, pods: &mut EndpointPods<'_>) {
                 let number = text(port, "/port");
                 let mut meta = endpoint_labels(endpoint, port);
                 meta.labels.set(ADDRESS, if number.is_empty() { ip.to_owned() } else { address(ip, &number) });
-                pods.add(meta, endpoint.pointer("/targetRef"), &text(endpoint, "/nodeName"), &number);
+                pods.add(meta, endpoint.pointer("/targetRef"), &text(endpoint, "/nodeName"), &number)?;
             }
         }
     }
+    Ok(())
 }
 
 fn endpoint_labels(endpoint: &Value, port: &Value) -> MetaLabels<'static> {

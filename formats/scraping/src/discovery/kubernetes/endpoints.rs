@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, address, list, text};
+use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
 use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
@@ -21,7 +21,7 @@ pub fn endpoints_labels(cluster: &Cluster, endpoints: &Value) -> MutableLabels {
     meta.labels
 }
 
-pub fn add_targets(endpoints: &Value, pods: &mut EndpointPods<'_>) {
+pub fn add_targets(endpoints: &Value, pods: &mut EndpointPods<'_>) -> Result<(), DiscoveryError> {
     for subset in list(endpoints, "/subsets") {
         for port in list(subset, "/ports") {
             for (addresses, ready) in [("/addresses", "true"), ("/notReadyAddresses", "false")] {
@@ -38,9 +38,10 @@ pub fn add_targets(endpoints: &Value, pods: &mut EndpointPods<'_>) {
                     meta.set_all(endpoint, &fields);
                     let number = text(port, "/port");
                     meta.labels.set(ADDRESS, address(&text(endpoint, "/ip"), &number));
-                    pods.add(meta, endpoint.pointer("/targetRef"), &text(endpoint, "/nodeName"), &number);
+                    pods.add(meta, endpoint.pointer("/targetRef"), &text(endpoint, "/nodeName"), &number)?;
                 }
             }
         }
     }
+    Ok(())
 }

@@ -43,40 +43,54 @@ pub fn kinds_needed(role: KubernetesRole, attach: &AttachMetadata) -> Vec<Kind> 
 }
 
 impl Cluster {
-    /// One group for each object of the role. Fails when they do not fit into `room`.
+    /// One group for each object of the role. An object that is too large is left out, and `skipped` gets its kind and name. Fails when
+    /// the others together do not fit into `room`.
     pub fn groups(
         &self,
         role: KubernetesRole,
         attach: &AttachMetadata,
         mut room: DiscoveryBudget,
+        mut skipped: impl FnMut(Kind, &str),
     ) -> Result<Vec<TargetGroup>, DiscoveryError> {
-        self.all(role.kind()).map(|object| room.admit(self.group(role, attach, object))).collect()
-    }
-
-    /// The group of one object, which is `NAMESPACE/NAME`. Without targets if it is gone.
-    pub fn group_of(&self, role: KubernetesRole, attach: &AttachMetadata, object: &str) -> TargetGroup {
-        match self.get(role.kind(), object) {
-            Some(found) => self.group(role, attach, found),
-            None => TargetGroup { source: source(role, object), ..TargetGroup::default() },
+        self.skipped().for_each(|(kind, key)| skipped(*kind, key));
+        let mut groups = Vec::new();
+        for object in self.all(role.kind()) {
+            match self.group(role, attach, object, room.for_one_object()) {
+                Ok(group) => groups.push(room.admit(group)?),
+                Err(_) => skipped(role.kind(), &key(object)),
+            }
         }
+        Ok(groups)
     }
 
-    fn group(&self, role: KubernetesRole, attach: &AttachMetadata, object: &Value) -> TargetGroup {
+    /// The group of one object, which is `NAMESPACE/NAME`. Without targets if it is gone or too large.
+    pub fn group_of(&self, role: KubernetesRole, attach: &AttachMetadata, object: &str) -> TargetGroup {
+        let group = self.get(role.kind(), object).and_then(|found| self.group(role, attach, found, self.room.for_one_object()).ok());
+        group.unwrap_or_else(|| TargetGroup { source: source(role, object), ..TargetGroup::default() })
+    }
+
+    fn group(
+        &self,
+        role: KubernetesRole,
+        attach: &AttachMetadata,
+        object: &Value,
+        mut room: DiscoveryBudget,
+    ) -> Result<TargetGroup, DiscoveryError> {
         let (labels, targets) = match role {
-            KubernetesRole::Pod => (pod::pod_labels(self, attach, object), pod::targets(object)),
+            KubernetesRole::Pod => (pod::pod_labels(self, attach, object), pod::targets(object, room)?),
             KubernetesRole::Node => (node::node_labels(object), node::targets(object)),
-            KubernetesRole::Service => (service::service_labels(object), service::targets(object)),
-            KubernetesRole::Ingress => (ingress::ingress_labels(object), ingress::targets(object)),
+            KubernetesRole::Service => (service::service_labels(object), service::targets(object, room)?),
+            KubernetesRole::Ingress => (ingress::ingress_labels(object), ingress::targets(object, room)?),
             KubernetesRole::Endpoints | KubernetesRole::EndpointSlice => {
-                let mut pods = EndpointPods::new(self, attach);
+                let mut pods = EndpointPods::new(self, attach, room);
                 let labels = if role == KubernetesRole::Endpoints {
-                    endpoints::add_targets(object, &mut pods);
+                    endpoints::add_targets(object, &mut pods)?;
                     endpoints::endpoints_labels(self, object)
                 } else {
-                    endpoint_slice::add_targets(object, &mut pods);
+                    endpoint_slice::add_targets(object, &mut pods)?;
                     endpoint_slice::slice_labels(self, object)
                 };
-                (labels, pods.finish())
+                (labels, pods.finish()?)
             }
         };
         let mut meta = MetaLabels { prefix: PREFIX, labels };
@@ -89,7 +103,7 @@ impl Cluster {
         if role == KubernetesRole::Pod && attach.node {
             self.attach_node(object, &mut group);
         }
-        group
+        room.admit(group)
     }
 
     /// A pod whose node is unknown was filtered out by a node selector.

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, list, text};
+use crate::discovery::json::{DiscoveryError, MetaLabels, list, text};
+use crate::discovery::limits::DiscoveryBudget;
 use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
@@ -16,7 +17,7 @@ pub fn ingress_labels(ingress: &Value) -> MutableLabels {
     meta.labels
 }
 
-pub fn targets(ingress: &Value) -> Vec<MutableLabels> {
+pub fn targets(ingress: &Value, mut room: DiscoveryBudget) -> Result<Vec<MutableLabels>, DiscoveryError> {
     let tls_hosts: Vec<&str> = list(ingress, "/spec/tls").iter().flat_map(|tls| list(tls, "/hosts")).filter_map(Value::as_str).collect();
     let mut targets = Vec::new();
     for rule in list(ingress, "/spec/rules") {
@@ -32,10 +33,10 @@ pub fn targets(ingress: &Value) -> Vec<MutableLabels> {
             meta.set("ingress_host", host.clone());
             meta.set("ingress_path", if path.is_empty() { "/".to_owned() } else { path });
             meta.labels.set(ADDRESS, host.clone());
-            targets.push(meta.labels);
+            room.push(&mut targets, meta.labels)?;
         }
     }
-    targets
+    Ok(targets)
 }
 
 /// A `*` matches one DNS label, the first.

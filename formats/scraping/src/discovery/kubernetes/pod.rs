@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, address, list, text};
+use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
+use crate::discovery::limits::DiscoveryBudget;
 use crate::labels::MutableLabels;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
 use crate::target_group::ADDRESS;
@@ -65,11 +66,11 @@ pub fn container_labels(container: &Value, is_init: bool, port: Option<&Value>) 
 }
 
 /// A pod without an address has no targets yet; a container without ports is one target at the address alone.
-pub fn targets(pod: &Value) -> Vec<MutableLabels> {
+pub fn targets(pod: &Value, mut room: DiscoveryBudget) -> Result<Vec<MutableLabels>, DiscoveryError> {
     let ip = text(pod, "/status/podIP");
     let mut targets = Vec::new();
     if ip.is_empty() {
-        return targets;
+        return Ok(targets);
     }
     for (container, is_init) in containers(pod) {
         let name = text(container, "/name");
@@ -79,13 +80,13 @@ pub fn targets(pod: &Value) -> Vec<MutableLabels> {
             let mut meta = container_labels(container, is_init, port);
             meta.set("pod_container_id", id.clone().unwrap_or_default());
             meta.labels.set(ADDRESS, port.map_or(ip.clone(), |port| address(&ip, text(port, "/containerPort"))));
-            targets.push(meta.labels);
+            room.push(&mut targets, meta.labels)
         };
         let ports = list(container, "/ports");
         if ports.is_empty() {
-            add(None);
+            add(None)?;
         }
-        ports.iter().for_each(|port| add(Some(port)));
+        ports.iter().try_for_each(|port| add(Some(port)))?;
     }
-    targets
+    Ok(targets)
 }

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, address, list, text};
+use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
+use crate::discovery::limits::DiscoveryBudget;
 use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
@@ -15,7 +16,7 @@ pub fn service_labels(service: &Value) -> MutableLabels {
     meta.labels
 }
 
-pub fn targets(service: &Value) -> Vec<MutableLabels> {
+pub fn targets(service: &Value, mut room: DiscoveryBudget) -> Result<Vec<MutableLabels>, DiscoveryError> {
     let host = format!("{}.{}.svc", text(service, "/metadata/name"), text(service, "/metadata/namespace"));
     let target = |port: &Value| {
         let mut meta = MetaLabels::new(PREFIX);
@@ -32,7 +33,7 @@ pub fn targets(service: &Value) -> Vec<MutableLabels> {
         meta.labels.set(ADDRESS, address(&host, text(port, "/port")));
         meta.labels
     };
-    list(service, "/spec/ports").iter().map(target).collect()
+    room.collect(list(service, "/spec/ports").iter().map(target))
 }
 
 /// The load balancer IPs from the status, or else the requested one.
