@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use prost::Message;
 use proto::scrape as wire;
 use raft::NodeId;
 use tokio::task::JoinError;
 use tonic::{Response, Status};
 
 use super::scrape_loop::target_loop::Outcome;
-use super::scraper::Scraper;
+use super::scraper::{METADATA_BYTES_MAX, Scraper, metadata_bytes};
 use super::sharing::leader::{ScrapePeer, peer};
 use super::sharing::own_targets::TargetId;
 use crate::coordination::members::Members;
@@ -20,14 +19,6 @@ use crate::system::blocking::spawn_blocking;
 
 /// A node that takes longer is reported as not responding.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// A node adds no further target to the metadata for one request once it has this size.
-pub(super) const METADATA_BYTES_MAX: usize = 16 << 20;
-
-/// The memory that these entries take.
-pub(super) fn metadata_bytes(metrics: &[wire::MetricMetadata]) -> usize {
-    size_of_val(metrics) + metrics.iter().map(Message::encoded_len).sum::<usize>()
-}
 
 /// The health of a target, as reported by its node.
 #[derive(Clone, Debug, PartialEq)]

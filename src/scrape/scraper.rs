@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use prost::Message;
 use proto::scrape as wire;
 use raft::Node;
 use scraping::prometheus_config::Config;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::cluster_view::{METADATA_BYTES_MAX, metadata_bytes};
 use super::configuration::document::{Document, unused_sections};
 use super::configuration::files::{CONFIG, ScrapeFiles};
 use super::discovery::{Discoverer, Provider};
@@ -35,6 +35,8 @@ use crate::ingest::writer::Writer;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
 
+/// A node adds no further target to the metadata for one request once it has this size.
+pub(super) const METADATA_BYTES_MAX: usize = 16 << 20;
 /// How often a starting node checks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -283,4 +285,9 @@ impl Scraper {
         drop(own);
         self.context.metrics.write(page, &figures, self.context.outbox.budget().used());
     }
+}
+
+/// The memory that these entries take.
+pub(super) fn metadata_bytes(metrics: &[wire::MetricMetadata]) -> usize {
+    size_of_val(metrics) + metrics.iter().map(Message::encoded_len).sum::<usize>()
 }
