@@ -39,23 +39,25 @@ pub struct Newest {
 
 impl Newest {
     /// Returns nothing for a stale or nameless series. No format can express a histogram with custom buckets, so it is returned as the
-    /// series of a classic one.
-    pub fn of(series: &StoredSeries, external: &Labels) -> Vec<Newest> {
-        let Some((timestamp_ms, value)) = newest_sample(series) else { return Vec::new() };
-        let Some(name) = series.labels.get_shared(METRIC_NAME) else { return Vec::new() };
+    /// series of a classic one. Each has a copy of all labels, so they are made one at a time, for the caller to count.
+    pub fn of(series: &StoredSeries, external: &Labels) -> Box<dyn Iterator<Item = Newest>> {
+        let Some(((timestamp_ms, value), name)) = newest_sample(series).zip(series.labels.get_shared(METRIC_NAME)) else {
+            return Box::new(std::iter::empty());
+        };
         let newest = Newest { name: Arc::clone(name), labels: labels_given(&series.labels, external), timestamp_ms, value };
-        match &newest.value {
-            NewestValue::Histogram(histogram) if histogram.schema == CUSTOM_BUCKETS_SCHEMA => newest.classic(histogram),
-            _ => vec![newest],
-        }
+        let parts = match &newest.value {
+            NewestValue::Histogram(histogram) if histogram.schema == CUSTOM_BUCKETS_SCHEMA => Self::classic(histogram),
+            _ => return Box::new(std::iter::once(newest)),
+        };
+        Box::new(parts.into_iter().map(move |(suffix, bound, value)| {
+            let bound = bound.map(|bound| Label::new(BUCKET_LABEL, open_metrics(bound)));
+            let labels = newest.labels.iter().cloned().chain(bound).collect();
+            Newest { name: format!("{}{suffix}", newest.name).into(), labels, timestamp_ms, value: NewestValue::Float(value) }
+        }))
     }
 
-    fn classic(&self, histogram: &Histogram) -> Vec<Newest> {
-        let part = |suffix: &str, bound: Option<f64>, value| {
-            let bound = bound.map(|bound| Label::new(BUCKET_LABEL, open_metrics(bound)));
-            let labels = self.labels.iter().cloned().chain(bound).collect();
-            Newest { name: format!("{}{suffix}", self.name).into(), labels, value: NewestValue::Float(value), ..*self }
-        };
+    /// The suffix, the upper bound and the value of each series of the classic histogram.
+    fn classic(histogram: &Histogram) -> Vec<(&'static str, Option<f64>, f64)> {
         let (count, counts): (f64, Vec<f64>) = match &histogram.counts {
             Counts::Integer { count, positive, .. } => (*count as f64, positive.iter().map(|count| *count as f64).collect()),
             Counts::Float { count, positive, .. } => (*count, positive.clone()),
@@ -75,10 +77,10 @@ impl Newest {
         let mut below = 0.0;
         let buckets = histogram.custom_values.iter().zip(of_buckets).map(|(bound, count)| {
             below += count;
-            part("_bucket", Some(*bound), below)
+            ("_bucket", Some(*bound), below)
         });
-        let mut parts: Vec<Newest> = buckets.collect();
-        parts.extend([part("_bucket", Some(f64::INFINITY), count), part("_count", None, count), part("_sum", None, histogram.sum)]);
+        let mut parts: Vec<_> = buckets.collect();
+        parts.extend([("_bucket", Some(f64::INFINITY), count), ("_count", None, count), ("_sum", None, histogram.sum)]);
         parts
     }
 
@@ -149,7 +151,7 @@ mod tests {
     }
 
     fn shown(series: &StoredSeries, external: &[(&str, &str)]) -> Option<String> {
-        let newest = Newest::of(series, &Labels::from_pairs(external.iter().copied())).into_iter().next()?;
+        let newest = Newest::of(series, &Labels::from_pairs(external.iter().copied())).next()?;
         let labels: Vec<String> = newest.labels.iter().map(|label| format!("{}={}", label.name, label.value)).collect();
         let value = match &newest.value {
             NewestValue::Float(value) => value.to_string(),
@@ -200,7 +202,7 @@ mod tests {
             let bound = newest.labels.iter().find(|label| &*label.name == "le").map_or("", |label| &label.value);
             format!("{} {bound} {value}", newest.name)
         };
-        let lines: Vec<String> = Newest::of(&series, &Labels::empty()).into_iter().map(line).collect();
+        let lines: Vec<String> = Newest::of(&series, &Labels::empty()).map(line).collect();
         assert_eq!(lines, ["h_bucket 0.5 1", "h_bucket 1.0 1", "h_bucket 2.0 3", "h_bucket +Inf 10", "h_count  10", "h_sum  7.5"]);
     }
 

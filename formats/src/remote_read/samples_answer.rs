@@ -139,5 +139,6 @@ fn pack_block(encoder: &mut snap::raw::Encoder, plain: &[u8]) -> Bytes {
     // Cannot fail: only inputs of 4 GiB and more do.
     let packed = encoder.compress_vec(plain).unwrap_or_default();
     let size_bytes = packed.iter().position(|&byte| byte < 0x80).map_or(0, |last| last + 1);
-    Bytes::from(packed).slice(size_bytes..)
+    // `packed` has room for the worst case, and only lengths are counted.
+    Bytes::copy_from_slice(&packed[size_bytes..])
 }

@@ -55,17 +55,17 @@ fn newest(mut selected: SeriesStream, settings: &BulkReadSettings, bytes_max: us
         if selected.continues(&series) {
             continue;
         }
-        let mut of_series = Newest::of(&series, &settings.external_labels);
-        bytes += of_series.iter().map(Newest::bytes).sum::<usize>();
-        samples.append(&mut of_series);
-        if samples.len() > settings.federate_series_max {
-            let most = settings.federate_series_max;
-            return Err(QueryFailure::Execution(format!("more than {most} series (bulk_read.federate_series_max); select fewer")));
-        }
-        if bytes > bytes_max {
-            return Err(QueryFailure::Execution(format!(
-                "the samples take more than {bytes_max} bytes (query.memory_bytes); select fewer"
-            )));
+        for sample in Newest::of(&series, &settings.external_labels) {
+            bytes += sample.bytes();
+            samples.push(sample);
+            if samples.len() > settings.federate_series_max {
+                let most = settings.federate_series_max;
+                return Err(QueryFailure::Execution(format!("more than {most} series (bulk_read.federate_series_max); select fewer")));
+            }
+            if bytes > bytes_max {
+                let problem = format!("the samples take more than {bytes_max} bytes (query.memory_bytes); select fewer");
+                return Err(QueryFailure::Execution(problem));
+            }
         }
     }
     Ok(samples)
