@@ -105,10 +105,19 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for MutableLabels {
     /// Of two labels with the same name, the last wins. Empty values are kept.
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
         let mut labels = MutableLabels::new();
-        for (name, value) in pairs {
-            labels.put(&name.into(), value);
-        }
+        labels.extend(pairs);
         labels
+    }
+}
+
+impl<N: Into<String>, V: Into<String>> Extend<(N, V)> for MutableLabels {
+    /// As [`MutableLabels::put`] for each pair, but sorts once: one at a time, many labels take quadratic time.
+    fn extend<I: IntoIterator<Item = (N, V)>>(&mut self, pairs: I) {
+        self.0.extend(pairs.into_iter().map(|(name, value)| (name.into(), value.into())));
+        // The sort is stable, and `dedup_by` keeps the first of a name.
+        self.0.reverse();
+        self.0.sort_by(|left, right| left.0.cmp(&right.0));
+        self.0.dedup_by(|later, first| later.0 == first.0);
     }
 }
 

@@ -1,17 +1,26 @@
 //! The running discovery of one section.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use scraping::discovery::limits::DiscoveryBudget;
 use scraping::target_group::TargetGroup;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::provider::Provider;
 use super::results::DiscoveryResults;
 use crate::scrape::metrics::ScrapeMetrics;
+use crate::system::priority;
 
 /// Kubernetes lists every port of every pod with all annotations, before relabeling drops most of them.
 const KUBERNETES_FACTOR: usize = 8;
+
+/// Discovery has threads of its own, with a low priority: what a server lists can take long to parse, and HTTP must not wait for that.
+/// `None` when the system has no threads left.
+static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(2).thread_name("tern-discovery").on_thread_start(priority::lower_this_thread).enable_all().build().ok()
+});
 
 /// Discovers targets in a background task until it is dropped.
 pub struct Discoverer {
@@ -25,7 +34,8 @@ impl Discoverer {
     pub fn begin(provider: Provider, metrics: Arc<ScrapeMetrics>, bytes_max: usize) -> Discoverer {
         let factor = if matches!(provider, Provider::Kubernetes(_)) { KUBERNETES_FACTOR } else { 1 };
         let results = Arc::new(DiscoveryResults::new(provider.kind(), DiscoveryBudget::new(bytes_max.saturating_mul(factor)), metrics));
-        let task = AbortOnDropHandle::new(tokio::spawn(provider.clone().run(Arc::clone(&results))));
+        let runtime = RUNTIME.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone());
+        let task = AbortOnDropHandle::new(runtime.spawn(provider.clone().run(Arc::clone(&results))));
         Discoverer { provider, results, _task: task }
     }
 

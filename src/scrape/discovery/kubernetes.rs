@@ -205,12 +205,10 @@ impl Watch {
         let mut buffer = Vec::new();
         while let Some(piece) = next_piece(&mut response).await? {
             buffer.extend_from_slice(&piece);
-            while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = buffer.drain(..=end).collect();
-                if line.trim_ascii().is_empty() {
-                    continue;
-                }
-                let (change, newer) = self.shared.cluster.lock().change(self.kind, &line).map_err(|error| error.to_string())?;
+            let unfinished = piece.iter().rev().position(|byte| *byte == b'\n').unwrap_or(buffer.len());
+            let lines: Vec<u8> = buffer.drain(..buffer.len() - unfinished).collect();
+            for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()) {
+                let (change, newer) = self.shared.cluster.lock().change(self.kind, line).map_err(|error| error.to_string())?;
                 if change == Change::Expired {
                     return Ok(false);
                 }

@@ -11,6 +11,9 @@ use crate::target_group::{ADDRESS, TargetGroup};
 use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
 use super::limits::DiscoveryBudget;
 
+/// The longest chain of containers that is followed, in which each shares the network of the next one. A chain may be a circle.
+const SHARING_CONTAINERS_MAX: usize = 16;
+
 /// The labels of each network by its id; `prefix` is that of the kind of discovery.
 pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String, MutableLabels>, DiscoveryError> {
     let network = |network: &Value| {
@@ -29,9 +32,10 @@ pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String
 pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut room: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     let containers = parse_list(containers, "the list of containers")?;
     let networks = network_labels(networks, "__meta_docker_")?;
+    let by_id: HashMap<String, &Value> = containers.iter().map(|container| (text(container, "/Id"), container)).collect();
     let mut targets = Vec::new();
     for container in containers.iter().filter(|container| !list(container, "/Names").is_empty()) {
-        for network in networks_of(container, &containers, config.match_first_network) {
+        for network in networks_of(container, &by_id, config.match_first_network) {
             for_each_target(container, network, &networks, config, |target| room.push(&mut targets, target))?;
         }
     }
@@ -39,10 +43,9 @@ pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut room: Di
 }
 
 /// The networks of a container by name. A container that shares another's network gets that container's networks.
-fn networks_of<'v>(container: &'v Value, all: &'v [Value], only_first: bool) -> Vec<&'v Value> {
+fn networks_of<'v>(container: &'v Value, by_id: &HashMap<String, &'v Value>, only_first: bool) -> Vec<&'v Value> {
     let mut owner = container;
-    // Each step leads to another container, so the number of containers bounds the loop.
-    for _ in 0..all.len() {
+    for _ in 0..SHARING_CONTAINERS_MAX {
         let own = owner.pointer("/NetworkSettings/Networks").and_then(Value::as_object).filter(|networks| !networks.is_empty());
         if let Some(networks) = own {
             let sorted: BTreeMap<_, _> = networks.iter().filter(|(_, network)| !network.is_null()).collect();
@@ -50,7 +53,7 @@ fn networks_of<'v>(container: &'v Value, all: &'v [Value], only_first: bool) -> 
             return sorted.into_values().take(limit).collect();
         }
         let mode = text(owner, "/HostConfig/NetworkMode");
-        let other = mode.strip_prefix("container:").and_then(|id| all.iter().find(|other| text(other, "/Id") == id));
+        let other = mode.strip_prefix("container:").and_then(|id| by_id.get(id).copied());
         let Some(other) = other else { return Vec::new() };
         owner = other;
     }

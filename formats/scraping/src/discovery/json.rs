@@ -104,10 +104,18 @@ impl<'p> MetaLabels<'p> {
 
     /// Sets one label per entry of a JSON object; the keys become part of the label names.
     pub fn set_map(&mut self, prefix: &str, value: &Value, pointer: &str) {
-        texts(value, pointer).for_each(|(name, value)| self.set(&format!("{prefix}{}", sanitized(name)), value));
+        self.set_keys(prefix, texts(value, pointer));
+    }
+
+    /// Sets one label per pair; the keys become part of the label names.
+    pub fn set_keys<'v>(&mut self, prefix: &str, pairs: impl Iterator<Item = (&'v str, &'v str)>) {
+        let own = self.prefix;
+        self.labels.extend(pairs.map(|(key, value)| (format!("{own}{prefix}{}", sanitized(key)), value)));
+        self.labels.retain(|_, value| !value.is_empty());
     }
 
     pub fn add(&mut self, others: &MutableLabels) {
-        others.iter().for_each(|(name, value)| self.labels.set(name, value));
+        self.labels.extend(others.iter());
+        self.labels.retain(|_, value| !value.is_empty());
     }
 }

@@ -68,10 +68,10 @@ fn group(element: &Value) -> Result<TargetGroup, String> {
                 group.targets = addresses.iter().map(address).collect::<Result<_, _>>()?;
             }
             ("labels", Value::Object(labels)) => {
-                for (name, value) in labels {
-                    let text = value.as_str().ok_or_else(|| format!("the label {name} must be a text"))?;
-                    group.labels.put(name, text);
+                if let Some((name, _)) = labels.iter().find(|(_, value)| !value.is_string()) {
+                    return Err(format!("the label {name} must be a text"));
                 }
+                group.labels.extend(labels.iter().filter_map(|(name, value)| Some((name, value.as_str()?))));
             }
             ("targets" | "labels", _) => return Err(format!("{name} has the wrong type")),
             _ => return Err(format!("the field {name:?} is unknown; a group has targets and labels")),

@@ -59,6 +59,15 @@ const NETWORKS: &[u8] =
     br#"[{"Id": "n1", "Name": "front", "Scope": "local", "Internal": false, "Ingress": false, "Labels": {"a.b": "c"}}]"#;
 
 #[test]
+fn a_chain_of_shared_networks_is_followed_only_so_far() {
+    let sharing =
+        |number: usize| format!(r#"{{"Id": "{number}", "Names": ["/c"], "HostConfig": {{"NetworkMode": "container:{}"}}}},"#, number - 1);
+    let first = r#"{"Id": "0", "Names": ["/c"], "NetworkSettings": {"Networks": {"n": {"IPAddress": "10.0.0.2"}}}}"#;
+    let containers = format!("[{}{first}]", (1..100).map(sharing).collect::<String>());
+    assert_eq!(docker::group(&DockerSd::default(), containers.as_bytes(), NETWORKS, ample()).unwrap().targets.len(), 16);
+}
+
+#[test]
 fn containers_have_a_target_for_each_tcp_port() {
     let containers = br#"[
         {"Id": "c1", "Names": ["/web"], "Image": "i", "Labels": {"x.y": "z"}, "HostConfig": {"NetworkMode": "front"},

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::discovery::json::{DiscoveryError, MetaLabels, list, parse, raw_field, raw_parts, raw_text, text};
+use crate::discovery::json::{DiscoveryError, MetaLabels, list, parse, raw_field, raw_parts, raw_text, text, texts};
 use crate::discovery::limits::{DiscoveryBudget, value_bytes};
 
 /// The prefix of all labels.
@@ -209,9 +209,7 @@ pub fn object_labels(meta: &mut MetaLabels<'_>, object: &Value, kind: &str) {
 pub fn attached_labels(meta: &mut MetaLabels<'_>, object: &Value, kind: &str) {
     for (name, pointer) in [("label", "/metadata/labels"), ("annotation", "/metadata/annotations")] {
         meta.set_map(&format!("{kind}_{name}_"), object, pointer);
-        for (key, _) in crate::discovery::json::texts(object, pointer) {
-            meta.set(&format!("{kind}_{name}present_{}", crate::labels::sanitized(key)), "true");
-        }
+        meta.set_keys(&format!("{kind}_{name}present_"), texts(object, pointer).map(|(key, _)| (key, "true")));
     }
 }
 
