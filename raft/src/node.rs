@@ -84,8 +84,8 @@ impl Node {
         let (stopped, stopped_groups) = mpsc::unbounded_channel();
         let (meta_sender, meta) = watch::channel(Arc::<MetaState>::default());
         let shard_map = watch::Sender::new(Arc::new(ShardMap::of(&meta.borrow())));
-        let space = Arc::default();
-        let common = Common { node: identity.node_id, settings, peers, writer, engine, meta: meta_sender, space, stopped };
+        let (space, replayed) = Default::default();
+        let common = Common { node: identity.node_id, settings, peers, writer, engine, meta: meta_sender, space, replayed, stopped };
         let context = NodeContext::new(common, start, meta.clone(), shard_map.subscribe());
         let node = Arc::new(Self { context, tasks: Mutex::default() });
         let closing = node.context.closing.clone();

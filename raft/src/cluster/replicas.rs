@@ -74,6 +74,7 @@ impl Keeper {
             }
         });
         futures::future::try_join_all(opening).await?;
+        context.common.replayed.send_replace(true);
         Ok(())
     }
 

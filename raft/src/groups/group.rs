@@ -26,7 +26,7 @@ use crate::state_machine::snapshot::read_marker;
 use crate::transport::network::NetworkFactory;
 use crate::transport::peers::Peers;
 use crate::transport::transfer::SnapshotsUnderWay;
-use crate::types::{EntryAt, GroupId, LogId, Marker, NodeId, TypeConfig, Vote, shard_of};
+use crate::types::{EntryAt, GroupId, LogId, META_GROUP, Marker, NodeId, TypeConfig, Vote, shard_of};
 
 /// Raft with our state machine.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -44,6 +44,8 @@ pub struct Common {
     pub engine: Arc<Engine>,
     pub meta: watch::Sender<Arc<MetaState>>,
     pub space: Arc<SpaceGauge>,
+    /// Whether the node has replayed the logs of the shards that it had at its start.
+    pub replayed: watch::Sender<bool>,
     /// Groups whose Raft ended without being asked to.
     pub stopped: mpsc::UnboundedSender<Stopped>,
 }
@@ -113,11 +115,14 @@ impl Group {
         let snapshots = Arc::<SnapshotsUnderWay>::default();
         let (peers, settings) = (Arc::clone(&common.peers), Arc::clone(&common.settings));
         let network = NetworkFactory { group: id, peers, settings, snapshots: Arc::clone(&snapshots) };
-        let config = Arc::new(openraft::Config { enable_elect: may_campaign(&log), ..raft_config(id, &common.settings)? });
+        // The meta leader runs the alert manager and more, all of which begins only after the replay.
+        let replayed = (id == META_GROUP).then(|| common.replayed.subscribe()).filter(|replayed| !*replayed.borrow());
+        let enable_elect = may_campaign(&log) && replayed.is_none();
+        let config = Arc::new(openraft::Config { enable_elect, ..raft_config(id, &common.settings)? });
         let raft = Raft::new(common.node, config, network, log.clone(), machine)
             .await
             .map_err(|error| NodeError::Group { group: id, reason: error.to_string() })?;
-        allow_campaigns_later(&raft, &log);
+        allow_campaigns_later(&raft, &log, replayed);
         let recovered = watch_recovery(raft.clone(), opened_at);
         let view = watch_view(id, raft.clone(), common.stopped.clone());
         Ok(Arc::new(Self {
@@ -350,9 +355,14 @@ fn may_campaign(log: &LogStore) -> bool {
     log.forgotten() <= log.last_id()
 }
 
-fn allow_campaigns_later(raft: &Raft, log: &LogStore) {
+fn allow_campaigns_later(raft: &Raft, log: &LogStore, replayed: Option<watch::Receiver<bool>>) {
     let (raft, log) = (raft.clone(), log.clone());
     runtime::spawn(async move {
+        if let Some(mut replayed) = replayed
+            && replayed.wait_for(|has_replayed| *has_replayed).await.is_err()
+        {
+            return;
+        }
         if raft.wait(None).metrics(|_| may_campaign(&log), "caught up with the wiped log").await.is_ok() {
             raft.runtime_config().elect(true);
         }
@@ -421,29 +431,55 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_replica_that_rejoins_does_not_lead_by_a_membership_of_long_ago() {
-        let (directory, settings) = (tempfile::tempdir().unwrap(), Arc::new(Settings::default()));
-        let db = Arc::new(LogDb::open(directory.path(), LogOptions::default()).unwrap());
-        let common = Common {
+    fn common(directory: &std::path::Path) -> Common {
+        let settings = Arc::new(Settings::default());
+        let db = Arc::new(LogDb::open(directory, LogOptions::default()).unwrap());
+        Common {
             node: 1,
             peers: Arc::new(Peers::new(1, &settings, None)),
             writer: LogWriter::start(db, settings.log_batch_bytes_max, Arc::new(|reason: &str| panic!("{reason}"))).unwrap(),
             engine: Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap(),
             meta: watch::Sender::default(),
             space: Arc::default(),
+            replayed: watch::Sender::new(true),
             stopped: mpsc::unbounded_channel().0,
             settings,
-        };
-        let limit = Some(Duration::from_secs(60));
-        let group = Group::open(crate::types::META_GROUP, &common).await.unwrap();
+        }
+    }
+
+    /// Chaos seed 3804: a node led the meta group for the last 30 s of its replay, and no alert was sent meanwhile.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_does_not_lead_the_meta_group_before_it_has_replayed_its_shards() {
+        let directory = tempfile::tempdir().unwrap();
+        let (common, limit) = (common(directory.path()), Some(Duration::from_secs(60)));
+        let group = Group::open(META_GROUP, &common).await.unwrap();
+        group.raft.initialize(BTreeSet::from([1])).await.unwrap();
+        let term = group.raft.wait(limit).state(ServerState::Leader, "the first election").await.unwrap().current_term;
+        group.raft.wait(limit).applied_index_at_least(Some(1), "its first entry as the leader").await.unwrap();
+        group.close().await;
+
+        common.replayed.send_replace(false);
+        let group = Group::open(META_GROUP, &common).await.unwrap();
+        tokio::time::sleep(3 * common.settings.election_timeout_max).await;
+        let metrics = group.raft.metrics().borrow_watched().clone();
+        assert_eq!((metrics.state, metrics.current_term), (ServerState::Follower, term));
+        common.replayed.send_replace(true);
+        group.raft.wait(limit).state(ServerState::Leader, "an election after the replay").await.unwrap();
+        group.close().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_replica_that_rejoins_does_not_lead_by_a_membership_of_long_ago() {
+        let directory = tempfile::tempdir().unwrap();
+        let (common, limit) = (common(directory.path()), Some(Duration::from_secs(60)));
+        let group = Group::open(META_GROUP, &common).await.unwrap();
         group.raft.initialize(BTreeSet::from([1])).await.unwrap();
         group.raft.wait(limit).applied_index_at_least(Some(1), "its first entry as the leader").await.unwrap();
         let entries = group.log.entries(0..2).unwrap();
         group.close().await;
         group.log.wipe().await.unwrap();
 
-        let group = Group::open(crate::types::META_GROUP, &common).await.unwrap();
+        let group = Group::open(META_GROUP, &common).await.unwrap();
         let receive = async |at: usize| {
             let (prev_log_id, entries) = (at.checked_sub(1).map(|before| entries[before].log_id), vec![entries[at].clone()]);
             let request = AppendEntriesRequest { vote: Vote::new_committed(9, 2), prev_log_id, entries, leader_commit: None };
