@@ -27,6 +27,8 @@ const FAILOVER_NS: u64 = 4 * SECOND_NS;
 const TERM_SEEN_NS: u64 = 2 * SECOND_NS;
 /// With wrong clocks two nodes differ by up to this much: each may be half a second off the time of the majority.
 const CLOCKS_NS: u64 = SECOND_NS;
+/// For this long a rule sees a sample.
+const LOOKBACK_NS: u64 = 300 * SECOND_NS;
 /// Timestamps are whole milliseconds.
 const ROUNDING_NS: u64 = 2_000_000;
 const SECOND_NS: u64 = 1_000_000_000;
@@ -241,8 +243,9 @@ fn judge(number: u64, episode: &Episode<'_>, circumstances: &Circumstances, repo
     }
     if let Some(acknowledged_ns) = episode.over.acknowledged_ns.filter(|_| !is_brief) {
         let due_ns = episode.silent_until_ns.max(acknowledged_ns + episode.rule.for_ns);
-        // An episode that has ended needs no notification.
-        let last_ns = firing.map_or(episode.back.begun_ns.unwrap_or(circumstances.end_ns), |told| told.at_ns);
+        // An episode that has ended needs no notification. It has one sample, so it ends with the lookback delta at the latest.
+        let end_ns = episode.back.begun_ns.unwrap_or(circumstances.end_ns).min(begun_ns + LOOKBACK_NS);
+        let last_ns = firing.map_or(end_ns, |told| told.at_ns);
         let is_late = circumstances.calm_ns(due_ns..last_ns) > episode.rule.allowance_ns;
         match firing {
             Some(told) => {
@@ -393,6 +396,16 @@ mod tests {
         assert_only(&again(&[fault(15.0, 15.0, Harm::Work)]), "needlessly repeated");
         assert_only(&again(&[operation(17.5, Action::MetaTerm { term: 2 }), told(18.0, true, "a")]), "needlessly repeated");
         assert_only(&judged(&[told(16.0, true, "a"), told(17.0, true, "c"), told(33.0, false, "b")]), "told anew");
+    }
+
+    #[test]
+    fn a_sample_that_no_rule_could_see_before_its_lookback_ended_needs_no_alert() {
+        let judge = |fault_end: f64| {
+            let rule = Action::AlertRule { for_ms: DUE * 1000, interval_ms: 2000, group_interval_ms: 2000 };
+            let (over, back) = (sample(10.0, Outcome::Ok, true), sample(900.0, Outcome::Ok, false));
+            check(&[operation(0.0, rule), over, fault(11.0, fault_end, Harm::Work), back]).missed.count
+        };
+        assert_eq!([judge(250.0), judge(600.0)], [1, 0]);
     }
 
     #[test]

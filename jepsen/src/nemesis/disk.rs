@@ -40,7 +40,8 @@ pub async fn full(world: &World, dice: &mut StdRng, hold: Duration) -> anyhow::R
     let _ = run("fallocate", &["--length", &available.to_string(), &name]);
     let grow =
         |piece: u64| run("fallocate", &["--length", &(fs::metadata(&filler).map_or(0, |file| file.len()) + piece).to_string(), &name]);
-    let refusals = [1 << 20, 64 << 10, 4 << 10].map(|piece| {
+    // Large pieces first: each costs a process, and the first attempt fails if the node has written meanwhile.
+    let refusals = [256 << 20, 16 << 20, 1 << 20, 64 << 10, 4 << 10].map(|piece| {
         loop {
             if let Err(refusal) = grow(piece) {
                 break format!("{refusal:#}");
@@ -48,7 +49,7 @@ pub async fn full(world: &World, dice: &mut StdRng, hold: Duration) -> anyhow::R
         }
     });
     // A node may give up a reserve as soon as that has happened.
-    let was_full = refusals[2].contains("No space left");
+    let was_full = refusals[4].contains("No space left");
     let left = world.cluster().await.image(node)?.space()?.1;
     world.hold(hold).await;
     let ended = world.cluster().await.notice_end(node);
