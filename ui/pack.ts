@@ -48,8 +48,8 @@ export function pack(ui: string): void {
   console.log(`${String(all).padStart(8)} bytes in all, packed`)
   console.log(`${String(firstBytes).padStart(8)} bytes up to the first graph`)
   if (all > ALL_BYTES_MAX || firstBytes > FIRST_BYTES_MAX) throw new Error(`The page is too large: at most ${ALL_BYTES_MAX} bytes in all, ${FIRST_BYTES_MAX} up to the first graph`)
-  // Vite puts the script in the head. There it makes Chromium pause before the body, and paint the bar later.
-  const html = readFileSync(join(ui, '.out/index.html'), 'utf8').replace(/( *<script .*\n)([^]*)(?=<\/body>)/, '$2$1')
+  // Vite puts the script and the style sheet in the head, where the bar would wait for them.
+  const html = readFileSync(join(ui, '.out/index.html'), 'utf8').replace(/( *<script .*\n)( *<link rel="stylesheet".*\n)([^]*)(?=<\/body>)/, '$3$2$1')
   writeFileSync(join(dist, 'index.html'), html)
   // Preloading lets the editor download alongside the frame's code.
   const more = [...editor].filter(name => !html.includes(name))

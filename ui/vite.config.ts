@@ -39,6 +39,8 @@ export default defineConfig({
   build: {
     outDir: '.out',
     target: 'es2023',
+    // The first with `light-dark()`. For older ones Vite rewrites it to follow the system alone, and the preference would have no effect.
+    cssTarget: ['chrome123', 'firefox120', 'safari17.5'],
     assetsInlineLimit: 0,
     modulePreload: {polyfill: false},
     rolldownOptions: {output: {hashCharacters: 'base36', codeSplitting: {groups: FILES}}},

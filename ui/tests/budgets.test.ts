@@ -41,10 +41,20 @@ async function newPage({slowdown}: Device): Promise<Page> {
   return page
 }
 
-/** When the page first showed these, in ms since the navigation began. */
-async function seen(page: Page, ...names: string[]): Promise<Figures> {
-  await page.waitForFunction(names => names.every(name => (window as any).seen?.[name] > 0), names, {polling: 100})
-  return page.evaluate(() => (window as any).seen)
+/**
+ * Opens an address and returns when the page first showed these, in ms since the navigation began. The page reports them on its console:
+ * to ask it, Playwright would first compile its own script there, which takes a phone 80 ms.
+ */
+function seen(page: Page, address: string, ...names: string[]): Promise<Figures> {
+  return new Promise((resolve, reject) => {
+    const figures: Figures = {}
+    page.on('console', message => {
+      const [word, name, ms] = message.text().split(' ')
+      if (word === 'seen') figures[name] = Number(ms)
+      if (names.every(name => name in figures)) resolve(figures)
+    })
+    page.goto(address).catch(reject)
+  })
 }
 
 const pause = (ms: number) => new Promise(resolve => setTimeout(resolve, ms))
@@ -84,16 +94,15 @@ async function holds(limits: Figures, measure: () => Promise<Figures>, count = R
 
 /** Runs before the page's own code: notes when each part is there, in ms since the navigation began. */
 function note(): void {
-  const seen: Record<string, number> = {}
-  Object.assign(window, {seen})
+  const seen = new Set<string>()
   // Each with the number of its elements. A tile has a value beside its title only when it has data.
   const wanted = {editor: ['.cm-content', 1], graph: ['.legend tbody tr', 1], machine: ['[aria-label="Job node"] .tile:has(h3 strong) .uplot', 12]} as const
   new MutationObserver(() => {
     for (const [name, [selector, count]] of Object.entries(wanted)) {
-      if (name in seen || document.querySelectorAll(selector).length < count) continue
-      seen[name] = 0
+      if (seen.has(name) || document.querySelectorAll(selector).length < count) continue
+      seen.add(name)
       // What was added now is on the screen after the next frame.
-      requestAnimationFrame(() => setTimeout(() => { seen[name] = performance.now() }))
+      requestAnimationFrame(() => setTimeout(() => console.debug(`seen ${name} ${performance.now()}`)))
     }
   }).observe(document, {childList: true, subtree: true})
 }
@@ -125,10 +134,9 @@ const frames = (page: Page, action: 'redraw' | 'point') => page.evaluate(async a
 async function graph(device: Device, query: string, series: number): Promise<Figures> {
   const page = await newPage(device)
   const context = page.context()
-  await page.goto(explore(query))
-  const {editor, graph} = await seen(page, 'editor', 'graph')
+  const {editor, graph} = await seen(page, explore(query), 'editor', 'graph')
   const [paint] = await page.evaluate(() => performance.getEntriesByName('first-contentful-paint').map(entry => entry.startTime))
-  expect(await page.locator('.legend tbody tr').count()).toBe(Math.min(series, 100))
+  await expect.poll(() => page.locator('.legend tbody tr').count(), {timeout: 30_000}).toBe(Math.min(series, 100))
   const figures = {
     'first paint, ms': paint, 'editor ready, ms': editor, 'graph, ms': graph,
     'drawing, ms': await frames(page, 'redraw'), 'pointer move, ms': await frames(page, 'point'), 'heap, MB': await heap(await context.newCDPSession(page)),
@@ -150,8 +158,7 @@ describe('a fresh `make cluster`', () => {
     const address = () => /^Tern +(http\S+)/m.exec(output)?.[1]
     const measure = async () => {
       const page = await newPage(device)
-      await page.goto(address()!)
-      const {machine} = await seen(page, 'machine')
+      const {machine} = await seen(page, address()!, 'machine')
       await page.context().close()
       return machine
     }
@@ -185,8 +192,7 @@ describe('Explore', () => {
 
   test.for(DEVICES)('"What changed?" over 12 000 series on $name', async device => {
     const page = await newPage(device)
-    await page.goto(explore('sum(changing)', `${range.fault}..${range.end}`))
-    await seen(page, 'graph')
+    await seen(page, explore('sum(changing)', `${range.fault}..${range.end}`), 'graph')
     await holds({'"What changed?", ms': 2000}, () => whatChanged(page, '.changed', 'tbody button', 'version="2.4.1"'))
     await page.context().close()
   })

@@ -57,6 +57,19 @@ test('2: the rate of a counter is two clicks away', () => with_(`http://${cluste
   expect(new URL(page.url()).searchParams.get('q')).toBe('rate(http_requests_total[5m])')
 }))
 
+test.for([['light', 'dark'], ['dark', 'light']] as const)('on a %s system the page can be %s, also after it is loaded again', ([system, chosen]) =>
+  with_(explore({q: REQUESTS}), async page => {
+    const backgrounds = {light: 'rgb(245, 246, 248)', dark: 'rgb(15, 18, 21)'}
+    const background = () => page.evaluate(() => getComputedStyle(document.documentElement).backgroundColor)
+    await page.getByRole('button', {name: 'Preferences'}).click()
+    expect(await background()).toBe(backgrounds[system])
+    await page.getByRole('radio', {name: chosen, exact: true}).check()
+    expect(await background()).toBe(backgrounds[chosen])
+    await page.reload()
+    await rows(page).first().waitFor()
+    expect(await background()).toBe(backgrounds[chosen])
+  }, {colorScheme: system}))
+
 test('4: a mistake is underlined where the server says, and the old graph stays', () => with_(explore({q: REQUESTS}), async (page, watched) => {
   await rows(page).first().waitFor()
   await page.locator('.cm-content').click()

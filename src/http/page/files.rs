@@ -97,7 +97,8 @@ async fn page(uri: Uri) -> Response {
         (header::CONTENT_SECURITY_POLICY, policy),
     ];
     let page = if uri.path().trim_end_matches('/').ends_with("/ui/explore") { EXPLORE } else { PAGE };
-    with_common((headers, page.replacen(HEAD, &head, 1)).into_response())
+    let page = page.replacen(HEAD, &head, 1).replacen("<style>", &format!(r#"<style nonce="{nonce}">"#), 1);
+    with_common((headers, page).into_response())
 }
 
 /// The relative path from the page's URL to `ui/`.

@@ -193,7 +193,7 @@ interface LegendProps {
 
 function Legend({lines, queries, looks, hidden, names, measure, onHide, onPoint}: LegendProps) {
   const [all, setAll] = useState(false)
-  const filled = useAfter(lines.length > ROWS_FIRST) ? Infinity : ROWS_FIRST
+  const isFilled = useAfter(lines.length > ROWS_FIRST)
   const palette = colours(isDark.value)
   const toggle = (line: Line, event: MouseEvent) => {
     const alone = `+${line.id}`
@@ -204,7 +204,7 @@ function Legend({lines, queries, looks, hidden, names, measure, onHide, onPoint}
       onHide(hidden.includes(alone) ? [] : [alone])
     }
   }
-  const rows = all ? lines : lines.slice(0, ROWS_MAX)
+  const rows = all ? lines : lines.slice(0, isFilled ? ROWS_MAX : ROWS_FIRST)
   return <div class="legend" tabIndex={0} role="region" aria-label="Legend">
     <table>
       <thead><tr>
@@ -212,8 +212,7 @@ function Legend({lines, queries, looks, hidden, names, measure, onHide, onPoint}
           && <><span class="mono">{names.__name__}</span> <LabelList labels={names} /></>}</th>
         <th scope="col" class="number">now</th><th scope="col" class="number">max</th><th scope="col" class="number">mean</th>
       </tr></thead>
-      <tbody>{rows.map((line, at) => {
-        if (at >= filled) return <tr key={line.id} />
+      <tbody>{rows.map(line => {
         const look = looks.get(line.id) ?? null
         const isOff = !isShown(line, hidden)
         return <tr key={line.id} class={isOff ? 'off' : ''} onMouseEnter={() => onPoint(line.id)} onMouseLeave={() => onPoint(null)}>
@@ -235,7 +234,7 @@ function Legend({lines, queries, looks, hidden, names, measure, onHide, onPoint}
         </tr>
       })}</tbody>
     </table>
-    {rows.length < lines.length && <button type="button" class="plain" onClick={() => setAll(true)}>Show all {lines.length}</button>}
+    {!all && lines.length > ROWS_MAX && <button type="button" class="plain" onClick={() => setAll(true)}>Show all {lines.length}</button>}
   </div>
 }
 

@@ -7,8 +7,9 @@ import {RANGE_DEFAULT, parseRange} from './time.ts'
 export type Theme = 'system' | 'light' | 'dark'
 
 function kept<T extends string>(name: string, fallback: T) {
-  const setting = signal((localStorage.getItem(`tern.${name}`) ?? fallback) as T)
-  effect(() => localStorage.setItem(`tern.${name}`, setting.value))
+  let stored = (localStorage.getItem(`tern.${name}`) ?? fallback) as T
+  const setting = signal(stored)
+  effect(() => { if (setting.value !== stored) localStorage.setItem(`tern.${name}`, stored = setting.value) })
   return setting
 }
 
