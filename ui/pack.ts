@@ -35,7 +35,7 @@ export function pack(ui: string): void {
   mkdirSync(dist)
   const assets = readdirSync(join(ui, '.out/assets')).sort()
   const named = (pattern: RegExp) => needed(ui, assets.filter(name => pattern.test(name)))
-  const first = named(/^index-\w+\.(js|css)$/)
+  const first = named(/^index-\w+\.js$|\.css$/)
   const editor = named(/^editor-\w+\.js$/)
   let [all, firstBytes] = [0, 0]
   for (const name of assets) {

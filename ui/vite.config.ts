@@ -41,6 +41,8 @@ export default defineConfig({
     target: 'es2023',
     // The first with `light-dark()`. For older ones Vite rewrites it to follow the system alone, and the preference would have no effect.
     cssTarget: ['chrome123', 'firefox120', 'safari17.5'],
+    // One style sheet, so that the order of its rules does not depend on what was loaded first.
+    cssCodeSplit: false,
     assetsInlineLimit: 0,
     modulePreload: {polyfill: false},
     rolldownOptions: {output: {hashCharacters: 'base36', codeSplitting: {groups: FILES}}},

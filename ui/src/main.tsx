@@ -43,7 +43,7 @@ function Frame() {
     {filters.value.length > 0 && <div class="filters" role="region" aria-label="Filters">Only {filters.value.map(filter =>
       <button key={filter} type="button" class="chip" aria-label={`Remove ${filter}`} onClick={() => removeFilter(filter)}>{filter} <span aria-hidden="true">✕</span></button>)}</div>}
     <main id="content" tabIndex={-1}>{page(name)}</main>
-    {dialog === 'search' && <Search begun={takeTyped} onClose={() => setDialog(null)} />}
+    {dialog === 'search' && <Search begun={takeTyped} onClose={() => setDialog(null)} onPreferences={() => setDialog('preferences')} />}
     {dialog === 'keys' && <Keys onClose={() => setDialog(null)} />}
     {dialog === 'preferences' && <Preferences onClose={() => setDialog(null)} />}
   </>

@@ -80,11 +80,47 @@ test('a machine has twelve graphs without a click, and what is beyond a limit is
   const marked = await machine.locator('.tile[data-tone] h3').allTextContents()
   expect(marked).toEqual(['CPU busylast ■ 98 %, critical', 'Load per CPUlast ■ 4, critical', 'Inodes usedon / ■ 99 %, critical'])
   expect(await tile(page, 'CPU by mode').locator('h3 strong').textContent()).toBe('user 98 %')
+  const heights = await machine.locator('.tile h3').evaluateAll(titles => titles.map(title => title.clientHeight))
+  expect(Math.min(...heights), 'every title is visible').toBeGreaterThanOrEqual(20)
   await shot(page, 'overview')
   expect(await accessibility(page)).toEqual([])
   await tile(page, 'Memory used').getByRole('link').click()
   await page.getByRole('heading', {name: 'Explore', level: 1}).waitFor({state: 'attached'})
   await page.locator('.legend tbody tr', {hasText: '0.25'}).or(page.locator('.legend tbody tr', {hasText: '25 %'})).waitFor()
+}))
+
+test('in a long range a tile still has the newest value', () => on(`?t=${end - 30 * 86400}..${end}&f=job%3D%22zoo%22`, async page => {
+  await page.getByRole('heading', {name: /^(Needs attention|No alert is firing, and)/}).waitFor()
+  await expect.poll(() => tile(page, 'CPU busy').locator('h3').textContent(), {timeout: 30_000}).toBe('CPU busylast ■ 98 %, critical')
+}))
+
+test('a dashboard opens with its own range, and its variables follow the range and what is typed', async () => {
+  const list = [{name: 'part', type: 'interval', query: '1m', auto: true, auto_count: 24, current: {value: '1m'}}, {name: 'word', type: 'textbox', query: 'idle'}]
+  const board = {time: {from: 'now-24h', to: 'now'}, templating: {list}, panels: [{type: 'text', title: 'text', options: {content: '$part [$word]'}}]}
+  await fetch(`http://${cluster.balancer}/api/v1/saved/dashboard/day`, {method: 'PUT', body: JSON.stringify(board)})
+  await on('dashboards/day', async page => {
+    const range = page.getByRole('button', {name: /^Range:/})
+    const part = page.getByRole('combobox', {name: 'part'})
+    await part.selectOption({label: 'auto'})
+    await page.getByText('auto [idle]').waitFor()
+    expect([await range.textContent(), await part.inputValue()]).toEqual(['Range: last 24 hours', '3600s'])
+    await range.click()
+    await page.getByRole('button', {name: '1 hour', exact: true}).click()
+    await expect.poll(() => part.inputValue(), {timeout: 30_000}).toBe('150s')
+    await page.getByLabel('word').fill('')
+    await page.keyboard.press('Enter')
+    await page.getByText('auto []').waitFor()
+    await page.goBack()
+    await page.getByRole('link', {name: 'Targets'}).click()
+    await page.getByRole('button', {name: 'Range: last hour'}).waitFor()
+  })
+})
+
+test('on a narrow screen the search leads to the preferences', () => on(`?${RANGE}`, async page => {
+  await page.setViewportSize({width: 360, height: 640})
+  await page.getByRole('button', {name: 'Search'}).click()
+  await page.getByRole('option', {name: 'Preferences'}).click()
+  await page.getByRole('radio', {name: 'dark', exact: true}).check()
 }))
 
 test('on a phone the headline names what is too high below the screen, and leads to it', async () => {

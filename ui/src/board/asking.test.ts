@@ -34,6 +34,12 @@ test('options are picked, named and sorted', async () => {
   }
 })
 
+test('the interval "auto" follows the range, whether the file or the address has chosen it', async () => {
+  const raw = {name: 'v', type: 'interval', query: '1m,5m', auto: true}
+  expect((await resolve([{...raw, current: {value: '1m'}}], () => ['$__auto'], RANGE))[0].chosen).toEqual(['240s'])
+  expect((await resolve([{...raw, current: {value: '$__auto_interval_v'}}], () => [], {...RANGE, endMs: 3600e3}))[0].chosen).toEqual(['120s'])
+})
+
 test('a variable may name a later one, and says when it does not work', async () => {
   read.mockImplementation(async (_, fields) => { throw new Error(fields['match[]']) })
   const [first, , filters] = await resolved(

@@ -81,3 +81,11 @@ test('a panel takes its library panel, the queries of another panel and the kind
   }))
   expect(panels.map(({title, queries}) => [title, ...queries.map(({refId, expr}) => `${refId} ${expr}`)])).toEqual([['shared', 'B a', 'A b'], ['p2', 'B a', 'A b'], ['p3']])
 })
+
+test.each([
+  [{time: {from: 'now-24h', to: 'now'}}, '-24h'], [{time: {from: 'now-6M', to: 'now'}}, '-180d'], [{time: {from: 'now/d', to: 'now/d'}}, 'today'],
+  [{time: {from: 'now-3h', to: 'now-1m'}}, '-3h'], [{time: {from: '2019-01-01T00:00:00Z', to: '2019-01-02T00:00:00Z'}}, null], [{}, null],
+  [{elements: {}, layout: {spec: {items: []}}, timeSettings: {from: 'now-7d', to: 'now'}}, '-7d'],
+])('the range of %j', (more, range) => {
+  expect(readBoard(JSON.stringify({panels: [], ...more})).range).toBe(range)
+})

@@ -2,6 +2,8 @@
 import {type Range, durationMs} from '../parts/time.ts'
 
 export const ALL = '$__all'
+/** Stands for the interval that follows the range. Older files append the variable's name. */
+export const AUTO = '$__auto'
 
 export interface Variable {
   name: string
@@ -16,6 +18,8 @@ export interface Variable {
   isTyped?: boolean
   /** The value of the option "all"; empty: the options themselves. */
   all: string
+  /** The present value of the option "auto". */
+  auto?: string
   /** The names of options that are not shown by their value. */
   texts?: Map<string, string>
   /** Why it does not work as in Grafana. */

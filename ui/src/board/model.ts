@@ -39,7 +39,8 @@ export interface Panel {
 /** A row of the dashboard: panels under one title, which can be folded. */
 export interface Section {title: string, isOpen: boolean, repeat: string | null, panels: Panel[]}
 
-export interface Board {title: string, sections: Section[], variables: RawVariable[]}
+/** `range` is written as in the address; null where the file has none that ends now. */
+export interface Board {title: string, sections: Section[], variables: RawVariable[], range: string | null}
 
 /** `graph`: over time; `number`: of the whole range. */
 const KINDS: Record<string, Panel['kind']> = {
@@ -110,6 +111,14 @@ function placed(panels: RawPanel[], height: number): RawPanel[] {
   })
 }
 
+/** Fixed times are ignored: they are those of the day on which somebody exported the file. */
+function rangeOf({time}: RawBoard): string | null {
+  const from = String(time?.from)
+  if (from === 'now/d') return 'today'
+  const [, count, unit] = /^now-([1-9]\d{0,3})([smhdwMy])(\/\w)?$/.exec(from) ?? []
+  return !count ? null : unit === 'M' ? `-${Number(count) * 30}d` : `-${count}${unit}`
+}
+
 /** Throws when the text is no dashboard. */
 export function readBoard(text: string): Board {
   const raw = classic(JSON.parse(text))
@@ -126,7 +135,7 @@ export function readBoard(text: string): Board {
     if (panel.panels?.length && !panel.repeatPanelId) sections.push(section(panel, !panel.collapsed, panel.panels))
   }
   close()
-  return {title: raw.title ?? 'Dashboard', sections: sections.filter(one => one.panels.length), variables: raw.templating?.list ?? []}
+  return {title: raw.title ?? 'Dashboard', sections: sections.filter(one => one.panels.length), variables: raw.templating?.list ?? [], range: rangeOf(raw)}
 }
 
 const RATES = ['bps', 'binbps', 'ops', 'reqps', 'rps', 'wps', 'iops', 'eps', 'cps', 'mps', 'pps', 'opm']

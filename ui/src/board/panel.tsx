@@ -26,6 +26,9 @@ const AROUND_PX = 140
 /** The graph of a tile, and the room of its legend. */
 const TILE = {width: 330, height: 120, legend: 44}
 
+/** In a longer range the last step of a tile is more than a minute old, so its newest value has a query of its own. */
+const TILE_EXACT_MS_MAX = 3 * 3600e3
+
 type Zoom = (startMs: number, endMs: number) => void
 export interface Drawn {panel: Panel, variables: Variable[], answered: Answers}
 
@@ -86,11 +89,15 @@ export function PanelView(props: PanelProps) {
   const box = useRef<HTMLElement>(null)
   const isSeen = useSeen(box)
   const obstacle = obstacleOf(panel) ?? props.obstacle
-  const {answered, fault} = useAnswers(props, (isSeen || !!props.onNewest) && panel.kind !== 'text' && !obstacle && panel.queries.length > 0)
+  const isWanted = (isSeen || !!props.onNewest) && panel.kind !== 'text' && !obstacle && panel.queries.length > 0
+  const {answered, fault} = useAnswers(props, isWanted)
+  const isLong = !!isTile && range.endMs - range.startMs > TILE_EXACT_MS_MAX
+  const lastMinute = useAnswers({...props, range: {...range, startMs: range.endMs - 60e3}}, isWanted && isLong)
+  const latest = isLong ? lastMinute : {answered, fault}
   const place = isTile ? undefined : {gridColumn: `${panel.x + 1} / span ${panel.width}`, gridRow: `${panel.y + 1} / span ${panel.height}`}
   const queries = answered?.queries ?? panel.queries.map(({expr}) => filled(expr, variables, intervals(range, 60)))
   const title = named(panel.title, variables)
-  const newest = isTile && answered && !fault ? newestOf(panel, answered) : undefined
+  const newest = isTile && latest.answered && !latest.fault ? newestOf(panel, latest.answered) : undefined
   useEffect(() => props.onNewest?.(newest), [JSON.stringify(newest)])
   const doubt = answered && (fault ? `Not up to date: ${fault}` : answered.freshness?.consistency === 'eventual' && 'No majority: the newest samples may be missing.')
   if (props.isReserve && !newest?.tone) return <section class="reserve" ref={box} />

@@ -88,6 +88,7 @@ export interface RawBoard {
   panels?: RawPanel[]
   rows?: {title?: string, height?: number | string, collapse?: boolean, repeat?: string | null, repeatRowId?: number, panels?: RawPanel[]}[]
   templating?: {list?: RawVariable[]}
+  time?: {from?: string}
   /** The library panels of an export for another Grafana. */
   __elements?: Record<string, {uid?: string, model?: RawPanel}>
 }
@@ -120,6 +121,7 @@ interface BoardV2 {
   title?: string
   elements: Record<string, Element>
   layout: Layout
+  timeSettings?: RawBoard['time']
   variables?: Kind<Omit<RawVariable, 'type' | 'hide' | 'query' | 'sort'> & {hide?: string, sort?: string, pluginId?: string, query?: string | Kind<Record<string, unknown>>}>[]
 }
 
@@ -134,7 +136,7 @@ export function classic(json: unknown): RawBoard {
     ...rest, type: kind.replace(/Variable$/, '').toLowerCase().replace(/^text$/, 'textbox'), hide: hide === 'hideVariable' ? 2 : 0, sort: SORTS.indexOf(sort) + 1,
     query: typeof query === 'object' ? String(query.spec.query ?? query.spec.__legacyStringValue ?? query.spec.expr ?? '') : query ?? pluginId,
   }))
-  return {title: board.title, templating: {list: variables}, panels: panelsOf(board.layout, board.elements, '')}
+  return {title: board.title, time: board.timeSettings, templating: {list: variables}, panels: panelsOf(board.layout, board.elements, '')}
 }
 
 /** Rows and tabs, however deep, become rows that hold their panels. */

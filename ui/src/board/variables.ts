@@ -2,7 +2,7 @@
 import {read} from '../ask.ts'
 import {type Labels, quote} from '../parts/labels.ts'
 import {type Range, durationMs} from '../parts/time.ts'
-import {ALL, type Variable, filled, intervals, plainly} from './fill.ts'
+import {ALL, AUTO, type Variable, filled, intervals, plainly} from './fill.ts'
 import type {RawVariable} from './schema.ts'
 
 type Option = [value: string, text: string]
@@ -94,7 +94,9 @@ export async function resolve(all: RawVariable[], wanted: (name: string) => stri
       found.push({...common, options: [], chosen: raw.type === 'datasource' ? ['Tern'] : [], isShown: false, fault: filters && `its filters are not applied (${filters}).`})
       continue
     }
-    const saved = [typeof raw.current === 'string' ? raw.current : raw.current?.value ?? []].flat()
+    const auto = raw.type === 'interval' && raw.auto ? automatic(raw, range) : undefined
+    const present = (value: string) => auto && String(value).startsWith(AUTO) ? auto : value
+    const saved = [typeof raw.current === 'string' ? raw.current : raw.current?.value ?? []].flat().map(present)
     let fault: string | undefined
     // If its query fails, a variable keeps the values of the file, so that the rest of the dashboard still works.
     const texts = new Map(await optionsOf(raw, found, range).catch(error => {
@@ -104,9 +106,9 @@ export async function resolve(all: RawVariable[], wanted: (name: string) => stri
     const options = [...raw.includeAll ? [ALL] : [], ...[...texts.keys()].filter(value => value !== ALL)]
     // The address may name any value, as a link to a pod that has gone does. A saved one that is no option came with the file from elsewhere.
     const isAllowed = (value: string) => options.includes(value) || raw.allowCustomValue !== false && value !== ALL && raw.type !== 'constant'
-    const lists = [wanted(raw.name).filter(isAllowed), saved.filter(value => options.includes(value) || raw.type === 'textbox')]
+    const lists = [wanted(raw.name).map(present).filter(isAllowed), saved.filter(value => options.includes(value) || raw.type === 'textbox')]
     const chosen = lists.find(list => list.length) ?? options.slice(0, 1)
-    found.push({...common, options, chosen, texts, fault, isShown: raw.hide !== 2 && raw.type !== 'constant', isLiteral: raw.type !== 'query', isTyped: raw.type === 'textbox'})
+    found.push({...common, options, chosen, texts, auto, fault, isShown: raw.hide !== 2 && raw.type !== 'constant', isLiteral: raw.type !== 'query', isTyped: raw.type === 'textbox'})
   }
   const place = ({name}: Variable) => all.findIndex(raw => raw.name === name)
   return found.sort((one, other) => place(one) - place(other))

@@ -210,7 +210,7 @@ function Legend({lines, queries, looks, hidden, names, measure, onHide, onPoint}
       <thead><tr>
         <th scope="col"><span class="hidden">Series</span>{Object.keys(names).length > 0
           && <><span class="mono">{names.__name__}</span> <LabelList labels={names} /></>}</th>
-        <th scope="col" class="number">now</th><th scope="col" class="number">max</th><th scope="col" class="number">mean</th>
+        <th scope="col" class="number">last</th><th scope="col" class="number">max</th><th scope="col" class="number">mean</th>
       </tr></thead>
       <tbody>{rows.map(line => {
         const look = looks.get(line.id) ?? null
@@ -252,6 +252,6 @@ export function Worth({data, took, isLive}: {data: GraphData, took?: number, isL
   return <p class="worth">
     {count} series{more} · step {durationText(grid.step * 1000)}
     {took !== undefined && ` · ${took < 1000 ? `${Math.round(took)} ms` : `${(took / 1000).toFixed(1)} s`}`}
-    {' · '}everything acknowledged up to {timeText(Math.min(data.atMs, isLive ? data.atMs : grid.end * 1000), isUtc.value)}
+    {' · '}everything acknowledged up to {timeText(Math.min(data.atMs, isLive && grid.step <= 60 ? data.atMs : grid.end * 1000), isUtc.value)}
   </p>
 }

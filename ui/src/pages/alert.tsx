@@ -65,7 +65,7 @@ function Head({alert, labels, sinceMs, endMs, onFault}: {alert: Alert | null, la
   return <>
     <h1 class="sentence">{alert
       ? <><Status state={stateOf(alert)}>{name}</Status> {alert.owner !== null ? `fires, and ${alert.owner} has it` : alert.state === 'firing' ? 'fires' : `is ${alert.state}`}, since{' '}
-        <time title={dateTimeText(sinceMs, isUtc.value)}>{timeText(sinceMs, isUtc.value)}</time>, {agoText(sinceMs)}{alert.value !== null && <>. Now {valueText(alert.value, measureOf(alert.rule?.query ?? ''))}</>}</>
+        <time title={dateTimeText(sinceMs, isUtc.value)}>{timeText(sinceMs, isUtc.value)}</time>, {agoText(sinceMs)}{alert.value !== null && <>. Now {valueText(alert.value, measureOf(alert.rule?.query ?? '', [[alert.value]]))}</>}</>
       : <><Status state="ok">{name}</Status> is over{endMs && `, since ${timeText(endMs, isUtc.value)}`}</>}</h1>
     <span class="space" />
     <a href={to('', {changed: String(Math.floor(sinceMs / 1000))})}>What changed then?</a>
@@ -128,5 +128,5 @@ function Measured({labels, sinceMs, endMs, rule}: {labels: Labels, sinceMs: numb
   const held = rule.duration ? ` for ${durationText(rule.duration * 1000)}` : ''
   const longer = rule.keepFiringFor ? `, and fires for ${durationText(rule.keepFiringFor * 1000)} longer than that` : ''
   return <><p><a class="mono" href={to('explore', {q: rule.query})}>{rule.query}</a>{held}{longer}</p>
-    {shown && <Graph data={shown.data} measure={measureOf(shown.query)} kept={kept} threshold={shown.threshold} marks={marks} height={220} queries={[shown.query]} />}</>
+    {shown && <Graph data={shown.data} measure={measureOf(shown.query, shown.data.answers[0].map(series => series.values))} kept={kept} threshold={shown.threshold} marks={marks} height={220} queries={[shown.query]} />}</>
 }

@@ -1,10 +1,10 @@
 // Dashboards: Grafana's JSON, imported or made for a job, kept by the cluster as it is, and drawn.
 import type {ComponentType} from 'preact'
-import {useEffect, useMemo, useState} from 'preact/hooks'
+import {useEffect, useLayoutEffect, useMemo, useState} from 'preact/hooks'
 
 import {change, go, params, path, to} from '../address.ts'
 import {Refusal, ask} from '../ask.ts'
-import {ALL, type Variable} from '../board/fill.ts'
+import {ALL, AUTO, type Variable} from '../board/fill.ts'
 import {type Board, readBoard} from '../board/model.ts'
 import {type PanelProps, PanelView, useRefresh, zoom} from '../board/panel.tsx'
 import {repeated} from '../board/repeats.ts'
@@ -15,7 +15,7 @@ import {jobTitle, useJob, useLoaded} from '../overview/job.ts'
 import {jobNames} from '../overview/jobs.ts'
 import {later} from '../parts/later.tsx'
 import {Button, Dialog, Notice} from '../parts/pieces.tsx'
-import {range} from '../parts/settings.ts'
+import {ownRange, range, rangeField} from '../parts/settings.ts'
 import type {Range} from '../parts/time.ts'
 import {dashboardOf} from '../programs/boards.ts'
 
@@ -96,12 +96,16 @@ function Shown({name}: {name: string}) {
       setBoard(readBoard(data.value))
     }).catch(error => setFault(String(error.message)))
   }, [name])
-  const wanted = board?.variables.map(variable => params.value.getAll(`v.${variable.name}`).join('\0')).join('\x01')
+  useLayoutEffect(() => {
+    ownRange.value = board?.range ?? null
+    return () => { ownRange.value = null }
+  }, [board])
+  const wanted = JSON.stringify(board?.variables.map(variable => params.value.getAll(`v.${variable.name}`)))
   useEffect(() => {
     let isGone = false
     if (board) resolve(board.variables, variable => params.peek().getAll(`v.${variable}`), range.peek()).then(found => { if (!isGone) setVariables(found) }, error => setFault(String(error.message)))
     return () => { isGone = true }
-  }, [board, wanted])
+  }, [board, wanted, rangeField.value])
   useRefresh(REFRESH_MS)
   return <>
     <div class="row"><h1>{board?.title ?? name}</h1>
@@ -156,7 +160,7 @@ function OfJob({name}: {name: string}) {
 
 function Chooser({variable}: {variable: Variable}) {
   const {name, title, options, chosen, isMulti} = variable
-  const choose = (values: string[]) => change({[`v.${name}`]: values.length ? values : null}, 'replace')
+  const choose = (values: string[]) => change({[`v.${name}`]: values.length ? values.map(value => value === variable.auto ? AUTO : value) : null}, 'replace')
   if (variable.isTyped) {
     return <label>{title} <input class="short" value={chosen[0] ?? ''} onChange={event => choose([event.currentTarget.value])} /></label>
   }

@@ -83,9 +83,9 @@ function Panel({queries, drafts, setDrafts, run, dialog, setDialog}: PanelProps)
   const state = useRun(view === 'graph' ? queries : [], grid, now.value, () => { now.value = Date.now() })
   const unit = params.value.get('unit') as Unit | null
   const measure = useMemo(() => {
-    const found = measureOf(queries[0] ?? '')
+    const found = measureOf(queries[0] ?? '', state.data?.answers.flat().map(series => series.values))
     return unit === null ? found : {...found, unit}
-  }, [queries.join('\0'), unit])
+  }, [queries.join('\0'), unit, state.data])
   // What the first graph does not need comes after it.
   const isAfter = useAfter(state.data !== null || state.running === null)
   useEffect(() => { if (isAfter) watch() }, [isAfter])

@@ -13,10 +13,11 @@ import {type Page, pages} from './list.ts'
 /** Of an alert: its name stands in front. */
 const NAMED_ELSEWHERE = {alertname: '', severity: ''}
 
-interface Hit {kind: string, name: string, address: string}
+/** Without an address it opens the preferences, whose button has no room on a narrow screen. */
+interface Hit {kind: string, name: string, address?: string}
 
 /** `begun` returns what was typed before the dialog had loaded. */
-export function Search({begun, onClose}: {begun: () => string, onClose: () => void}) {
+export function Search({begun, onClose, onPreferences}: {begun: () => string, onClose: () => void, onPreferences: () => void}) {
   const [text, setText] = useState(begun)
   const [metrics, setMetrics] = useState<Hit[]>([])
   const [at, setAt] = useState(0)
@@ -38,13 +39,19 @@ export function Search({begun, onClose}: {begun: () => string, onClose: () => vo
   const matches = (name: string) => name.toLowerCase().includes(text.toLowerCase())
   const fixed: Hit[] = [
     ...pages.filter(page => matches(page.name)).map((page: Page) => ({kind: 'page', name: page.name, address: to(page.path)})),
+    ...matches('Preferences') ? [{kind: 'dialog', name: 'Preferences'}] : [],
     ...(cluster.value?.members ?? []).filter(member => text && matches(`node ${member.id} ${member.http}`))
       .map(member => ({kind: 'node', name: `${member.id} at ${member.http}`, address: to('cluster')})),
   ]
   const alerts: Hit[] = (alerting.value?.alerts ?? []).filter(alert => text && matches(`${alert.labels.alertname} ${seriesName(alert.labels, NAMED_ELSEWHERE)}`))
     .map(alert => ({kind: alert.state, name: `${alert.labels.alertname} ${seriesName(alert.labels, NAMED_ELSEWHERE)}`, address: to(`alerts/${alert.id}`)}))
   const hits = [...fixed, ...alerts.slice(0, 8), ...metrics].slice(0, 20)
-  const open = (hit: Hit | undefined) => { if (hit) { go(hit.address); onClose() } }
+  const open = (hit: Hit | undefined) => {
+    if (!hit) return
+    if (!hit.address) return onPreferences()
+    go(hit.address)
+    onClose()
+  }
   const key = (event: KeyboardEvent) => {
     const next = {ArrowDown: at + 1, ArrowUp: at - 1}[event.key]
     if (event.key === 'Enter') { event.preventDefault(); open(hits[at]) }

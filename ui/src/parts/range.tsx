@@ -4,8 +4,8 @@ import {useEffect, useRef, useState} from 'preact/hooks'
 import {change} from '../address.ts'
 import {later} from './later.tsx'
 import {Button} from './pieces.tsx'
-import {isUtc, now, range, rangeField} from './settings.ts'
-import {RANGE_DEFAULT, fixedRange, rangeText} from './time.ts'
+import {defaultRange, isUtc, now, range, rangeField} from './settings.ts'
+import {fixedRange, rangeText} from './time.ts'
 
 const RangePopup = later(() => import('./range-popup.tsx').then(({RangePopup}) => RangePopup))
 
@@ -13,7 +13,7 @@ const UNITS: Record<string, string> = {m: 'minute', h: 'hour', d: 'day'}
 
 export function setRange(text: string): void {
   now.value = Date.now()
-  change({t: text === RANGE_DEFAULT ? null : text})
+  change({t: text === defaultRange.peek() ? null : text})
 }
 
 /** By a share of its length; never into the future. */

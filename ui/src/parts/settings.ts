@@ -31,8 +31,11 @@ effect(() => {
 
 export const isUtc = computed(() => params.value.has('utc'))
 
+/** The range that the open dashboard was saved with. */
+export const ownRange = signal<string | null>(null)
+export const defaultRange = computed(() => ownRange.value ?? RANGE_DEFAULT)
 /** As it stands in the address. */
-export const rangeField = computed(() => params.value.get('t') ?? RANGE_DEFAULT)
+export const rangeField = computed(() => params.value.get('t') ?? defaultRange.value)
 /** The end of live ranges; moves with every refresh. */
 export const now = signal(Date.now())
 export const range = computed(() => parseRange(rangeField.value, now.value, isUtc.value)

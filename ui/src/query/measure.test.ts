@@ -16,8 +16,31 @@ test.each([
   ['topk(5, node_memory_MemFree_bytes{a="/"}) > 5', 'B', false],
   ['process_start_time_seconds', 'time', false],
   ['node_load1', '', false],
+  ['1 - a_bytes / b_bytes', '%', false],
+  ['100 * (1 - a_bytes / b_bytes)', '', false],
+  ['(a_bytes / b_bytes) * 100', '', false],
+  ['a_bytes / b_bytes * 100', '', false],
+  ['a_bytes * 100 / b_bytes', '', false],
+  ['a_bytes / b_bytes > 0.9', '%', false],
+  ['a_bytes > bool 5', '', false],
+  ['a_bytes * 1e-3', '', false],
+  ['a_bytes * -1', '', false],
+  ['a_bytes offset -5m', 'B', false],
+  ['a_bytes * on (instance) group_left (name) b_info', 'B', false],
+  ['a_bytes / b_bytes * c_bytes', 'B', false],
+  ['a_bytes / b_bytes or vector(0)', '%', false],
+  ['rate(requests_total[5m]) * 60', '', false],
+  ['rate(batch_rows_sum[5m]) / rate(batch_rows_count[5m])', '', false],
+  ['expiry_timestamp_seconds - time()', 's', false],
+  ['time() - process_start_time_seconds', 's', false],
+  ['(expiry_timestamp_seconds - time()) / 86400', '', false],
 ])('%s', (query, unit, isRate) => {
   expect(measureOf(query)).toEqual({unit, isRate})
+})
+
+test('a quotient above 1 is no share', () => {
+  expect(measureOf('node_load1 / count(node_cpu_seconds_total)', [[0.5, null, 7.2]]).unit).toBe('')
+  expect(measureOf('a_bytes / b_bytes', [[0.5, null, 1, Infinity]]).unit).toBe('%')
 })
 
 test.each([

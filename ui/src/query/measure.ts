@@ -7,37 +7,54 @@ const RATES = ['rate', 'irate', 'deriv']
 /** Of a rate of buckets they give what was measured, not a rate of it. */
 const OF_HISTOGRAMS = ['histogram_quantile', 'histogram_avg', 'histogram_stddev', 'histogram_quantiles']
 
-export function measureOf(query: string, units: Record<string, string> = {}): Measure {
+/** PromQL's binary operators, from the lowest precedence up. A sign is none, nor is the minus of `1e-3` and `offset -5m`. */
+const OPERATORS = [/(?<=[\s#])or\b/gi, /(?<=[\s#])(and|unless)\b/gi, /[=!<>]=|[<>]/g, /(?<=[\w.#]\s*)(?<!\b[\d.]+e|\boffset\s*)[+-]/gi, /[*/%]|(?<=[\s#])atan2\b/gi, /\^/g]
+
+/** `columns` are the values of the answer, if they are known: a quotient above 1 is no share. Where the unit is in doubt, there is none. */
+export function measureOf(query: string, columns: (number | null)[][] = []): Measure {
+  const measure = measureOfText(query)
+  const isNoShare = measure.unit === '%' && columns.some(values => values.some(value => Number.isFinite(value) && Math.abs(value!) > 1))
+  return isNoShare ? PLAIN : measure
+}
+
+function measureOfText(query: string): Measure {
   const text = unwrapped(query.trim())
   const parts = divided(text)
-  if (parts) return quotient(parts, units)
+  if (parts) return measureOfOperation(...parts)
   const call = /^([a-z_0-9]+)\s*(?:(?:by|without)\s*\([^)]*\)\s*)?\(/i.exec(text)
-  if (!call) return {unit: unitIn(text, units), isRate: false}
+  if (!call) return {unit: unitIn(text), isRate: false}
   const name = call[1].toLowerCase()
+  if (name === 'time' || name === 'timestamp') return {unit: 'time', isRate: false}
   if (COUNTS.includes(name)) return {unit: '', isRate: name === 'histogram_count' && /\bi?rate\s*\(/.test(text)}
   const inside = text.slice(call[0].length, closing(text, call[0].length - 1))
-  const inner = measureOf(lastArgument(inside, name), units)
+  const inner = measureOfText(lastArgument(inside, name))
   if (OF_HISTOGRAMS.includes(name)) return {...inner, isRate: false}
   return RATES.includes(name) ? {...inner, isRate: true} : inner
 }
 
-function quotient([over, operator, under]: [string, string, string], units: Record<string, string>): Measure {
-  const isNumber = (text: string) => /^[\d.e+-]+$/i.test(text)
-  if (isNumber(over)) return operator === '/' ? PLAIN : measureOf(under, units)
-  const left = measureOf(over, units)
-  if (isNumber(under) && '*/'.includes(operator)) {
-    // Divided or multiplied by something, bytes are perhaps no bytes any more.
-    return left.unit === 'B' || left.unit === 's' ? {unit: '', isRate: left.isRate} : left
+const isNumber = (text: string) => /^[-+(\s]*[\d.]+(e[+-]?\d+)?[)\s]*$/i.test(text)
+
+function measureOfOperation(first: string, operator: string, second: string): Measure {
+  const [left, right] = [first, second].map(measureOfText)
+  const hasNumber = isNumber(first) || isNumber(second)
+  switch (operator) {
+    case 'bool': case '%': case '^': case 'atan2': return PLAIN
+    // Scaled by a number, bytes may be bits, a share percent, and a rate one per minute.
+    case '*': return hasNumber ? PLAIN : left.unit === '%' && right.unit ? right : left
+    case '/': {
+      if (hasNumber) return PLAIN
+      const isRate = left.isRate && !right.isRate
+      if (left.unit !== right.unit) return {unit: right.unit === '' ? left.unit : '', isRate}
+      const isMean = /_sum\b/.test(first) && /_count\b/.test(second)
+      return {unit: left.isRate === right.isRate && !isMean ? '%' : '', isRate}
+    }
+    default: return operator === '-' && left.unit === 'time' && !hasNumber ? {unit: 's', isRate: false} : isNumber(first) ? right : left
   }
-  if (operator !== '/') return left
-  const right = measureOf(under, units)
-  if (left.unit !== right.unit) return {unit: right.unit === '' ? left.unit : '', isRate: left.isRate && !right.isRate}
-  return {unit: left.isRate === right.isRate ? ('%' as Unit) : '', isRate: left.isRate && !right.isRate}
 }
 
-function unitIn(text: string, units: Record<string, string>): Unit {
+function unitIn(text: string): Unit {
   const name = /^\s*([a-zA-Z_:][a-zA-Z0-9_:]*)/.exec(text)?.[1] ?? /__name__\s*=\s*"([^"]*)"/.exec(text)?.[1] ?? /^\{\s*"([^"]*)"/.exec(text)?.[1]
-  return name ? unitOfMetric(name, units[name]) : ''
+  return name ? unitOfMetric(name) : ''
 }
 
 /** Positions outside of brackets and quotes. */
@@ -56,16 +73,15 @@ function* outside(text: string): Generator<[number, string]> {
   }
 }
 
-/** The two sides of the first operator that decides the unit; what is compared keeps the unit of its left side. */
+/** The operator that is applied last, between its two sides. A comparison that gives 0 or 1 is `bool`. */
 function divided(text: string): [string, string, string] | null {
-  for (const [at, character] of outside(text)) {
-    const isOperator = '/*+-<>=!'.includes(character) && at > 0
-    const word = /^\s(and|or|unless|atan2)\b/i.exec(text.slice(at, at + 8))?.[1]
-    if (!isOperator && !word) continue
-    const under = text.slice(at + (word ? word.length + 1 : 1)).replace(/^=?\s*(bool\b)?\s*((on|ignoring)\s*\([^)]*\)\s*)?(group_(left|right)\s*(\([^)]*\))?)?/i, '')
-    return [text.slice(0, at).trim(), word ?? character, under.trim()]
-  }
-  return null
+  const masked = new Array<string>(text.length).fill('#')
+  for (const [at, character] of outside(text)) masked[at] = character
+  const top = masked.join('')
+  const found = OPERATORS.map(operators => [...top.matchAll(operators)].at(-1)).find(match => match)
+  if (!found) return null
+  const [, bool, second] = /^\s*(bool\b)?\s*(?:(?:on|ignoring)\s*\([^)]*\)\s*)?(?:group_(?:left|right)\s*(?:\([^)]*\))?)?([^]*)/i.exec(text.slice(found.index + found[0].length))!
+  return [text.slice(0, found.index).trim(), (bool ?? found[0]).toLowerCase(), second.trim()]
 }
 
 function lastArgument(inside: string, name: string): string {
