@@ -64,8 +64,8 @@ const DIGIT_PX = 7
 const TIMES_PX = 40
 /** Seconds between the times below a tile. uPlot's own steps jump from one minute to five, which can leave a single time. */
 const TILE_STEPS = [1, 5, 15, 30, 60, 120, 300, 600, 1200, 1800, 3600, 7200, 14400, 28800, 43200]
-/** By how many of the screen's pixels a line may miss a value. */
-const TOLERANCE_PX = 0.25
+/** By how many of the screen's pixels a line may miss a value; the grey lines of a crowded graph by more. */
+const TOLERANCE_PX = {line: 0.25, context: 0.5}
 const FONT = '12px system-ui, sans-serif'
 
 export class Chart {
@@ -211,7 +211,7 @@ export class Chart {
         ctx.setLineDash(isDashed(look) ? [6, 4] : [])
       }
       before = look
-      draw(line.values)
+      draw(line.values, look === null ? TOLERANCE_PX.context : TOLERANCE_PX.line)
     }
     ctx.restore()
   }
@@ -325,7 +325,7 @@ export class Chart {
     context.lineWidth = 2.5 * ratio
     context.lineJoin = context.lineCap = 'round'
     context.translate(-this.plot.bbox.left, -this.plot.bbox.top)
-    lineDrawer(this.plot, context)(this.columns[index])
+    lineDrawer(this.plot, context)(this.columns[index], TOLERANCE_PX.line)
   }
 
   private drawHeat(plot: uPlot, heat: Heat): void {
@@ -405,16 +405,16 @@ function drawMark(ctx: CanvasRenderingContext2D, kind: Mark['kind'], x: number, 
 }
 
 /** Draws lines with steps of equal length, in the context's style. A value between two gaps is a dot. */
-function lineDrawer(plot: uPlot, ctx: CanvasRenderingContext2D): (column: (number | null)[]) => void {
+function lineDrawer(plot: uPlot, ctx: CanvasRenderingContext2D): (column: (number | null)[], tolerancePx: number) => void {
   const {x, y} = plot.scales
   const [left, right] = [x.min!, x.max!].map(time => plot.valToPos(time, 'x', true))
   const [bottom, top] = [y.min!, y.max!].map(value => plot.valToPos(value, 'y', true))
   const isLinear = y.distr !== 3
   const up = isLinear ? (top - bottom) / (y.max! - y.min!) : 1
   const [origin, least] = isLinear ? [bottom, y.min!] : [0, 0]
-  return column => {
+  return (column, tolerancePx) => {
     const values = isLinear ? column : column.map(value => value === null ? null : plot.valToPos(value, 'y', true))
-    const steps = corners(values, TOLERANCE_PX / Math.abs(up))
+    const steps = corners(values, tolerancePx / Math.abs(up))
     const across = (right - left) / Math.max(1, column.length - 1)
     let dots: Path2D | undefined
     ctx.beginPath()
