@@ -108,6 +108,42 @@ test('24: the preview of a silence lists what it will mute', async () => {
   await page.context().close()
 })
 
+test('a change of a rule or a silence keeps what was not touched', async () => {
+  const silences = async () => await (await fetch(`http://${cluster.balancer}/api/v2/silences`)).json() as {id: string, comment: string, endsAt: string}[]
+  const day = (count: number) => new Date(Date.now() + count * 86400e3).toISOString()
+  const planned = {matchers: [{name: 'team', value: 'none', isRegex: false}], startsAt: day(2), endsAt: day(6), createdBy: 'test', comment: 'planed'}
+  await cluster.post('/api/v2/silences', JSON.stringify(planned), 'application/json')
+  const {page, isClean} = await open(browser, ui('alerts?tab=silences'))
+  const change = async (row: string, field: string, text: string) => {
+    await page.locator('tr', {hasText: row}).getByRole('button', {name: 'Change'}).click()
+    await page.getByLabel(field).fill(text)
+    await page.getByRole('button', {name: 'Save', exact: true}).click()
+    await page.locator('dialog').waitFor({state: 'detached'})
+  }
+  await change('planed', 'Comment', 'planned')
+  expect((await silences()).find(({comment}) => comment === 'planned')?.endsAt).toBe(planned.endsAt)
+  await cluster.post('/alerts/rules', JSON.stringify({name: 'Never', expr: 'load', threshold: 99}), 'application/json')
+  await page.goto(ui('alerts?tab=rules'))
+  await change('Never', 'Summary', 'It cannot be')
+  const {rules} = await (await fetch(`http://${cluster.balancer}/alerts/rules`)).json()
+  expect(rules.find(({name}: {name: string}) => name === 'Never')).toSatisfy(rule => rule.annotations.summary === 'It cannot be' && !rule.for)
+  isClean()
+  await page.context().close()
+})
+
+test('without an answer of the alert manager, no page gives an all-clear', async () => {
+  const {page} = await open(browser, ui('cluster?f=instance%3D%22c%22'))
+  await page.route('**/api/v2/alerts/groups', route => route.fulfill({status: 500, json: 'out of order'}))
+  await page.getByRole('link', {name: 'Now', exact: true}).click()
+  await page.getByRole('heading', {name: /the alerts cannot be read/}).waitFor()
+  await page.getByRole('link', {name: 'Alerts', exact: true}).click()
+  await page.getByText('out of order').waitFor()
+  expect(await page.getByText('No alerts fire').count()).toBe(0)
+  await page.unrouteAll()
+  await page.getByText('No alerts fire').waitFor()
+  await page.context().close()
+})
+
 test('26: Routes names the receivers of an alert', async () => {
   const {page, isClean} = await open(browser, ui('alerts?tab=routes'))
   const field = page.getByLabel(/^Where would/)

@@ -319,6 +319,18 @@ test('12: CSV holds the numbers of the API, and the PNG is a picture', () => wit
   expect(bytes.length).toBeGreaterThan(10_000)
 }))
 
+test('the table of a range vector has a row for each sample', () => with_(explore({q: 'node_memory_MemFree_bytes{instance=~"api-[01]"}[1m]', show: 'table'}), async page => {
+  await page.getByText('2 series, 8 samples').waitFor()
+  expect(await page.locator('.answer tbody tr').nth(3).textContent()).toMatch(new RegExp(`${new Date(range.end * 1000).toISOString()}.*\\d{9}`))
+}))
+
+test('a view that is opened later asks for the present', () => with_(`http://${cluster.balancer}/ui/explore?q=time()&show=explain`, async page => {
+  await page.locator('[data-series]').first().waitFor()
+  const beforeMs = Date.now()
+  await page.getByRole('radio', {name: 'Table'}).check()
+  expect(Number(await page.locator('.answer td.number').textContent()) * 1000).toBeGreaterThanOrEqual(beforeMs - 1)
+}))
+
 test('16: Cluster shows what the nodes say', () => with_(`http://${cluster.balancer}/ui/cluster`, async page => {
   await page.locator('.shards tbody tr').first().waitFor()
   expect(await page.locator('.nodes tbody tr').count()).toBe(3)

@@ -96,7 +96,9 @@ test('in a long range a tile still has the newest value', () => on(`?t=${end - 3
 
 test('a dashboard opens with its own range, and its variables follow the range and what is typed', async () => {
   const list = [{name: 'part', type: 'interval', query: '1m', auto: true, auto_count: 24, current: {value: '1m'}}, {name: 'word', type: 'textbox', query: 'idle'}]
-  const board = {time: {from: 'now-24h', to: 'now'}, templating: {list}, panels: [{type: 'text', title: 'text', options: {content: '$part [$word]'}}]}
+  const board = {time: {from: 'now-24h', to: 'now'}, templating: {list}, panels: [
+    {type: 'text', title: 'text', options: {content: '$part [$word]'}}, {type: 'stat', title: 'load', targets: [{expr: 'node_load1'}], gridPos: {x: 12, y: 0, w: 12, h: 8}},
+  ]}
   await fetch(`http://${cluster.balancer}/api/v1/saved/dashboard/day`, {method: 'PUT', body: JSON.stringify(board)})
   await on('dashboards/day', async page => {
     const range = page.getByRole('button', {name: /^Range:/})
@@ -104,6 +106,7 @@ test('a dashboard opens with its own range, and its variables follow the range a
     await part.selectOption({label: 'auto'})
     await page.getByText('auto [idle]').waitFor()
     expect([await range.textContent(), await part.inputValue()]).toEqual(['Range: last 24 hours', '3600s'])
+    expect(await page.getByRole('link', {name: 'load'}).getAttribute('href')).toContain('t=-24h')
     await range.click()
     await page.getByRole('button', {name: '1 hour', exact: true}).click()
     await expect.poll(() => part.inputValue(), {timeout: 30_000}).toBe('150s')

@@ -26,3 +26,13 @@ test('whoever acknowledged an alert is named', () => {
   expect(join([group], [sent({}, ['s'])], [silence({[ENDS_WITH_ALERT]: 'f1'})])[0]).toMatchObject({state: 'acknowledged', owner: 'Ann'})
   expect(join([group], [sent({}, [])], [])[0]).toMatchObject({state: 'firing', owner: null})
 })
+
+test('an alert stays visible beside others that have its labels and more', () => {
+  const all = [{device: 'a'}, {}, {device: 'b'}].map((more, at) => ({...sent(more, []), fingerprint: `f${at}`}))
+  expect(join([], all, []).map(alert => alert.id).sort()).toEqual(['f0', 'f1', 'f2'])
+  expect(join([group], all, []).filter(alert => alert.rule).map(alert => alert.id)).toEqual(['f1'])
+})
+
+test('a sent alert is also known by the id that it had while it was pending', () => {
+  expect(join([group], [sent({cluster: 'eu'}, [])], [])[0].pendingId).toBe(join([group], [], [])[0].id)
+})

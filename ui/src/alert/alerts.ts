@@ -1,6 +1,6 @@
 // Rules, alerts and silences as they are now. Two parts of the server tell of alerts: the rules when a condition began to
 // hold, the alert manager who is told and what mutes them.
-import {signal} from '@preact/signals'
+import {computed, signal} from '@preact/signals'
 import {useEffect} from 'preact/hooks'
 
 import {ask} from '../ask.ts'
@@ -59,7 +59,10 @@ export interface SentGroup {
 
 /** One alert, merged from the rules and the alert manager. */
 export interface Alert {
+  /** The alert manager's fingerprint; until it is sent, a hash of its labels. */
   id: string
+  /** That hash, once it has a fingerprint. */
+  pendingId?: string
   labels: Labels
   annotations: Labels
   state: 'firing' | 'pending' | 'acknowledged' | 'silenced' | 'inhibited' | 'muted'
@@ -99,24 +102,24 @@ export function join(groups: RuleGroup[], sent: SentAlert[], silences: Silence[]
       })
     }
   }
-  for (const alert of sent) {
-    const known = alerts.get(identity(alert.labels)) ?? closest(alerts, alert.labels)
+  const exact = new Set(sent.map(alert => identity(alert.labels)))
+  // External labels join an alert when it is sent. So it is also looked for by the label names of each rule's alerts, the longest list first.
+  const namesOfRules = [...new Set([...alerts.values()].map(({labels}) => Object.keys(labels).sort().join('\0')))].map(names => names.split('\0'))
+    .sort((one, other) => other.length - one.length)
+  const closest = (labels: Labels) => namesOfRules.filter(names => names.every(name => name in labels))
+    .map(names => identity(Object.fromEntries(names.map(name => [name, labels[name]])))).find(id => alerts.has(id) && !exact.has(id))
+  const merged = sent.map((alert): Alert => {
+    const known = alerts.get(identity(alert.labels)) ?? alerts.get(closest(alert.labels) ?? '')
     const {silencedBy, inhibitedBy, mutedBy = []} = alert.status
     const owner = silences.find(silence => silencedBy.includes(silence.id) && isAcknowledgement(silence))?.createdBy ?? null
-    const id = alert.fingerprint
     alerts.delete(known?.id ?? '')
-    alerts.set(id, {
-      id, labels: alert.labels, annotations: alert.annotations, value: known?.value ?? null, rule: known?.rule ?? null, owner,
+    return {
+      id: alert.fingerprint, pendingId: known?.id, labels: alert.labels, annotations: alert.annotations, value: known?.value ?? null, rule: known?.rule ?? null, owner,
       state: owner !== null ? 'acknowledged' : silencedBy.length ? 'silenced' : inhibitedBy.length ? 'inhibited' : mutedBy.length ? 'muted' : 'firing',
       sinceMs: known?.sinceMs ?? Date.parse(alert.startsAt), receivers: alert.receivers.map(receiver => receiver.name), silencedBy,
-    })
-  }
-  return [...alerts.values()].sort((one, other) => other.sinceMs - one.sinceMs)
-}
-
-/** External labels join an alert when it is sent. */
-function closest(alerts: Map<string, Alert>, labels: Labels): Alert | undefined {
-  return [...alerts.values()].find(alert => Object.entries(alert.labels).every(([name, value]) => labels[name] === value))
+    }
+  })
+  return [...alerts.values(), ...merged].sort((one, other) => other.sinceMs - one.sinceMs)
 }
 
 export async function refresh(): Promise<void> {
@@ -134,6 +137,10 @@ export async function refresh(): Promise<void> {
 
 /** The server announces most changes; polling finds the rest, such as a rule's error. */
 const POLL_MS = 60_000
+const POLL_FAULTY_MS = 5_000
+
+/** Whether alerts may be missing or old. */
+export const isAlertingFaulty = computed(() => !!(alertingFault.value || alerting.value?.fault))
 
 /** Keeps the alerts fresh while a page shows them. */
 export function useAlerting(): void {
@@ -141,9 +148,9 @@ export function useAlerting(): void {
   useEffect(() => {
     const look = () => { if (!document.hidden) refresh().then(() => { alertingFault.value = '' }, error => { alertingFault.value = String(error.message) }) }
     look()
-    const timer = setInterval(look, POLL_MS)
+    const timers = [setInterval(look, POLL_MS), setInterval(() => { if (isAlertingFaulty.peek()) look() }, POLL_FAULTY_MS)]
     document.addEventListener('visibilitychange', look)
-    return () => { clearInterval(timer); document.removeEventListener('visibilitychange', look) }
+    return () => { timers.forEach(clearInterval); document.removeEventListener('visibilitychange', look) }
   }, [told])
 }
 

@@ -36,3 +36,8 @@ test('a route has what those above it say', () => {
   expect(waysOf(routesIn(CONFIG)!, {team: 'db', severity: 'critical'})[0].repeat).toBe('1h')
   expect(routesIn('')).toBeNull()
 })
+
+test('a condition that cannot be evaluated here is named', () => {
+  const {routes} = routesIn(`route: {receiver: a, routes: [{matchers: ['team=~"(?U)db"']}, {match_re: {team: 'a(?i)b'}}]}`)!
+  expect(routes.map(({matchers, unreadable}) => [matchers, unreadable])).toEqual([[[], ['team=~"(?U)db"']], [[], ['team=~"a(?i)b"']]])
+})

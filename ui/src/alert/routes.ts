@@ -2,7 +2,7 @@
 import {load} from 'js-yaml'
 
 import type {Labels} from '../parts/labels.ts'
-import {type Matcher, matches, readMatchers} from './silences.ts'
+import {type Matcher, matcherText, matches, readMatchers} from './silences.ts'
 
 interface WrittenRoute {
   receiver?: string
@@ -23,6 +23,8 @@ export interface Route {
   /** Its place in the tree: `0.2.1`. */
   id: string
   matchers: Matcher[]
+  /** Conditions that only the server can evaluate, as they are written. */
+  unreadable: string[]
   /** Settings that a route lacks are inherited from its parent. */
   receiver: string
   groupBy: string[]
@@ -43,14 +45,14 @@ export function routesIn(config: string): Route | null {
 }
 
 function read(route: WrittenRoute, id: string, above: Inherited): Route {
-  const old = (fields: Labels | undefined, isRegex: boolean) => Object.entries(fields ?? {}).map(([name, value]) => ({name, value: String(value), isRegex}))
+  const old = (fields: Labels | undefined, isRegex: boolean) => Object.entries(fields ?? {}).map(([name, value]) => matcherText({name, value: String(value), isRegex}))
   const own = {
     receiver: route.receiver || above.receiver, groupBy: route.group_by ?? above.groupBy, wait: route.group_wait ?? above.wait,
     interval: route.group_interval ?? above.interval, repeat: route.repeat_interval ?? above.repeat,
   }
-  const matchers = (route.matchers ?? []).flatMap(text => readMatchers(text.replace(/^\s*\{|\}\s*$/g, '')) ?? [])
+  const written = [...(route.matchers ?? []).map(text => text.replace(/^\s*\{|\}\s*$/g, '')), ...old(route.match, false), ...old(route.match_re, true)]
   return {
-    ...own, id, matchers: [...matchers, ...old(route.match, false), ...old(route.match_re, true)], muted: route.mute_time_intervals ?? [],
+    ...own, id, matchers: written.flatMap(text => readMatchers(text) ?? []), unreadable: written.filter(text => text.trim() && !readMatchers(text)), muted: route.mute_time_intervals ?? [],
     active: route.active_time_intervals ?? [], continues: route.continue ?? false, routes: (route.routes ?? []).map((child, at) => read(child, `${id}.${at}`, own)),
   }
 }

@@ -13,7 +13,7 @@ export function RuleForm({rule, onClose}: {rule: Partial<NativeRule>, onClose: (
   const [name, setName] = useState(rule.name ?? '')
   const [expr, setExpr] = useState(rule.expr ?? '')
   const [threshold, setThreshold] = useState(rule.threshold === undefined ? '' : String(rule.threshold))
-  const [held, setHeld] = useState(rule.for ?? '5m')
+  const [held, setHeld] = useState(rule.for ?? (rule.ruleId ? '' : '5m'))
   const [notify, setNotify] = useState(rule.notify ?? '')
   const [labels, setLabels] = useState(matchersText(exactly(rule.labels ?? {})))
   const [summary, setSummary] = useState(rule.annotations?.summary ?? '')

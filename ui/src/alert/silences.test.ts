@@ -12,3 +12,8 @@ test('matchers are read as they are written', () => {
   expect(readMatchers('job=api, team=infra')).toHaveLength(2)
   for (const wrong of ['', 'job', 'job="a', 'a="b" c', 'a=~"("']) expect(readMatchers(wrong), wrong).toBeNull()
 })
+
+test('patterns and escapes are read as Alertmanager reads them', () => {
+  expect(matches(readMatchers('alertname=~"(?i)diskfull"')!, {alertname: 'DiskFull'})).toBe(true)
+  expect(readMatchers(String.raw`instance=~"db1\.\d+", path="a\\b"`)!.map(({value}) => value)).toEqual([String.raw`db1\.\d+`, String.raw`a\b`])
+})

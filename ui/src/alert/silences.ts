@@ -1,6 +1,6 @@
 // Matchers and silences, in Alertmanager's format.
 import {ask} from '../ask.ts'
-import {type Labels, visible} from '../parts/labels.ts'
+import {type Labels, patternOf, unquote, visible} from '../parts/labels.ts'
 
 export interface Matcher {name: string, value: string, isRegex: boolean, isEqual?: boolean}
 
@@ -23,7 +23,7 @@ export const isAcknowledgement = (silence: Silence) => ENDS_WITH_ALERT in (silen
 export function matches(matchers: Matcher[], labels: Labels): boolean {
   return matchers.every(({name, value, isRegex, isEqual = true}) => {
     const own = labels[name] ?? ''
-    return (isRegex ? new RegExp(`^(?:${value})$`, 's').test(own) : own === value) === isEqual
+    return (isRegex ? patternOf(value).test(own) : own === value) === isEqual
   })
 }
 
@@ -32,12 +32,12 @@ export function readMatchers(text: string): Matcher[] | null {
   const pattern = /\s*("(?:[^"\\]|\\.)*"|[^\s=!~"{},]+)\s*(=~|!~|!=|=)\s*("(?:[^"\\]|\\.)*"|[^\s,"]*)\s*(?:,|\n|$)/gy
   const found: Matcher[] = []
   let end = 0
-  const unquoted = (text: string) => text.startsWith('"') ? JSON.parse(text) as string : text
+  const unquoted = (text: string) => text.startsWith('"') ? unquote(text) : text
   for (const match of text.matchAll(pattern)) {
     const [, name, operator, value] = match
     try {
       const isRegex = operator.endsWith('~')
-      if (isRegex) new RegExp(unquoted(value))
+      if (isRegex) patternOf(unquoted(value))
       found.push({name: unquoted(name), value: unquoted(value), isRegex, isEqual: operator[0] === '='})
     } catch {
       return null

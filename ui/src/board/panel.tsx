@@ -11,7 +11,7 @@ import {Notice, Status} from '../parts/pieces.tsx'
 import {extraFilters} from '../parts/filters.ts'
 import {identity} from '../parts/labels.ts'
 import {now, range as chosenRange, rangeField} from '../parts/settings.ts'
-import {type Range, fixedRange} from '../parts/time.ts'
+import {RANGE_DEFAULT, type Range, fixedRange} from '../parts/time.ts'
 import {valueText} from '../parts/unit.ts'
 import {measureOf} from '../query/measure.ts'
 import {type Answers, answers} from './answers.ts'
@@ -65,7 +65,6 @@ export const zoom: Zoom = (startMs, endMs) => change({t: fixedRange(startMs, Mat
 export function useRefresh(everyMs: number): void {
   const refresh = () => { if (!document.hidden && chosenRange.peek().isLive) now.value = Date.now() }
   const catchUp = () => { if (Date.now() - now.peek() > 1000) refresh() }
-  useEffect(catchUp, [])
   useEffect(() => {
     const timer = setInterval(refresh, everyMs)
     document.addEventListener('visibilitychange', catchUp)
@@ -104,7 +103,7 @@ export function PanelView(props: PanelProps) {
   return <section class={`panel board-panel${isTile ? ' tile' : ''}`} ref={box} style={place} aria-label={title || panel.type} data-kind={panel.kind ?? 'none'} data-tone={newest?.tone}
     data-unnamed={isTile && answered && isUnnamed(panel, answered) || undefined}>
     {title && <h3 title={panel.description || undefined}>
-      {queries.length ? <a href={to('explore', {q: queries, ...range.startMs !== chosenRange.value.startMs && {t: fieldOfRange(range)}})}>{title}</a> : title}
+      {queries.length ? <a href={to('explore', {q: queries, t: fieldOfRange(range)})}>{title}</a> : title}
       {doubt && <span class="doubt" title={doubt}><Status state="warning">{fault ? 'old' : 'incomplete'}</Status></span>}
       {newest && <strong><small title={newest.line}>{newest.line || (range.isLive ? 'now' : 'last')}</small> {newest.tone ? <Status state={newest.tone}>{newest.text}<span class="hidden">, {newest.tone}</span></Status> : newest.text}</strong>}
     </h3>}
@@ -130,7 +129,11 @@ const isUnnamed = ({queries, title}: Panel, {series}: Answers) => queries.every(
 /** Shares and means of no requests are 0 / 0. */
 const isUndefined = ({values, histograms}: Series) => !histograms && values.every(value => value === null || Number.isNaN(value))
 
-const fieldOfRange = ({startMs, endMs, isLive}: Range) => isLive ? `${Math.floor(startMs / 1000)}..now` : fixedRange(startMs, endMs)
+/** A panel's range as the address of another page names it; null for the default. */
+function fieldOfRange({startMs, endMs, isLive}: Range): string | null {
+  if (startMs === chosenRange.value.startMs) return rangeField.value === RANGE_DEFAULT ? null : rangeField.value
+  return isLive ? `${Math.floor(startMs / 1000)}..now` : fixedRange(startMs, endMs)
+}
 
 /** At the last step: the sum of stacked lines; else the highest line, which without thresholds is of the first query, as later ones are often limits. */
 function newestOf(panel: Panel, {series, queries}: Answers): Newest | null {
@@ -138,7 +141,7 @@ function newestOf(panel: Panel, {series, queries}: Answers): Newest | null {
     .filter(({value}) => Number.isFinite(value)).sort((one, other) => (panel.field.thresholds ? 0 : one.query - other.query) || other.value - one.value)
   if (!lines.length) return null
   const {name, value} = panel.isStacked && lines.length > 1 ? {name: 'total', value: lines.reduce((sum, {value}) => sum + value, 0)} : lines[0]
-  const {measure, factor} = measureIn(panel.field.unit ?? '') ?? {measure: measureOf(queries[0]), factor: 1}
+  const {measure, factor} = measureIn(panel.field.unit ?? '') ?? {measure: measureOf(queries[0], series[0]), factor: 1}
   const tone = toneOf(panel.field, value)
   const rounded = measure.unit === '%' ? Math.round(value * factor * 1e4) / 1e4 : value * factor
   return {text: valueText(rounded, measure, 3), line: name === panel.title ? '' : name, tone}
@@ -182,7 +185,7 @@ function Lines({onZoom, marks, isTile, ...drawn}: Drawn & PanelProps) {
   const {panel, answered: {queries, grid, freshness}} = drawn
   // As in Grafana, the first line has the first colour.
   const [kept] = useState(() => new Map(drawn.answered.series.flatMap((all, query) => all.map(({metric}) => identity(metric, query))).map((id, at) => [id, at])))
-  const {measure, factor} = measureIn(panel.field.unit ?? '') ?? {measure: measureOf(queries[0]), factor: 1}
+  const {measure, factor} = measureIn(panel.field.unit ?? '') ?? {measure: measureOf(queries[0], drawn.answered.series[0]), factor: 1}
   const data = useMemo(() => {
     const scaled = (values: (number | null)[]) => factor === 1 ? values : values.map(value => value === null ? null : value * factor)
     // In a stack, a line of zeros would cover the one below it.

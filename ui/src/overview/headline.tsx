@@ -1,6 +1,7 @@
 // The head of the first page: whether anything needs attention, and what.
 import {computed, signal} from '@preact/signals'
 
+import {isAlertingFaulty} from '../alert/alerts.ts'
 import type {Target} from '../alert/targets.ts'
 import type {Newest} from '../board/panel.tsx'
 import {cluster, nodesAnswering} from '../live.ts'
@@ -44,6 +45,7 @@ export function Headline({alerts, targets, refusals, series}: Props) {
   const silent = nodes ? nodes.all - nodes.up : 0
   const wrong = [
     ...silent ? counted(silent, 'Tern node does not answer', 'Tern nodes do not answer') : problemsOf(cluster.value?.nodes ?? []).length ? ['Tern has a problem'] : [],
+    ...isAlertingFaulty.value && !silent ? ['the alerts cannot be read'] : [],
     ...counted(alerts?.firing ?? 0, 'alert is firing', 'alerts are firing'),
     ...counted(alerts?.failingRules ?? 0, 'rule fails', 'rules fail'),
     ...counted(down, 'target is down', 'targets are down'),

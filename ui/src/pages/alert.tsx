@@ -1,7 +1,7 @@
 // One alert: its value against its threshold, since when it fires, its notifications, and the alerts that began with it.
 import {useEffect, useState} from 'preact/hooks'
 
-import {to} from '../address.ts'
+import {go, to} from '../address.ts'
 import {type Alert, type Rule, alerting} from '../alert/alerts.ts'
 import {type Episode, type Notification, historyOf, next, routeText} from '../alert/history.ts'
 import {Acts, AlertRows, stateOf} from '../alert/rows.tsx'
@@ -23,7 +23,8 @@ const POLL_MS = 15_000
 
 export function Way({id}: {id: string}) {
   const {alerts, groups} = alerting.value!
-  const alert = alerts.find(alert => alert.id === id) ?? null
+  const alert = alerts.find(alert => alert.id === id || alert.pendingId === id) ?? null
+  useEffect(() => { if (alert && alert.id !== id) go(to(`alerts/${alert.id}`), 'replace') }, [alert?.id])
   const [episodes, setEpisodes] = useState<Episode[] | null>(null)
   const [fault, setFault] = useState('')
   useEffect(() => {
@@ -65,7 +66,7 @@ function Head({alert, labels, sinceMs, endMs, onFault}: {alert: Alert | null, la
   return <>
     <h1 class="sentence">{alert
       ? <><Status state={stateOf(alert)}>{name}</Status> {alert.owner !== null ? `fires, and ${alert.owner} has it` : alert.state === 'firing' ? 'fires' : `is ${alert.state}`}, since{' '}
-        <time title={dateTimeText(sinceMs, isUtc.value)}>{timeText(sinceMs, isUtc.value)}</time>, {agoText(sinceMs)}{alert.value !== null && <>. Now {valueText(alert.value, measureOf(alert.rule?.query ?? '', [[alert.value]]))}</>}</>
+        <time title={dateTimeText(sinceMs, isUtc.value)}>{timeText(sinceMs, isUtc.value)}</time>, {agoText(sinceMs)}{alert.value !== null && <>. Now {valueText(alert.value, measureOf(alert.rule?.query ?? '', [{metric: {}, values: [alert.value]}]))}</>}</>
       : <><Status state="ok">{name}</Status> is over{endMs && `, since ${timeText(endMs, isUtc.value)}`}</>}</h1>
     <span class="space" />
     <a href={to('', {changed: String(Math.floor(sinceMs / 1000))})}>What changed then?</a>
@@ -123,10 +124,10 @@ function Measured({labels, sinceMs, endMs, rule}: {labels: Labels, sinceMs: numb
     }
     draw().catch(() => {})
     return () => control.abort()
-  }, [rule.query, sinceMs, endMs])
+  }, [rule.query, sinceMs, endMs, endMs ?? alerting.value?.atMs])
   const [marks] = useState<Mark[]>(() => [{time: sinceMs / 1000, value: null, kind: 'event', text: 'The condition began to hold'}])
   const held = rule.duration ? ` for ${durationText(rule.duration * 1000)}` : ''
   const longer = rule.keepFiringFor ? `, and fires for ${durationText(rule.keepFiringFor * 1000)} longer than that` : ''
   return <><p><a class="mono" href={to('explore', {q: rule.query})}>{rule.query}</a>{held}{longer}</p>
-    {shown && <Graph data={shown.data} measure={measureOf(shown.query, shown.data.answers[0].map(series => series.values))} kept={kept} threshold={shown.threshold} marks={marks} height={220} queries={[shown.query]} />}</>
+    {shown && <Graph data={shown.data} measure={measureOf(shown.query, shown.data.answers[0])} kept={kept} threshold={shown.threshold} marks={marks} height={220} queries={[shown.query]} />}</>
 }

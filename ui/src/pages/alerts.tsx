@@ -2,7 +2,7 @@
 import {useEffect, useState} from 'preact/hooks'
 
 import {change, params, path, to, withParams} from '../address.ts'
-import {type Alert, alerting, alertingFault, useAlerting} from '../alert/alerts.ts'
+import {type Alert, alerting, alertingFault, isAlertingFaulty, useAlerting} from '../alert/alerts.ts'
 import {type Episode, history} from '../alert/history.ts'
 import {AlertRows} from '../alert/rows.tsx'
 import {changes, isMajorityThere} from '../live.ts'
@@ -26,15 +26,15 @@ export function Alerts() {
   const fault = alertingFault.value && <Notice state="critical">{isMajorityThere.value ? alertingFault.value
     : 'Most nodes do not answer. Until they do, no rule is evaluated and nobody is told of alerts.'}{state && ` What is shown is as of ${timeText(state.atMs, isUtc.value)}.`}</Notice>
   if (!state) return <><h1>Alerts</h1>{fault || <p class="faint">…</p>}</>
-  if (id) return <Way key={id} id={id} />
+  const faults = <>{fault}{state.fault && <Notice state="warning">The alert manager does not answer: {state.fault} What the rules say is shown.</Notice>}</>
+  if (id) return <>{faults}<Way key={id} id={id} /></>
   const tab = (params.value.get('tab') ?? 'alerts') as Tab
   const receiver = params.value.get('receiver')
   return <>
     <h1 class="hidden">Alerts</h1>
     <Choice name="Show" value={tab} onChange={tab => change({tab: tab === 'alerts' ? null : tab})}
       options={[['alerts', 'Alerts'], ['rules', 'Rules'], ['silences', 'Silences'], ['routes', 'Routes']]} />
-    {fault}
-    {state.fault && <Notice state="warning">The alert manager does not answer: {state.fault} What the rules say is shown.</Notice>}
+    {faults}
     {tab === 'alerts' && receiver && <p>Only the current alerts for the receiver {receiver}. <a href={withParams({receiver: null})}>Show all</a></p>}
     {tab === 'alerts' && <Active isAll={!receiver} alerts={state.alerts.filter(alert => passes(alert.labels) && (!receiver || alert.receivers.includes(receiver)))} />}
     {tab === 'rules' && <Rules />}
@@ -54,7 +54,7 @@ function Active({alerts, isAll}: {alerts: Alert[], isAll: boolean}) {
     const own = alerts.filter(alert => states.includes(alert.state))
     return own.length > 0 && <section class="panel"><h2>{own.length} {title}</h2><AlertRows alerts={own} /></section>
   }
-  const isQuiet = !alerts.some(alert => alert.state === 'firing')
+  const isQuiet = !isAlertingFaulty.value && alerts.every(alert => alert.state === 'pending')
   return <>
     {isQuiet && <Notice state="ok">No alerts fire{isAll ? '' : ' for it'}.{over[0] && <> Last: <a href={to(`alerts/${over[0].fingerprint}`)}>{over[0].labels.alertname}</a>,
       resolved {agoText(Date.parse(over[0].endsAt!))}.</>}</Notice>}

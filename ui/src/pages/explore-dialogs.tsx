@@ -51,7 +51,7 @@ export function ShareDialog({queries, startMs, endMs, kept, graph, onClose}: Sha
   const range = `${dateTimeText(startMs, isUtc.value)} to ${dateTimeText(endMs, isUtc.value)}${isUtc.value ? ' UTC' : ''}`
   const rows = [...graph()?.querySelectorAll<HTMLTableRowElement>('.legend tbody tr:not(.off)') ?? []].slice(0, 10)
   const numbers = rows.map(row => `| ${[...row.cells].map(cell => cell.innerText.replace(/\s+/g, ' ').trim().replaceAll('|', '\\|')).join(' | ')} |`)
-  const table = numbers.length ? `\n\n| series | now | max | mean |\n|---|---|---|---|\n${numbers.join('\n')}` : ''
+  const table = numbers.length ? `\n\n| series | last | max | mean |\n|---|---|---|---|\n${numbers.join('\n')}` : ''
   const markdown = `[${queries.map(query => `\`${query}\``).join(', ')}](${address}), ${range}${table}`
   const copy = (name: string, text: string) => navigator.clipboard.writeText(text).then(() => setCopied(name), () => setFault('The browser does not allow copying here. Select the text.'))
   const png = async () => save('graph.png', await picture(graph()!, queries.join('   '), range))

@@ -15,7 +15,7 @@ import {agoText, fixedRange, timeText} from '../parts/time.ts'
 import type {Unit} from '../parts/unit.ts'
 import {EditorField, faultIn} from '../query/editor-field.tsx'
 import {exemplars} from '../query/exemplars.ts'
-import {measureOf} from '../query/measure.ts'
+import {commonMeasure} from '../query/measure.ts'
 import {type Run, gridShown, useRun} from '../query/run.ts'
 import {remember} from '../query/saved.ts'
 
@@ -83,7 +83,7 @@ function Panel({queries, drafts, setDrafts, run, dialog, setDialog}: PanelProps)
   const state = useRun(view === 'graph' ? queries : [], grid, now.value, () => { now.value = Date.now() })
   const unit = params.value.get('unit') as Unit | null
   const measure = useMemo(() => {
-    const found = measureOf(queries[0] ?? '', state.data?.answers.flat().map(series => series.values))
+    const found = commonMeasure(queries, state.data?.answers)
     return unit === null ? found : {...found, unit}
   }, [queries.join('\0'), unit, state.data])
   // What the first graph does not need comes after it.

@@ -28,11 +28,13 @@ export function Routes() {
       placeholder={'severity="critical"\nteam="db"'} onInput={event => setText(event.currentTarget.value)} /></label>
     {isWrong ? <Notice state="warning">Write labels as name="value", one a line.</Notice>
       : <p role="status">To <strong class="receivers">{[...new Set(ways.map(way => way.receiver))].join(', ')}</strong>.</p>}
+    {unreadableOf(tree).length > 0 && <Notice state="warning">That may be wrong: this page cannot evaluate <span class="mono">{unreadableOf(tree).join(', ')}</span>. Ask <code>amtool config routes test</code>.</Notice>}
     {isNamed && <p class="faint">An alert whose rule names whom to notify takes none of these routes.</p>}
     <ul class="routes"><Branch route={tree} ways={ways} /></ul>
   </section>
 }
 
+const unreadableOf = (route: Route): string[] => [...route.unreadable, ...route.routes.flatMap(unreadableOf)]
 const receiversOf = (route: Route): Set<string> => new Set([route.receiver, ...route.routes.flatMap(child => [...receiversOf(child)])])
 
 function Branch({route, ways}: {route: Route, ways: Route[]}) {
@@ -40,7 +42,7 @@ function Branch({route, ways}: {route: Route, ways: Route[]}) {
   const isOnWay = isEnd || ways.some(way => way.id.startsWith(`${route.id}.`))
   const times = [route.muted.length > 0 && `silent during ${route.muted.join(', ')}`, route.active.length > 0 && `only during ${route.active.join(', ')}`].filter(part => part)
   return <li class={isEnd ? 'end' : isOnWay ? 'way' : ''}>
-    <div><span class="mono">{route.matchers.length ? route.matchers.map(matcherText).join(' ') : 'every alert'}</span> → <strong>{route.receiver}</strong>{isEnd && <span class="hidden"> (here)</span>}
+    <div><span class="mono">{[...route.matchers.map(matcherText), ...route.unreadable].join(' ') || 'every alert'}</span> → <strong>{route.receiver}</strong>{isEnd && <span class="hidden"> (here)</span>}
       {' '}<span class="faint">{route.groupBy.length ? `together by ${route.groupBy.join(', ')}` : 'all together'}, after {route.wait}, changes after {route.interval}, again
         after {route.repeat}{route.continues && ', and goes on below'}{times.map(time => `, ${time}`)}</span></div>
     {route.routes.length > 0 && <ul>{route.routes.map(child => <Branch key={child.id} route={child} ways={ways} />)}</ul>}

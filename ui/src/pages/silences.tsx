@@ -34,7 +34,7 @@ export function Silences() {
       <td>{silence.createdBy}</td><td>{silence.comment}</td>
       <td title={dateTimeText(Date.parse(silence.endsAt), isUtc.value)}>{isOver ? dateTimeText(Date.parse(silence.endsAt), isUtc.value)
         : isAcknowledgement(silence) ? 'with its alert' : `in ${durationText(Date.parse(silence.endsAt) - Date.now())}`}</td>
-      <td class="acts">{isOver ? <Button class="plain" onClick={() => setShown({...silence, id: '', startsAt: new Date().toISOString()})}>Again</Button> : <>
+      <td class="acts">{isOver ? <Button class="plain" onClick={() => setShown({...silence, id: '', annotations: isAcknowledgement(silence) ? undefined : silence.annotations})}>Again</Button> : <>
         {!isAcknowledgement(silence) && <Button class="plain" onClick={() => setShown(silence)}>Change</Button>}
         <Button class="plain" off={whyNoWrite.value} onClick={() => endSilence(silence.id).then(refresh).catch(error => setFault(String(error.message)))}>End</Button></>}</td>
     </tr>)}</tbody>

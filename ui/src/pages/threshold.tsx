@@ -25,7 +25,8 @@ export function ThresholdPanel({query}: {query: string}) {
   const forMs = held.trim() ? durationMs(held.trim()) : 0
   const isCondition = threshold(query) !== null
   const put = (next: {side: Side, value: number}) => change({th: `${next.side}${next.value}`}, 'replace')
-  const condition = isCondition ? query : `(${query}\n) ${set.side} ${set.value}`
+  // The query may end in a comment.
+  const condition = isCondition ? query : `(${query}${query.includes('#') ? '\n' : ''}) ${set.side} ${set.value}`
   const isPlain = !isCondition && set.side === '>'
   return <section class="panel" aria-label="Would have fired">
     <header>
@@ -38,6 +39,6 @@ export function ThresholdPanel({query}: {query: string}) {
       <Button class="plain" aria-label="Close" onClick={() => change({th: null}, 'replace')}>✕</Button>
     </header>
     {forMs === null ? <Notice state="warning">Write a duration such as 5m.</Notice> : <Fired condition={{query: condition, forMs, keepMs: 0}} hasFilters />}
-    {isMaking && <RuleForm rule={{expr: isPlain ? query : condition.replace('\n', ''), threshold: isPlain ? set.value : undefined, for: held}} onClose={() => setMaking(false)} />}
+    {isMaking && <RuleForm rule={{expr: isPlain ? query : condition, threshold: isPlain ? set.value : undefined, for: held}} onClose={() => setMaking(false)} />}
   </section>
 }

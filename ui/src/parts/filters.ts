@@ -2,7 +2,7 @@
 import {computed} from '@preact/signals'
 
 import {change, params} from '../address.ts'
-import {type Labels, matcher} from './labels.ts'
+import {type Labels, matcher, patternOf, unquote} from './labels.ts'
 
 /** As text, so that nothing is rendered again when another parameter changes. */
 const listed = computed(() => JSON.stringify(params.value.getAll('f')))
@@ -23,19 +23,17 @@ export function removeFilter(filter: string): void {
   change({f: filters.value.filter(other => other !== filter)})
 }
 
-/** Whether labels that the page has already pass. Filters that people write into the address may use the other operators. */
+/** Whether labels that the page has already pass. Filters that people write into the address may use the other operators; one that cannot be read hides nothing. */
 export function passes(labels: Labels): boolean {
   return filters.value.every(filter => {
-    const match = /^"?(.*?)"?(=~|!~|!=|=)"(.*)"$/.exec(filter)
+    const match = /^"?(.*?)"?(=~|!~|!=|=)(".*")$/.exec(filter)
     if (!match) return true
     const [, name, operator, quoted] = match
     const value = labels[name] ?? ''
-    const wanted = JSON.parse(`"${quoted}"`) as string
-    switch (operator) {
-      case '=': return value === wanted
-      case '!=': return value !== wanted
-      case '=~': return new RegExp(`^(?:${wanted})$`).test(value)
-      default: return !new RegExp(`^(?:${wanted})$`).test(value)
+    try {
+      return (operator.endsWith('~') ? patternOf(unquote(quoted)).test(value) : value === unquote(quoted)) === operator.startsWith('=')
+    } catch {
+      return true
     }
   })
 }

@@ -7,6 +7,17 @@ export function quote(text: string): string {
   return JSON.stringify(text)
 }
 
+/** The text in quotes. As in Alertmanager, an unknown escape such as `\.` keeps its backslash. */
+export function unquote(quoted: string): string {
+  return JSON.parse(quoted.replace(/\\(u[\da-f]{4}|[^])|\n/gi, (escape, code = '') => /^([\\"nrt]|u....)$/.test(code) ? escape : quote(escape).slice(1, -1)))
+}
+
+/** The pattern of a matcher. Of Go's own syntax it knows flags at the start; it throws for the rest. */
+export function patternOf(text: string): RegExp {
+  const [, flags = '', rest] = /^(?:\(\?([is]+)\))?([^]*)$/.exec(text)!
+  return new RegExp(`^(?:${rest})$`, flags.includes('i') ? 'si' : 's')
+}
+
 const PLAIN_NAME = /^[a-zA-Z_][a-zA-Z0-9_]*$/
 const PLAIN_METRIC = /^[a-zA-Z_:][a-zA-Z0-9_:]*$/
 

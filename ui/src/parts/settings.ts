@@ -1,7 +1,7 @@
 // Preferences, kept in this browser. The zone and the range are in the address, because they change what is shown.
 import {computed, effect, signal} from '@preact/signals'
 
-import {params} from '../address.ts'
+import {params, path} from '../address.ts'
 import {RANGE_DEFAULT, parseRange} from './time.ts'
 
 export type Theme = 'system' | 'light' | 'dark'
@@ -38,5 +38,8 @@ export const defaultRange = computed(() => ownRange.value ?? RANGE_DEFAULT)
 export const rangeField = computed(() => params.value.get('t') ?? defaultRange.value)
 /** The end of live ranges; moves with every refresh. */
 export const now = signal(Date.now())
+const view = computed(() => JSON.stringify([path.value, params.value.get('show'), params.value.getAll('q')]))
+// Another page, view or query begins with the present.
+view.subscribe(() => { now.value = Date.now() })
 export const range = computed(() => parseRange(rangeField.value, now.value, isUtc.value)
   ?? parseRange(RANGE_DEFAULT, now.value, isUtc.value)!)

@@ -1,4 +1,4 @@
-// Numbers with units and at most four digits. The unit follows from metadata, the metric's name and the functions around it.
+// Numbers with units and at most four digits. The unit follows from the metric's name and the functions around it.
 
 export type Unit = '' | 's' | 'B' | '%' | 'time'
 
@@ -12,15 +12,13 @@ export const PLAIN: Measure = {unit: '', isRate: false}
 
 const BY_SUFFIX: [RegExp, Unit][] = [
   [/_timestamp_seconds$|_time_seconds$/, 'time'],
-  [/_seconds(_total|_sum|_bucket)?$/, 's'],
-  [/_bytes(_total|_sum|_bucket)?$/, 'B'],
+  [/_seconds(_total|_sum)?$/, 's'],
+  [/_bytes(_total|_sum)?$/, 'B'],
   [/[_:]ratio$/, '%'],
 ]
 
-export function unitOfMetric(name: string, metadataUnit = ''): Unit {
-  if (metadataUnit === 'seconds') return 's'
-  if (metadataUnit === 'bytes') return 'B'
-  if (metadataUnit === 'ratio') return '%'
+/** `_count` and `_bucket` have none: they count observations. */
+export function unitOfMetric(name: string): Unit {
   return BY_SUFFIX.find(([pattern]) => pattern.test(name))?.[1] ?? ''
 }
 

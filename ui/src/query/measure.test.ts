@@ -31,6 +31,13 @@ test.each([
   ['a_bytes / b_bytes or vector(0)', '%', false],
   ['rate(requests_total[5m]) * 60', '', false],
   ['rate(batch_rows_sum[5m]) / rate(batch_rows_count[5m])', '', false],
+  ['sum(rate(x_seconds_bucket{le="0.3"}[5m])) / sum(rate(x_seconds_count[5m]))', '%', false],
+  ['increase(x_seconds_bucket{le="0.3"}[5m])', '', false],
+  ['histogram_fraction(0, 0.3, rate(x_seconds[5m]))', '%', false],
+  ['a_bytes / (1024 * 1024)', '', false],
+  ['a_bytes / 1024^3', '', false],
+  ['present_over_time(a_bytes[1h])', '', false],
+  ['hour(process_start_time_seconds)', '', false],
   ['expiry_timestamp_seconds - time()', 's', false],
   ['time() - process_start_time_seconds', 's', false],
   ['(expiry_timestamp_seconds - time()) / 86400', '', false],
@@ -38,9 +45,13 @@ test.each([
   expect(measureOf(query)).toEqual({unit, isRate})
 })
 
-test('a quotient above 1 is no share', () => {
-  expect(measureOf('node_load1 / count(node_cpu_seconds_total)', [[0.5, null, 7.2]]).unit).toBe('')
-  expect(measureOf('a_bytes / b_bytes', [[0.5, null, 1, Infinity]]).unit).toBe('%')
+test('the answer corrects what the names suggest', () => {
+  const answer = (...values: (number | null)[]) => [{metric: {}, values}]
+  expect(measureOf('node_load1 / count(node_cpu_seconds_total)', answer(0.5, null, 7.2)).unit).toBe('')
+  expect(measureOf('a_bytes / b_bytes', answer(0.5, null, 1, Infinity)).unit).toBe('%')
+  expect(measureOf('probe_dns_lookup_time_seconds', answer(0.012)).unit).toBe('s')
+  expect(measureOf('process_start_time_seconds', answer(0, 1.8e9)).unit).toBe('time')
+  expect(measureOf('sum by (le) (rate(x_seconds_bucket[5m]))', ['1', '2', '+Inf'].map(le => ({metric: {le}, values: [1]}))).unit).toBe('s')
 })
 
 test.each([

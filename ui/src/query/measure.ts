@@ -1,8 +1,11 @@
 // The unit of a query's answer, from the names of its metrics and the functions around them. A light reading of the text:
 // the parser comes with the editor, after the first graph.
+import {isHeat} from '../graph/heat.ts'
+import type {Series} from '../graph/matrix.ts'
 import {type Measure, PLAIN, type Unit, unitOfMetric} from '../parts/unit.ts'
 
-const COUNTS = ['count', 'group', 'count_values', 'histogram_count', 'count_over_time', 'changes', 'resets', 'absent', 'sgn', 'stdvar', 'histogram_stdvar']
+/** Functions whose result does not have the unit of their argument. */
+const UNITLESS = /^(count|group|histogram_count|histogram_stdvar|stdvar|changes|resets|absent|present|sgn|ln|log2|log10|sqrt|exp|minute|hour|days?|month|year)(_|$)/
 const RATES = ['rate', 'irate', 'deriv']
 /** Of a rate of buckets they give what was measured, not a rate of it. */
 const OF_HISTOGRAMS = ['histogram_quantile', 'histogram_avg', 'histogram_stddev', 'histogram_quantiles']
@@ -10,32 +13,45 @@ const OF_HISTOGRAMS = ['histogram_quantile', 'histogram_avg', 'histogram_stddev'
 /** PromQL's binary operators, from the lowest precedence up. A sign is none, nor is the minus of `1e-3` and `offset -5m`. */
 const OPERATORS = [/(?<=[\s#])or\b/gi, /(?<=[\s#])(and|unless)\b/gi, /[=!<>]=|[<>]/g, /(?<=[\w.#]\s*)(?<!\b[\d.]+e|\boffset\s*)[+-]/gi, /[*/%]|(?<=[\s#])atan2\b/gi, /\^/g]
 
-/** `columns` are the values of the answer, if they are known: a quotient above 1 is no share. Where the unit is in doubt, there is none. */
-export function measureOf(query: string, columns: (number | null)[][] = []): Measure {
-  const measure = measureOfText(query)
-  const isNoShare = measure.unit === '%' && columns.some(values => values.some(value => Number.isFinite(value) && Math.abs(value!) > 1))
-  return isNoShare ? PLAIN : measure
+/** No time in seconds since 1970 is as small, but a duration such as `lookup_time_seconds` is. */
+const TIME_MIN = 1e8
+
+/** The answer, if it is known, corrects what the names suggest: a quotient above 1 is no share. Where the unit is in doubt, there is none. */
+export function measureOf(query: string, answer: Series[] = []): Measure {
+  const measure = measureOfText(query, isHeat(answer))
+  const exceeds = (limit: number) => answer.some(({values}) => values.some(value => Number.isFinite(value) && Math.abs(value!) > limit))
+  if (measure.unit === 'time' && answer.length && !exceeds(TIME_MIN)) return {...measure, unit: 's'}
+  return measure.unit === '%' && exceeds(1) ? PLAIN : measure
 }
 
-function measureOfText(query: string): Measure {
+/** Of several queries in one graph: that of a heatmap, or the one that all have. */
+export function commonMeasure(queries: string[], answers: Series[][] = []): Measure {
+  const all = queries.map((query, at) => measureOf(query, answers[at]))
+  return all[answers.findIndex(isHeat)] ?? all.find(first => all.every(({unit, isRate}) => unit === first.unit && isRate === first.isRate)) ?? PLAIN
+}
+
+/** With `isHistogram`, buckets stand for what was observed, and not for how often. */
+function measureOfText(query: string, isHistogram: boolean): Measure {
   const text = unwrapped(query.trim())
   const parts = divided(text)
-  if (parts) return measureOfOperation(...parts)
+  if (parts) return measureOfOperation(...parts, isHistogram)
   const call = /^([a-z_0-9]+)\s*(?:(?:by|without)\s*\([^)]*\)\s*)?\(/i.exec(text)
-  if (!call) return {unit: unitIn(text), isRate: false}
+  if (!call) return {unit: unitIn(text, isHistogram), isRate: false}
   const name = call[1].toLowerCase()
   if (name === 'time' || name === 'timestamp') return {unit: 'time', isRate: false}
-  if (COUNTS.includes(name)) return {unit: '', isRate: name === 'histogram_count' && /\bi?rate\s*\(/.test(text)}
+  if (name === 'histogram_fraction') return {unit: '%', isRate: false}
+  if (UNITLESS.test(name)) return {unit: '', isRate: name === 'histogram_count' && /\bi?rate\s*\(/.test(text)}
   const inside = text.slice(call[0].length, closing(text, call[0].length - 1))
-  const inner = measureOfText(lastArgument(inside, name))
+  const inner = measureOfText(lastArgument(inside, name), isHistogram || OF_HISTOGRAMS.includes(name))
   if (OF_HISTOGRAMS.includes(name)) return {...inner, isRate: false}
   return RATES.includes(name) ? {...inner, isRate: true} : inner
 }
 
-const isNumber = (text: string) => /^[-+(\s]*[\d.]+(e[+-]?\d+)?[)\s]*$/i.test(text)
+/** Also `(1024 * 1024)`: no word in it begins with a letter. */
+const isNumber = (text: string) => !/(^|[^\w.])[a-z_:{]/i.test(text)
 
-function measureOfOperation(first: string, operator: string, second: string): Measure {
-  const [left, right] = [first, second].map(measureOfText)
+function measureOfOperation(first: string, operator: string, second: string, isHistogram: boolean): Measure {
+  const [left, right] = [first, second].map(side => measureOfText(side, isHistogram))
   const hasNumber = isNumber(first) || isNumber(second)
   switch (operator) {
     case 'bool': case '%': case '^': case 'atan2': return PLAIN
@@ -52,9 +68,9 @@ function measureOfOperation(first: string, operator: string, second: string): Me
   }
 }
 
-function unitIn(text: string): Unit {
+function unitIn(text: string, isHistogram: boolean): Unit {
   const name = /^\s*([a-zA-Z_:][a-zA-Z0-9_:]*)/.exec(text)?.[1] ?? /__name__\s*=\s*"([^"]*)"/.exec(text)?.[1] ?? /^\{\s*"([^"]*)"/.exec(text)?.[1]
-  return name ? unitOfMetric(name) : ''
+  return name ? unitOfMetric(isHistogram ? name.replace(/_bucket$/, '') : name) : ''
 }
 
 /** Positions outside of brackets and quotes. */
