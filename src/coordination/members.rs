@@ -2,12 +2,16 @@
 //!
 //! The leader of the meta group derives one list from Raft's rounds of probes ([`raft::Probes`]) and commits it to the store. Every node
 //! computes the owner of any work from that list alone, so all nodes agree on it.
+//!
+//! Answering is not enough. A node whose disk is nearly full refuses the samples of its targets and rules, and one that does not apply the
+//! meta group's log never learns what it owns. Such a node has work only while no other node can take it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::{MetaState, Node, NodeId, ProbeRound};
+use proto::raft::{GroupStatus, NodeStatus};
+use raft::{META_GROUP, MetaState, Node, NodeId, ProbeRound};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -18,6 +22,8 @@ use super::store;
 pub const MEMBERS: &str = "tern/members";
 /// A node that has not answered for this long loses its work.
 pub const FAILURE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A node that has not applied an entry of the meta group this long after its commit loses its work.
+const LAG_MAX: Duration = Duration::from_secs(5);
 /// A returning node gets targets after it has answered for this long, so that a flapping node does not move them back and forth.
 const PROBATION: Duration = Duration::from_secs(5);
 /// Raft starts a round every 500 ms, but later while it waits for a slow node or changes replicas. Then an extra round is started.
@@ -100,11 +106,19 @@ async fn update_list(node: &Node) {
 }
 
 /// The nodes that have answered the leader within [`FAILURE_TIMEOUT`].
-struct FailureDetector(BTreeMap<NodeId, LiveNode>);
+struct FailureDetector {
+    nodes: BTreeMap<NodeId, LiveNode>,
+    /// The meta group's commit index at each round of the last [`LAG_MAX`], oldest first.
+    committed: VecDeque<(Instant, u64)>,
+    /// Its commit index before that.
+    due_index: u64,
+}
 
 struct LiveNode {
     last_answer: Instant,
     is_ready: bool,
+    /// It has disk space and follows the meta group.
+    is_healthy: bool,
     /// Since when it has answered and reached its targets without interruption.
     can_scrape_since: Option<Instant>,
 }
@@ -112,27 +126,38 @@ struct LiveNode {
 impl FailureDetector {
     /// A new leader assumes that the listed nodes answered when it was elected.
     fn new(listed: &Members, elected: Instant) -> FailureDetector {
-        let live =
-            |id| LiveNode { last_answer: elected, is_ready: false, can_scrape_since: listed.scrapers.contains(id).then_some(elected) };
-        FailureDetector(listed.evaluators.union(&listed.scrapers).map(|id| (*id, live(id))).collect())
+        let live = |id| {
+            let can_scrape_since = listed.scrapers.contains(id).then_some(elected);
+            LiveNode { last_answer: elected, is_ready: false, is_healthy: true, can_scrape_since }
+        };
+        let nodes = listed.evaluators.union(&listed.scrapers).map(|id| (*id, live(id))).collect();
+        FailureDetector { nodes, committed: VecDeque::new(), due_index: 0 }
     }
 
     /// Returns the list that should follow `listed`. Only `active` members get work.
     fn observe(&mut self, round: &ProbeRound, listed: &Members, active: &BTreeSet<NodeId>) -> Members {
         let now = round.ended;
+        let committed = round.answers.values().filter_map(meta_group).map(|group| group.committed_index).max();
+        self.committed.push_back((now, committed.unwrap_or(0)));
+        while let Some(&(_, index)) = self.committed.front().filter(|(at, _)| now.duration_since(*at) >= LAG_MAX) {
+            self.due_index = index;
+            self.committed.pop_front();
+        }
         for (id, status) in &round.answers {
             let work = status.work.unwrap_or_default();
-            let since = self.0.remove(id).and_then(|node| node.can_scrape_since).unwrap_or(now);
+            let since = self.nodes.remove(id).and_then(|node| node.can_scrape_since).unwrap_or(now);
             if work.started && !work.stopping {
                 let can_scrape_since = (!work.targets_unreachable).then_some(since);
-                self.0.insert(*id, LiveNode { last_answer: now, is_ready: status.ready, can_scrape_since });
+                let is_healthy = !status.disk_full && meta_group(status).is_some_and(|group| group.applied_index >= self.due_index);
+                self.nodes.insert(*id, LiveNode { last_answer: now, is_ready: status.ready, is_healthy, can_scrape_since });
             }
         }
-        self.0.retain(|id, node| active.contains(id) && now.duration_since(node.last_answer) < FAILURE_TIMEOUT);
+        self.nodes.retain(|id, node| active.contains(id) && now.duration_since(node.last_answer) < FAILURE_TIMEOUT);
         // If no node qualifies, the work stays where it is.
         let select = |listed: &BTreeSet<NodeId>, qualifies: &dyn Fn(&LiveNode, bool) -> bool| {
-            let nodes: BTreeSet<NodeId> =
-                self.0.iter().filter(|(id, node)| qualifies(node, listed.contains(*id))).map(|(id, _)| *id).collect();
+            let able = || self.nodes.iter().filter(|(id, node)| qualifies(node, listed.contains(*id)));
+            let is_any_healthy = able().any(|(_, node)| node.is_healthy);
+            let nodes: BTreeSet<NodeId> = able().filter(|(_, node)| node.is_healthy || !is_any_healthy).map(|(id, _)| *id).collect();
             if nodes.is_empty() { listed.clone() } else { nodes }
         };
         Members {
@@ -145,9 +170,13 @@ impl FailureDetector {
     }
 }
 
+fn meta_group(status: &NodeStatus) -> Option<&GroupStatus> {
+    status.groups.iter().find(|group| group.group == META_GROUP)
+}
+
 #[cfg(test)]
 mod tests {
-    use proto::raft::{NodeStatus, WorkStatus};
+    use proto::raft::WorkStatus;
 
     use super::*;
 
@@ -157,30 +186,37 @@ mod tests {
         listed: Members,
         active: BTreeSet<NodeId>,
         now: Instant,
+        committed: u64,
     }
 
     impl Leader {
         fn new(listed: &[NodeId]) -> Leader {
             let (nodes, now) = (BTreeSet::from_iter(listed.iter().copied()), Instant::now());
             let listed = Members { evaluators: nodes.clone(), scrapers: nodes };
-            Leader { detector: FailureDetector::new(&listed, now), listed, active: BTreeSet::from([1, 2, 3]), now }
+            Leader { detector: FailureDetector::new(&listed, now), listed, active: BTreeSet::from([1, 2, 3]), now, committed: 0 }
         }
 
         /// Runs rounds 500 ms apart and returns "evaluators/scrapers". Each node has a letter: ready, not ready, stopping, targets
-        /// unreachable, opening its shards, or `-` for no answer.
+        /// unreachable, opening its shards, full disk, behind in the meta group, or `-` for no answer.
         fn rounds(&mut self, count: usize, answers: &str) -> String {
-            let status = |letter| {
+            let status = |letter, committed_index| {
                 let work = WorkStatus {
                     started: letter != 'o',
                     stopping: letter == 's',
                     targets_unreachable: letter == 'u',
                     ..WorkStatus::default()
                 };
-                NodeStatus { ready: letter != 'n', work: Some(work), ..NodeStatus::default() }
+                let applied_index = if letter == 'b' { 0 } else { committed_index };
+                let groups = vec![GroupStatus { group: META_GROUP, committed_index, applied_index, ..GroupStatus::default() }];
+                NodeStatus { ready: letter != 'n', disk_full: letter == 'f', groups, work: Some(work), ..NodeStatus::default() }
             };
             for _ in 0..count {
                 self.now += Duration::from_millis(500);
-                let answers = (1..).zip(answers.chars()).filter(|(_, letter)| *letter != '-').map(|(id, letter)| (id, status(letter)));
+                self.committed += 1;
+                let answers = (1..)
+                    .zip(answers.chars())
+                    .filter(|(_, letter)| *letter != '-')
+                    .map(|(id, letter)| (id, status(letter, self.committed)));
                 self.listed =
                     self.detector.observe(&ProbeRound { ended: self.now, answers: answers.collect() }, &self.listed, &self.active);
             }
@@ -216,6 +252,22 @@ mod tests {
         assert_eq!(leader.rounds(1, "ror"), "13/13", "it has restarted before it was missed");
         assert_eq!(leader.rounds(20, "ror"), "13/13");
         assert_eq!(leader.rounds(10, "rrr"), "123/13", "the probation begins when it has started");
+        assert_eq!(leader.rounds(1, "rrr"), "123/123");
+    }
+
+    #[test]
+    fn a_node_with_a_full_disk_has_work_only_if_all_others_are_full_too() {
+        let mut leader = Leader::new(&[1, 2, 3]);
+        assert_eq!(leader.rounds(11, "rfr"), "13/13");
+        assert_eq!(leader.rounds(3, "ff-"), "12/12", "the work of a dead node still moves");
+        assert_eq!(leader.rounds(11, "rrr"), "123/123");
+    }
+
+    #[test]
+    fn a_node_that_does_not_apply_the_meta_log_loses_its_work() {
+        let mut leader = Leader::new(&[1, 2, 3]);
+        assert_eq!(leader.rounds(10, "rbr"), "123/123");
+        assert_eq!(leader.rounds(1, "rbr"), "13/13");
         assert_eq!(leader.rounds(1, "rrr"), "123/123");
     }
 

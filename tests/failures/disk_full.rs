@@ -175,6 +175,35 @@ async fn a_full_node_refuses_hands_over_answers_queries_and_recovers_without_a_r
     cluster.finish()
 }
 
+/// Chaos seed 4033: a full node kept its rule groups, and their alerts were not sent for four minutes.
+#[tokio::test]
+async fn the_rules_of_a_full_node_move_to_the_others() -> TestResult {
+    const GROUPS: u32 = 24;
+    if !is_root() {
+        eprintln!("not run: mounting a disk needs root");
+        return Ok(());
+    }
+    let (disks, mut cluster) = cluster_on_small_disks(&[2]).await?;
+    let client = cluster.client(1);
+    for group in 0..GROUPS {
+        let rules = format!("{{name: g{group}, interval: 1s, rules: [{{record: made, expr: time(), labels: {{group: g{group}}}}}]}}");
+        expect_status(&client.post("/config/v1/rules/full", &[], rules).await?, 202);
+    }
+    disks[0].fill(FREE_BYTES_MIN / 4)?;
+    wait_refused(&cluster, 2).await?;
+    let since_full = format!("count(made > {})", now_ms() / 1000 + 1);
+    wait::until("every group to record again", LIMIT, || async {
+        match client.number(&since_full, now_ms() as f64 / 1000.0).await {
+            Ok(Some(count)) if count == f64::from(GROUPS) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await?;
+    cluster.terminate(2).await?;
+    drop(disks);
+    cluster.finish()
+}
+
 #[tokio::test]
 async fn when_all_disks_are_full_queries_and_deletions_go_on() -> TestResult {
     if !is_root() {
