@@ -427,9 +427,9 @@ impl Node {
 
     async fn hand_over(&self) {
         let led: Vec<_> = self.context.groups.all().into_iter().filter(|group| group.leads()).collect();
-        let transfers = led
-            .iter()
-            .filter_map(|group| Some((group, status::heir(&status::group_status(group, self.context.leader_patience()), self.id())?)));
+        let others = if led.is_empty() { BTreeMap::new() } else { status::of_others(&self.context).await };
+        let patience = self.context.leader_patience();
+        let transfers = led.iter().filter_map(|group| Some((group, status::heir(&status::group_status(group, patience), &others)?.0)));
         let waits = transfers.map(|(group, heir)| async move {
             if group.raft.trigger().transfer_leader(heir).await.is_ok() {
                 let mut view = group.watch_view();

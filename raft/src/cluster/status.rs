@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::cluster::context::NodeContext;
 use crate::convert::log_id_to_proto;
 use crate::groups::group::Group;
+use crate::meta::observed::CATCH_UP_ENTRIES_MAX;
 use crate::runtime;
 use crate::space::Space;
 use crate::transport::network::peer_client;
@@ -175,8 +176,39 @@ pub fn has_whole(status: &wire::NodeStatus, group: GroupId, upto: u64) -> bool {
     !status.damaged_groups.contains(&group) && status.groups.iter().any(|it| it.group == group && it.applied_index >= upto)
 }
 
-/// The voter with the longest log.
-pub fn heir(group: &wire::GroupStatus, local: NodeId) -> Option<NodeId> {
-    let others = group.lags.iter().filter(|lag| lag.node_id != local && group.voters.contains(&lag.node_id));
-    others.min_by_key(|lag| lag.entries).map(|lag| lag.node_id)
+/// The voter that should take over a leadership, and the number of entries that it lacks. Of the `candidates` that have nearly caught up, a
+/// ready one with disk space comes first: a node that still replays its logs runs no alert manager.
+pub fn heir(group: &wire::GroupStatus, candidates: &BTreeMap<NodeId, wire::NodeStatus>) -> Option<(NodeId, u64)> {
+    let voters = group.lags.iter().filter(|lag| group.voters.contains(&lag.node_id));
+    let ranks = voters.filter_map(|lag| {
+        let status = candidates.get(&lag.node_id)?;
+        Some((lag.entries > CATCH_UP_ENTRIES_MAX, status.disk_full, !status.ready, lag.entries, lag.node_id))
+    });
+    ranks.min().map(|(.., entries, node)| (node, entries))
+}
+
+/// [`of_members`] without this node.
+pub async fn of_others(context: &NodeContext) -> BTreeMap<NodeId, wire::NodeStatus> {
+    let mut answers = of_members(context).await;
+    answers.remove(&context.local());
+    answers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leadership_goes_to_a_node_that_answers_and_is_ready() {
+        let lags = [(2, 0), (3, 1), (4, 2), (5, CATCH_UP_ENTRIES_MAX + 1)].map(|(node_id, entries)| wire::MemberLag { node_id, entries });
+        let group = wire::GroupStatus { voters: vec![1, 2, 3, 4, 5], lags: lags.to_vec(), ..Default::default() };
+        let heir_among = |nodes: &[(NodeId, bool)]| {
+            let candidates = nodes.iter().map(|&(node, ready)| (node, wire::NodeStatus { ready, ..Default::default() })).collect();
+            heir(&group, &candidates).map(|(node, _)| node)
+        };
+        assert_eq!(heir_among(&[(3, true), (4, true)]), Some(3), "node 2 does not answer");
+        assert_eq!(heir_among(&[(2, false), (4, true)]), Some(4));
+        assert_eq!(heir_among(&[(2, false), (5, true)]), Some(2), "node 5 would have to catch up first");
+        assert_eq!(heir_among(&[(6, true)]), None);
+    }
 }
