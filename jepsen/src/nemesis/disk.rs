@@ -40,16 +40,14 @@ pub async fn full(world: &World, dice: &mut StdRng, hold: Duration) -> anyhow::R
     let _ = run("fallocate", &["--length", &available.to_string(), &name]);
     let grow =
         |piece: u64| run("fallocate", &["--length", &(fs::metadata(&filler).map_or(0, |file| file.len()) + piece).to_string(), &name]);
-    // Large pieces first: each costs a process, and the first attempt fails if the node has written meanwhile.
-    let refusals = [256 << 20, 16 << 20, 1 << 20, 64 << 10, 4 << 10].map(|piece| {
-        loop {
-            if let Err(refusal) = grow(piece) {
-                break format!("{refusal:#}");
-            }
-        }
+    // Large pieces first: each costs a process, and the first attempt fails if the node has written meanwhile. A node gives up its reserve
+    // when the disk is nearly full; then the small pieces do not end, and it begins again with the large ones.
+    let refusal = |piece: u64| (0..20).find_map(|_| grow(piece).err()).map(|refusal| format!("{refusal:#}"));
+    let last = (0..3).find_map(|_| {
+        let [.., smallest] = [256 << 20, 16 << 20, 1 << 20, 64 << 10, 4 << 10].map(refusal);
+        smallest
     });
-    // A node may give up a reserve as soon as that has happened.
-    let was_full = refusals[4].contains("No space left");
+    let was_full = last.is_some_and(|refusal| refusal.contains("No space left"));
     let left = world.cluster().await.image(node)?.space()?.1;
     world.hold(hold).await;
     let ended = world.cluster().await.notice_end(node);
