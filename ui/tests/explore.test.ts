@@ -324,7 +324,7 @@ test('the table of a range vector has a row for each sample', () => with_(explor
   expect(await page.locator('.answer tbody tr').nth(3).textContent()).toMatch(new RegExp(`${new Date(range.end * 1000).toISOString()}.*\\d{9}`))
 }))
 
-test('a view that is opened later asks for the present', () => with_(`http://${cluster.balancer}/ui/explore?q=time()&show=explain`, async page => {
+test('a view that is opened later asks for the present', () => with_(`http://${cluster.balancer}/ui/explore?q=vector(time())&show=explain`, async page => {
   await page.locator('[data-series]').first().waitFor()
   const beforeMs = Date.now()
   await page.getByRole('radio', {name: 'Table'}).check()
