@@ -110,8 +110,8 @@ struct FailureDetector {
     nodes: BTreeMap<NodeId, LiveNode>,
     /// The meta group's commit index at each round of the last [`LAG_MAX`], oldest first.
     committed: VecDeque<(Instant, u64)>,
-    /// Its commit index before that.
-    due_index: u64,
+    /// Its commit index before that. `None` until this node has led for that long.
+    due_index: Option<u64>,
 }
 
 struct LiveNode {
@@ -131,7 +131,7 @@ impl FailureDetector {
             LiveNode { last_answer: elected, is_ready: false, is_healthy: true, can_scrape_since }
         };
         let nodes = listed.evaluators.union(&listed.scrapers).map(|id| (*id, live(id))).collect();
-        FailureDetector { nodes, committed: VecDeque::new(), due_index: 0 }
+        FailureDetector { nodes, committed: VecDeque::new(), due_index: None }
     }
 
     /// Returns the list that should follow `listed`. Only `active` members get work.
@@ -140,7 +140,7 @@ impl FailureDetector {
         let committed = round.answers.values().filter_map(meta_group).map(|group| group.committed_index).max();
         self.committed.push_back((now, committed.unwrap_or(0)));
         while let Some(&(_, index)) = self.committed.front().filter(|(at, _)| now.duration_since(*at) >= LAG_MAX) {
-            self.due_index = index;
+            self.due_index = Some(index);
             self.committed.pop_front();
         }
         for (id, status) in &round.answers {
@@ -148,7 +148,10 @@ impl FailureDetector {
             let since = self.nodes.remove(id).and_then(|node| node.can_scrape_since).unwrap_or(now);
             if work.started && !work.stopping {
                 let can_scrape_since = (!work.targets_unreachable).then_some(since);
-                let is_healthy = !status.disk_full && meta_group(status).is_some_and(|group| group.applied_index >= self.due_index);
+                // The last leader may have removed the node for its lag: it must have applied what this one first saw committed.
+                let was_removed = !listed.evaluators.is_empty() && !listed.evaluators.contains(id);
+                let due_index = self.due_index.unwrap_or_else(|| if was_removed { self.committed[0].1 } else { 0 });
+                let is_healthy = !status.disk_full && meta_group(status).is_some_and(|group| group.applied_index >= due_index);
                 self.nodes.insert(*id, LiveNode { last_answer: now, is_ready: status.ready, is_healthy, can_scrape_since });
             }
         }
@@ -269,6 +272,13 @@ mod tests {
         assert_eq!(leader.rounds(10, "rbr"), "123/123");
         assert_eq!(leader.rounds(1, "rbr"), "13/13");
         assert_eq!(leader.rounds(1, "rrr"), "123/123");
+    }
+
+    #[test]
+    fn a_new_leader_gives_no_work_back_to_a_node_that_is_still_behind() {
+        let mut leader = Leader::new(&[1, 3]);
+        assert_eq!(leader.rounds(1, "rbr"), "13/13");
+        assert_eq!(leader.rounds(1, "rrr"), "123/13");
     }
 
     #[test]
