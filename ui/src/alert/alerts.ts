@@ -146,9 +146,14 @@ export const isAlertingFaulty = computed(() => !!(alertingFault.value || alertin
 export function useAlerting(): void {
   const told = changes.value
   useEffect(() => {
-    const look = () => { if (!document.hidden) refresh().then(() => { alertingFault.value = '' }, error => { alertingFault.value = String(error.message) }) }
+    let unanswered = 0
+    const look = () => {
+      if (document.hidden) return
+      unanswered++
+      refresh().then(() => '', error => String(error.message)).then(fault => { unanswered--; alertingFault.value = fault })
+    }
     look()
-    const timers = [setInterval(look, POLL_MS), setInterval(() => { if (isAlertingFaulty.peek()) look() }, POLL_FAULTY_MS)]
+    const timers = [setInterval(look, POLL_MS), setInterval(() => { if (isAlertingFaulty.peek() && !unanswered) look() }, POLL_FAULTY_MS)]
     document.addEventListener('visibilitychange', look)
     return () => { timers.forEach(clearInterval); document.removeEventListener('visibilitychange', look) }
   }, [told])
