@@ -144,6 +144,26 @@ test('without an answer of the alert manager, no page gives an all-clear', async
   await page.context().close()
 })
 
+test('a slow alert manager is not asked again before it has answered', async () => {
+  const {page} = await open(browser, ui('cluster'))
+  await page.clock.install()
+  await page.route('**/ui/changes', () => {})
+  await page.route('**/api/v2/alerts/groups', route => route.fulfill({status: 500, json: 'out of order'}))
+  await page.goto(ui('alerts'))
+  await page.getByText('out of order').waitFor()
+  await page.evaluate(() => {
+    const fetchNow = window.fetch
+    window.fetch = (address, options) => {
+      if (!String(address).includes('alerts/groups')) return fetchNow(address, options)
+      document.body.dataset.asked = String(Number(document.body.dataset.asked ?? 0) + 1)
+      return new Promise(() => {})
+    }
+  })
+  await page.clock.runFor(20_000)
+  expect(await page.locator('body').getAttribute('data-asked')).toBe('1')
+  await page.context().close()
+})
+
 test('26: Routes names the receivers of an alert', async () => {
   const {page, isClean} = await open(browser, ui('alerts?tab=routes'))
   const field = page.getByLabel(/^Where would/)
