@@ -25,6 +25,7 @@ use crate::nemesis::swarm::{self, Fate, Means, Stroke, Swarm, possible, subset};
 use crate::nemesis::world::World;
 use crate::network::lan::Lan;
 use crate::observers::log_keeper::LogKeeper;
+use crate::observers::pressure::CpuPressure;
 use crate::observers::watch::Watch;
 use crate::observers::{consistency, expiry};
 use crate::profile::{RETENTION, arguments, seconds_ahead};
@@ -200,6 +201,7 @@ struct Run {
     checked: BTreeMap<String, u64>,
     most_descriptors: Arc<AtomicU64>,
     most_resident: Arc<AtomicU64>,
+    pressure: Option<CpuPressure>,
 }
 
 impl Run {
@@ -231,8 +233,8 @@ impl Run {
         };
         let watch = tokio::spawn(watch.run());
         let checks = tokio::spawn(consistency::count_checks(world.clone()));
-        let (doubts, checked) = (Vec::new(), BTreeMap::new());
-        Run { world, streams, targets, logs, others, watch, checks, faults, doubts, checked, most_descriptors, most_resident }
+        let (doubts, checked, pressure) = (Vec::new(), BTreeMap::new(), CpuPressure::watch());
+        Run { world, streams, targets, logs, others, watch, checks, faults, doubts, checked, most_descriptors, most_resident, pressure }
     }
 
     fn fault(&self, fault: String) {
@@ -335,6 +337,7 @@ impl Run {
         history::save(&operations, BufWriter::new(File::create(&history)?))?;
         let judgement = checker::judge(&operations);
         self.checked.extend(judgement.checked());
+        self.checked.extend(self.pressure.as_ref().map(|pressure| ("highest CPU pressure, percent".to_owned(), pressure.highest())));
         if plan.profile == Profile::Aged && judgement.streams.expired == 0 {
             self.doubts.push("nothing had time to expire".to_owned());
         }

@@ -4,3 +4,4 @@ pub mod consistency;
 pub mod expiry;
 pub mod log_keeper;
 pub mod watch;
+pub mod pressure;
