@@ -129,9 +129,11 @@ storage:
   # Retention of raw samples. Older samples are rejected, and stored ones are downsampled a day at a time. Use the same retentions on all
   # nodes: a day is downsampled when it has expired on a shard's leader and on a majority of its replicas, and a series is removed from the
   # index only while a node with the longest retention leads its shard.
+  # If the cluster was off for more than a day, its clocks may be wrong, so nothing is deleted until it has run for a day. Half an hour is
+  # enough if it has run that long after a similar pause before. A cluster that never runs for half an hour deletes nothing.
   retention: 15d
   # Retention of the five-minute and one-hour aggregates (count, sum, min, max, first, last, increase). Queries use them where raw samples
-  # have expired. 0s: no aggregates; if both are 0s, old samples are simply deleted.
+  # have expired. 0s: no aggregates; if both are 0s, old samples are simply deleted. A sum or increase beyond 1.8e308 is stored as +Inf.
   retention_5m: 90d
   retention_1h: 365d
   # Shorter retentions for selected series, one selector per line, identical on all nodes. Samples that are already older on arrival are
