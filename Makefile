@@ -116,7 +116,7 @@ tidy:
 check: tidy
 	@if command -v cargo-nextest >/dev/null; then \
 	  set -ex; $(CARGO) nextest run $(QUICK) --release --workspace --locked \
-	    -E 'kind(lib) + package(go-regex) + package(promql) + package(alerting) + package(formats) + package(tern-storage)'; \
+	    -E 'kind(lib) + package(go-regex) + package(model) + package(promql) + package(alerting) + package(formats) + package(tern-storage)'; \
 	else \
 	  set -ex; $(CARGO) $(QUICK) test --release --workspace --locked --lib; \
 	fi

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use alerting::rules::testing::{MemoryDatabase, TestFile, read_test_file, run_tests};
 use alerting::rules::{Group, GroupDefaults, ReadOptions, RuleFile, read_file};
+use go_regex::AnchoredRegex;
 use promql::parser::ParserOptions;
-use promql::regex::AnchoredRegex;
 
 const FAILED: u8 = 1;
 /// With `--lint-fatal`: the rules are valid, but have lint warnings.

@@ -131,7 +131,7 @@ fn due(rules: &[BySelector<Duration>], progress: &Progress, now_ms: i64) -> (Vec
 
 #[cfg(test)]
 mod tests {
-    use storage::SeriesMatcher;
+    use model::matcher::Matcher;
 
     use super::*;
 
@@ -139,7 +139,7 @@ mod tests {
     fn each_day_is_deleted_once() {
         let rule = |name: &str, hours: u64| BySelector {
             selector: name.to_owned(),
-            matchers: vec![SeriesMatcher::equal("env", name)],
+            matchers: vec![Matcher::equal("env", name)],
             value: Duration::from_secs(hours * 3600),
         };
         let rules = [rule("dev", 48), rule("ci", 12)];

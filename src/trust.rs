@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use promql::time_text::rfc3339;
+use model::time_text::rfc3339;
 use serde::{Deserialize, Serialize};
 use tls::{FileError, NodeTls, WebTls};
 use tokio_util::sync::CancellationToken;

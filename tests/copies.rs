@@ -219,7 +219,7 @@ impl BackedUp {
     }
 
     fn file(&self, day: i64) -> std::path::PathBuf {
-        let (year, month, day) = promql::time_text::civil_from_days(self.noon / 86_400 + day);
+        let (year, month, day) = model::time_text::civil_from_days(self.noon / 86_400 + day);
         self.place.path().join(format!("copy/{year:04}-{month:02}-{day:02}.jsonl.gz"))
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a YAML map field by field.
 
-use promql::literal::parse_duration_ms;
+use model::time_text::parse_duration_ms;
 use yaml::{Key, Node, YamlError};
 
 /// The fields of a map. The caller takes each allowed field once; [`Fields::finish`] rejects the others.

@@ -1,7 +1,7 @@
 //! The three ways a staged key encodes labels, each decoded into borrowed `(name, value)` pairs, and the rules that
 //! labels must satisfy whatever protocol brought them (those of Prometheus 3 with UTF-8 names).
 
-pub use promql::labels::METRIC_NAME;
+use model::labels::METRIC_NAME;
 use scraping::protobuf::{Cursor, LENGTH, Malformed, tag};
 use thiserror::Error;
 

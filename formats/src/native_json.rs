@@ -14,13 +14,13 @@
 
 use std::fmt;
 
+use model::labels::METRIC_NAME;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use storage::histogram::NORMAL_NAN_BITS;
 
 use crate::columns::SampleColumns;
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, LabelsVisitor, TextVisitor};
-use crate::label_forms::METRIC_NAME;
 use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 
 /// From here on a number is milliseconds: as seconds it would lie past the year 5138.

@@ -48,7 +48,7 @@ fn push_fraction(out: &mut Vec<u8>, value: f64) -> bool {
 
 /// Appends `value` in Go's `'e'` layout with the shortest digits: `1e+00`, `-2.5e-07`.
 pub fn push_exponent(out: &mut Vec<u8>, value: f64) {
-    out.extend_from_slice(promql::number::scientific(value).as_bytes());
+    out.extend_from_slice(model::number::scientific(value).as_bytes());
 }
 
 /// Appends a timestamp in seconds: milliseconds appear only when there are any (`1435781451`, `1435781451.781`).

@@ -2,8 +2,8 @@
 //! bits. Non-finite values are words: `Infinity`, `-Infinity`, `NaN` for the ordinary NaN, `StaleNaN` for the stale marker, and `NaN:` with
 //! sixteen hexadecimal digits for any other NaN.
 
+use model::sample::STALE_MARKER_BITS;
 use storage::Histogram;
-use storage::chunk::STALE_MARKER_BITS;
 use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 
 use crate::number::push_value;

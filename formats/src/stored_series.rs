@@ -1,6 +1,6 @@
 //! A series as it is stored: what remote read, federation and exports write out.
 
-use promql::labels::Labels;
+use model::labels::Labels;
 use storage::histogram::chunk::HistogramSample;
 
 /// A series with all its samples in a range. Timestamps are strictly increasing in each list, and none is in both.

@@ -1,8 +1,7 @@
 //! Times and durations as people and clients write them: Unix seconds, RFC 3339, Prometheus durations, relative times.
 
 use jiff::Timestamp;
-use promql::literal::parse_duration_ms;
-pub use promql::time_text::rfc3339;
+use model::time_text::parse_duration_ms;
 
 /// Above this a bare number on the native API is milliseconds: as seconds it would lie past the year 5138.
 const MILLISECONDS_FROM: f64 = 1e11;
@@ -114,7 +113,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_printed_duration_reads_back(ms in 0i64..9_000_000_000_000) {
-            prop_assert_eq!(parse_duration(&promql::time_text::format_duration_ms(ms)), Some(ms));
+            prop_assert_eq!(parse_duration(&model::time_text::format_duration_ms(ms)), Some(ms));
         }
     }
 }

@@ -3,8 +3,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use model::labels::METRIC_NAME;
 
-use crate::label_forms::{LABELS_MAX, METRIC_NAME};
+use crate::label_forms::LABELS_MAX;
 
 /// Why the labels in a URL are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

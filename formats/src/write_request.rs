@@ -1,8 +1,7 @@
 //! Requests of remote write 1.0 as Tern sends them, in snappy's block format:
 //! `WriteRequest { repeated TimeSeries timeseries = 1; repeated MetricMetadata metadata = 3; }`.
 
-use promql::labels::Labels;
-
+use model::labels::Labels;
 use storage::Metadata;
 
 use crate::remote_read::message::{put_bytes, put_message, put_unsigned};

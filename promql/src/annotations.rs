@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use crate::number::{general, general_with_precision};
+use model::number::{general, general_with_precision};
+use model::quote::quote;
+use model::time_text::rfc3339;
+
 use crate::position::{LineAndColumn, PositionRange};
-use crate::quote::quote;
-use crate::time_text::rfc3339;
 
 /// How much an annotation matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

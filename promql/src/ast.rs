@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use model::matcher::Matcher;
+
 use crate::function_signatures::Function;
-use crate::matcher::Matcher;
 use crate::operator::{AggregateOp, BinaryOp, UnaryOp};
 use crate::position::PositionRange;
 use crate::value_type::ValueType;

@@ -2,15 +2,8 @@
 //!
 //! Modules are listed bottom-up: each imports only those above it.
 
-pub mod quote;
-pub mod number;
-pub mod kahan;
-pub mod histogram;
-pub mod time_text;
 pub mod position;
 pub mod value_type;
-pub mod labels;
-pub mod matcher;
 pub mod operator;
 pub mod token;
 pub mod lexer;
@@ -19,7 +12,6 @@ pub mod function_signatures;
 pub mod ast;
 pub mod printer;
 pub mod annotations;
-pub mod sample;
 pub mod parser;
 pub mod value;
 pub mod subplan;
@@ -28,7 +20,6 @@ pub mod memory_source;
 pub mod engine;
 pub mod testlang;
 
-pub use go_regex as regex;
 pub use parser::{ParseErrors, ParserOptions, parse};
 pub use printer::json::ast_json;
 pub use printer::pretty::pretty;

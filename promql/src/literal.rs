@@ -1,8 +1,8 @@
-//! What literals mean: numbers, durations and strings, read as Go and Prometheus read them.
+//! What literals mean: numbers and strings, read as Go and Prometheus read them.
 
 use std::fmt::Write;
 
-use crate::quote::quote;
+use model::quote::quote;
 
 /// A number in any notation of the language: `1_000`, `0x1f`, `0b11`, `0o17`, `017` (octal), `1e3`, `.5`, `Inf`, `nan`.
 pub fn parse_number(text: &str) -> Result<f64, String> {
@@ -50,71 +50,6 @@ fn underscores_separate_digits(text: &str) -> bool {
         |at: Option<usize>| at.and_then(|at| bytes.get(at)).is_some_and(|byte| byte.is_ascii_hexdigit() || prefixed && byte == &bytes[1]);
     let mut underscores = bytes.iter().enumerate().filter(|&(_, &byte)| byte == b'_').map(|(at, _)| at);
     underscores.all(|at| is_digit(at.checked_sub(1)) && is_digit(Some(at + 1)))
-}
-
-/// Units from the greatest to the smallest, in nanoseconds.
-const UNITS: [(&str, u64); 7] = [
-    ("y", 365 * 86_400_000_000_000),
-    ("w", 7 * 86_400_000_000_000),
-    ("d", 86_400_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("m", 60_000_000_000),
-    ("s", 1_000_000_000),
-    ("ms", 1_000_000),
-];
-
-/// The greatest duration Go can hold, in nanoseconds.
-const DURATION_NANOS_MAX: u64 = i64::MAX as u64;
-
-/// A duration such as `1h30m`, in seconds: units from great to small, each once.
-pub fn parse_duration_seconds(text: &str) -> Result<f64, String> {
-    let nanos = parse_duration_nanos(text)?;
-    // Whole seconds and the rest apart, as Go does, so that both are exact.
-    #[allow(clippy::cast_precision_loss)]
-    Ok((nanos / 1_000_000_000) as f64 + (nanos % 1_000_000_000) as f64 / 1e9)
-}
-
-/// A duration in milliseconds.
-pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
-    // At most i64::MAX nanoseconds, so it fits.
-    parse_duration_nanos(text).map(|nanos| i64::try_from(nanos / 1_000_000).unwrap_or(i64::MAX))
-}
-
-fn parse_duration_nanos(text: &str) -> Result<u64, String> {
-    let invalid = || format!("not a valid duration string: {}", quote(text));
-    match text {
-        "" => return Err("empty duration string".to_owned()),
-        "0" => return Ok(0),
-        _ => {}
-    }
-    let (mut rest, mut nanos, mut next_unit) = (text, 0u64, 0);
-    while !rest.is_empty() {
-        let (digits, behind) = split_while(rest, |byte| byte.is_ascii_digit());
-        let (unit, behind) = split_while(behind, |byte| !byte.is_ascii_digit());
-        let count: u64 = digits.parse().map_err(|_| invalid())?;
-        if unit.is_empty() {
-            return Err(invalid());
-        }
-        let Some(at) = UNITS.iter().position(|(name, _)| *name == unit) else {
-            return Err(format!("unknown unit {} in duration {}", quote(unit), quote(text)));
-        };
-        if at < next_unit {
-            return Err(invalid());
-        }
-        next_unit = at + 1;
-        nanos = count
-            .checked_mul(UNITS[at].1)
-            .and_then(|more| nanos.checked_add(more))
-            .filter(|&nanos| nanos <= DURATION_NANOS_MAX)
-            .ok_or("duration out of range")?;
-        rest = behind;
-    }
-    Ok(nanos)
-}
-
-fn split_while(text: &str, wanted: impl Fn(u8) -> bool) -> (&str, &str) {
-    let end = text.bytes().position(|byte| !wanted(byte)).unwrap_or(text.len());
-    text.split_at(end)
 }
 
 /// Seconds as a length of time in milliseconds: rounded to nanoseconds and then truncated, as Prometheus does in two steps.
@@ -229,20 +164,6 @@ mod tests {
         assert!(parse_number("nAn").is_ok_and(f64::is_nan));
         assert_eq!(parse_number("1e400"), Err(r#"strconv.ParseFloat: parsing "1e400": value out of range"#.to_owned()));
         assert_eq!(parse_number("0x"), Err(r#"strconv.ParseFloat: parsing "0x": invalid syntax"#.to_owned()));
-    }
-
-    #[test]
-    fn durations_have_falling_units() {
-        assert_eq!(parse_duration_seconds("1h30m"), Ok(5400.0));
-        assert_eq!(parse_duration_seconds("1y2w3d4h5m6s7ms"), Ok(33_019_506.007));
-        assert_eq!(parse_duration_ms("15ms"), Ok(15));
-        assert_eq!(parse_duration_ms("1d"), Ok(86_400_000));
-        for text in ["1m1h", "5m5m", "m", "5", "5m3"] {
-            assert_eq!(parse_duration_ms(text), Err(format!("not a valid duration string: \"{text}\"")), "{text}");
-        }
-        assert_eq!(parse_duration_ms("5hs"), Err(r#"unknown unit "hs" in duration "5hs""#.to_owned()));
-        assert_eq!(parse_duration_ms("300y"), Err("duration out of range".to_owned()));
-        assert_eq!(parse_duration_ms(""), Err("empty duration string".to_owned()));
     }
 
     #[test]

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::histogram::FloatHistogram;
-use crate::labels::Labels;
-use crate::sample::SampleValue;
-use crate::source::{SampleBucket, SelectRequest, SeriesBuffer, SeriesCursor, Source, SourceError};
+use model::histogram::FloatHistogram;
+use model::labels::Labels;
+use model::rollup::RollupBucket;
+use model::sample::SampleValue;
+
+use crate::source::{SelectRequest, SeriesBuffer, SeriesCursor, Source, SourceError};
 
 /// Series sorted by labels. Selection looks at every series.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +27,7 @@ struct MemorySeries {
     histograms: Vec<Option<Arc<FloatHistogram>>>,
     /// Empty when no sample has one.
     start_timestamps: Vec<i64>,
-    buckets: Vec<SampleBucket>,
+    buckets: Vec<RollupBucket>,
 }
 
 impl MemorySource {
@@ -55,7 +57,7 @@ impl MemorySource {
     }
 
     /// Appends a bucket of downsampled samples.
-    pub fn push_bucket(&mut self, labels: &Labels, bucket: SampleBucket) {
+    pub fn push_bucket(&mut self, labels: &Labels, bucket: RollupBucket) {
         self.series.entry(labels.clone()).or_default().buckets.push(bucket);
     }
 

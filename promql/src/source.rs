@@ -9,9 +9,11 @@
 
 use std::sync::Arc;
 
-use crate::histogram::FloatHistogram;
-use crate::labels::Labels;
-use crate::matcher::Matcher;
+use model::histogram::FloatHistogram;
+use model::labels::Labels;
+use model::matcher::Matcher;
+use model::rollup::{RollupBucket, Thinned};
+
 use crate::subplan::Subplan;
 
 /// A database as the engine sees it.
@@ -130,56 +132,9 @@ pub struct SeriesBuffer {
     /// When the counter of each sample started, 0 for unknown: as long as `timestamps`, or empty.
     pub start_timestamps: Vec<i64>,
     /// The aggregates of older, downsampled samples, in time order.
-    pub buckets: Vec<SampleBucket>,
+    pub buckets: Vec<RollupBucket>,
     /// The ranges in which histograms were downsampled, in time order.
     pub thinned: Vec<Thinned>,
-}
-
-/// A time range in which histograms were downsampled to a few samples.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Thinned {
-    /// Inclusive.
-    pub from_ms: i64,
-    /// Exclusive.
-    pub until_ms: i64,
-    /// The maximum interval between them.
-    pub distance_ms: i64,
-}
-
-impl Thinned {
-    /// The range that contains a time.
-    pub fn at(stretches: &[Thinned], time_ms: i64) -> Option<Thinned> {
-        stretches.iter().find(|thinned| (thinned.from_ms..thinned.until_ms).contains(&time_ms)).copied()
-    }
-
-    /// The end of the run of adjacent ranges that starts with this one.
-    pub fn end_ms(&self, stretches: &[Thinned]) -> i64 {
-        let follow = |until_ms: i64, next: &Thinned| if next.from_ms == until_ms { next.until_ms } else { until_ms };
-        stretches.iter().fold(self.until_ms, follow)
-    }
-}
-
-/// The aggregates that replace the float samples of a time range. Staleness markers are not included.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct SampleBucket {
-    /// The time of the first sample.
-    pub first_ms: i64,
-    /// The time of the last sample.
-    pub last_ms: i64,
-    /// How many there were, at least one.
-    pub count: u64,
-    pub sum: f64,
-    pub min: f64,
-    pub max: f64,
-    /// The first value.
-    pub first: f64,
-    /// The last value.
-    pub last: f64,
-    /// How much a counter grew from the first to the last sample.
-    /// With resets, a `first` or `last` that is not finite counts as 0; without any, this is not read.
-    pub increase: f64,
-    /// How often a value was smaller than the one before.
-    pub resets: u64,
 }
 
 impl SeriesBuffer {

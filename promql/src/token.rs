@@ -1,8 +1,9 @@
 //! The tokens of the language, and how error messages name them.
 
+use model::quote::quote;
+
 use crate::operator::{AggregateOp, BinaryOp};
 use crate::position::PositionRange;
-use crate::quote::quote;
 
 /// The kind of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

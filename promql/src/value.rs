@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::histogram::FloatHistogram;
-use crate::labels::Labels;
-use crate::sample::SampleValue;
+use model::histogram::FloatHistogram;
+use model::labels::Labels;
+use model::sample::SampleValue;
+
 use crate::value_type::ValueType;
 
 /// The result of a query; which kind depends on the type of its expression and on whether it ran over a range.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use promql::labels::{Label, Labels};
+use model::labels::{Label, Labels};
 
 use super::layers::Layers;
 use super::{ConfigError, value};
@@ -38,7 +38,7 @@ fn external_labels(text: &str) -> Result<Labels, String> {
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let pair = part.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
         let (name, value) = pair.filter(|(name, value)| !name.is_empty() && !value.is_empty()).ok_or("write NAME=VALUE,…")?;
-        if name == promql::labels::METRIC_NAME {
+        if name == model::labels::METRIC_NAME {
             return Err("the metric name is no external label".to_string());
         }
         if labels.iter().any(|label| &*label.name == name) {

@@ -2,23 +2,23 @@
 
 use std::collections::HashSet;
 
+use model::matcher::Matcher;
 use promql::ParserOptions;
-use promql::matcher::MatchOp as LanguageOp;
-use storage::{SeriesMatchOp, SeriesMatcher, labels};
+use storage::labels;
 
 /// One line of such a setting.
 #[derive(Clone, Debug)]
 pub struct BySelector<T> {
     /// The selector's original text.
     pub selector: String,
-    pub matchers: Vec<SeriesMatcher>,
+    pub matchers: Vec<Matcher>,
     pub value: T,
 }
 
 impl<T> BySelector<T> {
     /// Whether the selector matches the series with these canonical label bytes.
     pub fn covers(&self, canonical: &[u8]) -> bool {
-        self.matchers.iter().all(|matcher| matcher.matches(labels::get(canonical, matcher.name()).unwrap_or_default()))
+        self.matchers.iter().all(|matcher| matcher.matches(labels::get(canonical, &matcher.name).unwrap_or_default()))
     }
 }
 
@@ -40,21 +40,14 @@ pub fn by_selector<T>(text: &str, read_value: impl Fn(&str) -> Result<T, String>
     }
 }
 
-fn matchers_of(selector: &str) -> Result<Vec<SeriesMatcher>, String> {
+fn matchers_of(selector: &str) -> Result<Vec<Matcher>, String> {
     let parsed = promql::parser::parse_metric_selector(selector, ParserOptions::default()).map_err(|error| error.to_string())?;
     if parsed.iter().all(|matcher| matcher.matches("")) {
         return Err("it would hold for all series; name a label that they have".to_string());
     }
-    let to_disk = |matcher: promql::matcher::Matcher| {
-        let op = match matcher.op {
-            LanguageOp::Equal => SeriesMatchOp::Eq,
-            LanguageOp::NotEqual => SeriesMatchOp::Ne,
-            LanguageOp::Regex => SeriesMatchOp::Re,
-            LanguageOp::NotRegex => SeriesMatchOp::Nre,
-        };
-        SeriesMatcher::new(&*matcher.name, op, &*matcher.value).map_err(|error| error.to_string())
-    };
-    parsed.into_iter().map(to_disk).collect()
+    // With their shapes known, lists of literals and `.+` are matched without an automaton.
+    parsed.iter().for_each(|matcher| drop(matcher.shape()));
+    Ok(parsed)
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use formats::otlp::settings::OtlpSettings;
+use go_regex::AnchoredRegex;
 use ipnet::IpNet;
-use promql::regex::AnchoredRegex;
 
 use super::alertmanager::AlertmanagerSettings;
 use super::bulk_read::BulkReadSettings;

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use promql::literal::parse_duration_ms;
+use model::time_text::parse_duration_ms;
 
 pub fn duration(text: &str) -> Result<Duration, String> {
     let ms = parse_duration_ms(text).map_err(|_| "not a duration; write e.g. 500ms, 30s, 2m or 15d")?;

@@ -20,7 +20,7 @@ pub fn chunk(bytes: &[u8]) {
     encoded.extend_from_slice(&checksum[..if content.len() < LONG_CHUNK_BYTES { 1 } else { 2 }]);
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     if let Ok(view) = ChunkView::parse(&encoded, base_ms) {
-        let _ = view.aggregates(&mut Vec::new());
+        let _ = view.decode_values_into(&mut Vec::new());
         if view.decode_into(&mut timestamps, &mut values).is_ok() {
             chunk_again(base_ms, &timestamps, &values);
         }

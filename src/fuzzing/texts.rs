@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use formats::sample_text::{parse_sample_text, push_sample_text};
-use formats::time_text::{EARLIEST_MS, LATEST_MS, parse_duration, parse_native_time, parse_time, rfc3339};
+use formats::time_text::{EARLIEST_MS, LATEST_MS, parse_duration, parse_native_time, parse_time};
 use formats::url_labels::{extra_label, grouping_labels};
+use model::time_text::rfc3339;
 use promql::ParserOptions;
 
 use crate::config::{Layers, Manual, Settings};
 use crate::http::native::labels as native_labels;
 use crate::http::params::Params;
-use crate::query::shards::convert::matchers_to_disk;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
@@ -46,7 +46,7 @@ fn value(text: &str) {
         promql::parser::parse_metric_selector(text, ParserOptions::default()).map_err(|error| error.to_string()),
     ];
     for selector in selectors.into_iter().flatten() {
-        let _ = matchers_to_disk(&selector);
+        selector.iter().for_each(|matcher| drop(matcher.shape()));
     }
 }
 

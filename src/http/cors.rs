@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use promql::regex::AnchoredRegex;
+use go_regex::AnchoredRegex;
 
 use super::App;
 use crate::http::transport::encoding::vary;

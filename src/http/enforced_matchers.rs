@@ -8,8 +8,8 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use formats::url_labels::extra_label;
-use promql::matcher::Matcher;
-use promql::sample::SampleValue;
+use model::matcher::Matcher;
+use model::sample::SampleValue;
 use promql::value::Value;
 
 use super::App;
@@ -109,8 +109,9 @@ fn rounded(value: f64, digits: usize) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Labels;
+
     use super::*;
-    use promql::labels::Labels;
     use promql::value::{Sample, Series};
 
     #[test]

@@ -35,7 +35,7 @@ pub use admin::health::reload_files;
 pub use admin::node_facts::publish_node_facts;
 pub use admission::Lanes;
 use formats::otlp::replicas::StartTimes;
-use promql::labels::{Labels, LabelsBuilder};
+use model::labels::{Labels, LabelsBuilder};
 use raft::{Node, RateLimitedLog};
 pub use routes::{below, router, starting_router};
 use storage::{Engine, LogDb};

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use axum::http::HeaderMap;
-use promql::matcher::Matcher;
+use model::matcher::Matcher;
 
 use super::App;
 use crate::config::Consistency;

@@ -208,7 +208,7 @@ mod tests {
             let mut read = Vec::new();
             columns.labels(text.as_bytes(), 0, &mut read).unwrap();
             let mut expected: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-            expected.push((scraping::labels::METRIC_NAME, &name));
+            expected.push((model::labels::METRIC_NAME, &name));
             expected.sort();
             prop_assert_eq!(read, expected);
             prop_assert_eq!(columns.timestamps[0], timestamp_ms);

@@ -277,7 +277,7 @@ async fn fetch_once(cluster: &ClusterClient, ask: &ApiRequest, path: &Path) -> a
 
 /// `2026-12-20`
 pub fn date(day: i64) -> String {
-    let (year, month, day) = promql::time_text::civil_from_days(day);
+    let (year, month, day) = model::time_text::civil_from_days(day);
     format!("{year:04}-{month:02}-{day:02}")
 }
 

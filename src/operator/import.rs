@@ -17,8 +17,8 @@ use formats::tsdb::chunk_reader;
 use formats::tsdb::tombstones::Tombstones;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
+use model::labels::Labels;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use promql::labels::Labels;
 use serde_json::Value;
 
 use crate::admin_client::{ApiRequest, ClusterClient, Refused};
@@ -219,7 +219,7 @@ impl Importing<'_> {
             println!(
                 "Samples since {} are not in blocks yet. Let Prometheus write here as well (remote_write), or import a snapshot: \
                  curl -X POST http://PROMETHEUS/api/v1/admin/tsdb/snapshot",
-                promql::time_text::rfc3339(end_ms)
+                model::time_text::rfc3339(end_ms)
             );
         }
         Ok(())
@@ -289,7 +289,7 @@ impl BlockFolder {
                 }
                 // A damaged chunk does not affect the others.
                 if let Err(error) = chunks.decode(*place, &mut read) {
-                    storing.refuse(format!("{} from {} on: {error:#}", read.labels, promql::time_text::rfc3339(place.min_ms)));
+                    storing.refuse(format!("{} from {} on: {error:#}", read.labels, model::time_text::rfc3339(place.min_ms)));
                 }
                 if read.bytes() > SERIES_BYTES_MAX {
                     let labels = read.labels.clone();

@@ -9,11 +9,11 @@ use formats::json_lines::encode::{ROWS_DEFAULT, write_series};
 use formats::stored_series::StoredSeries;
 use http_body_util::BodyExt;
 use hyper::Method;
+use model::labels::Labels;
+use model::matcher::Matcher;
+use model::time_text::rfc3339;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use promql::labels::Labels;
-use promql::matcher::Matcher;
 use promql::parser::{ParserOptions, parse_metric_selector};
-use promql::time_text::rfc3339;
 use serde_json::Value;
 
 use crate::admin_client::{ApiRequest, ClusterClient, Refused};
@@ -65,7 +65,7 @@ async fn retention_ms(cluster: &ClusterClient) -> anyhow::Result<i64> {
     let answer: Value = serde_json::from_slice(&answer.into_body().collect().await?.to_bytes())?;
     answer["data"]["storageRetention"]
         .as_str()
-        .and_then(|text| promql::literal::parse_duration_ms(text).ok())
+        .and_then(|text| model::time_text::parse_duration_ms(text).ok())
         .context("the node does not say how long it keeps samples")
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use promql::time_text::rfc3339;
+use model::time_text::rfc3339;
 use raft::recovery::{Origin, Recovery, Reply};
 
 use crate::config::{Join, Layers, Settings};

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use promql::time_text::rfc3339;
+use model::time_text::rfc3339;
 use raft::meta::observed::CATCH_UP_ENTRIES_MAX;
 use serde_json::Value;
 

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use formats::columns::{RefusalCause, SampleColumns, describe_labels};
 use formats::compression;
+use model::labels::METRIC_NAME;
 use scraping::exposition::{ExposedExemplar, ExposedSample, Format, HistogramOptions, ReadError, SeriesMemory, Sink, Value, read};
-use scraping::labels::{METRIC_NAME, MutableLabels};
+use scraping::labels::MutableLabels;
 use storage::{Metadata, MetricType};
 
 use super::failure::PushFailure;

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
-use formats::label_forms::{self, LabelProblem, METRIC_NAME};
+use formats::label_forms::{self, LabelProblem};
+use model::labels::METRIC_NAME;
+use model::sample::STALE_MARKER_BITS;
 use prost::Message;
 use raft::meta::kv::VALUE_BYTES_MAX;
 use storage::Histogram;
-use storage::chunk::STALE_MARKER_BITS;
 
 use super::failure::PushFailure;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use promql::labels::Labels;
-use promql::matcher::Matcher;
+use model::labels::Labels;
+use model::matcher::Matcher;
 use promql::source::SourceError;
 use proto::query as wire;
 use storage::{Exemplar, Metadata, MetricType};
@@ -14,7 +14,7 @@ use crate::query::admission::{Admitted, Cancel};
 use crate::query::failure::QueryFailure;
 use crate::query::label_queries::Found;
 use crate::query::runner::Runner;
-use crate::query::shards::convert::{labels_from_canonical, labels_from_disk, matchers_to_disk, matchers_to_wire};
+use crate::query::shards::convert::{labels_from_canonical, matchers_to_wire};
 use crate::query::shards::local::select_any_until;
 use crate::query::shards::remote::source_error;
 use crate::query::shards::source::ClusterSource;
@@ -94,9 +94,9 @@ impl Runner {
 
 fn exemplars_of_shard(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
     if let Some(replica) = source.replicas.local(shard) {
-        let selectors = scope.selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>()?;
-        let found = select_any_until(&selectors, &source.deadline, |selectors| replica.exemplars(selectors, scope.start_ms, scope.end_ms))?;
-        return Ok(found.into_iter().map(|(labels, exemplars)| (labels_from_disk(labels), exemplars)).collect());
+        return select_any_until(&scope.selectors, &source.deadline, |selectors| {
+            replica.exemplars(selectors, scope.start_ms, scope.end_ms)
+        });
     }
     source.runtime.block_on(remote_exemplars(source, scope, shard))
 }

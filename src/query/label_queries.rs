@@ -5,10 +5,10 @@ mod series_list;
 use std::hash::Hash;
 use std::sync::Arc;
 
-use promql::matcher::{MatchOp, Matcher};
+use model::matcher::{MatchOp, Matcher};
 use promql::source::SourceError;
 use proto::query as wire;
-use storage::{SeriesMatcher, Shard};
+use storage::Shard;
 use tonic::Status;
 
 use crate::config::Consistency;
@@ -16,7 +16,7 @@ use crate::peers::PeerClient;
 use crate::query::admission::{Admitted, Cancel};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
-use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire};
+use crate::query::shards::convert::matchers_to_wire;
 use crate::query::shards::local::select_until;
 use crate::query::shards::remote::source_error;
 use crate::query::shards::source::ClusterSource;
@@ -153,8 +153,8 @@ impl LabelLookup<'_> {
     }
 
     /// Reads the index of a local replica within the deadline.
-    fn select<R>(&self, selector: &[Matcher], select: impl FnOnce(&[SeriesMatcher]) -> R) -> Result<R, SourceError> {
-        select_until(&matchers_to_disk(selector)?, &self.source.deadline, select)
+    fn select<R>(&self, selector: &[Matcher], select: impl FnOnce(&[Matcher]) -> R) -> Result<R, SourceError> {
+        select_until(selector, &self.source.deadline, select)
     }
 
     fn check(&self) -> Result<(), SourceError> {
@@ -265,7 +265,7 @@ fn sum_by_text(mut counts: Vec<(Arc<str>, u64)>) -> Vec<(Arc<str>, u64)> {
 /// The first `limit` names or values of one replica, sorted. Also serves peers.
 pub fn labels_of_replica(
     replica: &Shard,
-    matchers: &[SeriesMatcher],
+    matchers: &[Matcher],
     start_ms: i64,
     end_ms: i64,
     question: &LabelQuery,

@@ -5,10 +5,10 @@
 
 use std::collections::HashMap;
 
+use go_regex::AnchoredRegex;
 use promql::function_signatures::Function;
 use promql::lexer::{Language, Lexer};
 use promql::literal::unquote;
-use promql::regex::AnchoredRegex;
 use promql::token::TokenKind;
 
 use crate::query::failure::QueryFailure;

@@ -7,15 +7,17 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use formats::stored_series::StoredSeries;
 use futures::{Stream, StreamExt};
+use model::matcher::Matcher;
+use model::rollup::{RollupBucket, Thinned};
 use promql::engine::{Engine, EngineOptions};
 use promql::source::{SelectHints, SourceError};
 use proto::query as wire;
 use proto::query::query_server::{Query, QueryServer};
 use raft::{Node, ReadError};
+use storage::Shard;
 use storage::chunk::{Encoder, Hint, SAMPLES_MAX};
 use storage::labels::{SeriesHash, SeriesId};
-use storage::rollup::{BUCKETS_MAX, RollupBucket, Thinned};
-use storage::{SeriesMatcher, Shard};
+use storage::rollup::BUCKETS_MAX;
 use tokio::sync::{OnceCell, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -28,9 +30,7 @@ use crate::query::exemplars::{metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuery, labels_of_replica};
 use crate::query::pushdown::{ShardSource, send_evaluated};
 use crate::query::replicas::{fresh_replica, full_replica};
-use crate::query::shards::convert::{
-    canonical_from_disk, canonical_from_language, conditions_from_wire, matchers_from_wire, subplan_from_wire,
-};
+use crate::query::shards::convert::{conditions_from_wire, labels_to_canonical, matchers_from_wire, subplan_from_wire};
 use crate::query::shards::histograms;
 use crate::query::shards::local::{LocalCursor, select_any_until, select_until};
 use crate::query::shards::ordered::OrderedCursor;
@@ -120,7 +120,7 @@ where
 /// A selection resolved on this node.
 struct Selected {
     replica: Arc<Shard>,
-    matchers: Vec<SeriesMatcher>,
+    matchers: Vec<Matcher>,
     start_ms: i64,
     end_ms: i64,
     deadline: QueryDeadline,
@@ -205,7 +205,7 @@ impl Query for PeerService {
             let found =
                 select_any_until(&selectors.map_err(status)?, &deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
             let found = found.map_err(status)?.into_iter();
-            Ok::<_, Status>(found.map(|(labels, exemplars)| series_to_wire(canonical_from_disk(&labels), exemplars)).collect())
+            Ok::<_, Status>(found.map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars)).collect())
         });
         let series = job.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(wire::ExemplarsAnswer { series }))
@@ -307,7 +307,7 @@ fn send_by_labels(
     let mut frame = wire::SamplesFrame::default();
     let mut frame_bytes = 0;
     while let Some(StoredSeries { labels, timestamps, values, histograms }) = cursor.next().map_err(status)? {
-        let labels: Bytes = canonical_from_language(&labels).into();
+        let labels: Bytes = labels_to_canonical(&labels).into();
         let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
         let mut encoded = Vec::new();
         if !histograms.is_empty() {
@@ -355,7 +355,7 @@ fn encode_chunks(encoder: &mut Encoder, base_ms: i64, timestamps: &[i64], values
 }
 
 fn send_series(selected: &Selected, limit: usize, sender: &mpsc::Sender<Result<wire::SeriesFrame, Status>>) -> Result<(), Status> {
-    let select = |matchers: &[SeriesMatcher]| selected.replica.select(matchers, selected.start_ms, selected.end_ms);
+    let select = |matchers: &[Matcher]| selected.replica.select(matchers, selected.start_ms, selected.end_ms);
     let ids = select_until(&selected.matchers, &selected.deadline, select)
         .map_err(status)?
         .map_err(|error| Status::internal(error.to_string()))?;
@@ -379,7 +379,7 @@ fn send_series(selected: &Selected, limit: usize, sender: &mpsc::Sender<Result<w
 
 /// `None` when the series was removed meanwhile.
 fn canonical_labels(shard: &Shard, series: SeriesId) -> Option<Bytes> {
-    Some(canonical_from_disk(&shard.labels(series)?).into())
+    Some(labels_to_canonical(&shard.labels(series)?).into())
 }
 
 fn no_replica(shard: u32) -> Status {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use model::matcher::Matcher;
 use promql::engine::{Engine, QueryError, QueryOptions};
-use promql::matcher::Matcher;
 use promql::source::{SelectRequest, SeriesCursor, Source, SourceError};
 use promql::subplan::Subplan;
 use proto::query as wire;
@@ -12,7 +12,6 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::query::admission::QueryDeadline;
-use crate::query::shards::convert::matchers_to_disk;
 use crate::query::shards::local::LocalCursor;
 use crate::self_metrics::SelfMetrics;
 
@@ -34,7 +33,7 @@ impl Source for ShardSource {
             return Ok(Vec::new());
         }
         let (replica, metrics) = (Arc::clone(&self.replica), Arc::clone(&self.metrics));
-        let matchers = matchers_to_disk(request.matchers.iter().chain(&self.conditions))?;
+        let matchers = Vec::from_iter(request.matchers.iter().chain(&self.conditions).cloned());
         let cursor = LocalCursor::open(replica, &matchers, (start_ms, request.end_ms), &request.hints, &self.deadline, metrics)?;
         Ok(vec![Box::new(cursor)])
     }

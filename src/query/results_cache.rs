@@ -207,7 +207,7 @@ fn between<T>(points: &[(i64, T)], first_ms: i64, last_ms: i64) -> &[(i64, T)] {
 
 #[cfg(test)]
 mod tests {
-    use promql::labels::{Label, Labels};
+    use model::labels::{Label, Labels};
 
     use super::*;
 

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use model::matcher::Matcher;
 use promql::ParserOptions;
 use promql::ast::Expr;
 use promql::engine::{Engine, EngineOptions, QueryOptions, QueryOutput, StatsDetail};
-use promql::matcher::Matcher;
 use promql::subplan::QueryText;
 use promql::value::Value;
 use raft::Node;

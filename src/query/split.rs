@@ -5,11 +5,11 @@
 //! evaluated as a whole. That includes every query whose series could lose the labels that distinguish them: like Prometheus, the engine
 //! checks for such duplicates across all steps of a range.
 
+use model::labels::METRIC_NAME;
+use model::matcher::MatchOp;
 use promql::ast::{Expr, Extension, TimeSpan, VectorSelector};
 use promql::engine::{Engine, QueryError, QueryOptions, QueryOutput};
 use promql::function_signatures::Function;
-use promql::labels::METRIC_NAME;
-use promql::matcher::MatchOp;
 use promql::operator::{AggregateOp, BinaryOp};
 use promql::source::Source;
 use promql::value::{Series, Value};

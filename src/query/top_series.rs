@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use model::labels::METRIC_NAME;
 use promql::source::SourceError;
 use raft::Node;
 
@@ -11,8 +12,6 @@ use crate::query::admission::Admitted;
 use crate::query::failure::QueryFailure;
 use crate::query::label_queries::{LabelLookup, Scope};
 use crate::query::runner::Runner;
-
-const METRIC_NAME: &str = "__name__";
 
 /// Counts over a scope, each list cut to its largest entries, the largest first.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use formats::stored_series::StoredSeries;
-use promql::matcher::Matcher;
+use model::matcher::Matcher;
 use promql::source::SourceError;
 use storage::labels::ShardId;
 
@@ -14,7 +14,7 @@ use crate::config::Consistency;
 use crate::query::admission::{Admitted, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
-use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire};
+use crate::query::shards::convert::matchers_to_wire;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::RemoteCursor;
 use crate::query::shards::source::ClusterSource;
@@ -52,16 +52,13 @@ impl WholeSeries {
         let start_ms = start_ms.max(source.oldest_ms);
         let mut cursors = Vec::new();
         if start_ms <= end_ms {
-            let matchers = selectors.iter().map(matchers_to_disk).collect::<Result<Vec<_>, _>>();
-            // PromQL accepts patterns that storage rejects, such as very long ones.
-            let matchers = matchers.map_err(|error| QueryFailure::BadQuery(error.to_string()))?;
             for shard in 0..source.replicas.shards() {
                 match source.replicas.local(shard) {
                     Some(replica) => {
                         let metrics = Arc::clone(&source.metrics);
                         cursors.push(Cursor::Local(Box::new(OrderedCursor::open(
                             replica,
-                            &matchers,
+                            selectors,
                             (start_ms, end_ms),
                             deadline,
                             metrics,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use formats::stored_series::StoredSeries;
-use promql::labels::Labels;
+use model::labels::Labels;
 use raft::AppliedEntry;
 use scraping::relabel::{Rule, relabel};
 use storage::batch::{self, BatchReader, Columns};
@@ -127,7 +127,7 @@ impl EntryReader {
     }
 
     fn outgoing(&mut self, series: SeriesId) -> Outgoing {
-        let look_up = || self.relabeling.apply(self.shard.labels(series)?.iter().map(|(name, value)| (&**name, &**value)));
+        let look_up = || self.relabeling.apply(self.shard.labels(series)?.iter().map(|label| (&*label.name, &*label.value)));
         self.known.entry(series).or_insert_with(look_up).clone()
     }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::rules::{Group, GroupState, OutgoingAlert, Rule, RuleKind, RuleState, Slot, Step, Texts, template_samples};
+use model::labels::METRIC_NAME;
 use promql::ast::{Expr, VectorSelector};
 use promql::engine::StatsDetail;
-use promql::labels::METRIC_NAME;
 use promql::value::{Sample, Value};
 use raft::Node;
 use tokio::runtime::Handle;
@@ -454,11 +454,12 @@ fn copied_bytes(value: &Value) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Labels;
+    use model::sample::SampleValue;
+
     use super::*;
     use alerting::rules::RuleDefinition;
-    use promql::labels::Labels;
     use promql::parser::ParserOptions;
-    use promql::sample::SampleValue;
 
     fn rule(name: &str, expr: &str) -> Rule {
         let definition = RuleDefinition {

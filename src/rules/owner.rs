@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
 use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, GroupState, OutgoingAlert, Texts};
-use promql::labels::{Labels, METRIC_NAME};
-use promql::sample::{STALE_MARKER, SampleValue};
+use model::labels::{Labels, METRIC_NAME};
+use model::sample::{STALE_MARKER, SampleValue};
 use promql::value::Sample;
 use raft::meta::kv::KvChange;
 

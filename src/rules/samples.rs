@@ -9,14 +9,13 @@ use bytes::Bytes;
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
 use futures::future::join_all;
-use promql::histogram::{CounterResetHint, FloatHistogram, Span};
-use promql::labels::METRIC_NAME;
-use promql::sample::SampleValue;
+use model::histogram::FloatHistogram;
+use model::labels::METRIC_NAME;
+use model::sample::{STALE_MARKER_BITS, SampleValue};
 use promql::value::Sample;
 use storage::Histogram;
 use storage::batch::ConflictPolicy;
-use storage::chunk::STALE_MARKER_BITS;
-use storage::histogram::{Counts, ResetHint, Span as DiskSpan};
+use storage::histogram::Counts;
 
 use crate::coordination::batcher::Batcher;
 use crate::fairness::Client;
@@ -174,14 +173,8 @@ fn stage(sample: &Sample, columns: &mut SampleColumns) -> Result<(), DecodeError
 }
 
 fn to_disk(histogram: &FloatHistogram) -> Histogram {
-    let spans = |spans: &[Span]| spans.iter().map(|span| DiskSpan { offset: span.offset, length: span.length }).collect();
     Histogram {
-        reset_hint: match histogram.counter_reset_hint {
-            CounterResetHint::Unknown => ResetHint::Unknown,
-            CounterResetHint::Reset => ResetHint::Reset,
-            CounterResetHint::NotReset => ResetHint::NotReset,
-            CounterResetHint::Gauge => ResetHint::Gauge,
-        },
+        reset_hint: histogram.counter_reset_hint,
         schema: histogram.schema,
         zero_threshold: histogram.zero_threshold,
         sum: histogram.sum,
@@ -191,17 +184,18 @@ fn to_disk(histogram: &FloatHistogram) -> Histogram {
             positive: histogram.positive_buckets.clone(),
             negative: histogram.negative_buckets.clone(),
         },
-        positive_spans: spans(&histogram.positive_spans),
-        negative_spans: spans(&histogram.negative_spans),
+        positive_spans: histogram.positive_spans.clone(),
+        negative_spans: histogram.negative_spans.clone(),
         custom_values: histogram.custom_values.to_vec(),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Labels;
+    use model::sample::{STALE_MARKER, is_stale};
+
     use super::*;
-    use promql::labels::Labels;
-    use promql::sample::{STALE_MARKER, is_stale};
 
     #[test]
     fn samples_are_staged_with_their_labels_and_markers() {
@@ -222,7 +216,7 @@ mod tests {
 
     #[test]
     fn series_that_share_a_long_label_are_written_in_parts() {
-        let labels = promql::labels::Labels::from_pairs([("long", "a".repeat(10_000))]);
+        let labels = model::labels::Labels::from_pairs([("long", "a".repeat(10_000))]);
         let all = Arc::new(vec![Sample { labels, time_ms: 0, value: SampleValue::Float(1.0) }; 1000]);
         let first = Part::of(&all, 0);
         assert!(first.bytes < WRITE_BYTES + 20_000 && first.range.end < 1000);

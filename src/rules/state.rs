@@ -64,9 +64,10 @@ impl StoredState {
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Labels;
+
     use super::*;
     use alerting::rules::{Alert, AlertState, RuleState};
-    use promql::labels::Labels;
 
     #[test]
     fn alerts_come_back_but_for_what_was_told() {

@@ -39,7 +39,7 @@ pub use exemplar::{Exemplar, Metadata, MetricType};
 pub use fault::{Result, StorageError};
 pub use head::HeadExtent;
 pub use histogram::Histogram;
-pub use index::{LabelTable, Pattern, SeriesLabels, SeriesMatchOp, SeriesMatcher};
+pub use index::LabelTable;
 pub use labels::{HashKey, SeriesHash, SeriesId, ShardId};
 pub use log_db::high_water::Mark;
 pub use log_db::{LogBatch, LogDb, LogEntry, LogOptions, ShortenedLog};

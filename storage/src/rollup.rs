@@ -3,7 +3,7 @@
 //! A bucket of width `w` holds the samples in `(k*w, (k+1)*w]`. Range selectors are left-open too, so a window
 //! whose ends lie on bucket borders is exactly a union of buckets, and:
 //! `count`, `sum`, `min`, `max`, `avg` and `last_over_time` over it are exact; `increase` is exact before extrapolation
-//! ([`Aggregates::merge`] closes the gaps between buckets), and the times of the first and last sample are kept for that.
+//! ([`RollupBucket::merge`] closes the gaps between buckets), and the times of the first and last sample are kept for that.
 //!
 //! A record holds up to [`BUCKETS_MAX`] consecutive buckets of one series, column by column, lossless:
 //!
@@ -20,7 +20,9 @@
 //!
 //! Sums and increases of decimals are decimals except for rounding: their *steps* are the error in units of the last place.
 
-use crate::chunk::{Aggregates, Encoder, Hint, STALE_MARKER_BITS, take_integers, take_times, take_values};
+use model::rollup::RollupBucket;
+
+use crate::chunk::{Encoder, Hint, take_integers, take_times, take_values};
 use crate::encoding::decimal;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{Error, Result};
@@ -58,36 +60,6 @@ impl Resolution {
     }
 }
 
-/// A rolled-up time range, in which one histogram per bucket is left.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Thinned {
-    /// Inclusive.
-    pub from_ms: i64,
-    /// Exclusive.
-    pub until_ms: i64,
-    /// The width of a bucket.
-    pub distance_ms: i64,
-}
-
-/// One bucket of one series. A bucket without samples does not exist.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct RollupBucket {
-    /// The time of the first sample.
-    pub first_ms: i64,
-    /// The time of the last sample.
-    pub last_ms: i64,
-    /// The aggregates of its samples.
-    pub aggregates: Aggregates,
-}
-
-impl RollupBucket {
-    /// Appends a later bucket of the same series, for a wider one.
-    pub fn merge(&mut self, later: &Self) {
-        self.last_ms = later.last_ms;
-        self.aggregates.merge(&later.aggregates);
-    }
-}
-
 /// The number of the bucket of width `width_ms` that holds `timestamp_ms`.
 pub fn bucket_of(timestamp_ms: i64, width_ms: i64) -> i64 {
     timestamp_ms.wrapping_sub(1).div_euclid(width_ms)
@@ -100,13 +72,7 @@ pub fn fold(timestamps: &[i64], values: &[f64], width_ms: i64, buckets: &mut Vec
         let number = bucket_of(timestamps[start], width_ms);
         let length = timestamps[start..].iter().take_while(|&&time| bucket_of(time, width_ms) == number).count();
         let range = start..start + length;
-        if let Some(aggregates) = Aggregates::of(&values[range.clone()]) {
-            let is_sample = |index: &usize| values[*index].to_bits() != STALE_MARKER_BITS;
-            // Invariant: there are aggregates, so there is a sample in the range.
-            let first = range.clone().find(is_sample).expect("a sample");
-            let last = range.clone().rev().find(is_sample).unwrap_or(first);
-            buckets.push(RollupBucket { first_ms: timestamps[first], last_ms: timestamps[last], aggregates });
-        }
+        buckets.extend(RollupBucket::of(&timestamps[range.clone()], &values[range]));
         start += length;
     }
 }
@@ -132,7 +98,7 @@ pub fn encode(base_ms: i64, buckets: &[RollupBucket], encoder: &mut Encoder, out
     let first_times: Vec<i64> = buckets.iter().map(|bucket| bucket.first_ms).collect();
     encoder.put_times(base_ms, &first_times, out);
     put_integers(encoder, buckets, out, |bucket| bucket.last_ms.wrapping_sub(bucket.first_ms));
-    put_integers(encoder, buckets, out, |bucket| bucket.aggregates.count as i64);
+    put_integers(encoder, buckets, out, |bucket| bucket.count as i64);
     put_values(encoder, buckets, out);
     let checksum = crc32c::crc32c(&out[start..]) as u16;
     out.extend_from_slice(&checksum.to_le_bytes());
@@ -144,7 +110,7 @@ fn put_integers(encoder: &mut Encoder, buckets: &[RollupBucket], out: &mut Vec<u
 }
 
 fn put_values(encoder: &mut Encoder, buckets: &[RollupBucket], out: &mut Vec<u8>) {
-    let derived = buckets.iter().all(|bucket| has_derived_growth(&bucket.aggregates));
+    let derived = buckets.iter().all(has_derived_growth);
     let growth = if derived { 0 } else { LAYOUT_LISTED };
     match decimals(buckets) {
         Some((exponent, decimals)) => {
@@ -156,29 +122,29 @@ fn put_values(encoder: &mut Encoder, buckets: &[RollupBucket], out: &mut Vec<u8>
         None => {
             out.push(LAYOUT_PLAIN | growth);
             for column in 0..5 {
-                put_column(encoder, buckets, out, |aggregates| plain_columns(aggregates)[column]);
+                put_column(encoder, buckets, out, |bucket| plain_columns(bucket)[column]);
             }
             if !derived {
-                put_column(encoder, buckets, out, |aggregates| aggregates.increase);
+                put_column(encoder, buckets, out, |bucket| bucket.increase);
             }
         }
     }
     if !derived {
-        put_integers(encoder, buckets, out, |bucket| bucket.aggregates.resets as i64);
+        put_integers(encoder, buckets, out, |bucket| bucket.resets as i64);
     }
 }
 
-fn put_column(encoder: &mut Encoder, buckets: &[RollupBucket], out: &mut Vec<u8>, column: impl Fn(&Aggregates) -> f64) {
-    let column: Vec<f64> = buckets.iter().map(|bucket| column(&bucket.aggregates)).collect();
+fn put_column(encoder: &mut Encoder, buckets: &[RollupBucket], out: &mut Vec<u8>, column: impl Fn(&RollupBucket) -> f64) {
+    let column: Vec<f64> = buckets.iter().map(column).collect();
     encoder.put_values(&column, &mut Hint::default(), out);
 }
 
-fn has_derived_growth(aggregates: &Aggregates) -> bool {
-    aggregates.resets == 0 && (aggregates.last - aggregates.first).to_bits() == aggregates.increase.to_bits()
+fn has_derived_growth(bucket: &RollupBucket) -> bool {
+    bucket.resets == 0 && (bucket.last - bucket.first).to_bits() == bucket.increase.to_bits()
 }
 
-fn plain_columns(aggregates: &Aggregates) -> [f64; 5] {
-    [aggregates.sum, aggregates.min, aggregates.max, aggregates.first, aggregates.last]
+fn plain_columns(bucket: &RollupBucket) -> [f64; 5] {
+    [bucket.sum, bucket.min, bucket.max, bucket.first, bucket.last]
 }
 
 /// The number of integer columns in the decimal layout, and how many of them hold values rather than growth.
@@ -199,20 +165,20 @@ struct Decimals {
 /// All values as decimals of one exponent, if they are.
 fn decimals(buckets: &[RollupBucket]) -> Option<(u8, Vec<Decimals>)> {
     let mut exponent = 0;
-    for RollupBucket { aggregates, .. } in buckets {
-        for value in [aggregates.min, aggregates.max, aggregates.first, aggregates.last] {
+    for bucket in buckets {
+        for value in [bucket.min, bucket.max, bucket.first, bucket.last] {
             exponent = exponent.max(decimal::smallest(value)?.0);
         }
     }
     let power = decimal::power(exponent);
-    let of_bucket = |RollupBucket { aggregates, .. }: &RollupBucket| {
+    let of_bucket = |bucket: &RollupBucket| {
         Some(Decimals {
-            min: decimal::mantissa(aggregates.min, power)?,
-            max: decimal::mantissa(aggregates.max, power)?,
-            first: decimal::mantissa(aggregates.first, power)?,
-            last: decimal::mantissa(aggregates.last, power)?,
-            sum: decimal::nearest(aggregates.sum, power)?,
-            increase: decimal::nearest(aggregates.increase, power)?,
+            min: decimal::mantissa(bucket.min, power)?,
+            max: decimal::mantissa(bucket.max, power)?,
+            first: decimal::mantissa(bucket.first, power)?,
+            last: decimal::mantissa(bucket.last, power)?,
+            sum: decimal::nearest(bucket.sum, power)?,
+            increase: decimal::nearest(bucket.increase, power)?,
         })
     };
     Some((exponent, buckets.iter().map(of_bucket).collect::<Option<_>>()?))
@@ -233,7 +199,7 @@ fn to_columns(buckets: &[RollupBucket], decimals: &[Decimals]) -> [Vec<i64>; COL
             first.wrapping_sub(last_before),
             first.min(last).wrapping_sub(min),
             max.wrapping_sub(first.max(last)),
-            sum.0.wrapping_sub(expected_sum(bucket.aggregates.count, first, last)),
+            sum.0.wrapping_sub(expected_sum(bucket.count, first, last)),
             sum.1,
             increase.0.wrapping_sub(last.wrapping_sub(first)),
             increase.1,
@@ -283,7 +249,8 @@ pub fn decode(bytes: &[u8], base_ms: i64, buckets: &mut Vec<RollupBucket>) -> Re
     buckets.extend((0..count).map(|index| RollupBucket {
         first_ms: first_times[index],
         last_ms: first_times[index].wrapping_add(spans[index]),
-        aggregates: Aggregates { count: counts[index] as u64, ..Aggregates::NOTHING },
+        count: counts[index] as u64,
+        ..RollupBucket::default()
     }));
     take_all_values(&mut cursor, &mut buckets[from..])?;
     if cursor.is_empty() { Ok(()) } else { Err(corrupt("bytes left over")) }
@@ -298,14 +265,14 @@ fn take_all_values(cursor: &mut Cursor<'_>, buckets: &mut [RollupBucket]) -> Res
         _ => return Err(cursor.corrupt("unknown layout")),
     }
     if !listed {
-        for RollupBucket { aggregates, .. } in buckets {
-            aggregates.increase = aggregates.last - aggregates.first;
+        for bucket in buckets {
+            bucket.increase = bucket.last - bucket.first;
         }
         return Ok(());
     }
     let mut resets = Vec::new();
     take_integers(cursor, buckets.len(), &mut resets)?;
-    buckets.iter_mut().zip(resets).for_each(|(bucket, resets)| bucket.aggregates.resets = resets as u64);
+    buckets.iter_mut().zip(resets).for_each(|(bucket, resets)| bucket.resets = resets as u64);
     Ok(())
 }
 
@@ -318,7 +285,7 @@ fn take_plain(cursor: &mut Cursor<'_>, buckets: &mut [RollupBucket], listed: boo
     columns[written..].iter_mut().for_each(|column| column.resize(buckets.len(), 0.0));
     for (index, bucket) in buckets.iter_mut().enumerate() {
         let [sum, min, max, first, last, increase] = columns.each_ref().map(|column| column[index]);
-        bucket.aggregates = Aggregates { sum, min, max, first, last, increase, ..bucket.aggregates };
+        *bucket = RollupBucket { sum, min, max, first, last, increase, ..*bucket };
     }
     Ok(())
 }
@@ -334,15 +301,15 @@ fn take_decimals(cursor: &mut Cursor<'_>, exponent: u8, buckets: &mut [RollupBuc
     let exact = |mantissa: i64| mantissa as f64 / power;
     let mut last_before = columns[0][0];
     for (index, bucket) in buckets.iter_mut().enumerate() {
-        let decimals = from_row(columns.each_ref().map(|column| column[index]), last_before, bucket.aggregates.count);
-        bucket.aggregates = Aggregates {
+        let decimals = from_row(columns.each_ref().map(|column| column[index]), last_before, bucket.count);
+        *bucket = RollupBucket {
             sum: decimal::from_nearest(decimals.sum.0, power, decimals.sum.1),
             min: exact(decimals.min),
             max: exact(decimals.max),
             first: exact(decimals.first),
             last: exact(decimals.last),
             increase: decimal::from_nearest(decimals.increase.0, power, decimals.increase.1),
-            ..bucket.aggregates
+            ..*bucket
         };
         last_before = decimals.last;
     }

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use model::matcher::Matcher;
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy};
-use tern_storage::{Deletion, Engine, EngineOptions, HashKey, SeriesMatcher, Shard, UNKNOWN_SERIES, labels};
+use tern_storage::{Deletion, Engine, EngineOptions, HashKey, Shard, UNKNOWN_SERIES, labels};
 
 const KEY: HashKey = HashKey([9; 16]);
 const SERIES: u32 = 300;
@@ -83,7 +84,7 @@ fn read(shard: &Shard, applied: &AtomicI64, first_series: u32) -> u64 {
                 continue;
             }
             assert_ne!(id, UNKNOWN_SERIES);
-            assert_eq!(&**shard.labels(id).unwrap().get("instance").unwrap(), format!("i{series}"));
+            assert_eq!(shard.labels(id).unwrap().get("instance"), format!("i{series}"));
             for reader in [&mut kept, &mut fresh] {
                 reader.read(id, i64::MIN, i64::MAX, &mut timestamps, &mut values).unwrap();
                 let rounds = first..first + timestamps.len() as i64;
@@ -134,7 +135,7 @@ fn rewrite(shard: &Shard) {
     let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
     // Other series of the metric, whose samples are looked for on disk before they are taken.
     let mut strict = BatchBuilder::new(ConflictPolicy::Reject);
-    let matchers = vec![SeriesMatcher::equal("__name__", "m0")];
+    let matchers = vec![Matcher::equal("__name__", "m0")];
     let deletion = Deletion { matchers, start_ms: BASE_MS - 1, end_ms: BASE_MS + 1 };
     for round in 1..=REWRITES {
         builder.clear();

@@ -243,7 +243,7 @@ fn what_a_crash_left_of_a_transfer_is_removed_at_the_next_start() {
 /// The patterns take longer than they may under the lock of the index, so some or all values are tried without it.
 #[test]
 fn slow_patterns_select_what_they_match() {
-    use tern_storage::{SeriesMatchOp, SeriesMatcher};
+    use model::matcher::{MatchOp, Matcher};
     let (_engine, shard) = open(&MemoryDisk::new(), options());
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
     let long =
@@ -256,13 +256,10 @@ fn slow_patterns_select_what_they_match() {
         builder.push_new(&canonical, BASE_MS, 1.0);
     }
     shard.apply(1, &batch::join(&[builder.encode().into()])).unwrap();
-    for (op, pattern) in [
-        (SeriesMatchOp::Re, ".*a.{40}"),
-        (SeriesMatchOp::Nre, ".*a.{40}"),
-        (SeriesMatchOp::Re, "p.*a.{40}"),
-        (SeriesMatchOp::Re, "|.*b.{40}"),
-    ] {
-        let matcher = SeriesMatcher::new("v", op, pattern).unwrap();
+    for (op, pattern) in
+        [(MatchOp::Regex, ".*a.{40}"), (MatchOp::NotRegex, ".*a.{40}"), (MatchOp::Regex, "p.*a.{40}"), (MatchOp::Regex, "|.*b.{40}")]
+    {
+        let matcher = Matcher::new(op, "v", pattern).unwrap();
         let expected = values.iter().filter(|value| matcher.matches(value)).count();
         assert!((10..90).contains(&expected), "{pattern}: {expected}");
         for _ in 0..3 {

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use model::matcher::Matcher;
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy, SeriesRemoval};
 use tern_storage::rollup::Resolution;
-use tern_storage::{Engine, EngineOptions, HashKey, RollupRetention, SeriesMatcher, Shard, labels};
+use tern_storage::{Engine, EngineOptions, HashKey, RollupRetention, Shard, labels};
 
 const MINUTE_MS: i64 = 60_000;
 const PART_MS: i64 = 6 * 60 * MINUTE_MS;
@@ -122,15 +123,15 @@ impl World {
 
     /// What all series have grown by over some days, from raw samples and rollups alike.
     fn increase(&self, from_ms: i64, to_ms: i64) -> f64 {
-        let matcher = [SeriesMatcher::equal("__name__", "requests_total")];
+        let matcher = [Matcher::equal("__name__", "requests_total")];
         let (mut times, mut values) = (Vec::new(), Vec::new());
         let mut reader = self.shard.reader().with_rollups(Resolution::Hour);
         let mut total = 0.0;
         for series in self.shard.select(&matcher, from_ms, to_ms).unwrap() {
             reader.read(series, from_ms, to_ms, &mut times, &mut values).unwrap();
             let (first, last) = (reader.buckets().first(), reader.buckets().last());
-            let first = first.map(|bucket| bucket.aggregates.first).or(values.first().copied());
-            let last = values.last().copied().or(last.map(|bucket| bucket.aggregates.last));
+            let first = first.map(|bucket| bucket.first).or(values.first().copied());
+            let last = values.last().copied().or(last.map(|bucket| bucket.last));
             total += last.zip(first).map_or(0.0, |(last, first)| last - first);
         }
         total

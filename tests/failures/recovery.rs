@@ -186,9 +186,9 @@ async fn two_survivors_of_five_bring_all_their_shards_and_an_interrupted_recover
     }
     expect_words(Some(said.clone()), "only what it has applied");
     // Node 1 was killed, so its samples are only in its log. In the second run they are sealed.
-    let age = format!("comes from node 1, with samples up to {}", promql::time_text::rfc3339(at * 1000));
+    let age = format!("comes from node 1, with samples up to {}", model::time_text::rfc3339(at * 1000));
     expect_words(Some(said.clone()), &age);
-    expect_words(Some(said), &format!("its newest sample is of {}", promql::time_text::rfc3339(at * 1000)));
+    expect_words(Some(said), &format!("its newest sample is of {}", model::time_text::rfc3339(at * 1000)));
     cluster.start_node(1)?;
     expect_words(last_words(&mut cluster, 1).await.ok(), "was interrupted");
     let said = recover(&cluster, 1, &["--lost", "3,4,5"])?.ok();

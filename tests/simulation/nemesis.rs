@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::matcher::Matcher;
 use parking_lot::Mutex;
 use proto::raft as wire;
 use proto::raft::admin_client::AdminClient;
 use raft::runtime;
 use storage::batch::{BatchBuilder, ConflictPolicy};
-use storage::{Deletion, SeriesMatcher, Syncs};
+use storage::{Deletion, Syncs};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Handling};
@@ -314,7 +315,7 @@ impl Nemesis {
             let (trace, node) = (cluster.around.trace.clone(), Arc::clone(&through.node));
             runtime::spawn_on(&through.host, async move {
                 let mut batch = BatchBuilder::new(ConflictPolicy::LastWriteWins);
-                let matchers = vec![SeriesMatcher::equal("__name__", "m")];
+                let matchers = vec![Matcher::equal("__name__", "m")];
                 batch.push_deletion(&Deletion { matchers, start_ms: i64::MIN, end_ms: i64::MAX });
                 let deleted = node.write(shard, batch.encode().into(), Instant::now() + ORDER_PATIENCE).await;
                 tell!(trace, "everything in shard {shard} is deleted: {:?}", deleted.map(|written| written.outcome));

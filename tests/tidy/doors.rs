@@ -57,9 +57,10 @@ const HTTP_DOORS: [Door; 2] = [
 ];
 
 /// Crates that each crate of the house must not name in its manifest, with the reason.
-const FORBIDDEN: [(&str, &[&str]); 9] = [
+const FORBIDDEN: [(&str, &[&str]); 10] = [
     ("proto", &["tls", "storage", "raft", "promql", "tern"]),
     ("tls", &["proto", "storage", "raft", "promql", "tern", "tonic", "hyper", "axum"]),
+    ("model", &["proto", "tls", "storage", "raft", "promql", "alerting", "formats", "tern", "tokio", "rocksdb"]),
     ("storage", &["proto", "tls", "raft", "promql", "formats", "tern", "tokio", "tonic", "openraft", "axum", "hyper"]),
     ("raft", &["promql", "formats", "tern", "axum", "rocksdb"]),
     ("promql", &["proto", "tls", "storage", "raft", "alerting", "formats", "tern", "tokio", "tonic", "axum", "rocksdb"]),

@@ -19,12 +19,13 @@ use std::path::Path;
 use source::{SourceFile, all_files, rust_files};
 
 /// The crates of the house: folder, and the file that lists its modules.
-const CRATES: [(&str, &str); 13] = [
+const CRATES: [(&str, &str); 14] = [
     ("proto/src", "lib.rs"),
     ("tls/src", "lib.rs"),
+    ("model/regex/src", "lib.rs"),
+    ("model/src", "lib.rs"),
     ("storage/src", "lib.rs"),
     ("raft/src", "lib.rs"),
-    ("promql/regex/src", "lib.rs"),
     ("promql/src", "lib.rs"),
     ("formats/yaml/src", "lib.rs"),
     ("alerting/src", "lib.rs"),
@@ -141,7 +142,7 @@ fn every_crate_is_compiled_quickly() {
 
 #[test]
 fn crates_know_only_the_crates_below_them() {
-    let manifests = ["proto", "tls", "storage", "raft", "promql", "formats/yaml", "alerting", "formats/scraping", "formats"]
+    let manifests = ["proto", "tls", "model", "storage", "raft", "promql", "formats/yaml", "alerting", "formats/scraping", "formats"]
         .map(|name| (name, manifest(name)));
     expect_none(manifests.iter().flat_map(|(name, manifest)| doors::forbidden_dependencies(name, manifest)).collect());
 }
@@ -158,7 +159,8 @@ fn nothing_panics_on_what_comes_from_outside() {
         "tls/src/",
         "raft/src/",
         "storage/src/",
-        "promql/regex/src/",
+        "model/regex/src/",
+        "model/src/",
         "promql/src/",
         "formats/yaml/src/",
         "alerting/src/",

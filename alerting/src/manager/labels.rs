@@ -44,7 +44,7 @@ pub fn notification_order(labels: &LabelSet) -> impl Ord + '_ {
 
 /// `alertname="B", job="x"` in braces, as Prometheus prints a label set. It is the second half of a group's key.
 pub fn label_set_text(labels: &LabelSet) -> String {
-    let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={}", promql::quote::quote(value))).collect();
+    let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={}", model::quote::quote(value))).collect();
     format!("{{{}}}", pairs.join(", "))
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use promql::labels::{Labels, LabelsBuilder, METRIC_NAME};
-use promql::sample::SampleValue;
+use model::labels::{Labels, LabelsBuilder, METRIC_NAME};
+use model::sample::SampleValue;
 use promql::value::Sample;
 
 use super::definition::Texts;

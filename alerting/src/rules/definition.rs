@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use promql::time_text::format_duration_ms;
+use model::time_text::format_duration_ms;
 use serde::{Serialize, Serializer};
 
 /// Labels or annotations as written, by name.

@@ -1,6 +1,6 @@
 //! One evaluation of one rule: takes its state and its query's result, and returns the new state, samples and alerts.
 
-use promql::labels::Labels;
+use model::labels::Labels;
 use promql::value::Value;
 
 use super::definition::RuleKind;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use promql::labels::{METRIC_NAME, is_classic_label_name};
+use model::labels::{METRIC_NAME, is_classic_label_name};
 use promql::parser::{ParserOptions, parse};
 use yaml::{Node, Position, YamlError, load};
 

@@ -1,6 +1,6 @@
 //! Recording rules: write the result under a new name, and stale markers for series that have vanished.
 
-use promql::labels::{Label, Labels, LabelsBuilder, METRIC_NAME};
+use model::labels::{Label, Labels, LabelsBuilder, METRIC_NAME};
 use promql::value::Sample;
 
 use super::group::Rule;

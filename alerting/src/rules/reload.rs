@@ -1,6 +1,6 @@
 //! What happens to state when the rules change.
 
-use promql::labels::Labels;
+use model::labels::Labels;
 use promql::value::Sample;
 
 use super::group::Group;

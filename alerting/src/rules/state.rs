@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use promql::labels::Labels;
+use model::labels::Labels;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::definition::Texts;

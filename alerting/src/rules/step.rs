@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use promql::labels::Labels;
-use promql::sample::{STALE_MARKER, SampleValue};
+use model::labels::Labels;
+use model::sample::{STALE_MARKER, SampleValue};
 use promql::value::{Sample, Value};
 
 use super::definition::Texts;

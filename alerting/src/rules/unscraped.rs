@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use promql::quote::quote;
+use model::quote::quote;
 
 use super::group::Rule;
 use super::state::Alert;

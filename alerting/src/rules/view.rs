@@ -1,7 +1,7 @@
 //! Rules and alerts as `/api/v1/rules` and `/api/v1/alerts` show them.
 
-use promql::number::scientific;
-use promql::time_text::rfc3339;
+use model::number::scientific;
+use model::time_text::rfc3339;
 use serde_json::{Value, json};
 
 use super::definition::{RuleDefinition, RuleKind};

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
-use promql::regex::SearchRegex;
+use go_regex::SearchRegex;
 
 use super::value::TemplateSample;
 

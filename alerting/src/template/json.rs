@@ -1,6 +1,6 @@
 //! Values as JSON, in the form of Go's `encoding/json`.
 
-use promql::number::plain;
+use model::number::plain;
 
 use super::print::{Bounded, TooLong};
 use super::value::{TemplateAlert, TemplateLabels, Value};

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use promql::number::{general, general_with_precision};
-use promql::quote::{quote, quote_char};
+use model::number::{general, general_with_precision};
+use model::quote::{quote, quote_char};
 
 use super::value::{Pair, Value};
 

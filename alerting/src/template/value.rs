@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use promql::labels::Labels;
+use model::labels::Labels;
 
 use super::time::{Named, Time};
 use crate::zone::Zone;

@@ -1,6 +1,6 @@
 //! `has` of the scenarios: a part that must be in a value.
 
-use promql::regex::AnchoredRegex;
+use go_regex::AnchoredRegex;
 use serde_json::Value;
 
 /// Of an object the members given; of a list all elements, in any order; a text in slashes is a regular expression,

@@ -1,8 +1,8 @@
 //! The lifecycle of alerts and recorded series, evaluation by evaluation.
 
 use alerting::rules::{Alert, AlertState, GroupState, OutgoingAlert};
-use promql::labels::Labels;
-use promql::sample::STALE_MARKER;
+use model::labels::Labels;
+use model::sample::STALE_MARKER;
 
 use crate::world::{World, groups};
 

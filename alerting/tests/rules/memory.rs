@@ -3,8 +3,8 @@
 use std::cell::Cell;
 
 use alerting::rules::{ReadOptions, RuleState, Slot, Step, read_group};
-use promql::labels::Labels;
-use promql::sample::SampleValue;
+use model::labels::Labels;
+use model::sample::SampleValue;
 use promql::value::{Sample, Value};
 
 use crate::world::groups;

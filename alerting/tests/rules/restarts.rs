@@ -2,7 +2,7 @@
 
 use alerting::rules::testing::Evaluate;
 use alerting::rules::{AlertState, GroupState, OutgoingAlert, Slot};
-use promql::labels::Labels;
+use model::labels::Labels;
 use proptest::prelude::*;
 
 use crate::world::World;

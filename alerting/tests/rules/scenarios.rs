@@ -2,9 +2,9 @@
 //! groups' slots.
 
 use alerting::rules::OutgoingAlert;
-use promql::labels::Labels;
+use model::labels::Labels;
+use model::sample::STALE_MARKER;
 use promql::parser::{ParserOptions, parse_metric};
-use promql::sample::STALE_MARKER;
 use serde_json::Value;
 
 use crate::has::has;

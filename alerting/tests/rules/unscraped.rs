@@ -1,8 +1,8 @@
 //! `keep_firing_unscraped_for`: alerts do not resolve because their samples are missing.
 
 use alerting::rules::{AlertState, ReadOptions, read_file};
-use promql::labels::Labels;
-use promql::sample::STALE_MARKER;
+use model::labels::Labels;
+use model::sample::STALE_MARKER;
 
 use crate::world::World;
 

@@ -6,9 +6,9 @@ use alerting::rules::testing::{Evaluate, MemoryDatabase};
 use alerting::rules::{
     Group, GroupDefaults, GroupState, OutgoingAlert, ReadOptions, Slot, Texts, alert_json, read_file, rule_json, template_samples,
 };
-use promql::labels::Labels;
+use model::labels::Labels;
+use model::sample::SampleValue;
 use promql::parser::{ParserOptions, parse};
-use promql::sample::SampleValue;
 use promql::value::{Sample, Value as Answer};
 use serde_json::{Value, json};
 

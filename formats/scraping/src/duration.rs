@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use promql::literal::parse_duration_ms;
-use promql::time_text::format_duration_ms;
+use model::time_text::{format_duration_ms, parse_duration_ms};
 use yaml::setting::{Context, Setting, scalar};
 use yaml::{Node, YamlError};
 

@@ -1,6 +1,6 @@
 //! A set of labels, sorted by name.
 
-pub use promql::labels::{METRIC_NAME, is_classic_label_name};
+use model::labels::is_classic_label_name;
 
 /// Names and values, sorted by name, each name once.
 ///

@@ -497,7 +497,7 @@ mod tests {
     #[test]
     fn requests_that_are_joined_keep_their_samples_apart() {
         let histogram = Histogram {
-            reset_hint: histogram::ResetHint::Unknown,
+            reset_hint: model::histogram::CounterResetHint::Unknown,
             schema: 0,
             zero_threshold: 0.0,
             sum: 0.0,

@@ -2,13 +2,14 @@
 
 use std::fmt::Write;
 
+use model::labels::METRIC_NAME;
+use model::time_text::rfc3339;
+
 use super::SampleColumns;
 use crate::decode_error::{DecodeError, excerpt};
-use crate::label_forms::METRIC_NAME;
 use crate::number::value_text;
 use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX};
 use crate::staged::{KeyForm, RefusalCause, RefusedSeries};
-use crate::time_text::rfc3339;
 
 /// Labels of a series are shown until its text has this length.
 const DESCRIPTION_BYTES_MAX: usize = 400;

@@ -5,12 +5,12 @@
 
 use std::borrow::Cow;
 
+use model::labels::METRIC_NAME;
 use storage::histogram::ordinary;
 
 use crate::columns::{SampleColumns, arena_bytes_max};
 use crate::csv::time::TimeForm;
 use crate::decode_error::{DecodeError, excerpt};
-use crate::label_forms::METRIC_NAME;
 use crate::sample_text::parse_sample_text;
 
 /// Limit on the columns of a description.

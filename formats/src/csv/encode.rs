@@ -90,10 +90,11 @@ fn put_field(out: &mut Vec<u8>, text: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Labels;
+
     use super::*;
     use crate::columns::SampleColumns;
     use crate::csv::decode::{RowFormat, decode};
-    use promql::labels::Labels;
     use proptest::prelude::*;
     use storage::histogram::ordinary;
 

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use promql::labels::{BUCKET_LABEL, Label, Labels, METRIC_NAME};
-use promql::number::open_metrics;
-use promql::sample::is_stale;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint};
+use model::labels::{BUCKET_LABEL, Label, Labels, METRIC_NAME};
+use model::number::open_metrics;
+use model::sample::is_stale;
 use storage::Histogram;
-use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint};
+use storage::histogram::Counts;
 
 use crate::stored_series::StoredSeries;
 
@@ -96,7 +97,7 @@ impl Newest {
     pub fn kind(&self) -> Kind {
         match &self.value {
             NewestValue::Float(_) => Kind::Float,
-            NewestValue::Histogram(histogram) if histogram.reset_hint == ResetHint::Gauge => Kind::GaugeHistogram,
+            NewestValue::Histogram(histogram) if histogram.reset_hint == CounterResetHint::Gauge => Kind::GaugeHistogram,
             NewestValue::Histogram(_) => Kind::Histogram,
         }
     }
@@ -137,9 +138,10 @@ pub fn families(samples: &[Newest]) -> impl Iterator<Item = &[Newest]> {
 
 #[cfg(test)]
 mod tests {
+    use model::histogram::Span;
+    use model::sample::STALE_MARKER_BITS;
+
     use super::*;
-    use storage::chunk::STALE_MARKER_BITS;
-    use storage::histogram::Span;
 
     fn series(labels: &[(&str, &str)], values: &[f64]) -> StoredSeries {
         StoredSeries {
@@ -170,7 +172,7 @@ mod tests {
         assert_eq!(shown(&with_instance, &[]).as_deref(), Some("up instance=own 1 @0"));
     }
 
-    fn histogram(sum: f64, reset_hint: ResetHint, schema: i32) -> Histogram {
+    fn histogram(sum: f64, reset_hint: CounterResetHint, schema: i32) -> Histogram {
         let counts = Counts::Integer { count: 0, zero_count: 0, positive: vec![], negative: vec![] };
         let (positive_spans, negative_spans, custom_values) = (vec![], vec![], vec![]);
         Histogram { reset_hint, schema, zero_threshold: 0.0, sum, counts, positive_spans, negative_spans, custom_values }
@@ -179,13 +181,13 @@ mod tests {
     #[test]
     fn the_newest_of_floats_and_histograms_counts() {
         let mut both = series(&[("__name__", "h"), ("instance", "i")], &[1.0, 2.0]);
-        both.histograms = vec![(5, histogram(7.0, ResetHint::Unknown, 0))];
+        both.histograms = vec![(5, histogram(7.0, CounterResetHint::Unknown, 0))];
         assert_eq!(shown(&both, &[]).as_deref(), Some("h instance=i Histogram 7 @5"));
-        both.histograms = vec![(0, histogram(7.0, ResetHint::Unknown, 0))];
+        both.histograms = vec![(0, histogram(7.0, CounterResetHint::Unknown, 0))];
         assert_eq!(shown(&both, &[]).as_deref(), Some("h instance=i 2 @1"));
-        both.histograms = vec![(5, histogram(7.0, ResetHint::Gauge, 0))];
+        both.histograms = vec![(5, histogram(7.0, CounterResetHint::Gauge, 0))];
         assert_eq!(shown(&both, &[]).as_deref(), Some("h instance=i GaugeHistogram 7 @5"));
-        both.histograms = vec![(5, histogram(f64::from_bits(STALE_MARKER_BITS), ResetHint::Unknown, 0))];
+        both.histograms = vec![(5, histogram(f64::from_bits(STALE_MARKER_BITS), CounterResetHint::Unknown, 0))];
         assert_eq!(shown(&both, &[]), None);
     }
 
@@ -194,7 +196,8 @@ mod tests {
         let counts = Counts::Integer { count: 10, zero_count: 0, positive: vec![1, 2, 4], negative: vec![] };
         let positive_spans = vec![Span { offset: 0, length: 1 }, Span { offset: 1, length: 2 }];
         let custom_values = vec![0.5, 1.0, 2.0];
-        let custom = Histogram { counts, positive_spans, custom_values, ..histogram(7.5, ResetHint::Unknown, CUSTOM_BUCKETS_SCHEMA) };
+        let custom =
+            Histogram { counts, positive_spans, custom_values, ..histogram(7.5, CounterResetHint::Unknown, CUSTOM_BUCKETS_SCHEMA) };
         let mut series = series(&[("__name__", "h"), ("instance", "i")], &[]);
         series.histograms = vec![(5, custom)];
         let line = |newest: Newest| {
@@ -210,7 +213,7 @@ mod tests {
     fn a_family_has_one_name_and_one_kind() {
         let newest = |name: &str, value| Newest { name: name.into(), labels: vec![], timestamp_ms: 0, value };
         let float = |name| newest(name, NewestValue::Float(1.0));
-        let whole = |name| newest(name, NewestValue::Histogram(Box::new(histogram(1.0, ResetHint::Unknown, 0))));
+        let whole = |name| newest(name, NewestValue::Histogram(Box::new(histogram(1.0, CounterResetHint::Unknown, 0))));
         let mut samples = [float("b"), whole("a"), float("a"), whole("a"), float("a")];
         sort_by_family(&mut samples);
         let found: Vec<_> = families(&samples).map(|family| (&*family[0].name, family[0].kind(), family.len())).collect();

@@ -2,8 +2,9 @@
 
 use std::io::{self, Write};
 
+use model::histogram::Span;
 use scraping::exposition::Escaping;
-use storage::histogram::{Counts, Span};
+use storage::histogram::Counts;
 use storage::{Histogram, varint};
 
 use crate::federation::family::{Kind, Newest, NewestValue};
@@ -102,9 +103,10 @@ fn put_histogram(out: &mut Vec<u8>, histogram: &Histogram) {
 
 #[cfg(test)]
 mod tests {
+    use model::histogram::CounterResetHint;
+    use model::labels::Label;
+
     use super::*;
-    use promql::labels::Label;
-    use storage::histogram::ResetHint;
 
     #[test]
     fn a_family_is_the_bytes_of_its_message() {
@@ -130,7 +132,7 @@ mod tests {
         let counts = Counts::Integer { count: 6, zero_count: 1, positive: vec![2, 3], negative: vec![] };
         let positive_spans = vec![Span { offset: -1, length: 2 }];
         let (negative_spans, custom_values) = (vec![], vec![]);
-        let reset_hint = ResetHint::Unknown;
+        let reset_hint = CounterResetHint::Unknown;
         let integer =
             Histogram { reset_hint, schema: 3, zero_threshold: 0.5, sum: 2.0, counts, positive_spans, negative_spans, custom_values };
         let mut expected = vec![0x11];
@@ -147,7 +149,7 @@ mod tests {
 
         let counts = Counts::Float { count: 0.5, zero_count: 0.0, positive: vec![], negative: vec![0.5] };
         let negative_spans = vec![Span { offset: 0, length: 1 }];
-        let gauge = Histogram { reset_hint: ResetHint::Gauge, counts, negative_spans, positive_spans: vec![], ..integer };
+        let gauge = Histogram { reset_hint: CounterResetHint::Gauge, counts, negative_spans, positive_spans: vec![], ..integer };
         let family = family_of(gauge);
         assert_eq!(family[4..6], [0x18, 5], "a gauge histogram");
         let mut floats = vec![0x4a, 2, 0x10, 1, 0x21];
@@ -161,7 +163,7 @@ mod tests {
     fn a_histogram_without_buckets_is_known_as_a_native_one() {
         let counts = Counts::Integer { count: 0, zero_count: 0, positive: vec![], negative: vec![] };
         let (positive_spans, negative_spans, custom_values) = (vec![], vec![], vec![]);
-        let reset_hint = ResetHint::Unknown;
+        let reset_hint = CounterResetHint::Unknown;
         let empty =
             Histogram { reset_hint, schema: 0, zero_threshold: 0.0, sum: 0.0, counts, positive_spans, negative_spans, custom_values };
         assert!(family_of(empty).ends_with(&[0x62, 0]));

@@ -111,8 +111,9 @@ fn put_number(out: &mut Vec<u8>, value: f64) {
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Label;
+
     use super::*;
-    use promql::labels::Label;
 
     fn sample(name: &str, labels: &[(&str, &str)], value: f64) -> Newest {
         let labels = labels.iter().map(|(name, value)| Label::new(*name, *value)).collect();

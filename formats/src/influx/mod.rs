@@ -17,11 +17,12 @@ mod precision;
 
 use std::borrow::Cow;
 
+use model::labels::METRIC_NAME;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::columns::{RefusalCause, SampleColumns, arena_bytes_max};
 use crate::decode_error::{DecodeError, excerpt_up_to};
-use crate::label_forms::{self, LABELS_MAX, LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
+use crate::label_forms::{self, LABELS_MAX, LabelProblem, SERIES_BYTES_MAX};
 use milliseconds::{DELAY_MS_MAX, Move, PointTime};
 pub use precision::Precision;
 

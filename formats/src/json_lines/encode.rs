@@ -6,7 +6,7 @@
 
 use std::io::{self, Write};
 
-use promql::labels::Labels;
+use model::labels::Labels;
 use storage::histogram::NORMAL_NAN_BITS;
 use storage::histogram::chunk::HistogramSample;
 
@@ -94,13 +94,15 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 
 #[cfg(test)]
 mod tests {
+    use model::histogram::{CounterResetHint, Span};
+    use model::sample::STALE_MARKER_BITS;
+
     use super::*;
     use crate::columns::SampleColumns;
     use crate::json_lines::decode::decode;
     use proptest::prelude::*;
     use storage::Histogram;
-    use storage::chunk::STALE_MARKER_BITS;
-    use storage::histogram::{Counts, ResetHint, Span, marker_of, ordinary};
+    use storage::histogram::{Counts, marker_of, ordinary};
 
     fn lines(series: &StoredSeries, rows_max: usize) -> String {
         let mut out = Vec::new();
@@ -127,7 +129,7 @@ mod tests {
 
     fn histogram(count: u64) -> Histogram {
         Histogram {
-            reset_hint: ResetHint::Unknown,
+            reset_hint: CounterResetHint::Unknown,
             schema: 3,
             zero_threshold: 1e-9,
             sum: count as f64 / 3.0,

@@ -9,11 +9,12 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::rc::Rc;
 
+use model::labels::METRIC_NAME;
 use scraping::protobuf::{Cursor, LENGTH, tag};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::decode_error::DecodeError;
-use crate::label_forms::{LABELS_MAX, LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
+use crate::label_forms::{LABELS_MAX, LabelProblem, SERIES_BYTES_MAX};
 use crate::otlp::any_value::{key_and_text, utf8};
 use crate::otlp::fault::Fault;
 use crate::otlp::names::LabelNamer;

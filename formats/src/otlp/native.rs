@@ -3,8 +3,9 @@
 //! OpenTelemetry counts buckets densely, Prometheus in spans with gaps between them; and what is bucket 0 there, (1, base], is
 //! bucket 1 here.
 
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
 use storage::Histogram;
-use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
+use storage::histogram::Counts;
 
 use crate::otlp::points::{Buckets, ExplicitPoint, ExponentialPoint};
 
@@ -60,8 +61,8 @@ pub fn from_explicit(point: &ExplicitPoint, is_delta: bool) -> Result<Histogram,
     })
 }
 
-fn reset_hint(is_delta: bool) -> ResetHint {
-    if is_delta { ResetHint::Gauge } else { ResetHint::Unknown }
+fn reset_hint(is_delta: bool) -> CounterResetHint {
+    if is_delta { CounterResetHint::Gauge } else { CounterResetHint::Unknown }
 }
 
 /// Merges 2^`merged` neighbouring buckets into one.
@@ -135,7 +136,7 @@ mod tests {
         let point = |scale| ExponentialPoint { scale, ..ExponentialPoint::default() };
         assert_eq!(from_exponential(&point(20), false).unwrap().schema, 8);
         assert_eq!(from_exponential(&point(i32::MAX), false).unwrap().schema, 8);
-        assert_eq!(from_exponential(&point(-4), true).unwrap().reset_hint, ResetHint::Gauge);
+        assert_eq!(from_exponential(&point(-4), true).unwrap().reset_hint, CounterResetHint::Gauge);
         let error = from_exponential(&point(-5), false).unwrap_err();
         assert_eq!(error, "cannot convert exponential to native histogram. Scale must be >= -4, was -5");
     }

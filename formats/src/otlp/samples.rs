@@ -1,13 +1,13 @@
 //! The samples of one point: one series for a number or a native histogram, several for a classic histogram or a summary.
 
+use model::labels::METRIC_NAME;
+use model::sample::STALE_MARKER_BITS;
 use scraping::protobuf::Cursor;
 use storage::Histogram;
-use storage::chunk::STALE_MARKER_BITS;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::columns::SampleColumns;
 use crate::decode_error::DecodeError;
-use crate::label_forms::METRIC_NAME;
 use crate::otlp::exemplars::Exemplars;
 use crate::otlp::fault::Fault;
 use crate::otlp::labels::AttributeLabels;

@@ -38,7 +38,7 @@ pub fn shown(columns: &SampleColumns) -> Vec<String> {
         for at in columns.samples(series) {
             let value = columns.values[at];
             let value = match value.to_bits() {
-                storage::chunk::STALE_MARKER_BITS => "stale".to_string(),
+                model::sample::STALE_MARKER_BITS => "stale".to_string(),
                 bits if is_marker(bits) => "histogram".to_string(),
                 _ => value.to_string(),
             };

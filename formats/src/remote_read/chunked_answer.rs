@@ -3,7 +3,7 @@
 //! A frame is a varint with the message's size, its CRC-32 (Castagnoli) in four bytes, big endian, and the message. A long series continues
 //! in further frames, so that no frame is larger than the receiver may allow.
 
-use promql::labels::Labels;
+use model::labels::Labels;
 
 use crate::remote_read::chunk_samples::chunks_of;
 use crate::remote_read::message::{put_bytes, put_integer, put_labels, put_message, put_unsigned, with_external};

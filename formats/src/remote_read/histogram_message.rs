@@ -5,12 +5,13 @@
 //!              oneof { uint64 zero_count_int = 6; double zero_count_float = 7; }
 //!              repeated BucketSpan negative_spans = 8; repeated sint64 negative_deltas = 9; repeated double negative_counts = 10;
 //!              repeated BucketSpan positive_spans = 11; repeated sint64 positive_deltas = 12; repeated double positive_counts = 13;
-//!              ResetHint reset_hint = 14; int64 timestamp = 15; repeated double custom_values = 16; }
+//!              CounterResetHint reset_hint = 14; int64 timestamp = 15; repeated double custom_values = 16; }
 //! BucketSpan { sint32 offset = 1; uint32 length = 2; }
 //! ```
 
+use model::histogram::CounterResetHint;
 use storage::Histogram;
-use storage::histogram::{Counts, ResetHint};
+use storage::histogram::Counts;
 
 use crate::remote_read::message::{
     put_differences, put_double, put_float, put_floats, put_integer, put_signed, put_spans, put_unsigned, put_whole,
@@ -48,10 +49,10 @@ pub fn put_histogram(out: &mut Vec<u8>, timestamp_ms: i64, histogram: &Histogram
 }
 
 /// The sender's hint refers to the previous sample that it sent, which need not be the previous one here.
-fn reset_hint(hint: ResetHint) -> u64 {
+fn reset_hint(hint: CounterResetHint) -> u64 {
     match hint {
-        ResetHint::Unknown | ResetHint::NotReset => 0,
-        ResetHint::Reset => 1,
-        ResetHint::Gauge => 3,
+        CounterResetHint::Unknown | CounterResetHint::NotReset => 0,
+        CounterResetHint::Reset => 1,
+        CounterResetHint::Gauge => 3,
     }
 }

@@ -1,10 +1,11 @@
 //! Native histograms in both kinds of responses, read by the test harness.
 
-use promql::labels::Labels;
+use model::histogram::{CounterResetHint, Span};
+use model::labels::Labels;
+use model::sample::STALE_MARKER_BITS;
 use proptest::prelude::*;
 use storage::Histogram;
-use storage::chunk::STALE_MARKER_BITS;
-use storage::histogram::{Counts, ResetHint, Span};
+use storage::histogram::Counts;
 use tern_jepsen::histogram_chunk::{self, Histogram as Read};
 use tern_jepsen::remote_read::{decode_frames, decode_samples, series_of_frames};
 
@@ -44,7 +45,7 @@ fn kind() -> impl Strategy<Value = Kind> {
     ]
 }
 
-fn histogram(kind: &Kind, hint: ResetHint) -> Histogram {
+fn histogram(kind: &Kind, hint: CounterResetHint) -> Histogram {
     let layout = match kind {
         Kind::Integers { layout, .. } | Kind::Floats { layout, .. } => *layout,
         _ => 1,
@@ -88,7 +89,7 @@ fn histogram(kind: &Kind, hint: ResetHint) -> Histogram {
 
 /// Runs of samples of one kind, as metrics have them, with changes in between.
 fn series() -> impl Strategy<Value = StoredSeries> {
-    let hint = prop_oneof![6 => Just(ResetHint::Unknown), 1 => Just(ResetHint::Reset), 1 => Just(ResetHint::NotReset), 1 => Just(ResetHint::Gauge)];
+    let hint = prop_oneof![6 => Just(CounterResetHint::Unknown), 1 => Just(CounterResetHint::Reset), 1 => Just(CounterResetHint::NotReset), 1 => Just(CounterResetHint::Gauge)];
     let run = (kind(), hint, 1..200usize, prop_oneof![Just(15_000i64), 1..100_000i64]);
     prop::collection::vec(run, 1..5).prop_map(|runs| {
         let mut series = StoredSeries { labels: Labels::from_pairs([("__name__", "h")]), ..StoredSeries::default() };
@@ -184,7 +185,7 @@ proptest! {
 
 #[test]
 fn a_fall_begins_a_chunk_that_says_so() {
-    let counts = |counts: [u64; 3]| histogram(&Kind::Integers { layout: 1, counts: counts.to_vec() }, ResetHint::Unknown);
+    let counts = |counts: [u64; 3]| histogram(&Kind::Integers { layout: 1, counts: counts.to_vec() }, CounterResetHint::Unknown);
     let histograms = [[1, 1, 1], [2, 1, 2], [2, 1, 1], [9, 9, 9]].map(counts);
     let series = StoredSeries {
         labels: Labels::from_pairs([("__name__", "h")]),
@@ -207,7 +208,7 @@ fn a_fall_begins_a_chunk_that_says_so() {
 #[test]
 fn a_chunk_has_the_bytes_of_the_format() {
     let one = Histogram {
-        reset_hint: ResetHint::Gauge,
+        reset_hint: CounterResetHint::Gauge,
         schema: 1,
         zero_threshold: 1.0,
         sum: 1.0,

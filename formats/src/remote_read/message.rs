@@ -1,7 +1,7 @@
 //! Writing protobuf by hand, without a tree of messages: the parts that remote read's and federation's responses are made of.
 
-use promql::labels::Labels;
-use storage::histogram::Span;
+use model::histogram::Span;
+use model::labels::Labels;
 use storage::varint;
 
 const VARINT: u64 = 0;

@@ -7,8 +7,8 @@
 //! ```
 //! Hints are accepted and ignored.
 
-use promql::labels::Labels;
-use promql::matcher::{MatchOp, Matcher};
+use model::labels::Labels;
+use model::matcher::{MatchOp, Matcher};
 use scraping::protobuf::{Cursor, LENGTH, Malformed, VARINT, tag};
 
 use crate::decode_error::DecodeError;

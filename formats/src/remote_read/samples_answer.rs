@@ -5,7 +5,7 @@
 //! compressed response is in memory, and its size is limited.
 
 use bytes::Bytes;
-use promql::labels::Labels;
+use model::labels::Labels;
 use storage::varint;
 
 use crate::remote_read::histogram_message::put_histogram;

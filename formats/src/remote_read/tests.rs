@@ -1,6 +1,6 @@
 //! What is written here is read by the decoders of the test harness, which share nothing with it.
 
-use promql::labels::Labels;
+use model::labels::Labels;
 use proptest::prelude::*;
 use tern_jepsen::remote_read::{decode_frames, decode_samples, decode_xor, series_of_frames};
 

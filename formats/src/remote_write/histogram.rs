@@ -5,15 +5,16 @@
 //!              oneof { uint64 zero_count_int = 6; double zero_count_float = 7; }
 //!              repeated BucketSpan negative_spans = 8; repeated sint64 negative_deltas = 9; repeated double negative_counts = 10;
 //!              repeated BucketSpan positive_spans = 11; repeated sint64 positive_deltas = 12; repeated double positive_counts = 13;
-//!              ResetHint reset_hint = 14; int64 timestamp = 15; repeated double custom_values = 16; }
+//!              CounterResetHint reset_hint = 14; int64 timestamp = 15; repeated double custom_values = 16; }
 //! BucketSpan { sint32 offset = 1; uint32 length = 2; }
 //! ```
 //! Integer buckets are deltas: the first from zero, each other from the previous one. A histogram has float counts if its total count is a
 //! float.
 
+use model::histogram::{CounterResetHint, Span};
 use scraping::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 use storage::Histogram;
-use storage::histogram::{BUCKETS_MAX, Counts, ResetHint, Span, absolute_counts};
+use storage::histogram::{BUCKETS_MAX, Counts, absolute_counts};
 
 use crate::decode_error::DecodeError;
 
@@ -35,7 +36,7 @@ struct Fields {
     sum: f64,
     schema: i32,
     zero_threshold: f64,
-    reset_hint: ResetHint,
+    reset_hint: CounterResetHint,
     timestamp_ms: i64,
     custom_values: Vec<f64>,
 }
@@ -86,10 +87,10 @@ impl Fields {
             ZERO_COUNT_FLOAT => self.zero_count_float = float(message)?,
             RESET_HINT => {
                 self.reset_hint = match message.varint()? {
-                    1 => ResetHint::Reset,
-                    2 => ResetHint::NotReset,
-                    3 => ResetHint::Gauge,
-                    _ => ResetHint::Unknown,
+                    1 => CounterResetHint::Reset,
+                    2 => CounterResetHint::NotReset,
+                    3 => CounterResetHint::Gauge,
+                    _ => CounterResetHint::Unknown,
                 }
             }
             TIMESTAMP => self.timestamp_ms = message.varint()? as i64,
@@ -181,9 +182,10 @@ fn signed(message: &mut Cursor) -> Result<i64, DecodeError> {
 pub(crate) mod messages {
     //! The meaning of a message that prost has decoded, and some valid messages.
 
+    use model::histogram::{CounterResetHint, Span};
     use proptest::prelude::*;
     use storage::Histogram;
-    use storage::histogram::{Counts, ResetHint, Span};
+    use storage::histogram::Counts;
     use tern_jepsen::remote_write_messages::{BucketSpan, Count, Histogram as Message};
 
     /// The histogram and its time, unless it breaks a rule.
@@ -204,7 +206,7 @@ pub(crate) mod messages {
             },
         };
         let histogram = Histogram {
-            reset_hint: [ResetHint::Unknown, ResetHint::Reset, ResetHint::NotReset, ResetHint::Gauge]
+            reset_hint: [CounterResetHint::Unknown, CounterResetHint::Reset, CounterResetHint::NotReset, CounterResetHint::Gauge]
                 .get(usize::try_from(message.reset_hint).unwrap_or(usize::MAX))
                 .copied()
                 .unwrap_or_default(),

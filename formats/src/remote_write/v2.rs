@@ -18,13 +18,14 @@
 
 use std::collections::HashSet;
 
+use model::labels::METRIC_NAME;
 use scraping::protobuf::{Cursor, LENGTH, VARINT, tag};
 use storage::exemplar::{HELP_BYTES_MAX, LABEL_CHARS_MAX};
 use storage::{Exemplar, Metadata, MetricType};
 
 use crate::columns::{RefusalCause, SIDE_ENTRIES_MAX, SampleColumns, arena_bytes_max};
 use crate::decode_error::{DecodeError, excerpt};
-use crate::label_forms::{LabelProblem, METRIC_NAME, SERIES_BYTES_MAX};
+use crate::label_forms::{LabelProblem, SERIES_BYTES_MAX};
 use crate::remote_write::histogram;
 use crate::remote_write::v1::{EXEMPLAR_TIMESTAMP, EXEMPLAR_VALUE, METRIC_TYPE, parse_sample};
 use crate::request_limits::check_decoded_bytes;

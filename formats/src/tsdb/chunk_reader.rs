@@ -1,8 +1,9 @@
 //! Decodes Prometheus' chunks to samples: the inverse of [`super::xor_chunk`] and [`super::histogram_chunk`], which describe the formats.
 
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
+use model::sample::STALE_MARKER_BITS;
 use storage::Histogram;
-use storage::chunk::STALE_MARKER_BITS;
-use storage::histogram::{BUCKETS_MAX, CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
+use storage::histogram::{BUCKETS_MAX, Counts};
 
 use crate::stored_series::StoredSeries;
 use crate::tsdb::BrokenBlock;
@@ -107,9 +108,9 @@ fn histograms(are_floats: bool, count: usize, chunk: &[u8], series: &mut StoredS
         let mut histogram =
             if row.floats[SUM].to_bits() == STALE_MARKER_BITS { Histogram::stale() } else { row.histogram(are_floats, &layout) };
         histogram.reset_hint = match flags & FLAG_GAUGE {
-            FLAG_GAUGE => ResetHint::Gauge,
-            FLAG_RESET if position == 0 => ResetHint::Reset,
-            _ => ResetHint::Unknown,
+            FLAG_GAUGE => CounterResetHint::Gauge,
+            FLAG_RESET if position == 0 => CounterResetHint::Reset,
+            _ => CounterResetHint::Unknown,
         };
         series.histograms.push((row.time, histogram));
     }

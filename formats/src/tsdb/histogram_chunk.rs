@@ -10,9 +10,10 @@
 //! ```
 //! All samples of a chunk have one layout. Readers assume that no counter reset lies inside a chunk.
 
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
 use storage::Histogram;
+use storage::histogram::Counts;
 use storage::histogram::chunk::HistogramSample;
-use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
 
 use crate::tsdb::bit_writer::BitWriter;
 use crate::tsdb::xor_chunk::{SAMPLES_MAX, Xor};
@@ -57,8 +58,8 @@ pub fn encode(before: Option<&Histogram>, samples: &[HistogramSample], out: &mut
 
 fn flags(before: Option<&Histogram>, first: &Histogram) -> u8 {
     match first.reset_hint {
-        ResetHint::Gauge => FLAG_GAUGE,
-        ResetHint::Reset => FLAG_RESET,
+        CounterResetHint::Gauge => FLAG_GAUGE,
+        CounterResetHint::Reset => FLAG_RESET,
         _ if before.is_some_and(|before| has_same_layout(before, first) && falls(before, first)) => FLAG_RESET,
         // After a layout change the hint is "unknown", and the reader compares.
         _ => 0,
@@ -66,13 +67,13 @@ fn flags(before: Option<&Histogram>, first: &Histogram) -> u8 {
 }
 
 fn continues(before: &Histogram, next: &Histogram) -> bool {
-    let is_gauge = |histogram: &Histogram| histogram.reset_hint == ResetHint::Gauge;
+    let is_gauge = |histogram: &Histogram| histogram.reset_hint == CounterResetHint::Gauge;
     // A stale histogram has no buckets at all.
     !before.is_stale()
         && !next.is_stale()
         && has_same_layout(before, next)
         && is_gauge(before) == is_gauge(next)
-        && (is_gauge(next) || next.reset_hint != ResetHint::Reset && !falls(before, next))
+        && (is_gauge(next) || next.reset_hint != CounterResetHint::Reset && !falls(before, next))
 }
 
 fn has_same_layout(one: &Histogram, other: &Histogram) -> bool {

@@ -160,7 +160,7 @@ fn unpack(encoding: Encoding, packed: &[u8]) -> Result<Option<Vec<u8>>, DecodeEr
 
 pub fn remote_read_request(bytes: &[u8]) {
     let Ok(request) = remote_read::request::decode(bytes) else { return };
-    let external = promql::labels::Labels::from_pairs([("region", "eu")]);
+    let external = model::labels::Labels::from_pairs([("region", "eu")]);
     for query in &request.queries {
         let _ = query.inner_matchers(&external);
     }

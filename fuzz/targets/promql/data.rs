@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use promql::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span};
-use promql::labels::Labels;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span};
+use model::labels::Labels;
+use model::sample::{STALE_MARKER, SampleValue};
 use promql::memory_source::MemorySource;
-use promql::sample::{STALE_MARKER, SampleValue};
 
 pub const START_MS: i64 = 0;
 pub const END_MS: i64 = 600_000;

@@ -2,8 +2,8 @@
 //! pattern matches; a pattern in a group means the same.
 #![no_main]
 
+use go_regex::AnchoredRegex;
 use libfuzzer_sys::fuzz_target;
-use promql::regex::AnchoredRegex;
 
 fuzz_target!(|text: &str| {
     let mut lines = text.splitn(3, '\n');

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use model::histogram::FloatHistogram;
+
 use super::column::{Column, SAMPLE_BYTES};
 use super::error::QueryError;
 use super::options::{EngineOptions, QueryOptions};
-use crate::histogram::FloatHistogram;
 
 /// In which part of the engine a limit is hit.
 const EVALUATION: &str = QueryError::EVALUATION;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::histogram::FloatHistogram;
-use crate::labels::{Label, Labels, METRIC_NAME, TYPE_LABEL, UNIT_LABEL};
-use crate::sample::{STALE_MARKER, SampleValue, is_stale};
+use model::histogram::FloatHistogram;
+use model::labels::{Label, Labels, METRIC_NAME, TYPE_LABEL, UNIT_LABEL};
+use model::sample::{STALE_MARKER, SampleValue, is_stale};
 
 /// The size of a timestamp and a value. A histogram counts as its size in this unit.
 pub const SAMPLE_BYTES: usize = 16;

@@ -2,12 +2,13 @@
 //!
 //! A frame is its version, its kind, and entries up to its end. See `wire` for how entries look.
 
+use model::labels::Labels;
+
 use super::aggregate::groups::Accumulator;
 use super::column::Column;
 use super::error::QueryError;
 use super::notes::Notes;
 use super::wire::{Malformed, Reader, Wire, Writer};
-use crate::labels::Labels;
 use crate::operator::AggregateOp;
 use crate::source::SourceError;
 
@@ -134,8 +135,9 @@ fn frame(kind: u8) -> Writer {
 
 #[cfg(test)]
 mod tests {
+    use model::sample::SampleValue;
+
     use super::*;
-    use crate::sample::SampleValue;
 
     #[test]
     fn columns_and_the_end_come_back() {

@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
-use crate::histogram::{CounterResetHint, FloatHistogram};
-use crate::sample::is_stale;
+use model::histogram::{CounterResetHint, FloatHistogram};
+use model::sample::is_stale;
+
 use crate::source::SeriesBuffer;
 
 /// Replaces the histograms of a series by ones without buckets.

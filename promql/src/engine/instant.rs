@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use model::histogram::CounterResetHint;
+use model::rollup::Thinned;
+use model::sample::{SampleValue, is_stale};
+
 use super::column::Column;
 use super::functions::downsampled::holding;
 use super::functions::window::{Bounds, SplitSeries, Subject, first_after};
@@ -9,9 +13,7 @@ use super::functions::{Monotonicity, interpolate, interpolate_histograms, monoto
 use super::grid::Grid;
 use super::notes::Notes;
 use super::plan::Selector;
-use crate::histogram::CounterResetHint;
-use crate::sample::{SampleValue, is_stale};
-use crate::source::{SeriesBuffer, Thinned};
+use crate::source::SeriesBuffer;
 
 /// For each step the position of the selected sample: the last one at or before the selector's time, not older than the lookback and not a
 /// staleness marker.
@@ -20,7 +22,7 @@ pub fn for_each_holding(
     buffer: &SeriesBuffer,
     grid: &Grid,
     lookback_ms: i64,
-    mut found: impl FnMut(usize, usize, Option<&Arc<crate::histogram::FloatHistogram>>),
+    mut found: impl FnMut(usize, usize, Option<&Arc<model::histogram::FloatHistogram>>),
 ) {
     let times = &buffer.timestamps;
     let mut after = 0;

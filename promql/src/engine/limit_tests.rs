@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use model::labels::Labels;
+
 use super::aggregate::groups::{AggregationSite, Groups};
 use super::binary::matching::{NameRemoval, match_vectors};
 use super::binary::sets;
@@ -19,7 +21,6 @@ use super::options::{EngineOptions, QueryOptions};
 use super::plan::{self, EvaluationTimes, Node, VectorVector};
 use crate::ast::{Grouping, GroupingMode, VectorMatching};
 use crate::function_signatures::Function;
-use crate::labels::Labels;
 use crate::memory_source::MemorySource;
 use crate::operator::{AggregateOp, BinaryOp};
 use crate::parser::{ParserOptions, parse};

@@ -1,10 +1,10 @@
 //! Series that end up with the same labels.
 
 use hashbrown::HashMap;
+use model::labels::Labels;
 
 use super::column::Column;
 use super::error::QueryError;
-use crate::labels::Labels;
 
 /// Joins series of the same labels into the first of them. Fails when two have a value at the same step.
 pub fn merge(columns: Vec<Column>) -> Result<Vec<Column>, QueryError> {

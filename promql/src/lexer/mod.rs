@@ -8,9 +8,10 @@ mod number;
 mod series;
 mod text;
 
+use model::quote::quote_char;
+
 use crate::operator::BinaryOp;
 use crate::position::PositionRange;
-use crate::quote::quote_char;
 use crate::token::{Keyword, Token, TokenKind};
 
 /// What the text is written in.

@@ -1,7 +1,8 @@
 //! Lexes numbers and durations. The parser validates them.
 
+use model::quote::quote;
+
 use super::{Language, LexError, Lexer, is_alphanumeric};
-use crate::quote::quote;
 use crate::token::{Token, TokenKind};
 
 impl<'a> Lexer<'a> {

@@ -1,8 +1,9 @@
 //! The values of a series description: numbers, gaps, repetitions and histograms.
 
+use model::quote::{quote, quote_char};
+
 use super::{LexError, Lexer, LexerState, is_alpha, is_space};
 use crate::operator::BinaryOp;
-use crate::quote::{quote, quote_char};
 use crate::token::{CounterResetHintWord, HistogramKey, Token, TokenKind};
 
 impl<'a> Lexer<'a> {

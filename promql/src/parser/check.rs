@@ -1,12 +1,13 @@
 //! The type checker.
 
+use model::labels::METRIC_NAME;
+use model::quote::quote;
+
 use super::error::ParseError;
 use crate::ast::{AggregateExpr, BinaryExpr, Call, Cardinality, Expr, MatchingMode, UnaryExpr, VectorSelector};
 use crate::function_signatures::Function;
-use crate::labels::METRIC_NAME;
 use crate::operator::AggregateOp;
 use crate::position::PositionRange;
-use crate::quote::quote;
 use crate::value_type::ValueType;
 
 /// All type errors in `expr`, in the order in which Prometheus finds them.

@@ -3,6 +3,8 @@
 //! What is marked `inline(never)` here and in the neighbouring files keeps the frames of the functions that recurse
 //! small: 250 levels need 0.6 MiB of stack instead of 1.
 
+use model::quote::quote;
+
 use super::cursor::{Failure, Parsed, Parser};
 use super::error::ParseError;
 use super::literals::{begins_expression, sign};
@@ -12,7 +14,6 @@ use crate::ast::{AggregateExpr, BinaryExpr, Call, Expr, Grouping, GroupingMode, 
 use crate::function_signatures::{Function, Maturity};
 use crate::operator::{AggregateOp, BinaryOp, UnaryOp};
 use crate::position::PositionRange;
-use crate::quote::quote;
 use crate::token::{Keyword, Token, TokenKind};
 
 /// The arguments between parentheses, and where they end.

@@ -1,11 +1,13 @@
 //! Numbers, strings and signs.
 
+use model::quote::quote_bytes;
+use model::time_text::parse_duration_seconds;
+
 use super::cursor::{Failure, Parsed, Parser};
 use super::error::ParseError;
 use crate::ast::{Notation, NumberLiteral, StringLiteral};
-use crate::literal::{parse_duration_seconds, parse_number, unquote, unquote_bytes};
+use crate::literal::{parse_number, unquote, unquote_bytes};
 use crate::operator::{BinaryOp, UnaryOp};
-use crate::quote::quote_bytes;
 use crate::token::{Token, TokenKind};
 
 impl<'a> Parser<'a> {

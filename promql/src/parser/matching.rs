@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use model::quote::quote;
+
 use super::cursor::{Failure, Parsed, Parser};
 use super::error::ParseError;
 use super::literals::{begins_expression, sign};
 use crate::ast::{Cardinality, MatchingMode, VectorMatching};
 use crate::operator::UnaryOp;
-use crate::quote::quote;
 use crate::token::{Keyword, TokenKind};
 
 /// `bool`, `on`, `group_left`, `fill` and the other modifiers.

@@ -18,13 +18,13 @@ mod series;
 mod check;
 
 pub use error::{ParseError, ParseErrors};
+use model::labels::Labels;
+use model::matcher::Matcher;
 pub use options::ParserOptions;
 pub use series::{SequenceValue, SeriesDescription};
 
 use crate::ast::Expr;
-use crate::labels::Labels;
 use crate::lexer::Language;
-use crate::matcher::Matcher;
 use crate::position::PositionRange;
 use crate::token::TokenKind;
 use cursor::{Failure, Parsed, Parser};

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use model::labels::METRIC_NAME;
+use model::matcher::{MatchOp, Matcher};
+
 use super::cursor::{Failure, Parsed, Parser};
 use super::error::ParseError;
 use super::tree::Tree;
 use crate::ast::{Expr, Extension, TimeSpan, VectorSelector};
-use crate::labels::METRIC_NAME;
-use crate::matcher::{MatchOp, Matcher};
 use crate::operator::BinaryOp;
 use crate::position::PositionRange;
 use crate::token::{Token, TokenKind};

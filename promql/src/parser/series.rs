@@ -5,15 +5,16 @@
 
 use std::sync::Arc;
 
+use model::histogram::{CounterResetHint, FloatHistogram, Span};
+use model::labels::{Label, Labels, METRIC_NAME};
+use model::quote::quote;
+use model::sample::STALE_MARKER;
+
 use super::cursor::{Failure, Parsed, Parser};
 use super::error::ParseError;
 use super::literals::sign;
-use crate::histogram::{CounterResetHint, FloatHistogram, Span};
-use crate::labels::{Label, Labels, METRIC_NAME};
 use crate::operator::{BinaryOp, UnaryOp};
 use crate::position::PositionRange;
-use crate::quote::quote;
-use crate::sample::STALE_MARKER;
 use crate::token::{CounterResetHintWord, HistogramKey, Token, TokenKind};
 
 /// Limit on the values that one description expands to.

@@ -1,13 +1,13 @@
 //! Trees as JSON, in the form of Prometheus's `/api/v1/parse_query`, for editors and query builders.
 
+use model::matcher::Matcher;
+use model::number::plain;
 use serde_json::{Value, json};
 
 use crate::ast::{
     AggregateExpr, AtModifier, BinaryExpr, Call, DurationExpr, DurationKind, Expr, Extension, GroupingMode, MatchingMode, Notation,
     SubqueryExpr, TimeSpan, VectorMatching, VectorSelector,
 };
-use crate::matcher::Matcher;
-use crate::number::plain;
 
 /// The JSON of `expr`.
 pub fn ast_json(expr: &Expr) -> Value {

@@ -6,15 +6,16 @@ pub mod pretty;
 use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
 
+use model::labels::{METRIC_NAME, write_label_name};
+use model::matcher::MatchOp;
+use model::number::{general, plain};
+use model::quote::quote;
+use model::time_text::format_duration_ms;
+
 use crate::ast::{
     AggregateExpr, AtModifier, BinaryExpr, Call, Cardinality, DurationExpr, DurationKind, Expr, Extension, Grouping, GroupingMode,
     MatchingMode, MatrixSelector, Notation, NumberLiteral, StringLiteral, SubqueryExpr, TimeSpan, VectorMatching, VectorSelector,
 };
-use crate::labels::{METRIC_NAME, write_label_name};
-use crate::matcher::MatchOp;
-use crate::number::{general, plain};
-use crate::quote::quote;
-use crate::time_text::format_duration_ms;
 
 impl Display for Expr {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
@@ -167,7 +168,7 @@ impl VectorSelector {
     /// Name and braces. The matchers are sorted, and the one that only repeats the name is left out.
     fn fmt_series(&self, out: &mut Formatter<'_>) -> fmt::Result {
         out.write_str(&self.name)?;
-        let repeats_name = |matcher: &&crate::matcher::Matcher| {
+        let repeats_name = |matcher: &&model::matcher::Matcher| {
             *matcher.name == *METRIC_NAME && matcher.op == MatchOp::Equal && matcher.value == self.name && !matcher.value.is_empty()
         };
         let mut matchers: Vec<String> = self.matchers.iter().filter(|matcher| !repeats_name(matcher)).map(ToString::to_string).collect();

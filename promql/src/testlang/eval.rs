@@ -1,12 +1,13 @@
 //! `eval instant …`, `eval range …` and the expectations below them.
 
+use model::time_text::parse_duration_ms;
 use regex::Regex;
 
 use super::error::ScriptError;
 use super::expectation::{ExpectedAnnotations, ExpectedSeries, ExpectedValue, TextMatch};
 use super::load::parse_series;
 use super::{Lines, split_word};
-use crate::literal::{parse_duration_ms, parse_number, unquote};
+use crate::literal::{parse_number, unquote};
 
 /// An evaluation and everything expected of it.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! What an evaluation is expected to give.
 
+use model::labels::Labels;
 use regex::Regex;
 
-use crate::labels::Labels;
 use crate::parser::SequenceValue;
 
 /// The expected value.

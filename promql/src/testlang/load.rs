@@ -1,11 +1,12 @@
 //! `load 5m` and the series below it.
 
+use model::labels::Labels;
+use model::sample::SampleValue;
+use model::time_text::parse_duration_ms;
+
 use super::error::ScriptError;
 use super::{Lines, parser_options, split_word};
-use crate::labels::Labels;
-use crate::literal::parse_duration_ms;
 use crate::parser::{SequenceValue, SeriesDescription, parse_series_description};
-use crate::sample::SampleValue;
 
 /// Limit on the values that one line of start timestamps expands to.
 const START_VALUES_MAX: usize = 1 << 20;

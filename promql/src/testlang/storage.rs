@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span};
-use crate::labels::{BUCKET_LABEL, Labels, METRIC_NAME};
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span};
+use model::labels::{BUCKET_LABEL, Labels, METRIC_NAME};
+use model::sample::{SampleValue, is_stale};
+
 use crate::memory_source::MemorySource;
-use crate::sample::{SampleValue, is_stale};
 use crate::testlang::load::{ClassicHistograms, Load, LoadedSeries};
 
 /// The database starts a new chunk at every multiple of this.

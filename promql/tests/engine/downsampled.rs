@@ -1,9 +1,9 @@
 //! Query results over downsampled data, compared with those over the raw samples.
 
+use model::labels::Labels;
+use model::rollup::RollupBucket;
 use promql::engine::{Engine, QueryOptions};
-use promql::labels::Labels;
 use promql::memory_source::MemorySource;
-use promql::source::SampleBucket;
 use promql::value::Value;
 use promql::{ParserOptions, parse};
 
@@ -22,10 +22,10 @@ fn series() -> [(Labels, Vec<(i64, f64)>); 2] {
     ]
 }
 
-fn bucket(samples: &[(i64, f64)]) -> SampleBucket {
+fn bucket(samples: &[(i64, f64)]) -> RollupBucket {
     let values = || samples.iter().map(|sample| sample.1);
     let pairs = || samples.windows(2).map(|pair| (pair[0].1, pair[1].1));
-    SampleBucket {
+    RollupBucket {
         first_ms: samples[0].0,
         last_ms: samples[samples.len() - 1].0,
         count: samples.len() as u64,

@@ -1,7 +1,7 @@
 //! The memory of a query is bounded wherever it goes: into series, groups, lists of values, pairs, results.
 
+use model::labels::Labels;
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions};
-use promql::labels::Labels;
 use promql::memory_source::MemorySource;
 use promql::{ParserOptions, parse};
 

@@ -1,8 +1,8 @@
 //! The slow way: one instant query for every step, and functions of ranges straight from their definitions.
 
+use model::sample::is_stale;
 use promql::engine::{Engine, EngineOptions, QueryOptions};
 use promql::memory_source::MemorySource;
-use promql::sample::is_stale;
 use promql::value::{Series, Value};
 use promql::{ParserOptions, parse};
 
@@ -39,7 +39,7 @@ pub fn range(engine: &Engine, source: &MemorySource, query: &str, (start_ms, end
 /// The same from instant queries.
 pub fn step_by_step(engine: &Engine, source: &MemorySource, query: &str, (start_ms, end_ms, step_ms): (i64, i64, i64)) -> Answer {
     let expr = parse(query, ParserOptions::experimental()).map_err(|error| error.to_string())?;
-    let mut series = std::collections::BTreeMap::<promql::labels::Labels, Vec<(i64, u64)>>::new();
+    let mut series = std::collections::BTreeMap::<model::labels::Labels, Vec<(i64, u64)>>::new();
     let mut time_ms = start_ms;
     while time_ms <= end_ms {
         let output = engine.instant(source, &expr, time_ms, &QueryOptions::default()).map_err(|error| error.to_string())?;

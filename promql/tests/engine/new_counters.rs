@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use model::histogram::{FloatHistogram, Span};
+use model::labels::Labels;
+use model::sample::SampleValue;
 use promql::engine::{Engine, QueryOptions};
-use promql::histogram::{FloatHistogram, Span};
-use promql::labels::Labels;
 use promql::memory_source::MemorySource;
-use promql::sample::SampleValue;
 use promql::value::Value;
 use promql::{ParserOptions, parse};
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span};
+use model::labels::Labels;
+use model::sample::{STALE_MARKER, SampleValue};
 use promql::engine::{Engine, EngineOptions, QueryOptions, QueryOutput, StatsDetail};
-use promql::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span};
-use promql::labels::Labels;
 use promql::memory_source::MemorySource;
-use promql::sample::{STALE_MARKER, SampleValue};
 use promql::subplan::QueryText;
 use promql::value::Value;
 use promql::{ParserOptions, parse};

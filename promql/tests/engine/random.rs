@@ -1,8 +1,8 @@
 //! Random data and random queries.
 
-use promql::labels::Labels;
+use model::labels::Labels;
+use model::sample::STALE_MARKER;
 use promql::memory_source::MemorySource;
-use promql::sample::STALE_MARKER;
 use proptest::prelude::*;
 
 /// Samples of one series: distances in time and values.

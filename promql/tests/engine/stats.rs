@@ -1,7 +1,7 @@
 //! What a query's statistics count, as Prometheus counts it.
 
+use model::labels::Labels;
 use promql::engine::{Engine, QueryOptions, QueryStats, StatsDetail};
-use promql::labels::Labels;
 use promql::memory_source::MemorySource;
 use promql::{ParserOptions, parse};
 

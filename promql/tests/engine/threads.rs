@@ -4,8 +4,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
+use model::labels::Labels;
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput, StatsDetail};
-use promql::labels::Labels;
 use promql::memory_source::MemorySource;
 use promql::source::{SelectRequest, SeriesBuffer, SeriesCursor, Source, SourceError};
 use promql::{ParserOptions, parse};

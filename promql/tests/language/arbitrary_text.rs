@@ -1,7 +1,7 @@
 //! Any text parses or is rejected with a position in it; it never causes a panic or a stack overflow.
 
+use model::labels::Labels;
 use promql::engine::{Engine, EngineOptions, QueryOptions};
-use promql::labels::Labels;
 use promql::memory_source::MemorySource;
 use promql::parser::{parse_metric_selector, parse_series_description};
 use promql::testlang::parse_script;

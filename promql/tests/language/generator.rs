@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use model::matcher::{MatchOp, Matcher};
 use promql::ast::{
     AggregateExpr, AtModifier, BinaryExpr, Call, Cardinality, DurationExpr, DurationKind, Expr, Extension, FillValues, Grouping,
     GroupingMode, MatchingMode, MatrixSelector, Notation, NumberLiteral, ParenExpr, StringLiteral, SubqueryExpr, TimeSpan, UnaryExpr,
     VectorMatching, VectorSelector,
 };
 use promql::function_signatures::Function;
-use promql::matcher::{MatchOp, Matcher};
 use promql::operator::{AggregateOp, BinaryOp, UnaryOp};
 use promql::position::PositionRange;
 use promql::value_type::ValueType;

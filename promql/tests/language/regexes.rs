@@ -1,7 +1,7 @@
 //! Regular expressions compared with another engine where both read a pattern alike, and arbitrary patterns.
 
-use promql::matcher::{MatchOp, Matcher};
-use promql::regex::AnchoredRegex;
+use go_regex::AnchoredRegex;
+use model::matcher::{MatchOp, Matcher};
 use proptest::prelude::*;
 use regex::Regex;
 

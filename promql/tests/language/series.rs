@@ -1,9 +1,9 @@
 //! Series descriptions, selectors and metrics: the smaller languages.
 
+use model::histogram::{CounterResetHint, FloatHistogram};
+use model::sample::STALE_MARKER_BITS;
 use promql::ParserOptions;
-use promql::histogram::{CounterResetHint, FloatHistogram};
 use promql::parser::{SequenceValue, parse_metric, parse_metric_selector, parse_series_description};
-use promql::sample::STALE_MARKER_BITS;
 
 /// The labels and the values of a description, in words.
 fn described(text: &str) -> String {

@@ -7,14 +7,14 @@ mod allocator;
 
 use std::sync::Arc;
 
+use go_regex::AnchoredRegex;
+use model::histogram::{FloatHistogram, Span};
+use model::labels::Labels;
+use model::sample::SampleValue;
 use promql::engine::{Engine, EngineOptions, QueryOptions};
 use promql::function_signatures::Function;
-use promql::histogram::{FloatHistogram, Span};
-use promql::labels::Labels;
 use promql::memory_source::MemorySource;
 use promql::operator::{AggregateOp, BinaryOp};
-use promql::regex::AnchoredRegex;
-use promql::sample::SampleValue;
 use promql::value::Value;
 use promql::value_type::ValueType;
 use promql::{ParserOptions, parse};

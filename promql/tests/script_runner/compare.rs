@@ -1,8 +1,8 @@
 //! Comparing a result with what a script expects.
 
-use promql::histogram::FloatHistogram;
+use model::histogram::FloatHistogram;
+use model::sample::{SampleValue, is_stale};
 use promql::parser::SequenceValue;
-use promql::sample::{SampleValue, is_stale};
 use promql::testlang::{Eval, ExpectedSeries, ExpectedValue};
 use promql::value::{Sample, Series, Value};
 

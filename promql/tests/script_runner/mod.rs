@@ -11,10 +11,10 @@ use std::fmt;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use model::sample::SampleValue;
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput};
 use promql::memory_source::MemorySource;
 use promql::parser::{ParserOptions, parse};
-use promql::sample::SampleValue;
 use promql::testlang::{CommandKind, Eval, EvalTime, ExpectedValue, ScriptError, TextMatch, load, parse_script};
 use promql::value::{Sample, Series, Value};
 

@@ -273,10 +273,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use model::matcher::Matcher;
     use openraft::RaftSnapshotBuilder;
     use openraft::entry::RaftEntry;
     use storage::batch::{self, BatchBuilder, ConflictPolicy, Deletion};
-    use storage::{Engine, EngineOptions, HashKey, LogDb, LogOptions, SeriesMatchOp, SeriesMatcher, labels};
+    use storage::{Engine, EngineOptions, HashKey, LogDb, LogOptions, labels};
     use tempfile::TempDir;
 
     use super::*;
@@ -312,7 +313,7 @@ mod tests {
 
         fn value(&self) -> Option<f64> {
             let shard = self.engine.shard(0).unwrap();
-            let all = SeriesMatcher::new("__name__", SeriesMatchOp::Eq, "x").unwrap();
+            let all = Matcher::equal("__name__", "x");
             let series = shard.select(&[all], TIME, TIME).unwrap();
             let (mut times, mut values) = (Vec::new(), Vec::new());
             let mut reader = shard.reader();
@@ -337,7 +338,7 @@ mod tests {
 
     fn delete() -> Bytes {
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
-        let matchers = vec![SeriesMatcher::new("__name__", SeriesMatchOp::Eq, "x").unwrap()];
+        let matchers = vec![Matcher::equal("__name__", "x")];
         builder.push_deletion(&Deletion { matchers, start_ms: TIME, end_ms: TIME });
         Bytes::from(builder.encode())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use formats::time_text::rfc3339;
+use model::time_text::rfc3339;
 use serde_json::json;
 
 use crate::clock;

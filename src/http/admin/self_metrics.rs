@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use promql::regex::AnchoredRegex;
+use go_regex::AnchoredRegex;
 use proto::raft as wire;
 use storage::{EngineStats, ShardStats};
 

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use formats::time_text::{EARLIEST_MS, LATEST_MS, rfc3339};
+use formats::time_text::{EARLIEST_MS, LATEST_MS};
+use model::time_text::rfc3339;
 use serde_json::json;
 use storage::Deletion;
 
@@ -21,7 +22,6 @@ use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::http::request;
 use crate::http::transport::client::PeerAddress;
-use crate::query::shards::convert::matchers_to_disk;
 use crate::system::blocking::spawn_blocking;
 
 /// The subdirectory of the data directory that holds snapshots.
@@ -47,8 +47,7 @@ pub async fn delete_series(
         if selector.is_empty() {
             return Err(Failure::parameter("match[]", "a selector needs at least one matcher; {__name__=~\".*\"} selects everything"));
         }
-        let matchers = matchers_to_disk(&selector).map_err(|error| Failure::parameter("match[]", error))?;
-        deletions.push(Deletion { matchers, start_ms, end_ms });
+        deletions.push(Deletion { matchers: selector, start_ms, end_ms });
     }
     app.writer.delete(&deletions).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use formats::number::{push_json_value, push_timestamp};
-use promql::labels::{Labels, METRIC_NAME};
-use promql::sample::SampleValue;
+use model::labels::{Labels, METRIC_NAME};
+use model::sample::SampleValue;
 use promql::value::{Sample, Series};
 
 use crate::http::prometheus::json_writer::JsonWriter;

@@ -1,6 +1,6 @@
 //! The `labels=` parameter of the native API: `{service:auth}`, JSON, or PromQL matchers, bare and quoted values alike.
 
-use promql::matcher::{MatchOp, Matcher};
+use model::matcher::{MatchOp, Matcher};
 
 use crate::query::patterns;
 

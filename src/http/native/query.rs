@@ -9,9 +9,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use formats::number::value_text;
 use formats::time_text::{parse_duration, parse_native_time};
+use model::labels::is_classic_label_name;
+use model::quote::quote;
 use promql::engine::StatsDetail;
-use promql::labels::is_classic_label_name;
-use promql::quote::quote;
 use promql::value::Value;
 
 use crate::clock;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use promql::labels::Label;
+use model::labels::Label;
 use serde_json::{Map, Value, json};
 
 use crate::clock;

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use formats::number::{push_timestamp, value_text};
 use formats::time_text::{EARLIEST_MS, LATEST_MS};
-use promql::labels::METRIC_NAME;
+use model::labels::METRIC_NAME;
 use serde_json::{Map, Value, json};
 use storage::{Exemplar, Metadata, MetricType};
 
@@ -136,8 +136,9 @@ fn number(params: &Params, name: &str) -> Result<Option<i64>, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Labels;
+
     use super::*;
-    use promql::labels::Labels;
 
     #[test]
     fn an_exemplar_is_printed_as_upstream_does() {

@@ -96,7 +96,7 @@ fn write(out: &mut AnswerWriter, samples: &[Newest], format: Format) -> Result<(
 mod tests {
     use formats::columns::SampleColumns;
     use formats::federation::family::NewestValue;
-    use promql::labels::Label;
+    use model::labels::Label;
     use scraping::exposition::Escaping;
     use scraping::exposition::Format;
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use promql::labels::Labels;
+use model::labels::Labels;
 
 /// Bytes collected before they go to the stream.
 const PIECE_BYTES: usize = 32 * 1024;

@@ -1,7 +1,7 @@
 //! `keep=largest`: when `limit=` truncates a result, keeps the series whose latest values are largest. By default the limit cuts in label
 //! order, where the interesting series are rarely first.
 
-use promql::sample::SampleValue;
+use model::sample::SampleValue;
 use promql::value::Value;
 
 use crate::http::failure::Failure;

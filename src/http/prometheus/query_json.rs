@@ -6,8 +6,8 @@
 use std::io::{self, Write};
 
 use formats::number::{push_json_value, push_timestamp, push_value};
-use promql::histogram::FloatHistogram;
-use promql::sample::SampleValue;
+use model::histogram::FloatHistogram;
+use model::sample::SampleValue;
 use promql::value::{Sample, Series, Value};
 use promql::value_type::ValueType;
 
@@ -162,8 +162,9 @@ fn push_histogram_point(out: &mut Vec<u8>, time_ms: i64, histogram: &FloatHistog
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Labels;
+
     use super::*;
-    use promql::labels::Labels;
 
     fn written(value: &Value) -> String {
         written_as(value, None)

@@ -10,7 +10,7 @@ use formats::compression;
 use formats::remote_read::chunked_answer::FrameWriter;
 use formats::remote_read::request::{AnswerKind, ReadQuery, decode};
 use formats::remote_read::samples_answer::{AnswerLimits, AnswerTooLarge, SamplesAnswer};
-use promql::matcher::Matcher;
+use model::matcher::Matcher;
 
 use crate::config::BulkReadSettings;
 use crate::http::App;

@@ -6,8 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use axum::extract::State;
 use axum::response::Response;
-use formats::time_text::rfc3339;
-use promql::time_text::format_duration_ms;
+use model::time_text::{format_duration_ms, rfc3339};
 use serde_json::json;
 
 use crate::clock;

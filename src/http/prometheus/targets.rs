@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use formats::time_text::rfc3339;
+use model::time_text::rfc3339;
 use proto::scrape as wire;
 use scraping::labels::MutableLabels;
 use scraping::scrape_target::Target;

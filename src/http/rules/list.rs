@@ -6,8 +6,8 @@ use std::sync::Arc;
 use alerting::rules::{Alert, Rule, RuleState, alert_json, rule_json, rule_json_without_alerts};
 use axum::extract::State;
 use axum::response::Response;
-use formats::time_text::rfc3339;
-use promql::matcher::Matcher;
+use model::matcher::Matcher;
+use model::time_text::rfc3339;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use formats::time_text::{EARLIEST_MS, LATEST_MS};
-use promql::matcher::{MatchOp, Matcher};
-use promql::time_text::format_duration_ms;
+use model::matcher::{MatchOp, Matcher};
+use model::time_text::format_duration_ms;
 use serde_json::{Value, json};
 
 use crate::config::Consistency;

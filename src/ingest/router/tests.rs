@@ -1,9 +1,11 @@
 //! Tests of routing: what reaches the shards of a request, and what is rejected.
 
+use model::matcher::Matcher;
+
 use super::*;
 use formats::columns::KeyForm;
+use storage::Exemplar;
 use storage::batch::{BatchReader, Columns as BatchColumns};
-use storage::{Exemplar, SeriesMatcher};
 
 const BOUNDS: Bounds = Bounds { oldest_ms: 1_000, newest_ms: 2_000 };
 const TOPOLOGY: Topology = Topology { hash_key: HashKey([7; 16]), shards: 3 };
@@ -92,7 +94,7 @@ fn exemplars_go_with_their_series_and_metadata_to_the_shard_of_its_metric() {
 fn a_sample_is_left_out_when_its_series_is_not_kept_for_so_long() {
     let rule = |env: &str, ms| BySelector {
         selector: format!("{{env=\"{env}\"}}"),
-        matchers: vec![SeriesMatcher::equal("env", env)],
+        matchers: vec![Matcher::equal("env", env)],
         value: Duration::from_millis(ms),
     };
     let cache = SeriesCache::new(1024);

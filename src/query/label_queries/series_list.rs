@@ -222,7 +222,7 @@ async fn collect_series(mut frames: impl Stream<Item = Result<wire::SeriesFrame,
 
 #[cfg(test)]
 mod tests {
-    use promql::labels::Labels;
+    use model::labels::Labels;
     use proptest::prelude::*;
 
     use super::*;

@@ -4,7 +4,7 @@
 //! variation before, and by more than chance would give among very many series (Welch's t). If the means do not, the longest run of
 //! samples far outside the earlier range is compared in the same way, so that a short outage is found too.
 
-use promql::sample::is_stale;
+use model::sample::is_stale;
 
 /// Of the larger mean.
 const RELATIVE_MIN: f64 = 0.1;

@@ -8,7 +8,7 @@
 pub mod compare;
 pub mod ranking;
 
-use promql::matcher::Matcher;
+use model::matcher::Matcher;
 use promql::source::{SelectHints, SelectRequest, SeriesBuffer, Source, SourceError};
 
 use self::compare::{Window, compare};

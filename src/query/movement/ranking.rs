@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use promql::labels::{Label, Labels, METRIC_NAME};
+use model::labels::{Label, Labels, METRIC_NAME};
 
 use super::compare::{Direction, Movement};
 

@@ -1,59 +1,29 @@
-//! Converts matchers, labels and query parts between the types of PromQL, storage and the wire.
+//! Converts matchers, labels and query parts to and from the messages between nodes.
 
 use std::sync::Arc;
 
+use model::labels::{Label, Labels};
+use model::matcher::{MatchOp, Matcher};
 use promql::ParserOptions;
-use promql::labels::{Label, Labels};
-use promql::matcher as language;
 use promql::source::SourceError;
 use promql::subplan::{QueryText, SUBPLAN_VERSION, Subplan};
 use proto::query as wire;
-use storage::{Pattern, SeriesLabels, SeriesMatchOp, SeriesMatcher};
 
-pub fn matchers_to_disk<'a>(matchers: impl IntoIterator<Item = &'a language::Matcher>) -> Result<Vec<SeriesMatcher>, SourceError> {
-    matchers.into_iter().map(disk_matcher_of).collect()
+pub fn matchers_from_wire(matchers: &[wire::Matcher]) -> Result<Vec<Matcher>, SourceError> {
+    matchers.iter().map(matcher_from_wire).collect()
 }
 
-/// The PromQL matcher caches the storage form of its regular expression.
-fn disk_matcher_of(matcher: &language::Matcher) -> Result<SeriesMatcher, SourceError> {
-    let name = &*matcher.name;
-    match matcher.op {
-        language::MatchOp::Equal => Ok(SeriesMatcher::equal(name, &*matcher.value)),
-        language::MatchOp::NotEqual => disk_matcher(name, SeriesMatchOp::Ne, &matcher.value),
-        language::MatchOp::Regex | language::MatchOp::NotRegex => {
-            let prepare = || matcher.regex().cloned().map_or_else(|| Pattern::new(&matcher.value), |regex| Ok(Pattern::from(regex)));
-            let pattern = matcher.prepared(prepare).map_err(|error| SourceError::Failed(error.to_string()))?;
-            Ok(SeriesMatcher::with_pattern(name, pattern, matcher.op == language::MatchOp::NotRegex))
-        }
-    }
-}
-
-pub fn matchers_from_wire(matchers: &[wire::Matcher]) -> Result<Vec<SeriesMatcher>, SourceError> {
-    matchers
-        .iter()
-        .map(|matcher| {
-            let op = match matcher.operator() {
-                wire::MatchOperator::Equal => SeriesMatchOp::Eq,
-                wire::MatchOperator::NotEqual => SeriesMatchOp::Ne,
-                wire::MatchOperator::Regex => SeriesMatchOp::Re,
-                wire::MatchOperator::NotRegex => SeriesMatchOp::Nre,
-            };
-            disk_matcher(&matcher.name, op, &matcher.value)
-        })
-        .collect()
-}
-
-pub fn matchers_to_wire(matchers: &[language::Matcher]) -> Vec<wire::Matcher> {
+pub fn matchers_to_wire(matchers: &[Matcher]) -> Vec<wire::Matcher> {
     matchers
         .iter()
         .map(|matcher| wire::Matcher {
             name: matcher.name.to_string(),
             value: matcher.value.to_string(),
             operator: match matcher.op {
-                language::MatchOp::Equal => wire::MatchOperator::Equal,
-                language::MatchOp::NotEqual => wire::MatchOperator::NotEqual,
-                language::MatchOp::Regex => wire::MatchOperator::Regex,
-                language::MatchOp::NotRegex => wire::MatchOperator::NotRegex,
+                MatchOp::Equal => wire::MatchOperator::Equal,
+                MatchOp::NotEqual => wire::MatchOperator::NotEqual,
+                MatchOp::Regex => wire::MatchOperator::Regex,
+                MatchOp::NotRegex => wire::MatchOperator::NotRegex,
             }
             .into(),
         })
@@ -61,26 +31,22 @@ pub fn matchers_to_wire(matchers: &[language::Matcher]) -> Vec<wire::Matcher> {
 }
 
 /// The enforced matchers, which are added to every selector of a query.
-pub fn conditions_from_wire(sets: &[wire::MatcherSet]) -> Result<Vec<language::Matcher>, SourceError> {
-    sets.iter().flat_map(|set| &set.matchers).map(language_matcher).collect()
+pub fn conditions_from_wire(sets: &[wire::MatcherSet]) -> Result<Vec<Matcher>, SourceError> {
+    sets.iter().flat_map(|set| &set.matchers).map(matcher_from_wire).collect()
 }
 
-fn language_matcher(matcher: &wire::Matcher) -> Result<language::Matcher, SourceError> {
+fn matcher_from_wire(matcher: &wire::Matcher) -> Result<Matcher, SourceError> {
     let op = match matcher.operator() {
-        wire::MatchOperator::Equal => language::MatchOp::Equal,
-        wire::MatchOperator::NotEqual => language::MatchOp::NotEqual,
-        wire::MatchOperator::Regex => language::MatchOp::Regex,
-        wire::MatchOperator::NotRegex => language::MatchOp::NotRegex,
+        wire::MatchOperator::Equal => MatchOp::Equal,
+        wire::MatchOperator::NotEqual => MatchOp::NotEqual,
+        wire::MatchOperator::Regex => MatchOp::Regex,
+        wire::MatchOperator::NotRegex => MatchOp::NotRegex,
     };
-    language::Matcher::new(op, matcher.name.as_str(), matcher.value.as_str()).map_err(|error| SourceError::Failed(error.to_string()))
-}
-
-fn disk_matcher(name: &str, op: SeriesMatchOp, value: &str) -> Result<SeriesMatcher, SourceError> {
-    SeriesMatcher::new(name, op, value).map_err(|error| SourceError::Failed(error.to_string()))
+    Matcher::new(op, matcher.name.as_str(), matcher.value.as_str()).map_err(|error| SourceError::Failed(error.to_string()))
 }
 
 /// The request to a peer that holds the shard of `selection`.
-pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions: &[language::Matcher]) -> wire::EvaluateRequest {
+pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions: &[Matcher]) -> wire::EvaluateRequest {
     let parser = subplan.query.parser;
     let conditions = Vec::from_iter((!conditions.is_empty()).then(|| wire::MatcherSet { matchers: matchers_to_wire(conditions) }));
     wire::EvaluateRequest {
@@ -136,24 +102,10 @@ pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
     })
 }
 
-/// Shares the strings; both keep labels sorted by name, unique and without empty values.
-pub fn labels_from_disk(labels: SeriesLabels) -> Labels {
-    Labels::from_sorted(labels.into_pairs().into_iter().map(|(name, value)| Label { name, value }).collect())
-}
-
 /// As canonical label bytes, for a peer.
-pub fn canonical_from_disk(labels: &SeriesLabels) -> Vec<u8> {
-    canonical(labels.iter().map(|(name, value)| (&**name, &**value)))
-}
-
-/// The same for PromQL labels.
-pub fn canonical_from_language(labels: &Labels) -> Vec<u8> {
-    canonical(labels.iter().map(|label| (&*label.name, &*label.value)))
-}
-
-fn canonical<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<u8> {
+pub fn labels_to_canonical(labels: &Labels) -> Vec<u8> {
     let mut out = Vec::new();
-    for text in labels.flat_map(|(name, value)| [name, value]) {
+    for text in labels.iter().flat_map(|label| [&label.name, &label.value]) {
         storage::varint::put(&mut out, text.len() as u64);
         out.extend_from_slice(text.as_bytes());
     }
@@ -172,25 +124,17 @@ mod tests {
 
     #[test]
     fn matchers_keep_their_meaning_over_the_wire() {
-        let language: Vec<language::Matcher> = [
-            (language::MatchOp::Equal, "a", "1"),
-            (language::MatchOp::NotEqual, "b", ""),
-            (language::MatchOp::Regex, "c", "x.*"),
-            (language::MatchOp::NotRegex, "d", "y|z"),
-        ]
-        .into_iter()
-        .map(|(op, name, value)| language::Matcher::new(op, name, value).expect("valid"))
-        .collect();
-        let direct = matchers_to_disk(&language).expect("valid");
-        let wired = matchers_from_wire(&matchers_to_wire(&language)).expect("valid");
-        for (left, right) in direct.iter().zip(&wired) {
-            assert_eq!((left.name(), left.op(), left.value()), (right.name(), right.op(), right.value()));
-        }
+        let matchers: Vec<Matcher> =
+            [(MatchOp::Equal, "a", "1"), (MatchOp::NotEqual, "b", ""), (MatchOp::Regex, "c", "x.*"), (MatchOp::NotRegex, "d", "y|z")]
+                .into_iter()
+                .map(|(op, name, value)| Matcher::new(op, name, value).expect("valid"))
+                .collect();
+        assert_eq!(matchers_from_wire(&matchers_to_wire(&matchers)).expect("valid"), matchers);
     }
 
     #[test]
     fn a_subplan_travels_with_its_conditions_and_its_version() {
-        let conditions = vec![language::Matcher::equal("tenant", "a"), language::Matcher::equal("zone", "b")];
+        let conditions = vec![Matcher::equal("tenant", "a"), Matcher::equal("zone", "b")];
         let subplan = Subplan {
             query: QueryText { text: "up".into(), parser: ParserOptions::default() },
             run_start_ms: 0,

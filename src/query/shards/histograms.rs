@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use promql::histogram::{CounterResetHint, FloatHistogram, Span};
-use promql::sample::is_stale;
+use model::histogram::{CounterResetHint, FloatHistogram};
+use model::sample::is_stale;
 use promql::source::SeriesBuffer;
 use storage::Histogram;
+use storage::histogram::Counts;
 use storage::histogram::chunk::HistogramSample;
-use storage::histogram::{self as disk, Counts, ResetHint};
 
 /// Converts the histograms of one series, each with its ascending position among the series' samples.
 ///
@@ -46,25 +46,20 @@ fn float_histogram(histogram: Histogram) -> FloatHistogram {
     FloatHistogram {
         counter_reset_hint: match histogram.reset_hint {
             // The sender's hint refers to the previous sample that it sent, which need not be the previous one here.
-            ResetHint::Unknown | ResetHint::NotReset => CounterResetHint::Unknown,
-            ResetHint::Reset => CounterResetHint::Reset,
-            ResetHint::Gauge => CounterResetHint::Gauge,
+            CounterResetHint::NotReset => CounterResetHint::Unknown,
+            hint => hint,
         },
         schema: histogram.schema,
         zero_threshold: histogram.zero_threshold,
         zero_count,
         count,
         sum: histogram.sum,
-        positive_spans: spans(&histogram.positive_spans),
-        negative_spans: spans(&histogram.negative_spans),
+        positive_spans: histogram.positive_spans,
+        negative_spans: histogram.negative_spans,
         positive_buckets,
         negative_buckets,
         custom_values: histogram.custom_values.into(),
     }
-}
-
-fn spans(spans: &[disk::Span]) -> Vec<Span> {
-    spans.iter().map(|span| Span { offset: span.offset, length: span.length }).collect()
 }
 
 /// Takes the histograms at these positions out of the columns of a series, so that only floats stay.
@@ -112,12 +107,12 @@ mod tests {
 
     fn counter(count: u64) -> Histogram {
         Histogram {
-            reset_hint: ResetHint::NotReset,
+            reset_hint: CounterResetHint::NotReset,
             schema: 0,
             zero_threshold: 0.0,
             sum: count as f64,
             counts: Counts::Integer { count, zero_count: 0, positive: vec![count], negative: vec![] },
-            positive_spans: vec![disk::Span { offset: 1, length: 1 }],
+            positive_spans: vec![model::histogram::Span { offset: 1, length: 1 }],
             negative_spans: vec![],
             custom_values: vec![],
         }
@@ -125,8 +120,8 @@ mod tests {
 
     #[test]
     fn resets_are_found_by_comparison() {
-        let reported = Histogram { reset_hint: ResetHint::Reset, ..counter(20) };
-        let gauge = Histogram { reset_hint: ResetHint::Gauge, ..counter(1) };
+        let reported = Histogram { reset_hint: CounterResetHint::Reset, ..counter(20) };
+        let gauge = Histogram { reset_hint: CounterResetHint::Gauge, ..counter(1) };
         let samples = [(0, counter(5)), (1, counter(7)), (2, counter(6)), (3, reported), (5, counter(30)), (6, gauge), (7, counter(40))];
         let mut converted = Vec::new();
         to_engine(samples.into_iter(), &mut converted);

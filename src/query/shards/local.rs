@@ -3,15 +3,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use promql::labels::{Label, Labels};
-use promql::source::{SampleBucket, SelectHints, SeriesBuffer, SeriesCursor, SourceError, Thinned};
-use storage::chunk::Aggregates;
+use model::labels::{Label, Labels};
+use model::matcher::Matcher;
+use model::rollup::{RollupBucket, Thinned};
+use promql::source::{SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use storage::labels::SeriesId;
-use storage::rollup::{self, Resolution, RollupBucket};
-use storage::{Histogram, Reader, SeriesMatcher, Shard, StorageError};
+use storage::rollup::Resolution;
+use storage::{Histogram, Reader, Shard, StorageError};
 
 use crate::query::admission::QueryDeadline;
-use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
 use crate::self_metrics::SelfMetrics;
 
@@ -44,7 +44,7 @@ impl LocalCursor {
     /// buckets at a resolution that suffices for the query.
     pub fn open(
         shard: Arc<Shard>,
-        matchers: &[SeriesMatcher],
+        matchers: &[Matcher],
         (start_ms, end_ms): (i64, i64),
         hints: &SelectHints,
         deadline: &QueryDeadline,
@@ -101,7 +101,7 @@ impl LocalCursor {
     }
 
     /// The time ranges in which its histograms were downsampled to one per bucket.
-    pub fn thinned(&self) -> &[rollup::Thinned] {
+    pub fn thinned(&self) -> &[Thinned] {
         self.reader.thinned()
     }
 
@@ -111,7 +111,7 @@ impl LocalCursor {
 
     /// The labels of a series that the query needs.
     fn labels(&mut self, series: SeriesId) -> Option<Labels> {
-        let Some(names) = &self.label_names else { return self.shard.labels(series).map(labels_from_disk) };
+        let Some(names) = &self.label_names else { return self.shard.labels(series) };
         let before = self.labels_before.as_slice();
         let labels = self.shard.labels_with(series, |labels| {
             let mut labels = labels.filter(|(name, _)| names.contains(name));
@@ -153,8 +153,8 @@ impl SeriesCursor for LocalCursor {
             }
         };
         histograms::to_engine(self.reader.histograms().drain(..), &mut buffer.histograms);
-        buffer.buckets.extend(self.reader.buckets().iter().map(bucket_to_engine));
-        buffer.thinned.extend(self.thinned().iter().map(thinned_to_engine));
+        buffer.buckets.extend_from_slice(self.reader.buckets());
+        buffer.thinned.extend_from_slice(self.thinned());
         buffer.labels = labels;
         Ok(true)
     }
@@ -183,45 +183,29 @@ impl SeriesCursor for LocalCursor {
     }
 }
 
-pub fn thinned_to_engine(thinned: &rollup::Thinned) -> Thinned {
-    let rollup::Thinned { from_ms, until_ms, distance_ms } = *thinned;
-    Thinned { from_ms, until_ms, distance_ms }
-}
-
 /// The coarsest rollup resolution that suffices for the query.
 fn resolution_for(hints: &SelectHints) -> Resolution {
     let length_ms = if hints.range_ms == 0 { hints.step_ms } else { hints.range_ms };
     if length_ms >= HOURS_SUFFICE_MS { Resolution::Hour } else { Resolution::FiveMinutes }
 }
 
-/// Converts a rollup bucket to the engine's type.
-pub fn bucket_to_engine(bucket: &RollupBucket) -> SampleBucket {
-    let RollupBucket { first_ms, last_ms, aggregates } = *bucket;
-    let Aggregates { count, sum, min, max, first, last, increase, resets } = aggregates;
-    SampleBucket { first_ms, last_ms, count, sum, min, max, first, last, increase, resets }
-}
-
 /// Calls `select`, which reads the index of a local replica, with matchers that stop at the deadline: a regular expression can take
 /// minutes over the values of a label.
 ///
 /// Errors: `Timeout` or `Canceled` when the deadline was missed.
-pub fn select_until<R>(
-    matchers: &[SeriesMatcher],
-    deadline: &QueryDeadline,
-    select: impl FnOnce(&[SeriesMatcher]) -> R,
-) -> Result<R, SourceError> {
-    let selected = SeriesMatcher::until(&[matchers], deadline.at, &deadline.is_canceled, |selectors| select(&selectors[0]));
+pub fn select_until<R>(matchers: &[Matcher], deadline: &QueryDeadline, select: impl FnOnce(&[Matcher]) -> R) -> Result<R, SourceError> {
+    let selected = Matcher::until(&[matchers], deadline.at, &deadline.is_canceled, |selectors| select(&selectors[0]));
     selected.ok_or_else(|| selection_stopped(deadline))
 }
 
 /// [`select_until`] for several selectors.
 pub fn select_any_until<R>(
-    selectors: &[Vec<SeriesMatcher>],
+    selectors: &[Vec<Matcher>],
     deadline: &QueryDeadline,
-    select: impl FnOnce(&[Vec<SeriesMatcher>]) -> R,
+    select: impl FnOnce(&[Vec<Matcher>]) -> R,
 ) -> Result<R, SourceError> {
     let selectors: Vec<_> = selectors.iter().map(Vec::as_slice).collect();
-    SeriesMatcher::until(&selectors, deadline.at, &deadline.is_canceled, select).ok_or_else(|| selection_stopped(deadline))
+    Matcher::until(&selectors, deadline.at, &deadline.is_canceled, select).ok_or_else(|| selection_stopped(deadline))
 }
 
 fn selection_stopped(deadline: &QueryDeadline) -> SourceError {

@@ -9,14 +9,15 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use formats::stored_series::StoredSeries;
-use promql::labels::Labels;
+use model::labels::Labels;
+use model::matcher::Matcher;
+use model::rollup::RollupBucket;
 use promql::source::SourceError;
 use storage::labels::SeriesId;
-use storage::rollup::{Resolution, RollupBucket};
-use storage::{Reader, SeriesMatcher, Shard, StorageError};
+use storage::rollup::Resolution;
+use storage::{Reader, Shard, StorageError};
 
 use crate::query::admission::QueryDeadline;
-use crate::query::shards::convert::labels_from_disk;
 use crate::query::shards::histograms;
 use crate::query::shards::local::{SERIES_BYTES_MAX, read_failed, select_any_until};
 use crate::self_metrics::SelfMetrics;
@@ -68,7 +69,7 @@ impl OrderedCursor {
     /// The series of any selector, each once. Both ends of the range are inclusive.
     pub fn open(
         shard: &Shard,
-        selectors: &[Vec<SeriesMatcher>],
+        selectors: &[Vec<Matcher>],
         (start_ms, end_ms): (i64, i64),
         deadline: &QueryDeadline,
         metrics: Arc<SelfMetrics>,
@@ -77,7 +78,7 @@ impl OrderedCursor {
         let mut waiting = Vec::with_capacity(selected.len());
         for ids in selected.chunks(LABELS_AT_ONCE) {
             for (id, labels) in shard.labels_of(ids) {
-                waiting.push(Waiting { labels: labels_from_disk(labels), rank: waiting.len(), id });
+                waiting.push(Waiting { labels, rank: waiting.len(), id });
             }
         }
         waiting.sort_unstable_by(|left, right| left.labels.cmp(&right.labels));
@@ -172,7 +173,7 @@ fn put_last_samples_before(buckets: &[RollupBucket], timestamps: &mut Vec<i64>, 
     if buckets.is_empty() {
         return;
     }
-    let mut samples: Vec<(i64, f64)> = buckets.iter().map(|bucket| (bucket.last_ms, bucket.aggregates.last)).collect();
+    let mut samples: Vec<(i64, f64)> = buckets.iter().map(|bucket| (bucket.last_ms, bucket.last)).collect();
     samples.extend(timestamps.drain(..).zip(values.drain(..)));
     samples.sort_by_key(|sample| sample.0);
     samples.dedup_by_key(|sample| sample.0);
@@ -180,7 +181,7 @@ fn put_last_samples_before(buckets: &[RollupBucket], timestamps: &mut Vec<i64>, 
 }
 
 /// The union of the selectors' series. For a single selector it is in the best order for reading.
-fn union(shard: &Shard, selectors: &[Vec<SeriesMatcher>], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>, SourceError> {
+fn union(shard: &Shard, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>, SourceError> {
     let mut selections = selectors.iter().map(|matchers| shard.select(matchers, start_ms, end_ms).map_err(read_failed));
     let mut united = selections.next().transpose()?.unwrap_or_default();
     if selectors.len() > 1 {

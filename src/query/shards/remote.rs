@@ -4,7 +4,8 @@
 use std::time::Instant;
 
 use formats::stored_series::StoredSeries;
-use promql::source::{PartFrame, SeriesBuffer, SeriesCursor, SourceError, Thinned};
+use model::rollup::Thinned;
+use promql::source::{PartFrame, SeriesBuffer, SeriesCursor, SourceError};
 use proto::query as wire;
 use storage::chunk::ChunkView;
 use storage::histogram::chunk::HistogramSample;
@@ -16,7 +17,6 @@ use tonic::{Code, Response, Status, Streaming};
 use crate::peers::Peers;
 use crate::query::shards::convert::labels_from_canonical;
 use crate::query::shards::histograms;
-use crate::query::shards::local::bucket_to_engine;
 
 /// Frames of about 256 KiB each that wait for the engine.
 const FRAMES_WAITING: usize = 4;
@@ -73,12 +73,10 @@ impl RemoteCursor {
                 .and_then(|view| view.decode_into(&mut buffer.timestamps, &mut buffer.values))
                 .map_err(|error| SourceError::Failed(format!("shard {}: decode a peer's chunk: {error}", self.shard)))?;
         }
-        let mut buckets = Vec::new();
         for record in &series.rollups {
-            storage::rollup::decode(record, self.base_ms, &mut buckets)
+            storage::rollup::decode(record, self.base_ms, &mut buffer.buckets)
                 .map_err(|error| SourceError::Failed(format!("shard {}: decode a peer's rollups: {error}", self.shard)))?;
         }
-        buffer.buckets.extend(buckets.iter().map(bucket_to_engine));
         let mut samples = Vec::new();
         if !series.histograms.is_empty() {
             storage::histogram::chunk::decode(&series.histograms, self.base_ms, i64::MIN, i64::MAX, &mut samples)

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use promql::matcher::Matcher;
+use model::matcher::Matcher;
 use promql::source::{Part, PartAnswer, PartFrame, SelectRequest, SeriesCursor, Source, SourceError};
 use promql::subplan::Subplan;
 use proto::query as wire;
@@ -17,7 +17,7 @@ use crate::peers::Peers;
 use crate::query::admission::QueryDeadline;
 use crate::query::progress::{Counted, Progress};
 use crate::query::replicas::Replicas;
-use crate::query::shards::convert::{matchers_to_disk, matchers_to_wire, subplan_to_wire};
+use crate::query::shards::convert::{matchers_to_wire, subplan_to_wire};
 use crate::query::shards::local::LocalCursor;
 use crate::query::shards::remote::{RemoteCursor, RemoteFrames, deadline_ms};
 use crate::self_metrics::SelfMetrics;
@@ -69,7 +69,7 @@ impl ClusterSource {
         if start_ms > request.end_ms {
             return Ok(Vec::new());
         }
-        let matchers = matchers_to_disk(request.matchers.iter().chain(&self.conditions))?;
+        let matchers = Vec::from_iter(request.matchers.iter().chain(&self.conditions).cloned());
         let parts = (0..self.replicas.shards())
             .map(|shard| {
                 let Some(replica) = self.replicas.local(shard) else { return Ok(remote(shard, start_ms)) };

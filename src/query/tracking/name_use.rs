@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use model::labels::METRIC_NAME;
+use model::matcher::MatchOp;
 use parking_lot::Mutex;
 use promql::ast::{Expr, VectorSelector};
-use promql::matcher::MatchOp;
 
-const METRIC_NAME: &str = "__name__";
 /// Names beyond this many are not counted: queries may name metrics that do not exist.
 const NAMES_MAX: usize = 100_000;
 /// Nor are longer names, so that the table stays below 32 MiB.

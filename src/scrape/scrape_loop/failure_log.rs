@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::io::Write;
 
-use formats::time_text::rfc3339;
+use model::time_text::rfc3339;
 use scraping::prometheus_config::{ScrapeConfig, Setting};
 
 use crate::system::blocking::spawn_blocking;

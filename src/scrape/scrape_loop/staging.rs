@@ -4,9 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
+use model::sample::STALE_MARKER_BITS;
 use scraping::exposition::ExposedExemplar;
 use scraping::scrape_target::Batch;
-use storage::chunk::STALE_MARKER_BITS;
 use storage::{Histogram, Metadata};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -14,11 +14,12 @@
 
 use std::ops::Range;
 
+use model::matcher::{MatchOp, Matcher};
+
 use super::Columns;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{Error, Result};
 use crate::exemplar::{Exemplar, LABEL_CHARS_MAX, Metadata, MetricType};
-use crate::index::{SeriesMatchOp, SeriesMatcher};
 use crate::labels::SeriesId;
 use crate::rollup::Resolution;
 use crate::series_set::SeriesSet;
@@ -46,7 +47,7 @@ pub enum ExemplarTarget {
 #[derive(Debug, Clone)]
 pub struct Deletion {
     /// At least one.
-    pub matchers: Vec<SeriesMatcher>,
+    pub matchers: Vec<Matcher>,
     /// Unix milliseconds, inclusive.
     pub start_ms: i64,
     /// Unix milliseconds, inclusive.
@@ -215,14 +216,14 @@ pub(crate) fn put_metadata(out: &mut Vec<u8>, metadata: &Metadata) {
 pub(super) fn put_deletion(out: &mut Vec<u8>, deletion: &Deletion) {
     varint::put(out, deletion.matchers.len() as u64);
     for matcher in &deletion.matchers {
-        out.push(match matcher.op() {
-            SeriesMatchOp::Eq => 0,
-            SeriesMatchOp::Ne => 1,
-            SeriesMatchOp::Re => 2,
-            SeriesMatchOp::Nre => 3,
+        out.push(match matcher.op {
+            MatchOp::Equal => 0,
+            MatchOp::NotEqual => 1,
+            MatchOp::Regex => 2,
+            MatchOp::NotRegex => 3,
         });
-        put_text(out, matcher.name());
-        put_text(out, matcher.value());
+        put_text(out, &matcher.name);
+        put_text(out, &matcher.value);
     }
     varint::put_signed(out, deletion.start_ms);
     varint::put_signed(out, deletion.end_ms);
@@ -286,16 +287,16 @@ pub(super) fn read_deletions(body: &[u8]) -> Result<Vec<Deletion>> {
     })
 }
 
-fn read_matcher(cursor: &mut Cursor<'_>) -> Result<SeriesMatcher> {
+fn read_matcher(cursor: &mut Cursor<'_>) -> Result<Matcher> {
     let op = match cursor.byte()? {
-        0 => SeriesMatchOp::Eq,
-        1 => SeriesMatchOp::Ne,
-        2 => SeriesMatchOp::Re,
-        3 => SeriesMatchOp::Nre,
+        0 => MatchOp::Equal,
+        1 => MatchOp::NotEqual,
+        2 => MatchOp::Regex,
+        3 => MatchOp::NotRegex,
         _ => return Err(cursor.corrupt("an unknown comparison")),
     };
     let (name, value) = (read_text(cursor)?, read_text(cursor)?);
-    SeriesMatcher::new(name, op, value).map_err(|_| cursor.corrupt("a matcher's value is no regular expression"))
+    Matcher::new(op, name, value).map_err(|_| cursor.corrupt("a matcher's value is no regular expression"))
 }
 
 fn read_all<T>(body: &[u8], mut read: impl FnMut(&mut Cursor<'_>) -> Result<T>) -> Result<Vec<T>> {

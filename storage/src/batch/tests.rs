@@ -1,12 +1,12 @@
 //! Batches against the plain list of samples they were built from, and against hostile bytes.
 
 use bytes::Bytes;
+use model::matcher::{MatchOp, Matcher};
 use proptest::prelude::*;
 
 use super::*;
 use crate::error::Error;
 use crate::exemplar::{Exemplar, Metadata, MetricType};
-use crate::index::{SeriesMatchOp, SeriesMatcher};
 use crate::labels;
 
 #[derive(Debug, Clone, Copy)]
@@ -181,8 +181,8 @@ fn what_is_beside_samples_comes_back() {
     let of_new = exemplar(1, &[("span_id", "é"), ("trace_id", "abc")]);
     let of_known = exemplar(i64::MAX, &[]);
     let metadata = Metadata { metric: "up".into(), metric_type: MetricType::Gauge, help: "Is it?".into(), unit: String::new() };
-    let regex = SeriesMatcher::new("job", SeriesMatchOp::Nre, "a.*").unwrap();
-    let deletion = Deletion { matchers: vec![SeriesMatcher::equal("__name__", "up"), regex], start_ms: i64::MIN, end_ms: 5 };
+    let regex = Matcher::new(MatchOp::NotRegex, "job", "a.*").unwrap();
+    let deletion = Deletion { matchers: vec![Matcher::equal("__name__", "up"), regex], start_ms: i64::MIN, end_ms: 5 };
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
     builder.push_deletion(&deletion);
     builder.push_metadata(&metadata);
@@ -195,8 +195,8 @@ fn what_is_beside_samples_comes_back() {
     assert_eq!(reader.metadata(), [metadata]);
     let [found] = reader.deletions() else { panic!("{} deletions", reader.deletions().len()) };
     assert_eq!((found.start_ms, found.end_ms), (i64::MIN, 5));
-    let matchers: Vec<_> = found.matchers.iter().map(|matcher| (matcher.name(), matcher.op(), matcher.value())).collect();
-    assert_eq!(matchers, [("__name__", SeriesMatchOp::Eq, "up"), ("job", SeriesMatchOp::Nre, "a.*")]);
+    let matchers: Vec<_> = found.matchers.iter().map(|matcher| (&*matcher.name, matcher.op, &*matcher.value)).collect();
+    assert_eq!(matchers, [("__name__", MatchOp::Equal, "up"), ("job", MatchOp::NotRegex, "a.*")]);
     builder.clear();
     assert!(builder.is_empty());
     builder.push_defined_exemplar(series, &exemplar(1, &[]));

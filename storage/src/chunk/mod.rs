@@ -12,7 +12,7 @@
 //! the chunk is filed under; use 0 for a chunk that must stand alone (three bytes more).
 //!
 //! **Aggregates** are not stored. For 120 to 2000 samples they cost 5 to 30 % of the chunk and save a decode of
-//! 0.1 to 2 µs, less than fetching the chunk costs; [`ChunkView::aggregates`] computes them.
+//! 0.1 to 2 µs, less than fetching the chunk costs.
 //!
 //! **Checksum.** The lowest byte (for up to 47 bytes) or two bytes of CRC-32C over all bytes before it, checked by [`ChunkView::parse`].
 //! RocksDB's blocks have 64 bits of XXH3 for the disk. This checksum covers the way from the encoder to the file and from the block cache
@@ -26,14 +26,12 @@ mod sequence;
 mod integers;
 mod times;
 mod values;
-mod aggregates;
 
 #[cfg(test)]
 mod tests;
 
-pub use aggregates::Aggregates;
 pub(crate) use times::positions_of;
-pub use values::{Hint, STALE_MARKER_BITS};
+pub use values::Hint;
 
 use std::ops::Range;
 
@@ -277,13 +275,6 @@ impl<'a> ChunkView<'a> {
         let mut cursor = self.values;
         values::decode(&mut cursor, self.count, positions, values)?;
         if cursor.is_empty() { Ok(()) } else { Err(cursor.corrupt("bytes left over")) }
-    }
-
-    /// Aggregates over the values, with `scratch` as room to decode into; none when all are stale markers.
-    pub fn aggregates(&self, scratch: &mut Vec<f64>) -> Result<Option<Aggregates>> {
-        scratch.clear();
-        self.decode_values_into(scratch)?;
-        Ok(Aggregates::of(scratch))
     }
 }
 

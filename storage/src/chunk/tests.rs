@@ -1,5 +1,6 @@
 //! Chunks against the plain columns they were encoded from, and against hostile bytes.
 
+use model::sample::STALE_MARKER_BITS;
 use proptest::prelude::*;
 
 use super::*;
@@ -107,7 +108,6 @@ fn read_all(bytes: &[u8]) {
         let (mut timestamps, mut values) = (vec![], vec![]);
         let _ = view.decode_into(&mut timestamps, &mut values);
         let _ = view.decode_values_into(&mut values);
-        let _ = view.aggregates(&mut values);
         assert!(timestamps.len() <= SAMPLES_MAX && values.len() <= 2 * SAMPLES_MAX);
         for (start_ms, end_ms) in [(i64::MIN, i64::MAX), (1, 2_000_000), (5, 4), (i64::MAX, i64::MIN)] {
             let (mut timestamps, mut values) = (vec![], vec![]);

@@ -15,14 +15,13 @@
 
 use std::ops::Range;
 
+use model::sample::STALE_MARKER_BITS;
+
 use super::integers;
 use super::sequence::Sequence;
 use crate::encoding::decimal;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
-
-/// The value of a series that has ended, as Prometheus marks it.
-pub const STALE_MARKER_BITS: u64 = 0x7ff0_0000_0000_0002;
 
 const EXPONENT_MASK: u8 = 31;
 const EXPONENT_BITS: u8 = 31;

@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 
 use super::codec::{put_spans, take_spans};
-use super::{BUCKETS_MAX, Counts, Histogram, ResetHint, Span, bucket_count, indexes};
+use super::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span, bucket_count, indexes};
 use crate::chunk::{self, Encoder, Hint, SAMPLES_MAX};
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{Error, Result};
@@ -315,7 +315,7 @@ fn open(bytes: &[u8], base_ms: i64) -> Result<(Frame, Opened<'_>)> {
 struct SameLayout {
     /// The row after its last one.
     end: usize,
-    reset_hint: ResetHint,
+    reset_hint: CounterResetHint,
     positive: Vec<Span>,
     negative: Vec<Span>,
 }
@@ -336,7 +336,7 @@ fn take_runs(cursor: &mut Cursor<'_>, count: usize) -> Result<Vec<SameLayout>> {
             (last.positive.clone(), last.negative.clone())
         };
         left -= length;
-        runs.push(SameLayout { end: count - left, reset_hint: ResetHint::from_bits(flags), positive, negative });
+        runs.push(SameLayout { end: count - left, reset_hint: CounterResetHint::from_bits(flags), positive, negative });
     }
     Ok(runs)
 }

@@ -9,7 +9,7 @@
 //!                 float:   count (8) zero count (8) { bucket (8) }
 //! ```
 
-use super::{BUCKETS_MAX, Counts, Histogram, ResetHint, Span, bucket_count};
+use super::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span, bucket_count};
 use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
 
@@ -120,7 +120,7 @@ fn take(cursor: &mut Cursor<'_>) -> Result<Histogram> {
         let positive = take_differences(cursor, positives)?;
         Counts::Integer { count, zero_count, positive, negative: take_differences(cursor, negatives)? }
     };
-    let reset_hint = ResetHint::from_bits(flags >> HINT_SHIFT);
+    let reset_hint = CounterResetHint::from_bits(flags >> HINT_SHIFT);
     Ok(Histogram { reset_hint, schema, zero_threshold, sum, counts, positive_spans, negative_spans, custom_values })
 }
 
@@ -160,28 +160,6 @@ fn take_differences(cursor: &mut Cursor<'_>, count: usize) -> Result<Vec<u64>> {
         Ok(bucket)
     };
     (0..count).map(next).collect()
-}
-
-impl ResetHint {
-    /// As two bits.
-    pub(super) fn to_bits(self) -> u8 {
-        match self {
-            Self::Unknown => 0,
-            Self::Reset => 1,
-            Self::NotReset => 2,
-            Self::Gauge => 3,
-        }
-    }
-
-    /// From the lowest two bits.
-    pub(super) fn from_bits(bits: u8) -> Self {
-        match bits & 3 {
-            0 => Self::Unknown,
-            1 => Self::Reset,
-            2 => Self::NotReset,
-            _ => Self::Gauge,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ mod encoded_samples;
 pub(crate) mod samples;
 
 pub(crate) use encoded_samples::{EncodedSamples, in_batches};
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
+use model::sample::{STALE_MARKER, is_stale};
 pub use validate::HistogramProblem;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -28,36 +30,11 @@ use crate::error::Result;
 
 /// Buckets of a whole histogram, both sides together.
 pub const BUCKETS_MAX: usize = 1 << 16;
-/// The schema of custom bucket bounds; exponential ones are -4..=8.
-pub const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
 
 /// The upper sixteen bits of a marker: a negative signalling NaN, which no calculation and no known sender produces.
 const MARKER_PREFIX: u64 = 0xfff5;
 /// The NaN that calculations and Prometheus make.
 pub const NORMAL_NAN_BITS: u64 = 0x7ff8_0000_0000_0001;
-
-/// The writer's hint whether a counter reset precedes a histogram.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ResetHint {
-    /// Unknown: readers have to compare it with the previous sample.
-    #[default]
-    Unknown,
-    /// A counter reset precedes it.
-    Reset,
-    /// No counter reset precedes it.
-    NotReset,
-    /// It is a gauge histogram.
-    Gauge,
-}
-
-/// A run of neighbouring buckets.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Span {
-    /// Distance to the end of the span before; for the first span, to bucket 0.
-    pub offset: i32,
-    /// Buckets in it.
-    pub length: u32,
-}
 
 /// The numbers of a histogram: how many observations in all, near zero, and in each bucket.
 #[derive(Clone, Debug, PartialEq)]
@@ -89,8 +66,8 @@ pub enum Counts {
 /// One histogram sample. In a stale one `sum` has the bits of the staleness marker.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Histogram {
-    /// See [`ResetHint`].
-    pub reset_hint: ResetHint,
+    /// See [`CounterResetHint`].
+    pub reset_hint: CounterResetHint,
     /// Resolution: -4..=8, or [`CUSTOM_BUCKETS_SCHEMA`].
     pub schema: i32,
     /// Half the width of the zero bucket.
@@ -111,10 +88,10 @@ impl Histogram {
     /// The staleness marker as a histogram; it has no observations.
     pub fn stale() -> Self {
         Histogram {
-            reset_hint: ResetHint::Unknown,
+            reset_hint: CounterResetHint::Unknown,
             schema: 0,
             zero_threshold: 0.0,
-            sum: f64::from_bits(crate::chunk::STALE_MARKER_BITS),
+            sum: STALE_MARKER,
             counts: Counts::Integer { count: 0, zero_count: 0, positive: Vec::new(), negative: Vec::new() },
             positive_spans: Vec::new(),
             negative_spans: Vec::new(),
@@ -174,7 +151,7 @@ impl Histogram {
 
     /// Whether it marks the end of its series.
     pub fn is_stale(&self) -> bool {
-        self.sum.to_bits() == crate::chunk::STALE_MARKER_BITS
+        is_stale(self.sum)
     }
 }
 

@@ -1,15 +1,15 @@
 //! Histograms for tests.
 
+use model::sample::STALE_MARKER_BITS;
 use proptest::prelude::*;
 
-use super::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, ResetHint, Span};
-use crate::chunk::STALE_MARKER_BITS;
+use super::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 
 /// A counter as a program exposes it, after `scrapes` scrapes.
 pub fn latencies(scrapes: u64) -> Histogram {
     let positive: Vec<u64> = (1..=3).map(|bucket| scrapes * bucket * 2).collect();
     Histogram {
-        reset_hint: ResetHint::Unknown,
+        reset_hint: CounterResetHint::Unknown,
         schema: 3,
         zero_threshold: 2f64.powi(-128),
         sum: 41.15 * scrapes as f64,
@@ -23,7 +23,7 @@ pub fn latencies(scrapes: u64) -> Histogram {
 /// A converted classic histogram.
 pub fn custom(scrapes: u64) -> Histogram {
     Histogram {
-        reset_hint: ResetHint::Unknown,
+        reset_hint: CounterResetHint::Unknown,
         schema: CUSTOM_BUCKETS_SCHEMA,
         zero_threshold: 0.0,
         sum: 2.5 * scrapes as f64,
@@ -43,7 +43,7 @@ pub fn custom(scrapes: u64) -> Histogram {
 pub fn gauge(number: u64) -> Histogram {
     let share = number as f64 / 3.0;
     Histogram {
-        reset_hint: ResetHint::Gauge,
+        reset_hint: CounterResetHint::Gauge,
         schema: -1,
         zero_threshold: 0.001,
         sum: -share,
@@ -80,7 +80,7 @@ pub fn any_histogram() -> impl Strategy<Value = Histogram> {
                 let (positive, negative) = (whole[2..2 + positives].to_vec(), whole[14..14 + negatives].to_vec());
                 Counts::Integer { count: whole[0], zero_count: whole[1], positive, negative }
             };
-            let reset_hint = ResetHint::from_bits(hint);
+            let reset_hint = CounterResetHint::from_bits(hint);
             Histogram { reset_hint, schema, zero_threshold, sum, counts, positive_spans, negative_spans, custom_values }
         },
     )

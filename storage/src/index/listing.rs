@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
+use model::matcher::Matcher;
+
 use super::Index;
-use super::matcher::SeriesMatcher;
 use super::pairs::{NameId, PairId};
 use crate::series_set::SeriesSet;
 
 impl Index {
     /// Names of the labels that the selected series have, sorted.
-    pub fn label_names(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
+    pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
         let scope = self.scope(matchers, start_ms, end_ms);
         let names = self.pairs.names().iter();
         let mut found: Vec<Arc<str>> =
@@ -22,7 +23,7 @@ impl Index {
     }
 
     /// The first `limit` values of one label that the selected series have, sorted.
-    pub fn label_values(&self, name: &str, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
+    pub fn label_values(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
         let Some(name) = self.pairs.name_id(name) else {
             return Vec::new();
         };
@@ -39,7 +40,7 @@ impl Index {
     }
 
     /// Every value of one label that the selected series have, sorted, with how many of them have it.
-    pub fn label_value_counts(&self, name: &str, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
+    pub fn label_value_counts(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
         let Some(name) = self.pairs.name_id(name) else {
             return Vec::new();
         };
@@ -53,7 +54,7 @@ impl Index {
     }
 
     /// How many series pass all matchers and were active in a day of the range.
-    pub fn count(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> u64 {
+    pub fn count(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
         self.scope(matchers, start_ms, end_ms).map_or(u64::from(self.live()), |scope| scope.len() as u64)
     }
 
@@ -70,7 +71,7 @@ impl Index {
     }
 
     /// The series a listing is limited to; `None` when it is all of them.
-    fn scope(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Option<SeriesSet> {
+    fn scope(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Option<SeriesSet> {
         if matchers.is_empty() {
             return self.active_between(start_ms, end_ms);
         }

@@ -8,7 +8,6 @@
 //! Invariants: postings hold only numbers below `len`; a number is never reused, also not that of a series
 //! that was removed; pairs of a series are stored in canonical (name) order.
 
-mod matcher;
 mod pairs;
 mod series_interner;
 mod regex_cache;
@@ -26,6 +25,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use model::labels::{Label, Labels, METRIC_NAME};
 
 use crate::error::Result;
 use crate::labels::SeriesId;
@@ -36,13 +36,9 @@ use series_interner::SeriesInterner;
 
 pub use label_table::LabelTable;
 pub(crate) use loader::IndexLoader;
-pub(crate) use matcher::RegexDeadline;
-pub use matcher::{Pattern, SeriesMatchOp, SeriesMatcher};
 
 /// Milliseconds of a UTC day.
 pub const DAY_MS: i64 = 86_400_000;
-/// The label that holds the metric's name.
-const METRIC_LABEL: &str = "__name__";
 
 /// The UTC day of a timestamp, counted from 1970-01-01.
 pub fn day_of(timestamp_ms: i64) -> i64 {
@@ -52,29 +48,6 @@ pub fn day_of(timestamp_ms: i64) -> i64 {
 /// Number of a metric (a value of `__name__`) in a shard, from 1; 0 for series without a name. Sealed
 /// chunks are sorted by it, so that one metric is one contiguous scan. It is stored with every series.
 pub type MetricId = u32;
-
-/// The labels of one series, sorted by name. The texts are shared with the index and all its series.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SeriesLabels {
-    pairs: Vec<(Arc<str>, Arc<str>)>,
-}
-
-impl SeriesLabels {
-    /// Name and value of each label, by name.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &(Arc<str>, Arc<str>)> {
-        self.pairs.iter()
-    }
-
-    /// The value of a label, if the series has it.
-    pub fn get(&self, name: &str) -> Option<&Arc<str>> {
-        self.pairs.iter().find(|(found, _)| **found == *name).map(|(_, value)| value)
-    }
-
-    /// Takes the list of names and values.
-    pub fn into_pairs(self) -> Vec<(Arc<str>, Arc<str>)> {
-        self.pairs
-    }
-}
 
 /// The inverted index of one shard.
 #[derive(Default)]
@@ -153,7 +126,7 @@ impl Index {
     }
 
     fn metric_pair(&self, series: SeriesId) -> Option<PairId> {
-        let is_metric = |pair: &PairId| &*self.pairs.name(self.pairs.pair(*pair).name).text == METRIC_LABEL;
+        let is_metric = |pair: &PairId| &*self.pairs.name(self.pairs.pair(*pair).name).text == METRIC_NAME;
         self.pair_list(series)?.iter().copied().find(is_metric)
     }
 
@@ -225,9 +198,9 @@ impl Index {
     }
 
     /// The labels of a series, or `None` when there is no such series.
-    pub fn labels(&self, series: SeriesId) -> Option<SeriesLabels> {
-        let pairs = self.labels_iter(series)?.map(|(name, value)| (name.clone(), value.clone()));
-        Some(SeriesLabels { pairs: pairs.collect() })
+    pub fn labels(&self, series: SeriesId) -> Option<Labels> {
+        let labels = self.labels_iter(series)?.map(|(name, value)| Label { name: name.clone(), value: value.clone() });
+        Some(Labels::from_sorted(labels.collect()))
     }
 
     /// Name and value of each label of a series, by name.

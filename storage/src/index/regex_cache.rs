@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use model::matcher::Matcher;
 use parking_lot::Mutex;
 
-use super::matcher::SeriesMatcher;
 use super::pairs::{LabelPairs, NameId, PairId};
 
 /// Patterns cached in a shard, and their bytes with those of their results. When either limit is reached, the cache is emptied.
@@ -30,8 +30,8 @@ struct Accepted {
 
 impl RegexCache {
     /// The pairs of `name` whose values the matcher's pattern accepts (whatever its negation).
-    pub fn accepted(&self, matcher: &SeriesMatcher, name: NameId, pairs: &LabelPairs) -> Arc<Vec<PairId>> {
-        let key = (name, matcher.value().to_owned());
+    pub fn accepted(&self, matcher: &Matcher, name: NameId, pairs: &LabelPairs) -> Arc<Vec<PairId>> {
+        let key = (name, matcher.value.to_string());
         let known = self.entries.lock().get(&key).cloned().unwrap_or_default();
         let all = &pairs.name(name).pairs;
         if known.tried == all.len() {

@@ -7,7 +7,8 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::matcher::{SeriesMatchOp, SeriesMatcher, Shape};
+use model::matcher::{MatchOp, Matcher, Shape};
+
 use super::pairs::{NameId, PairId};
 use super::{Index, day_of};
 use crate::labels::SeriesId;
@@ -18,7 +19,7 @@ const PAIRS_PER_LOOK: usize = 4;
 
 impl Index {
     /// The series that pass all matchers and were active in a day of `start_ms..=end_ms`.
-    pub fn select_set(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> SeriesSet {
+    pub fn select_set(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> SeriesSet {
         let mut selected = self.matching(matchers);
         if let Some(active) = self.active_between(start_ms, end_ms).filter(|_| !selected.is_empty()) {
             selected.intersect_with(&active);
@@ -27,9 +28,9 @@ impl Index {
     }
 
     /// The series that pass all matchers, whenever they were active.
-    pub fn matching(&self, matchers: &[SeriesMatcher]) -> SeriesSet {
-        let (equal, others): (Vec<&SeriesMatcher>, Vec<_>) =
-            matchers.iter().partition(|matcher| matcher.op() == SeriesMatchOp::Eq && !matcher.value().is_empty());
+    pub fn matching(&self, matchers: &[Matcher]) -> SeriesSet {
+        let (equal, others): (Vec<&Matcher>, Vec<_>) =
+            matchers.iter().partition(|matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty());
         let Some(postings) = self.postings(&equal) else { return SeriesSet::default() };
         let mut selected = intersection(postings).unwrap_or_else(|| SeriesSet::below(self.len()));
         selected.subtract(&self.removed);
@@ -37,7 +38,7 @@ impl Index {
             if selected.is_empty() {
                 break;
             }
-            match self.pairs.name_id(matcher.name()) {
+            match self.pairs.name_id(&matcher.name) {
                 Some(name) => selected = self.narrowed(&selected, matcher, name),
                 None if matcher.matches("") => {}
                 None => return SeriesSet::default(),
@@ -53,16 +54,16 @@ impl Index {
     }
 
     /// The postings of these labels; `None` when no series ever had one of them.
-    fn postings(&self, labels: &[&SeriesMatcher]) -> Option<Vec<&Posting>> {
-        let posting = |label: &&SeriesMatcher| {
-            let pair = self.pairs.pair_id(self.pairs.name_id(label.name())?, label.value())?;
+    fn postings(&self, labels: &[&Matcher]) -> Option<Vec<&Posting>> {
+        let posting = |label: &&Matcher| {
+            let pair = self.pairs.pair_id(self.pairs.name_id(&label.name)?, &label.value)?;
             Some(&self.pairs.pair(pair).posting)
         };
         labels.iter().map(posting).collect()
     }
 
     /// Filters series by a matcher.
-    fn narrowed(&self, series: &SeriesSet, matcher: &SeriesMatcher, name: NameId) -> SeriesSet {
+    fn narrowed(&self, series: &SeriesSet, matcher: &Matcher, name: NameId) -> SeriesSet {
         let mut labeled = series.clone();
         labeled.intersect_with(&self.pairs.name(name).series);
         let mut passing = SeriesSet::default();
@@ -81,7 +82,7 @@ impl Index {
                 None => accepted = self.accepted_series(&labeled, matcher, name),
             },
         }
-        if matcher.is_negated() {
+        if !matcher.op.is_equal() {
             labeled.subtract(&accepted);
             accepted = labeled;
         }
@@ -90,7 +91,7 @@ impl Index {
     }
 
     /// Filters a few series by reading their value of `name`, ignoring negation. All must have the label.
-    fn accepted_series(&self, labeled: &SeriesSet, matcher: &SeriesMatcher, name: NameId) -> SeriesSet {
+    fn accepted_series(&self, labeled: &SeriesSet, matcher: &Matcher, name: NameId) -> SeriesSet {
         let known = (*matcher.shape() == Shape::Opaque).then(|| self.regexes.accepted(matcher, name, &self.pairs));
         let accepts = |pair: PairId| match &known {
             Some(accepted) => accepted.binary_search(&pair).is_ok(),
@@ -110,7 +111,7 @@ impl Index {
     }
 
     /// As `select_set`, sorted as sealed chunks are: by metric, then by series number.
-    pub fn select(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Vec<SeriesId> {
+    pub fn select(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<SeriesId> {
         let mut series = self.select_set(matchers, start_ms, end_ms).to_vec();
         let metric_of = self.metrics();
         if !series.is_sorted_by_key(|&id| metric_of[id as usize]) {
@@ -138,7 +139,7 @@ impl Index {
     }
 
     /// The pairs of `name` whose value is accepted (before any negation); none when more than `most` would have to be looked at.
-    fn accepted_pairs(&self, matcher: &SeriesMatcher, name: NameId, most: usize) -> Option<Arc<Vec<PairId>>> {
+    fn accepted_pairs(&self, matcher: &Matcher, name: NameId, most: usize) -> Option<Arc<Vec<PairId>>> {
         let mut pairs = Vec::new();
         match &*matcher.shape() {
             Shape::Literals(literals) if literals.len() > most => return None,

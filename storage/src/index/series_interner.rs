@@ -3,7 +3,8 @@
 //! Series that are created together share most of their labels. A label that the previous series had too is not looked up again, and its
 //! posting gets all such series as one range when the label changes.
 
-use super::METRIC_LABEL;
+use model::labels::METRIC_NAME;
+
 use super::pairs::{LabelPairs, NameId, PairId};
 use crate::error::Result;
 use crate::labels::{ComparedLabel, LabelSetReader, SeriesId};
@@ -55,7 +56,7 @@ impl SeriesInterner {
                     }
                     let name = pairs.intern_name(text);
                     let (pair, pair_since) = intern(pairs, name, value, series);
-                    InternedLabel { pair, is_metric: text == METRIC_LABEL, name, name_since: series, pair_since }
+                    InternedLabel { pair, is_metric: text == METRIC_NAME, name, name_since: series, pair_since }
                 }
                 // Invariant: both remember the same series.
                 (ComparedLabel::Same | ComparedLabel::SameName { .. }, None) => unreachable!("a label like one that was not there"),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::matcher::{MatchOp, Matcher};
 use proptest::prelude::*;
 
 use super::definitions::{Segment, SegmentBuilder};
@@ -43,24 +44,24 @@ fn label_set() -> impl Strategy<Value = LabelSet> {
     prop::collection::btree_map(name, value, 1..4)
 }
 
-fn matcher() -> impl Strategy<Value = SeriesMatcher> {
+fn matcher() -> impl Strategy<Value = Matcher> {
     let name = prop::sample::select(vec!["__name__", "a", "b", "job", "absent"]);
-    let op = prop::sample::select(vec![SeriesMatchOp::Eq, SeriesMatchOp::Ne, SeriesMatchOp::Re, SeriesMatchOp::Nre]);
+    let op = prop::sample::select(vec![MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex]);
     let value = prop::sample::select(vec![
         "", "x", "y", "xy", ".*", ".+", "x.*", "x|y", "x?", ".*y", "(x|1).*", "[xy]", "x.y", "(?i)X", "y{0,2}", "longer.+",
     ]);
-    (name, op, value).prop_map(|(name, op, value)| SeriesMatcher::new(name, op, value).unwrap())
+    (name, op, value).prop_map(|(name, op, value)| Matcher::new(op, name, value).unwrap())
 }
 
-fn passes(labels: &LabelSet, matchers: &[SeriesMatcher]) -> bool {
+fn passes(labels: &LabelSet, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|matcher| {
-        let value = labels.get(matcher.name()).map_or("", String::as_str);
-        let whole = || regex::Regex::new(&format!("^(?s:{})$", matcher.value())).unwrap().is_match(value);
-        match matcher.op() {
-            SeriesMatchOp::Eq => value == matcher.value(),
-            SeriesMatchOp::Ne => value != matcher.value(),
-            SeriesMatchOp::Re => whole(),
-            SeriesMatchOp::Nre => !whole(),
+        let value = labels.get(&*matcher.name).map_or("", String::as_str);
+        let whole = || regex::Regex::new(&format!("^(?s:{})$", matcher.value)).unwrap().is_match(value);
+        match matcher.op {
+            MatchOp::Equal => value == &*matcher.value,
+            MatchOp::NotEqual => value != &*matcher.value,
+            MatchOp::Regex => whole(),
+            MatchOp::NotRegex => !whole(),
         }
     })
 }
@@ -91,8 +92,8 @@ proptest! {
             prop_assert_eq!(ids, naive.collect::<Vec<_>>());
             prop_assert!(selected.is_sorted_by_key(|&id| (index.metric(id), id)));
         }
-        let resolved = SeriesMatcher::without_patterns(&matchers, |name| index.all_values(name));
-        prop_assert!(!resolved.iter().any(SeriesMatcher::runs_pattern));
+        let resolved = Matcher::without_patterns(&matchers, |name| index.all_values(name));
+        prop_assert!(!resolved.iter().any(Matcher::runs_pattern));
         prop_assert_eq!(index.select(&resolved, start, end), index.select(&matchers, start, end));
         let mut names: Vec<String> = expected.iter().flat_map(|labels| labels.keys().cloned()).collect();
         names.sort_unstable();
@@ -122,7 +123,7 @@ proptest! {
         };
         let sets: Vec<LabelSet> = (0..1000).map(labels).collect();
         let index = index_of(&sets);
-        let matchers = [vec![SeriesMatcher::equal("m", metric.to_string())], matchers].concat();
+        let matchers = [vec![Matcher::equal("m", metric.to_string())], matchers].concat();
         for _ in 0..2 {
             let naive = (0..).zip(&sets).filter(|(_, set)| passes(set, &matchers)).map(|(id, _)| id);
             prop_assert_eq!(index.matching(&matchers).to_vec(), naive.collect::<Vec<u32>>());
@@ -139,7 +140,7 @@ proptest! {
             prop_assert_eq!(&bytes, &canonical(labels));
             restored.adder().restore(&bytes, index.metric(series as u32));
             let texts = restored.labels(series as u32).unwrap();
-            let texts: LabelSet = texts.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect();
+            let texts: LabelSet = texts.iter().map(|label| (label.name.to_string(), label.value.to_string())).collect();
             prop_assert_eq!(&texts, labels);
         }
         prop_assert_eq!(restored.metrics(), index.metrics());
@@ -157,7 +158,7 @@ proptest! {
         index.remove(&gone);
         let labels: BTreeSet<(&String, &String)> = sets.iter().flatten().collect();
         let matchers = labels.into_iter().flat_map(|(name, value)| {
-            [(SeriesMatchOp::Eq, value.as_str()), (SeriesMatchOp::Ne, value), (SeriesMatchOp::Re, ".+")].map(|(op, value)| [SeriesMatcher::new(name, op, value).unwrap()])
+            [(MatchOp::Equal, value.as_str()), (MatchOp::NotEqual, value), (MatchOp::Regex, ".+")].map(|(op, value)| [Matcher::new(op, name.as_str(), value).unwrap()])
         });
         let matchers: Vec<_> = matchers.collect();
         let answers = |index: &Index| matchers.iter().map(|matcher| index.select(matcher, 0, 1)).collect::<Vec<_>>();
@@ -199,11 +200,11 @@ proptest! {
         prop_assert_eq!(loaded.metrics(), index.metrics());
         prop_assert_eq!(loaded.live(), index.live());
         for (name, value) in sets.iter().flatten().collect::<BTreeSet<_>>() {
-            for op in [SeriesMatchOp::Eq, SeriesMatchOp::Ne] {
-                let matcher = [SeriesMatcher::new(name, op, value).unwrap()];
+            for op in [MatchOp::Equal, MatchOp::NotEqual] {
+                let matcher = [Matcher::new(op, name.as_str(), value.as_str()).unwrap()];
                 prop_assert_eq!(loaded.matching(&matcher).to_vec(), index.matching(&matcher).to_vec());
             }
-            let present = [SeriesMatcher::new(name, SeriesMatchOp::Re, ".+").unwrap()];
+            let present = [Matcher::new(MatchOp::Regex, name.as_str(), ".+").unwrap()];
             prop_assert_eq!(loaded.matching(&present).to_vec(), index.matching(&present).to_vec());
         }
     }
@@ -212,9 +213,9 @@ proptest! {
 /// A copy of the values for each of 300 patterns once took 100 MiB for a label with 20 000 values.
 #[test]
 fn many_patterns_of_one_label_copy_its_values_once() {
-    let matchers: Vec<_> = (0..300).map(|n| SeriesMatcher::new("a", SeriesMatchOp::Nre, format!(".*-{n}")).unwrap()).collect();
+    let matchers: Vec<_> = (0..300).map(|n| Matcher::new(MatchOp::NotRegex, "a", format!(".*-{n}")).unwrap()).collect();
     let values: Vec<Arc<str>> = (0..1000).map(|n| format!("host-{n}").into()).collect();
-    let resolved = SeriesMatcher::without_patterns(&matchers, |_| values.clone());
+    let resolved = Matcher::without_patterns(&matchers, |_| values.clone());
     assert_eq!(resolved.len(), 1);
     assert!(resolved[0].matches("host-300") && resolved[0].matches("") && !resolved[0].matches("host-299"));
 }
@@ -223,7 +224,7 @@ fn many_patterns_of_one_label_copy_its_values_once() {
 fn values_that_come_later_are_found_by_a_remembered_pattern() {
     let mut index = Index::default();
     let one = |value: &str| LabelSet::from([("a".to_string(), value.to_string())]);
-    let matcher = [SeriesMatcher::new("a", SeriesMatchOp::Re, ".*x").unwrap()];
+    let matcher = [Matcher::new(MatchOp::Regex, "a", ".*x").unwrap()];
     index.adder().add(&canonical(&one("1x")));
     index.mark_active(0, one_series(0));
     assert_eq!(index.select(&matcher, i64::MIN, i64::MAX), [0]);
@@ -244,7 +245,7 @@ fn expired_series_are_not_listed() {
     assert!(index.forget_days_before(2) && !index.forget_days_before(2));
     let ever = (0, 100 * DAY_MS);
     assert_eq!(texts(&index.label_names(&[], ever.0, ever.1)), ["__name__", "both", "young"]);
-    assert_eq!(index.select(&[SeriesMatcher::equal("__name__", "m")], ever.0, ever.1), [1, 2]);
+    assert_eq!(index.select(&[Matcher::equal("__name__", "m")], ever.0, ever.1), [1, 2]);
     assert!(index.label_values("old", &[], ever.0, ever.1, usize::MAX).is_empty());
     assert_eq!((index.count(&[], ever.0, ever.1), index.count(&[], i64::MIN, i64::MAX)), (2, 2));
 }
@@ -258,15 +259,12 @@ fn values_are_the_same_by_way_of_few_series_and_of_all_values() {
         index.mark_active(0, one_series(series));
     }
     // 100 series for 200 values: by way of the series. 400 series: by way of the values.
-    let few = index.label_values("pod", &[SeriesMatcher::equal("__name__", "m1")], 0, 0, usize::MAX);
+    let few = index.label_values("pod", &[Matcher::equal("__name__", "m1")], 0, 0, usize::MAX);
     let naive: std::collections::BTreeSet<String> =
         (0..400).filter(|series| series % 4 == 1).map(|series| format!("p{}", series % 200)).collect();
     assert_eq!(texts(&few), naive.into_iter().collect::<Vec<_>>());
-    assert_eq!(
-        index.label_values("pod", &[SeriesMatcher::new("__name__", SeriesMatchOp::Re, "m.*").unwrap()], 0, 0, usize::MAX).len(),
-        200
-    );
-    assert_eq!(index.label_values("pod", &[SeriesMatcher::equal("__name__", "m1")], 0, 0, 3), few[..3]);
+    assert_eq!(index.label_values("pod", &[Matcher::new(MatchOp::Regex, "__name__", "m.*").unwrap()], 0, 0, usize::MAX).len(), 200);
+    assert_eq!(index.label_values("pod", &[Matcher::equal("__name__", "m1")], 0, 0, 3), few[..3]);
 }
 
 /// Prints how long listings take over a million series: 1000 metrics, 100 000 pods, 50 jobs.
@@ -283,11 +281,11 @@ fn a_million_series_are_listed_in_no_time() {
     }
     let everything = (0, 3 * DAY_MS);
     let one_day = (0, DAY_MS - 1);
-    let metric = [SeriesMatcher::equal("__name__", "m7")];
-    let job = [SeriesMatcher::equal("job", "j7")];
-    let pattern = [SeriesMatcher::new("__name__", SeriesMatchOp::Re, "m1.*").unwrap()];
-    let no_matcher: [SeriesMatcher; 0] = [];
-    let questions: [(&str, &[SeriesMatcher], (i64, i64)); 5] = [
+    let metric = [Matcher::equal("__name__", "m7")];
+    let job = [Matcher::equal("job", "j7")];
+    let pattern = [Matcher::new(MatchOp::Regex, "__name__", "m1.*").unwrap()];
+    let no_matcher: [Matcher; 0] = [];
+    let questions: [(&str, &[Matcher], (i64, i64)); 5] = [
         ("all", &no_matcher, everything),
         ("one day", &no_matcher, one_day),
         ("1000 series", &metric, everything),

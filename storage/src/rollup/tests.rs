@@ -1,5 +1,6 @@
 //! Records against the buckets they were made of, and buckets against their samples.
 
+use model::sample::STALE_MARKER_BITS;
 use proptest::prelude::*;
 
 use super::*;
@@ -19,9 +20,8 @@ fn read(bytes: &[u8], base_ms: i64) -> Result<Vec<RollupBucket>> {
 /// Equal to the last bit, NaN included.
 fn same(left: &[RollupBucket], right: &[RollupBucket]) -> bool {
     let bits = |bucket: &RollupBucket| {
-        let aggregates = &bucket.aggregates;
-        let values = plain_columns(aggregates).map(f64::to_bits);
-        (bucket.first_ms, bucket.last_ms, aggregates.count, aggregates.resets, aggregates.increase.to_bits(), values)
+        let values = plain_columns(bucket).map(f64::to_bits);
+        (bucket.first_ms, bucket.last_ms, bucket.count, bucket.resets, bucket.increase.to_bits(), values)
     };
     left.iter().map(bits).eq(right.iter().map(bits))
 }
@@ -61,7 +61,7 @@ proptest! {
     fn any_buckets_come_back(numbers in prop::collection::vec(any::<([i64; 2], u64, [u64; 6], u64)>(), 1..50)) {
         let bucket = |(times, count, values, resets): ([i64; 2], u64, [u64; 6], u64)| {
             let [sum, min, max, first, last, increase] = values.map(f64::from_bits);
-            RollupBucket { first_ms: times[0], last_ms: times[1], aggregates: Aggregates { count, sum, min, max, first, last, increase, resets } }
+            RollupBucket { first_ms: times[0], last_ms: times[1], count, sum, min, max, first, last, increase, resets }
         };
         let buckets: Vec<RollupBucket> = numbers.into_iter().map(bucket).collect();
         prop_assert!(same(&read(&record(7, &buckets), 7).unwrap(), &buckets));
@@ -118,7 +118,7 @@ fn stale_markers_are_no_samples() {
     let mut buckets = vec![];
     fold(&[1, 2, 3, 300_001], &[stale, 5.0, stale, stale], 300_000, &mut buckets);
     assert_eq!(buckets.len(), 1);
-    assert_eq!((buckets[0].first_ms, buckets[0].last_ms, buckets[0].aggregates.count), (2, 2, 1));
+    assert_eq!((buckets[0].first_ms, buckets[0].last_ms, buckets[0].count), (2, 2, 1));
 }
 
 #[test]

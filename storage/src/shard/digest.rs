@@ -8,15 +8,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use model::rollup::RollupBucket;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::chunk::Aggregates;
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
 use crate::histogram::Histogram;
 use crate::index::{DAY_MS, day_of};
 use crate::labels::SeriesId;
-use crate::rollup::{Resolution, RollupBucket};
+use crate::rollup::Resolution;
 use crate::shard::applied::AppliedState;
 use crate::shard::reader::Reader;
 use crate::shard::rolled_samples::RolledSamples;
@@ -206,7 +206,7 @@ fn hash_sample(seed: u64, time_ms: i64, bits: u64) -> u64 {
 }
 
 fn hash_bucket(bucket: &RollupBucket) -> u64 {
-    let Aggregates { count, sum, min, max, first, last, increase, resets } = bucket.aggregates;
+    let RollupBucket { count, sum, min, max, first, last, increase, resets, .. } = *bucket;
     // Processors differ in the sign of a computed NaN, and in which zero is the smaller one.
     let bits = [sum, min, max, first, last, increase].map(|value| if value.is_nan() { u64::MAX } else { (value + 0.0).to_bits() });
     bits.into_iter().chain([count, resets]).fold(0, |hash, bits| hash_sample(hash, bucket.last_ms, bits))

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use model::sample::STALE_MARKER_BITS;
+
 use crate::batch::{Columns, HaReplicas};
-use crate::chunk::STALE_MARKER_BITS;
 use crate::fault::Result;
 use crate::histogram::{self, Histogram};
 use crate::labels::SeriesId;

@@ -132,9 +132,11 @@ mod turn {
 
 #[cfg(test)]
 mod tests {
+    use model::matcher::Matcher;
+
     use super::*;
     use crate::batch::{self, BatchBuilder, ConflictPolicy, Deletion};
-    use crate::{Engine, EngineOptions, Exemplar, HashKey, MemoryDisk, Metadata, SeriesMatcher, Shard, labels};
+    use crate::{Engine, EngineOptions, Exemplar, HashKey, MemoryDisk, Metadata, Shard, labels};
 
     const HOUR_MS: i64 = 3_600_000;
 
@@ -159,7 +161,7 @@ mod tests {
         let engine = Engine::open_in_memory(&MemoryDisk::new(), options).unwrap();
         engine.set_hash_key(HashKey([7; 16])).unwrap();
         let shard = engine.open_shard(0).unwrap();
-        let matchers = vec![SeriesMatcher::equal("__name__", "m")];
+        let matchers = vec![Matcher::equal("__name__", "m")];
         let deletion = Deletion { matchers: matchers.clone(), start_ms: 0, end_ms: HOUR_MS };
         for entry in 1..4 {
             // From the second on, nearly all samples are late.

@@ -6,7 +6,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::index::{Index, RegexDeadline, SeriesMatcher};
+use model::matcher::{Matcher, RegexDeadline};
+
+use crate::index::Index;
 use crate::shard::state::ShardState;
 
 /// How long patterns may run under the lock. Their partial results are cached for the next query.
@@ -14,8 +16,8 @@ const LOCKED_TIME_MAX: Duration = Duration::from_millis(20);
 
 impl ShardState {
     /// The result of `read` for these matchers. `read` may be called twice.
-    pub(super) fn read_index<R>(&self, matchers: &[SeriesMatcher], read: impl Fn(&Index, &[SeriesMatcher]) -> R) -> R {
-        if !matchers.iter().any(SeriesMatcher::runs_pattern) {
+    pub(super) fn read_index<R>(&self, matchers: &[Matcher], read: impl Fn(&Index, &[Matcher]) -> R) -> R {
+        if !matchers.iter().any(Matcher::runs_pattern) {
             return read(&self.series.index(), matchers);
         }
         {
@@ -26,7 +28,7 @@ impl ShardState {
                 return answer;
             }
         }
-        let resolved = SeriesMatcher::without_patterns(matchers, |name| self.series.index().all_values(name));
+        let resolved = Matcher::without_patterns(matchers, |name| self.series.index().all_values(name));
         read(&self.series.index(), &resolved)
     }
 }

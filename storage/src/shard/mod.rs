@@ -28,12 +28,14 @@ pub mod snapshot;
 
 use std::sync::Arc;
 
+use model::labels::Labels;
+use model::matcher::Matcher;
 use parking_lot::{Mutex, RwLock};
 
 use crate::exemplar::{Exemplar, Metadata};
 use crate::fault::{Result, StorageError};
 use crate::head::{BLOCK_BYTES, HeadExtent};
-use crate::index::{DAY_MS, LabelTable, SeriesLabels, SeriesMatcher, day_of};
+use crate::index::{DAY_MS, LabelTable, day_of};
 use crate::labels::{self, SeriesHash, SeriesId, ShardId};
 use crate::series_set::SeriesSet;
 use crate::shard::applied::journal::Skipped;
@@ -194,12 +196,12 @@ impl Shard {
 
     /// Series that pass all matchers and received samples on a day of `start_ms..=end_ms`, in the order
     /// in which a `Reader` reads them best.
-    pub fn select(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>> {
+    pub fn select(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>> {
         Ok(self.state().read_index(matchers, |index, matchers| index.select(matchers, start_ms, end_ms)))
     }
 
     /// The labels of a series; `None` when there is no such series.
-    pub fn labels(&self, series: SeriesId) -> Option<SeriesLabels> {
+    pub fn labels(&self, series: SeriesId) -> Option<Labels> {
         self.state().series.index().labels(series)
     }
 
@@ -213,7 +215,7 @@ impl Shard {
     }
 
     /// The labels of many series under one lock; series that do not exist are left out.
-    pub fn labels_of(&self, series: &[SeriesId]) -> Vec<(SeriesId, SeriesLabels)> {
+    pub fn labels_of(&self, series: &[SeriesId]) -> Vec<(SeriesId, Labels)> {
         let state = self.state();
         let index = state.series.index();
         series.iter().filter_map(|&id| Some((id, index.labels(id)?))).collect()
@@ -225,22 +227,22 @@ impl Shard {
     }
 
     /// Names of labels of the series that pass all matchers (of all series without any), sorted.
-    pub fn label_names(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
+    pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
         self.state().read_index(matchers, |index, matchers| index.label_names(matchers, start_ms, end_ms))
     }
 
     /// The first `limit` values of a label of the series that pass all matchers (of all series without any), sorted.
-    pub fn label_values(&self, name: &str, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
+    pub fn label_values(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
         self.state().read_index(matchers, |index, matchers| index.label_values(name, matchers, start_ms, end_ms, limit))
     }
 
     /// Values of a label as `label_values`, each with how many of the series have it.
-    pub fn label_value_counts(&self, name: &str, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
+    pub fn label_value_counts(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
         self.state().read_index(matchers, |index, matchers| index.label_value_counts(name, matchers, start_ms, end_ms))
     }
 
     /// How many series pass all matchers and received samples on a day of `start_ms..=end_ms`.
-    pub fn count(&self, matchers: &[SeriesMatcher], start_ms: i64, end_ms: i64) -> u64 {
+    pub fn count(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
         self.state().read_index(matchers, |index, matchers| index.count(matchers, start_ms, end_ms))
     }
 
@@ -279,7 +281,7 @@ impl Shard {
 
     /// Exemplars in `start_ms..=end_ms` of the series that pass all matchers of any selector, each with its labels; the oldest
     /// first.
-    pub fn exemplars(&self, selectors: &[Vec<SeriesMatcher>], start_ms: i64, end_ms: i64) -> Vec<(SeriesLabels, Vec<Exemplar>)> {
+    pub fn exemplars(&self, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Vec<(Labels, Vec<Exemplar>)> {
         let state = self.state();
         let mut selected = SeriesSet::default();
         selectors.iter().for_each(|matchers| selected.unite_with(&state.read_index(matchers, |index, matchers| index.matching(matchers))));

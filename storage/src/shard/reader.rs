@@ -8,13 +8,15 @@
 
 use std::sync::Arc;
 
+use model::rollup::{RollupBucket, Thinned};
+
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
 use crate::histogram::{self, EncodedSamples, Histogram};
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
-use crate::rollup::{Resolution, RollupBucket, Thinned};
+use crate::rollup::Resolution;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
 use crate::shard::window::{Entries, Window};

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use model::rollup::{RollupBucket, Thinned};
+
 use crate::fault::Result;
 use crate::histogram::EncodedSamples;
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
-use crate::rollup::{self, Resolution, RollupBucket, Thinned};
+use crate::rollup::{self, Resolution};
 use crate::shard::state::ShardState;
 use crate::shard::window::{Entries, Window};
 use crate::state_db::keys::FAMILY_ROLLUPS;
@@ -106,7 +108,7 @@ impl RolledSamples {
             // The buffered records are out of date.
             self.windows.clear();
             self.stretches = stretches(days, self.wanted, start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
-            self.thinned = self.stretches.iter().map(Thinned::of).collect();
+            self.thinned = self.stretches.iter().map(thinned_of).collect();
         }
         let read = self.read_stretches(state, series, (start_ms, end_ms), veil);
         // What was read before an error stays.
@@ -153,10 +155,8 @@ impl RolledSamples {
     }
 }
 
-impl Thinned {
-    fn of((resolution, first, last): &(Resolution, i64, i64)) -> Self {
-        Self { from_ms: first.saturating_mul(DAY_MS), until_ms: (last + 1).saturating_mul(DAY_MS), distance_ms: resolution.width_ms() }
-    }
+fn thinned_of((resolution, first, last): &(Resolution, i64, i64)) -> Thinned {
+    Thinned { from_ms: first.saturating_mul(DAY_MS), until_ms: (last + 1).saturating_mul(DAY_MS), distance_ms: resolution.width_ms() }
 }
 
 /// The rolled days of a range of time, cut where month or resolution change.

@@ -1,8 +1,11 @@
 //! Folds a day of one series into its rollups, piece by piece: a day may have 86 million samples.
 
+use model::histogram::CounterResetHint;
+use model::rollup::RollupBucket;
+
 use crate::fault::Result;
-use crate::histogram::{Counts, EncodedSamples, Histogram, ResetHint};
-use crate::rollup::{self, Resolution, RollupBucket};
+use crate::histogram::{Counts, EncodedSamples, Histogram};
+use crate::rollup::{self, Resolution};
 
 /// The rollups of the pieces so far. They do not depend on how the day was cut into pieces.
 pub(crate) struct RolledSeries {
@@ -51,8 +54,8 @@ fn has_reset(before: &Histogram, after: &Histogram) -> bool {
         Counts::Float { count, .. } => *count,
     };
     match after.reset_hint {
-        ResetHint::Reset => true,
-        ResetHint::Gauge => false,
-        ResetHint::Unknown | ResetHint::NotReset => count(&after.counts) < count(&before.counts),
+        CounterResetHint::Reset => true,
+        CounterResetHint::Gauge => false,
+        CounterResetHint::Unknown | CounterResetHint::NotReset => count(&after.counts) < count(&before.counts),
     }
 }

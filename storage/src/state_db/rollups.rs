@@ -9,6 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::rollup::RollupBucket;
+
 use crate::chunk::Encoder;
 use crate::encoding::varint::{self, Cursor};
 use crate::fault::{Result, StorageError};
@@ -16,7 +18,7 @@ use crate::histogram::EncodedSamples;
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
 use crate::rocks::{Batch, Caching, Durability, Rocks};
-use crate::rollup::{self, Resolution, RollupBucket};
+use crate::rollup::{self, Resolution};
 use crate::state_db::keys::{FAMILY_ROLLUPS, Owner};
 use crate::state_db::rolled_series::RolledSeries;
 

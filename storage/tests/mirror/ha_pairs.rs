@@ -94,7 +94,7 @@ fn a_series_that_ended_long_before_the_second_import_is_stored_once() {
 
 #[test]
 fn a_series_of_a_single_scrape_ends() {
-    let (mut node, stale) = (Replica::new(), tern_storage::chunk::STALE_MARKER_BITS);
+    let (mut node, stale) = (Replica::new(), model::sample::STALE_MARKER_BITS);
     for (sample, bits) in [((1, 0), 1), ((2, 7_000), 1), ((1, 15_000), stale), ((2, 22_000), stale)] {
         write(&mut node, "x", sample, f64::from_bits(bits));
     }

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use model::matcher::{MatchOp, Matcher};
+use model::sample::STALE_MARKER_BITS;
 use tern_storage::batch::{BatchBuilder, Command, ConflictPolicy, SeriesRemoval};
-use tern_storage::chunk::STALE_MARKER_BITS;
-use tern_storage::{Exemplar, Frozen, SeriesId, SeriesMatchOp, SeriesMatcher, SnapshotReader, UNKNOWN_SERIES};
+use tern_storage::{Exemplar, Frozen, SeriesId, SnapshotReader, UNKNOWN_SERIES};
 
 use crate::replicas::{Replica, canonical, command, deletion, payload, removal};
 use crate::steps::BASE_MS;
@@ -57,8 +58,8 @@ struct History {
     trace: Vec<String>,
 }
 
-fn all() -> SeriesMatcher {
-    SeriesMatcher::new("job", SeriesMatchOp::Re, ".+").unwrap()
+fn all() -> Matcher {
+    Matcher::new(MatchOp::Regex, "job", ".+").unwrap()
 }
 
 impl History {
@@ -145,7 +146,7 @@ impl History {
     }
 
     fn delete(&mut self) -> Bytes {
-        let matcher = if self.dice.roll(2) == 0 { all() } else { SeriesMatcher::equal("job", NAMES[self.dice.roll(6) as usize]) };
+        let matcher = if self.dice.roll(2) == 0 { all() } else { Matcher::equal("job", NAMES[self.dice.roll(6) as usize]) };
         let day = BASE_MS.div_euclid(DAY_MS) * DAY_MS - self.dice.roll(3) as i64 * DAY_MS;
         let (start, end) = match self.dice.roll(6) {
             0 => (i64::MIN, i64::MAX),
@@ -155,7 +156,7 @@ impl History {
                 (start, start + [0, 1, 300_000, DAY_MS][self.dice.roll(4) as usize])
             }
         };
-        self.trace.push(format!("delete {} {}..{}", matcher.value(), start.saturating_sub(BASE_MS), end.saturating_sub(BASE_MS)));
+        self.trace.push(format!("delete {} {}..{}", matcher.value, start.saturating_sub(BASE_MS), end.saturating_sub(BASE_MS)));
         deletion(matcher, start, end)
     }
 

@@ -13,9 +13,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use model::matcher::{MatchOp, Matcher};
 use proptest::prelude::*;
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy};
-use tern_storage::{Engine, EngineOptions, HashKey, SeriesMatchOp, SeriesMatcher, StorageError, labels};
+use tern_storage::{Engine, EngineOptions, HashKey, StorageError, labels};
 
 use crate::steps::*;
 use crate::world::*;
@@ -99,7 +100,7 @@ fn expired_days_are_gone_and_stay_gone() {
     for series in [1, 2] {
         world.check(series, i64::MIN, i64::MAX);
     }
-    let named = [SeriesMatcher::new("job", SeriesMatchOp::Ne, "").unwrap()];
+    let named = [Matcher::new(MatchOp::NotEqual, "job", "").unwrap()];
     assert_eq!(world.shard().select(&named, old, old).unwrap(), []);
     world.reopen();
     world.check(1, i64::MIN, i64::MAX);

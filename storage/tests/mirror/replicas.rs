@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::matcher::Matcher;
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy, SeriesRemoval};
-use tern_storage::{
-    Deletion, Engine, EngineOptions, MemoryDisk, PartOutcome, SeriesId, SeriesMatcher, Shard, Syncs, UNKNOWN_SERIES, labels,
-};
+use tern_storage::{Deletion, Engine, EngineOptions, MemoryDisk, PartOutcome, SeriesId, Shard, Syncs, UNKNOWN_SERIES, labels};
 
 use crate::steps::{BASE_MS, KEY};
 use crate::world::DAY_MS;
@@ -109,7 +108,7 @@ impl Replica {
     }
 
     pub fn is_found(&self, name: &str, time: i64) -> bool {
-        self.shard().select(&[SeriesMatcher::equal("job", name)], time, time).unwrap() == [self.id(name)]
+        self.shard().select(&[Matcher::equal("job", name)], time, time).unwrap() == [self.id(name)]
     }
 }
 
@@ -135,7 +134,7 @@ pub fn removal(removal: &SeriesRemoval) -> Bytes {
     payload(builder)
 }
 
-pub fn deletion(matcher: SeriesMatcher, start_ms: i64, end_ms: i64) -> Bytes {
+pub fn deletion(matcher: Matcher, start_ms: i64, end_ms: i64) -> Bytes {
     let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
     builder.push_deletion(&Deletion { matchers: vec![matcher], start_ms, end_ms });
     payload(builder)
@@ -154,7 +153,7 @@ fn a_late_sample_of_a_seal_that_was_cut_short_is_found() {
     node.seal();
     node.restart(|_| 0);
     // The newest day is deleted. The late sample is still there, and acknowledged.
-    node.apply(&deletion(SeriesMatcher::equal("job", "x"), BASE_MS - DAY_MS, i64::MAX));
+    node.apply(&deletion(Matcher::equal("job", "x"), BASE_MS - DAY_MS, i64::MAX));
     let candidates = node.shard().series_without_samples(None, 10);
     node.apply(&removal(&SeriesRemoval::Announce { token: 1, series: candidates.clone() }));
     let series = node.shard().series_without_samples(Some(&candidates), 10);
@@ -171,7 +170,7 @@ fn a_series_that_came_back_may_be_on_disk_twice() {
         let (mut node, mut other) = (Replica::new(), Replica::new());
         let mut entries = vec![
             sample(&name, BASE_MS, 1.0),
-            deletion(SeriesMatcher::equal("job", name.as_str()), i64::MIN, i64::MAX),
+            deletion(Matcher::equal("job", name.as_str()), i64::MIN, i64::MAX),
             removal(&SeriesRemoval::Announce { token: 1, series: vec![0] }),
             removal(&SeriesRemoval::Remove { token: 1, series: vec![0] }),
             sample(&name, BASE_MS + 1, 2.0),
@@ -203,7 +202,7 @@ fn written(policy: ConflictPolicy, name: &str, time: i64, value: f64) -> Bytes {
 fn a_marker_behind_a_deletion_survives_a_replay() {
     let mut node = Replica::new();
     node.apply(&written(ConflictPolicy::Reject, "x", BASE_MS, 1.0));
-    node.apply(&deletion(SeriesMatcher::equal("job", "x"), i64::MIN, BASE_MS + 10));
+    node.apply(&deletion(Matcher::equal("job", "x"), i64::MIN, BASE_MS + 10));
     assert_eq!(node.apply(&written(ConflictPolicy::OnlyNewest, "x", BASE_MS + 5, 2.0)).accepted, 1);
     assert_eq!(node.apply(&written(ConflictPolicy::Reject, "x", BASE_MS + 20, 3.0)).accepted, 1);
     let before = node.samples("x");
@@ -217,7 +216,7 @@ fn a_marker_behind_a_deletion_survives_a_replay() {
 fn what_was_never_stored_is_not_acknowledged_after_a_replay() {
     let mut node = Replica::new();
     node.apply(&sample("x", BASE_MS, 1.0));
-    node.apply(&deletion(SeriesMatcher::equal("job", "x"), i64::MIN, i64::MAX));
+    node.apply(&deletion(Matcher::equal("job", "x"), i64::MIN, i64::MAX));
     node.apply(&removal(&SeriesRemoval::Announce { token: 1, series: vec![0] }));
     node.apply(&removal(&SeriesRemoval::Remove { token: 1, series: vec![0] }));
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
@@ -245,7 +244,7 @@ fn a_digest_is_of_its_entry_and_shows_any_other_sample() {
         node.apply(&sample(name, time, value));
         node.apply(&command(&batch::Command::Digest { series: 0..9 }));
         if goes_on {
-            node.apply(&deletion(SeriesMatcher::equal("job", name), i64::MIN, i64::MAX));
+            node.apply(&deletion(Matcher::equal("job", name), i64::MIN, i64::MAX));
             node.apply(&sample(name, time + 5, value));
             node.seal();
         }

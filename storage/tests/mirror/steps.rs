@@ -1,8 +1,9 @@
 //! What may happen, and the values that are written: small numbers, so that cases shrink to something readable.
 
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
 use proptest::prelude::*;
 use tern_storage::batch::ConflictPolicy;
-use tern_storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, ResetHint, Span, marker_of};
+use tern_storage::histogram::{Counts, Histogram, marker_of};
 use tern_storage::{HashKey, Reader, labels};
 
 pub const KEY: HashKey = HashKey([7; 16]);
@@ -114,7 +115,7 @@ pub fn histogram(number: u8) -> Option<Histogram> {
         _ => Counts::Integer { count: 4 * number, zero_count: 0, positive: vec![number; 4], negative: vec![] },
     };
     Some(Histogram {
-        reset_hint: ResetHint::Unknown,
+        reset_hint: CounterResetHint::Unknown,
         schema: if is_custom { CUSTOM_BUCKETS_SCHEMA } else { 0 },
         zero_threshold: 0.0,
         sum: f64::from_bits(0x7ff0_0000_0000_0002 + number / 4),

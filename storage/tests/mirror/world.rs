@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::matcher::{MatchOp, Matcher};
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy, SeriesRemoval};
 use tern_storage::{
-    Deletion, Engine, EngineOptions, EntryOutcome, Exemplar, Frozen, Metadata, SeriesId, SeriesMatchOp, SeriesMatcher, Shard,
-    UNKNOWN_SERIES, keys, labels,
+    Deletion, Engine, EngineOptions, EntryOutcome, Exemplar, Frozen, Metadata, SeriesId, Shard, UNKNOWN_SERIES, keys, labels,
 };
 
 use crate::steps::*;
@@ -207,8 +207,8 @@ impl World {
 
     pub fn delete(&mut self, metric: Option<u8>, (start_ms, end_ms): (i64, i64)) {
         let matcher = match metric {
-            Some(metric) => SeriesMatcher::equal("__name__", format!("metric_{metric}")),
-            None => SeriesMatcher::new("job", SeriesMatchOp::Re, "job.*").unwrap(),
+            Some(metric) => Matcher::equal("__name__", format!("metric_{metric}")),
+            None => Matcher::new(MatchOp::Regex, "job", "job.*").unwrap(),
         };
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
         builder.push_deletion(&Deletion { matchers: vec![matcher], start_ms, end_ms });
@@ -243,7 +243,7 @@ impl World {
         for series in &gone {
             assert!(self.model.get(series).is_none_or(BTreeMap::is_empty), "series {series} had samples");
             assert_eq!(self.id(*series), UNKNOWN_SERIES);
-            assert!(self.shard().labels(own[series]).is_none_or(|labels| labels.get("job").is_some()));
+            assert!(self.shard().labels(own[series]).is_none_or(|labels| labels.has("job")));
         }
         self.exemplars.retain(|(series, _)| !gone.contains(series));
         assert_eq!(before - self.shard().series_count(), gone.len() as u64);
@@ -385,11 +385,11 @@ impl World {
     pub fn check_all(&self) {
         let shard = self.shard();
         let mut reader = shard.reader();
-        let matcher = SeriesMatcher::new("job", SeriesMatchOp::Re, "job.*").unwrap();
+        let matcher = Matcher::new(MatchOp::Regex, "job", "job.*").unwrap();
         let selected = shard.select(&[matcher], i64::MIN, i64::MAX).unwrap();
         assert_eq!(selected.len(), self.days.values().filter(|days| !days.is_empty()).count());
         for id in selected {
-            let job = shard.labels(id).unwrap().get("job").unwrap().to_string();
+            let job = shard.labels(id).unwrap().get("job").to_string();
             let series: u8 = job.strip_prefix("job").unwrap().parse().unwrap();
             let (mut timestamps, mut values) = (Vec::new(), Vec::new());
             reader.read(id, i64::MIN, i64::MAX, &mut timestamps, &mut values).unwrap();
@@ -397,7 +397,7 @@ impl World {
             assert_eq!(found, self.model[&series], "{job}");
         }
         for (series, samples) in &self.model {
-            let matcher = [SeriesMatcher::equal("job", format!("job{series}"))];
+            let matcher = [Matcher::equal("job", format!("job{series}"))];
             for time in samples.keys().take(5) {
                 assert_eq!(shard.select(&matcher, *time, *time).unwrap(), [self.id(*series)], "{series} is active at {time}");
             }
@@ -406,12 +406,12 @@ impl World {
 
     pub fn check_beside(&self, shard: &Shard) {
         let jobs = [
-            vec![SeriesMatcher::new("job", SeriesMatchOp::Re, "job[0-4]").unwrap()],
-            vec![SeriesMatcher::new("job", SeriesMatchOp::Re, "job[2-9]").unwrap()],
+            vec![Matcher::new(MatchOp::Regex, "job", "job[0-4]").unwrap()],
+            vec![Matcher::new(MatchOp::Regex, "job", "job[2-9]").unwrap()],
         ];
         let mut found: BTreeMap<u8, Vec<Exemplar>> = BTreeMap::new();
         for (labels, exemplars) in shard.exemplars(&jobs, i64::MIN, i64::MAX) {
-            found.insert(labels.get("job").unwrap().strip_prefix("job").unwrap().parse().unwrap(), exemplars);
+            found.insert(labels.get("job").strip_prefix("job").unwrap().parse().unwrap(), exemplars);
         }
         let mut expected: BTreeMap<u8, Vec<Exemplar>> = BTreeMap::new();
         self.exemplars.iter().for_each(|(series, exemplar)| expected.entry(*series).or_default().push(exemplar.clone()));
@@ -442,7 +442,7 @@ impl World {
         }
         assert_eq!(replica.content_hash(i64::MIN).unwrap(), self.shard().content_hash(i64::MIN).unwrap());
         self.check_beside(&replica);
-        let named = [SeriesMatcher::new("job", SeriesMatchOp::Ne, "").unwrap()];
+        let named = [Matcher::new(MatchOp::NotEqual, "job", "").unwrap()];
         for time in [i64::MIN, BASE_MS - DAY_MS, BASE_MS, BASE_MS + 2 * HOUR_MS] {
             let end = if time == i64::MIN { i64::MAX } else { time };
             assert_eq!(replica.select(&named, time, end).unwrap(), self.shard().select(&named, time, end).unwrap(), "active at {time}");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use promql::labels::is_classic_label_name;
+use model::labels::is_classic_label_name;
 use serde_yaml_ng::{Mapping, Value};
 use yaml::{Node, Position, YamlError};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use promql::time_text::format_duration_ms;
+use model::time_text::format_duration_ms;
 use serde::Deserialize;
 use serde_yaml_ng::Value;
 pub use yaml::setting::Secret;

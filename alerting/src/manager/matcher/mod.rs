@@ -12,9 +12,9 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-pub use promql::matcher::MatchOp;
-use promql::quote::quote;
-use promql::regex::AnchoredRegex;
+use go_regex::AnchoredRegex;
+pub use model::matcher::MatchOp;
+use model::quote::quote;
 use serde::{Deserialize, Serialize};
 
 pub use self::work::{PREFIX_BYTES_MAX, TooMuchWork, Work};

@@ -3,7 +3,7 @@
 //!
 //! The unit is a step: about what a simple pattern needs for one byte, a few nanoseconds.
 
-use promql::regex::AnchoredRegex;
+use go_regex::AnchoredRegex;
 use regex_syntax::hir::{Hir, HirKind};
 
 /// The longest prefix that is kept of a pattern or a value, in bytes.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use promql::quote::quote;
+use model::quote::quote;
 use serde_json::Value;
 
 use crate::manager::config::chat::{Mattermost, RocketChat, Slack};

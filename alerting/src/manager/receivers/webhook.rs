@@ -1,6 +1,6 @@
 //! Webhooks, and incident.io, which accepts the same body.
 
-use promql::time_text::rfc3339;
+use model::time_text::rfc3339;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 

@@ -1,9 +1,9 @@
 //! Compares expected and actual results.
 
-use promql::histogram::FloatHistogram;
-use promql::labels::Labels;
+use model::histogram::FloatHistogram;
+use model::labels::Labels;
+use model::sample::SampleValue;
 use promql::parser::{ParserOptions, SequenceValue, parse_metric, parse_series_description};
-use promql::sample::SampleValue;
 use promql::value::Sample;
 
 use super::file::{AlertCheck, ExpectedSample};

@@ -1,12 +1,12 @@
 //! Running the tests of a file.
 
+use model::sample::SampleValue;
+use model::time_text::format_duration_ms;
 use promql::engine::QueryOptions;
 use promql::memory_source::MemorySource;
 use promql::parser::{ParserOptions, SequenceValue, parse};
-use promql::sample::SampleValue;
 use promql::source::{SelectHints, SelectRequest, SeriesBuffer, SeriesCursor, Source};
 use promql::testlang::{ClassicHistograms, Load, LoadedSample, LoadedSeries, load};
-use promql::time_text::format_duration_ms;
 use promql::value::Sample;
 
 use super::compare;

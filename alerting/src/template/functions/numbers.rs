@@ -1,6 +1,6 @@
 //! `humanize` and the other functions that format numbers.
 
-use promql::number::general_with_precision;
+use model::number::general_with_precision;
 
 use super::call::{Call, number};
 use crate::template::time::Time;

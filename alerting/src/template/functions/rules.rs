@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use promql::literal::parse_duration_seconds;
+use model::time_text::parse_duration_seconds;
 
 use super::call::{Call, Function, text, wrong_type};
 use super::numbers;

@@ -3,10 +3,12 @@
 
 use std::collections::HashMap;
 
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
+use model::labels::METRIC_NAME;
 use storage::Histogram;
-use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, ResetHint, Span};
+use storage::histogram::Counts;
 
-use crate::labels::{METRIC_NAME, MutableLabels};
+use crate::labels::MutableLabels;
 
 use super::feed::Attached;
 use super::number;
@@ -50,7 +52,7 @@ impl Classic {
             Counts::Float { count, zero_count: 0.0, positive: filled().map(|(_, count)| *count).collect(), negative: Vec::new() }
         };
         Some(Histogram {
-            reset_hint: ResetHint::Unknown,
+            reset_hint: CounterResetHint::Unknown,
             schema: CUSTOM_BUCKETS_SCHEMA,
             zero_threshold: 0.0,
             sum: self.sum,

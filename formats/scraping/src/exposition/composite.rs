@@ -6,8 +6,9 @@
 //! {count:2,sum:1.2,quantile:[0.5:0.6]}
 //! ```
 
+use model::histogram::Span;
 use storage::Histogram;
-use storage::histogram::{Counts, Span};
+use storage::histogram::Counts;
 
 use super::classic_histograms::Classic;
 use super::number;

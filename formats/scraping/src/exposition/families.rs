@@ -7,14 +7,14 @@
 //! ```
 //! A series' key is made of the family's name, the raw bytes of the labels, and which part of a histogram it is.
 
+use model::labels::METRIC_NAME;
 use storage::{Metadata, MetricType};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::labels::{METRIC_NAME, MutableLabels};
+use crate::labels::MutableLabels;
 
 use super::HistogramOptions;
 use super::feed::{Attached, Feed};
-use super::number;
 use super::problem::{FAMILIES_MAX, Problem, ReadError, check_entry};
 use super::sample::{Sink, Value};
 use super::series_memory::Context;
@@ -185,7 +185,7 @@ fn labels(header: &Header<'_>, metric: &Metric<'_>, part: &Part<'_>) -> Result<M
     labels.put(METRIC_NAME, format!("{}{}", header.name, part.suffix));
     values::read_labels(&metric.labels, &mut labels)?;
     if let Some((name, bound)) = part.bound {
-        labels.put(name, number::format_bound(bound));
+        labels.put(name, model::number::open_metrics(bound));
     }
     Ok(labels)
 }

@@ -1,6 +1,5 @@
 //! Numbers as Go reads and writes them, because Prometheus does.
 
-pub use promql::number::{general as format_go, open_metrics as format_bound};
 use storage::histogram::NORMAL_NAN_BITS;
 
 /// A sample's value. `None` if the bytes are not a number.
@@ -46,7 +45,7 @@ mod tests {
     fn bounds_are_written_as_go_does() {
         let cases = [(1.0, "1.0"), (0.5, "0.5"), (1e6, "1e+06"), (1e5, "100000.0"), (1e21, "1e+21"), (1e-5, "1e-05"), (0.0001, "0.0001")];
         for (value, expected) in cases.into_iter().chain([(f64::INFINITY, "+Inf"), (0.0, "0.0"), (123456789.0, "1.23456789e+08")]) {
-            assert_eq!(format_bound(value), expected);
+            assert_eq!(model::number::open_metrics(value), expected);
         }
     }
 
@@ -60,7 +59,7 @@ mod tests {
     proptest! {
         #[test]
         fn numbers_read_back(value: f64) {
-            let read = parse_value(format_go(value).as_bytes()).unwrap();
+            let read = parse_value(model::number::general(value).as_bytes()).unwrap();
             prop_assert!(read.to_bits() == value.to_bits() || value.is_nan());
         }
     }

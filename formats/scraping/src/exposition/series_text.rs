@@ -3,8 +3,9 @@
 //! [`end`] finds its end without validating it; [`labels`] parses it strictly. Cached series need only the former.
 
 use memchr::{memchr, memchr2, memchr3};
+use model::labels::{METRIC_NAME, is_classic_label_name};
 
-use crate::labels::{METRIC_NAME, MutableLabels, is_classic_label_name, is_legacy_metric_name};
+use crate::labels::{MutableLabels, is_legacy_metric_name};
 
 use super::number;
 use super::problem::{LABELS_MAX, Problem, check_entry};
@@ -124,7 +125,7 @@ pub fn is_plain(text: &[u8], context: Context) -> bool {
 }
 
 fn is_written_as_number(value: &[u8]) -> bool {
-    number::parse_value(value).is_none_or(|bound| number::format_bound(bound).as_bytes() == value)
+    number::parse_value(value).is_none_or(|bound| model::number::open_metrics(bound).as_bytes() == value)
 }
 
 /// Parses an exemplar's labels, starting after the opening brace, and returns them with the position after the closing one.
@@ -138,7 +139,7 @@ pub fn exemplar_labels(text: &str) -> Result<(MutableLabels, usize), Problem> {
 /// Normalizes a numeric label. Otherwise a histogram's series would change when its target changes its format or library.
 fn write_as_number(labels: &mut MutableLabels, name: &str) {
     if let Some(bound) = number::parse_value(labels.get(name).as_bytes()) {
-        labels.put(name, number::format_bound(bound));
+        labels.put(name, model::number::open_metrics(bound));
     }
 }
 

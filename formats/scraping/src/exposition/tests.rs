@@ -1,10 +1,12 @@
 //! Tests of both parsers: small inputs, the series cache, and that damaged input gives an error.
 
+use model::histogram::CUSTOM_BUCKETS_SCHEMA;
+use model::labels::METRIC_NAME;
 use proptest::prelude::*;
-use storage::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts};
+use storage::histogram::Counts;
 use storage::{Histogram, Metadata, MetricType};
 
-use crate::labels::{METRIC_NAME, MutableLabels};
+use crate::labels::MutableLabels;
 
 use super::*;
 
@@ -30,7 +32,7 @@ impl Sink for Lines {
 
     fn sample(&mut self, series: u32, sample: &ExposedSample<'_>) -> Result<(), String> {
         let value = match sample.value {
-            Value::Float(value) => number::format_go(value),
+            Value::Float(value) => model::number::general(value),
             Value::Histogram(histogram) => {
                 self.histograms.push(histogram.clone());
                 format!("histogram {}", histogram.schema)
@@ -305,7 +307,7 @@ proptest! {
         let text = format!("{{\"{}\"{}}} {value:?} {timestamp_ms}\n", quote(&name), pairs.concat());
         let read = lines(Format::Text, text.as_bytes(), PLAIN);
         let expected = labels.iter().fold(name, |line, (name, value)| format!("{line} {name}={value}"));
-        prop_assert_eq!(&read.lines, &[format!("{expected}: {} @{timestamp_ms}", number::format_go(value))]);
+        prop_assert_eq!(&read.lines, &[format!("{expected}: {} @{timestamp_ms}", model::number::general(value))]);
     }
 
     #[test]

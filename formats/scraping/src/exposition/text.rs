@@ -8,10 +8,11 @@
 //! too.
 
 use memchr::memchr;
+use model::labels::METRIC_NAME;
 use storage::MetricType;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::labels::{METRIC_NAME, MutableLabels};
+use crate::labels::MutableLabels;
 
 use super::HistogramOptions;
 use super::classic_histograms::{Classic, Collected, Collector};
@@ -358,7 +359,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         }
         part.put(METRIC_NAME, format!("{name}{suffix}"));
         for (bound, value) in &classic.buckets {
-            part.put(bound_label, number::format_bound(*bound));
+            part.put(bound_label, model::number::open_metrics(*bound));
             self.feed.composed(&part, &self.attached.float(*value))?;
         }
         Ok(())

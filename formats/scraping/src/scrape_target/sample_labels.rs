@@ -1,6 +1,8 @@
 //! From the labels that a target exposes to those that are stored.
 
-use crate::labels::{METRIC_NAME, MutableLabels};
+use model::labels::METRIC_NAME;
+
+use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::try_relabel;
 

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
+use model::labels::METRIC_NAME;
 use storage::exemplar::LABEL_CHARS_MAX;
 use storage::{Histogram, Metadata};
 
 use crate::exposition::{self, ExposedSample, Format, ReadError, SeriesMemory, Sink, Value};
-use crate::labels::{METRIC_NAME, MutableLabels};
+use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 
 use super::outcome::{Batch, Failure, Report};

@@ -37,7 +37,7 @@ impl Sink for Keeper {
 
     fn sample(&mut self, series: u32, sample: &ExposedSample<'_>) -> Result<(), String> {
         let value = match sample.value {
-            Value::Float(value) => number::format_go(value),
+            Value::Float(value) => model::number::general(value),
             Value::Histogram(histogram) => format!("{histogram:?}"),
         };
         let (timestamp_ms, exemplars) = (sample.timestamp_ms, sample.exemplars.to_vec());
@@ -70,7 +70,7 @@ fn body(case: &Node) -> Vec<u8> {
 
 fn expected(node: &Node) -> Read {
     let parts = node.elements().unwrap();
-    let number = |node: &Node| number::format_go(number::parse_value(node.as_text().unwrap().as_bytes()).unwrap());
+    let number = |node: &Node| model::number::general(number::parse_value(node.as_text().unwrap().as_bytes()).unwrap());
     let time = |node: &Node| node.as_text().map(|text| text.parse().unwrap());
     let exemplar = |node: &Node| {
         let parts = node.elements().unwrap();

@@ -1,5 +1,9 @@
 //! The running aggregate of one group at all steps.
 
+use model::kahan;
+use model::labels::Labels;
+use model::sample::SampleValue;
+
 use super::super::budget::Ticker;
 use super::super::column::{ABSENT, Column, SAMPLE_BYTES, is_absent};
 use super::super::error::QueryError;
@@ -7,11 +11,8 @@ use super::super::functions::{HistogramMean, HistogramSum, Mean, quantile_of};
 use super::super::notes::Notes;
 use super::histogram_total::HistogramTotal;
 use crate::annotations::AnnotationKind;
-use crate::kahan;
-use crate::labels::Labels;
 use crate::operator::AggregateOp;
 use crate::position::PositionRange;
-use crate::sample::SampleValue;
 
 /// The accumulated floats for each step and, for sums and means, histograms.
 #[derive(Clone, Debug)]

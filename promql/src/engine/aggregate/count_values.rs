@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use model::labels::Labels;
+use model::number::plain;
+use model::quote::quote;
+use model::sample::SampleValue;
+
 use super::super::budget::Charge;
 use super::super::column::{Column, SAMPLE_BYTES, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::plan::Text;
 use super::grouping::{GroupIndex, GroupLabels};
 use crate::ast::Grouping;
-use crate::labels::Labels;
-use crate::number::plain;
-use crate::quote::quote;
-use crate::sample::SampleValue;
 
 /// One series of counts for each group and value.
 #[derive(Clone, Debug)]

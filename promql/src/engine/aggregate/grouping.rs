@@ -4,9 +4,9 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
+use model::labels::{Label, Labels, METRIC_NAME};
 
 use crate::ast::{Grouping, GroupingMode};
-use crate::labels::{Label, Labels, METRIC_NAME};
 
 /// The labels that a grouping keeps.
 #[derive(Clone, Debug)]

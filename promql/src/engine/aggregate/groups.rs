@@ -1,5 +1,7 @@
 //! Aggregations that reduce a group to one series: `sum`, `avg`, `count`, `min`, `max`, `group`, `stddev`, `stdvar`, `quantile`.
 
+use model::labels::Labels;
+
 use super::super::budget::Ticker;
 use super::super::column::{Column, series_bytes};
 use super::super::error::QueryError;
@@ -7,7 +9,6 @@ use super::super::notes::Notes;
 pub use super::accumulator::{Accumulator, AggregationSite};
 use super::grouping::{GroupIndex, GroupLabels};
 use crate::ast::Grouping;
-use crate::labels::Labels;
 
 /// All groups of an aggregation, or of the part of it that one thread sees.
 #[derive(Debug)]

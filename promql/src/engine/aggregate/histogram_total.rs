@@ -1,9 +1,10 @@
 //! The sum or mean of the histograms of one group at one step.
 
+use model::histogram::{FloatHistogram, IncompatibleSchemas};
+
 use super::super::functions::{HistogramMean, HistogramSum, Seen};
 use super::super::notes::Notes;
 use crate::annotations::{AnnotationKind, HistogramOperation};
-use crate::histogram::{FloatHistogram, IncompatibleSchemas};
 use crate::position::PositionRange;
 
 #[derive(Clone, Debug)]

@@ -1,8 +1,7 @@
 //! Which series `limit_ratio` keeps: the same ones every time, and the complement for the negative ratio.
 
+use model::labels::Labels;
 use xxhash_rust::xxh64::xxh64;
-
-use crate::labels::Labels;
 
 /// Whether a series belongs to the share `ratio` (-1 to 1). The decision depends on a hash of its labels only, the one
 /// that Prometheus uses, so that both keep the same series.

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use model::number::general;
+
 use super::super::budget::Ticker;
 use super::super::column::{Column, is_absent};
 use super::super::error::QueryError;
@@ -10,7 +12,6 @@ use super::super::plan::Aggregate;
 use super::grouping::{GroupIndex, GroupLabels};
 use super::ratio_sampling::is_sampled;
 use crate::annotations::AnnotationKind;
-use crate::number::general;
 use crate::operator::AggregateOp;
 use crate::position::PositionRange;
 

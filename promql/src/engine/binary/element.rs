@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use model::histogram::{Addition, CounterResetHint, FloatHistogram, IncompatibleSchemas, TrimSide};
+use model::sample::SampleValue;
+
 use super::super::notes::Notes;
 use crate::annotations::{AnnotationKind, HistogramOperation};
-use crate::histogram::{Addition, CounterResetHint, FloatHistogram, IncompatibleSchemas, TrimSide};
 use crate::operator::BinaryOp;
 use crate::position::PositionRange;
-use crate::sample::SampleValue;
 
 /// The result of an operation.
 #[derive(Clone, Debug)]

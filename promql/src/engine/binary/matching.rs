@@ -4,6 +4,8 @@
 //! same signature that has a sample at this step. Each pair of series is processed over all steps at once.
 
 use hashbrown::HashMap;
+use model::labels::{Label, Labels};
+use model::sample::SampleValue;
 
 use super::super::budget::{Budget, Charge, Ticker};
 use super::super::column::{Column, SAMPLE_BYTES};
@@ -16,8 +18,6 @@ pub use super::result_labels::NameRemoval;
 use super::result_labels::result_labels;
 use super::signatures::{Signatures, by_signature, matched_labels, work};
 use crate::ast::Cardinality;
-use crate::labels::{Label, Labels};
-use crate::sample::SampleValue;
 
 /// The matched series of `left` and `right`.
 pub fn match_vectors(

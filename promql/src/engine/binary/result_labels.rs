@@ -1,9 +1,10 @@
 //! The labels of the result of two matched series.
 
+use model::labels::{Labels, LabelsBuilder};
+
 use super::super::column::is_metadata;
 use super::element::changes_meaning;
 use crate::ast::{Cardinality, MatchingMode};
-use crate::labels::{Labels, LabelsBuilder};
 
 use super::super::plan::VectorVector;
 

@@ -1,10 +1,11 @@
 //! Operators between a vector and a scalar: each series on its own.
 
+use model::sample::SampleValue;
+
 use super::super::column::{ABSENT, Column, is_absent};
 use super::super::notes::Notes;
 use super::super::plan::{ScalarSide, VectorScalar};
 use super::element::{Operation, arithmetic};
-use crate::sample::SampleValue;
 
 /// Applies the operator to all values of a series. `scalars` has one value per step.
 pub fn apply(operation: &VectorScalar, column: &mut Column, scalars: &[f64], notes: &mut Notes) {

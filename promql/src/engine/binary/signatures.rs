@@ -3,12 +3,12 @@
 use std::hash::{BuildHasher, Hash, Hasher};
 
 use hashbrown::{DefaultHashBuilder, HashTable};
+use model::labels::{Label, Labels, METRIC_NAME};
 
 use super::super::budget::Ticker;
 use super::super::column::Column;
 use super::super::error::QueryError;
 use crate::ast::{MatchingMode, VectorMatching};
-use crate::labels::{Label, Labels, METRIC_NAME};
 
 /// The labels that are matched on.
 pub fn matched_labels(labels: &Labels, matching: &VectorMatching) -> Labels {

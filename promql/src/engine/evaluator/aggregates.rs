@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use model::labels::{METRIC_NAME, TYPE_LABEL, UNIT_LABEL};
+
 use super::super::aggregate::count_values::ValueCounts;
 use super::super::aggregate::groups::{AggregationSite, Groups};
 use super::super::aggregate::partial::is_mergeable;
@@ -18,7 +20,6 @@ use super::sink::{PartOptions, Pushdown, Sink, columns_into};
 use super::{Charge, Evaluator, Vector};
 use crate::annotations::AnnotationKind;
 use crate::ast::{Grouping, GroupingMode};
-use crate::labels::{METRIC_NAME, TYPE_LABEL, UNIT_LABEL};
 use crate::operator::AggregateOp;
 use crate::subplan::Subplan;
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use model::number::open_metrics;
+
 use super::super::column::{Column, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::functions::absent::{absence, labels_of_matchers, mark_present};
@@ -17,7 +19,6 @@ use super::sink::{PartOptions, Pushdown, Sink, columns_into};
 use super::{Charge, Evaluator, Vector};
 use crate::annotations::AnnotationKind;
 use crate::function_signatures::Function;
-use crate::number::open_metrics;
 use crate::position::PositionRange;
 
 impl<'a> Evaluator<'a> {
@@ -109,7 +110,7 @@ impl<'a> Evaluator<'a> {
         for column in &mut columns {
             ticker.tick(grid.steps)?;
             for step in (0..grid.steps).filter(|step| column.is_present(*step)).collect::<Vec<_>>() {
-                column.set(step, Some(crate::sample::SampleValue::Float(grid.time_ms(step) as f64 / 1000.0)));
+                column.set(step, Some(model::sample::SampleValue::Float(grid.time_ms(step) as f64 / 1000.0)));
             }
             self.drop_name(column);
         }

@@ -1,5 +1,7 @@
 //! `info`: finding the info series and reading their labels.
 
+use model::matcher::Matcher;
+
 use super::super::error::QueryError;
 use super::super::functions::info::InfoQuery;
 use super::super::grid::Grid;
@@ -11,7 +13,6 @@ use super::reading::Each;
 use super::sink::PartOptions;
 use super::{Charge, Column, Evaluator, Vector};
 use crate::ast::Extension;
-use crate::matcher::Matcher;
 use crate::position::PositionRange;
 use crate::source::SelectHints;
 

@@ -10,6 +10,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use model::histogram::FloatHistogram;
+use model::labels::{Labels, METRIC_NAME};
+use model::matcher::Matcher;
+
 use super::super::budget::{Budget, Charge};
 use super::super::column::series_bytes;
 use super::super::error::QueryError;
@@ -21,9 +25,6 @@ use super::reading::Each;
 use super::sink::PartOptions;
 use crate::ast::Extension;
 use crate::function_signatures::Function;
-use crate::histogram::FloatHistogram;
-use crate::labels::{Labels, METRIC_NAME};
-use crate::matcher::Matcher;
 use crate::source::{SelectHints, SeriesBuffer};
 
 /// A counter is new when it had no sample for this long.

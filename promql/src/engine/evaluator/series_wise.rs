@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use model::labels::{METRIC_NAME, TYPE_LABEL};
+use model::matcher::MatchOp;
+use model::sample::SampleValue;
+
 use super::super::column::Column;
 use super::super::error::QueryError;
 use super::super::functions::downsampled::add_ends;
@@ -20,9 +24,6 @@ use super::sink::{PartOptions, Sink};
 use crate::annotations::AnnotationKind;
 use crate::ast::Extension;
 use crate::function_signatures::Function;
-use crate::labels::{METRIC_NAME, TYPE_LABEL};
-use crate::matcher::MatchOp;
-use crate::sample::SampleValue;
 
 impl Evaluator<'_> {
     pub(super) fn is_series_wise(&self, call: &Call) -> bool {
@@ -60,7 +61,7 @@ impl Evaluator<'_> {
     /// Whether all selected series have the same metadata, so that they stay distinct without it.
     fn selects_one_name(&self, selector: &Selector) -> bool {
         let names = selector.matchers.iter().filter(|matcher| &*matcher.name == METRIC_NAME);
-        let exact = |matcher: &crate::matcher::Matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty();
+        let exact = |matcher: &model::matcher::Matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty();
         !self.options.type_and_unit_labels && names.into_iter().any(exact)
     }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use model::histogram::{CounterResetHint, FloatHistogram};
+
 use super::super::column::{SAMPLE_BYTES, series_bytes};
 use super::super::error::QueryError;
 use super::super::functions::downsampled::add_ends;
@@ -14,7 +16,6 @@ use super::reading::Each;
 use super::sink::PartOptions;
 use super::{Evaluator, Vector};
 use crate::ast::Extension;
-use crate::histogram::{CounterResetHint, FloatHistogram};
 use crate::source::SeriesBuffer;
 use crate::value::Series;
 
@@ -136,7 +137,7 @@ fn without_reset_hint(histogram: &Arc<FloatHistogram>) -> Arc<FloatHistogram> {
     }
 }
 
-fn series_of(labels: crate::labels::Labels, samples: &SplitSeries) -> Series {
+fn series_of(labels: model::labels::Labels, samples: &SplitSeries) -> Series {
     let floats = samples.floats.times.iter().copied().zip(samples.floats.values.iter().copied()).collect();
     let histograms = samples.histograms.times.iter().copied().zip(samples.histograms.values.iter().cloned()).collect();
     Series { labels, floats, histograms }

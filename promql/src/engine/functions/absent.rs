@@ -2,9 +2,10 @@
 
 use std::collections::HashSet;
 
+use model::labels::{Labels, LabelsBuilder, METRIC_NAME};
+use model::matcher::{MatchOp, Matcher};
+
 use super::super::column::{ABSENT, Column};
-use crate::labels::{Labels, LabelsBuilder, METRIC_NAME};
-use crate::matcher::{MatchOp, Matcher};
 
 /// The labels that these matchers fix by equality. A later matcher for the same name removes the label.
 pub fn labels_of_matchers(matchers: &[Matcher]) -> Labels {

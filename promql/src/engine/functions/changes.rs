@@ -1,9 +1,10 @@
 //! `changes` and `resets`: counting what happens between neighbouring samples.
 
+use model::histogram::FloatHistogram;
+
 use super::start_time::restarted;
 use super::window::Window;
 use crate::ast::Extension;
-use crate::histogram::FloatHistogram;
 
 /// What is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

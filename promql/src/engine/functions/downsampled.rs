@@ -4,18 +4,19 @@
 //! `last_over_time`, and up to rounding for `rate`, `increase` and `delta`. A bucket that a window cuts counts in proportion, assuming that
 //! the series grows and is sampled evenly within it. So even a window shorter than a bucket has a value.
 
+use model::kahan::KahanSum;
+use model::rollup::RollupBucket;
+
 use super::extrapolation::{RateKind, Reach};
 use super::over_time::Extreme;
 use super::window::{Samples, SplitSeries};
 use crate::function_signatures::Function;
-use crate::kahan::KahanSum;
-use crate::source::SampleBucket;
 
 /// The part of a series within one window: buckets, then samples.
 #[derive(Clone, Copy)]
 pub struct Downsampled<'a> {
     /// Those that touch the window, by their time; at least one.
-    pub buckets: &'a [SampleBucket],
+    pub buckets: &'a [RollupBucket],
     pub samples: Samples<'a, f64>,
     /// The function's value for the samples alone; NaN where there are none.
     pub of_samples: f64,
@@ -55,7 +56,7 @@ impl Downsampled<'_> {
     }
 
     /// Each bucket with the number of its samples that lie in the window, if they are equally far apart.
-    fn samples_within(&self) -> impl Iterator<Item = (&SampleBucket, f64)> {
+    fn samples_within(&self) -> impl Iterator<Item = (&RollupBucket, f64)> {
         self.buckets.iter().map(|bucket| {
             let intervals = bucket.count.saturating_sub(1) as f64;
             let distance = (bucket.last_ms - bucket.first_ms) as f64 / intervals.max(1.0);
@@ -70,13 +71,13 @@ impl Downsampled<'_> {
 
     /// The last value. For a bucket that the window cuts, its first value is used.
     fn last(&self) -> f64 {
-        let of_bucket = |bucket: &SampleBucket| if self.end_ms < bucket.last_ms { bucket.first } else { bucket.last };
+        let of_bucket = |bucket: &RollupBucket| if self.end_ms < bucket.last_ms { bucket.first } else { bucket.last };
         let last = self.samples.values.last().copied();
         last.or_else(|| self.buckets.last().map(of_bucket)).unwrap_or(f64::NAN)
     }
 
     /// The part of a bucket's time that lies in the window.
-    fn cut(&self, bucket: &SampleBucket) -> (i64, i64) {
+    fn cut(&self, bucket: &RollupBucket) -> (i64, i64) {
         (bucket.first_ms.max(self.start_ms), bucket.last_ms.min(self.end_ms))
     }
 
@@ -112,13 +113,13 @@ impl Downsampled<'_> {
         .filter(|value| !value.is_nan())
     }
 
-    fn extreme(&self, extreme: Extreme, of_bucket: impl Fn(&SampleBucket) -> f64) -> f64 {
+    fn extreme(&self, extreme: Extreme, of_bucket: impl Fn(&RollupBucket) -> f64) -> f64 {
         let values = self.buckets.iter().map(of_bucket).chain((!self.samples.is_empty()).then_some(self.of_samples));
         values.fold(f64::NAN, |best, value| if extreme.is_beyond(value, best) || best.is_nan() { value } else { best })
     }
 
     fn resets(&self) -> f64 {
-        let share = |(bucket, samples): (&SampleBucket, f64)| (bucket.resets as f64 * samples / bucket.count as f64).round();
+        let share = |(bucket, samples): (&RollupBucket, f64)| (bucket.resets as f64 * samples / bucket.count as f64).round();
         let within: f64 = self.samples_within().map(share).sum();
         let next = self.buckets.iter().skip(1).map(|bucket| bucket.first).chain(self.samples.values.first().copied());
         let between = self.buckets.iter().zip(next).filter(|(bucket, next)| *next < bucket.last).count();
@@ -176,12 +177,12 @@ fn finite(value: f64) -> f64 {
 }
 
 /// For interpolating within a bucket: an end that is not finite is taken from the other samples, as if they rose.
-fn with_finite_ends(bucket: &SampleBucket) -> SampleBucket {
+fn with_finite_ends(bucket: &RollupBucket) -> RollupBucket {
     let pick = |values: [f64; 3]| values.into_iter().find(|value| value.is_finite()).unwrap_or(values[0]);
     let (min, max) = if bucket.resets == 0 { (bucket.min, bucket.max) } else { (bucket.max, bucket.min) };
     let (first, last) = (pick([bucket.first, min, bucket.last]), pick([bucket.last, max, bucket.first]));
     let increase = bucket.increase + (finite(last) - finite(bucket.last)) - (finite(first) - finite(bucket.first));
-    SampleBucket { first, last, increase, ..*bucket }
+    RollupBucket { first, last, increase, ..*bucket }
 }
 
 fn counter_step(before: f64, after: f64) -> f64 {
@@ -201,7 +202,7 @@ pub fn growth_up_to(values: &[f64]) -> Vec<f64> {
 
 /// Makes samples of the buckets' first and last ones, for functions that look at single samples.
 pub fn add_ends(series: &SplitSeries) -> SplitSeries {
-    let ends = |bucket: &SampleBucket| {
+    let ends = |bucket: &RollupBucket| {
         let last = (bucket.count > 1).then_some((bucket.last_ms, bucket.last));
         std::iter::once((bucket.first_ms, bucket.first)).chain(last)
     };
@@ -216,7 +217,7 @@ pub fn add_ends(series: &SplitSeries) -> SplitSeries {
 
 /// The value of a series at an instant, from its buckets: (timestamp, value). A bucket's first sample applies until its last one, which
 /// then applies for the usual lookback.
-pub fn holding(buckets: &[SampleBucket], time_ms: i64, lookback_ms: i64) -> Option<(i64, f64)> {
+pub fn holding(buckets: &[RollupBucket], time_ms: i64, lookback_ms: i64) -> Option<(i64, f64)> {
     let after = buckets.partition_point(|bucket| bucket.first_ms <= time_ms);
     let bucket = &buckets[after.checked_sub(1)?];
     if time_ms < bucket.last_ms {

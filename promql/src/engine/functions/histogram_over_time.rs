@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use model::histogram::{CounterResetHint, FloatHistogram, IncompatibleSchemas};
+
 use super::super::notes::Notes;
 use super::super::wire::{Malformed, Reader, Wire, Writer};
 use super::window::Subject;
 use crate::annotations::{AnnotationKind, HistogramOperation};
-use crate::histogram::{CounterResetHint, FloatHistogram, IncompatibleSchemas};
 
 /// The reset hints and conditions seen while adding.
 #[derive(Clone, Copy, Debug, Default)]

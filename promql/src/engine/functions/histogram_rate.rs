@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use model::histogram::{CounterResetHint, FloatHistogram};
+
 use super::super::notes::Notes;
 use super::extrapolation::{RateKind, Reach};
 use super::rate::{counter_start, note_overlap};
 use super::start_time::{has_overlap, is_reset};
 use super::window::{Samples, Subject};
 use crate::annotations::{AnnotationKind, HistogramOperation};
-use crate::histogram::{CounterResetHint, FloatHistogram};
 
 /// The value of one window; None when there are too few samples or they are incompatible.
 pub fn rate_of_histograms(
@@ -125,7 +126,7 @@ pub fn sub(result: &mut FloatHistogram, other: &FloatHistogram, subject: Subject
 }
 
 fn note(
-    outcome: Result<crate::histogram::Addition, crate::histogram::IncompatibleSchemas>,
+    outcome: Result<model::histogram::Addition, model::histogram::IncompatibleSchemas>,
     operation: HistogramOperation,
     subject: Subject,
     notes: &mut Notes,

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use model::labels::{Labels, LabelsBuilder, METRIC_NAME};
+use model::matcher::{MatchOp, Matcher};
+
 use super::super::budget::Budget;
 use super::super::column::{Column, SAMPLE_BYTES, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
-use crate::labels::{Labels, LabelsBuilder, METRIC_NAME};
-use crate::matcher::{MatchOp, Matcher};
 
 /// The labels by which an info series finds the series it describes.
 const IDENTIFYING_LABELS: [&str; 2] = ["instance", "job"];

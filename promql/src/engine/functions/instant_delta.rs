@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use model::histogram::{CounterResetHint, FloatHistogram};
+use model::sample::SampleValue;
+
 use super::super::notes::Notes;
 use super::histogram_rate::sub;
 use super::start_time::restarted;
 use super::window::{Samples, Subject, Window};
-use crate::histogram::{CounterResetHint, FloatHistogram};
-use crate::sample::SampleValue;
 
 /// Which of the two functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

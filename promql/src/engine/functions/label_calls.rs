@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use go_regex::AnchoredRegex;
+use model::labels::METRIC_NAME;
+
 use super::super::budget::Charge;
 use super::super::column::Column;
 use super::super::error::QueryError;
 use super::super::plan::Text;
-use crate::labels::METRIC_NAME;
-use crate::regex::AnchoredRegex;
 
 /// Limit on the length of a value times the size of the pattern. A single match cannot be canceled, and this limits it to seconds.
 const MATCH_WORK_MAX: usize = 1 << 32;

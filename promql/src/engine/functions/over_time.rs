@@ -1,7 +1,8 @@
 //! The `*_over_time` functions of floats.
 
+use model::kahan::{self, KahanSum};
+
 use super::order_statistics::quantile_of;
-use crate::kahan::{self, KahanSum};
 
 pub fn sum(values: &[f64]) -> f64 {
     sum_from((0.0, 0.0), values)

@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use model::histogram::FloatHistogram;
+use model::rollup::Thinned;
+use model::sample::SampleValue;
+
 use super::super::budget::Budget;
 use super::super::column::Column;
 use super::super::error::QueryError;
@@ -25,9 +29,6 @@ use super::windows::Windows;
 use crate::annotations::AnnotationKind;
 use crate::ast::Extension;
 use crate::function_signatures::Function;
-use crate::histogram::FloatHistogram;
-use crate::sample::SampleValue;
-use crate::source::Thinned;
 
 /// A call with its scalar arguments evaluated, ready to be applied to one series after the other.
 pub struct RangeFunction<'a> {

@@ -1,8 +1,9 @@
 //! `deriv`, `predict_linear` and `double_exponential_smoothing`.
 
+use model::kahan::KahanSum;
+
 use super::super::error::QueryError;
 use super::window::Samples;
-use crate::kahan::KahanSum;
 
 /// The least-squares line through the samples: its slope per second and its value at `at_ms`. Needs at least two samples.
 pub fn linear_regression(samples: Samples<'_, f64>, at_ms: i64) -> (f64, f64) {

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use model::histogram::FloatHistogram;
+use model::labels::Labels;
+use model::rollup::{RollupBucket, Thinned};
+use model::sample::is_stale;
+
 use crate::annotations::AnnotationKind;
 use crate::ast::Extension;
-use crate::histogram::FloatHistogram;
-use crate::labels::Labels;
 use crate::position::PositionRange;
-use crate::sample::is_stale;
-use crate::source::{SampleBucket, SeriesBuffer, Thinned};
+use crate::source::SeriesBuffer;
 
 use super::super::notes::Notes;
 
@@ -20,7 +22,7 @@ pub struct SplitSeries {
     /// For each position in `histograms`, the size in samples of all before it.
     sizes: Vec<usize>,
     /// The aggregates of older, downsampled floats.
-    pub buckets: Vec<SampleBucket>,
+    pub buckets: Vec<RollupBucket>,
     /// The ranges in which histograms were downsampled.
     pub thinned: Vec<Thinned>,
 }
@@ -109,7 +111,7 @@ impl SplitSeries {
         for (time_ms, value) in self.floats.times.drain(..old).zip(self.floats.values.drain(..old)) {
             let (first_ms, last_ms, count) = (time_ms, time_ms, 1);
             let (sum, min, max, first, last) = (value, value, value, value, value);
-            self.buckets.push(SampleBucket { first_ms, last_ms, count, sum, min, max, first, last, increase: 0.0, resets: 0 });
+            self.buckets.push(RollupBucket { first_ms, last_ms, count, sum, min, max, first, last, increase: 0.0, resets: 0 });
         }
         self.buckets.sort_by_key(|bucket| bucket.first_ms);
     }

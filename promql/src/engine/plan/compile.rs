@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use model::matcher::Matcher;
+
 use crate::ast::{AggregateExpr, AtModifier, BinaryExpr, Call as CallExpr, Expr, MatrixSelector, SubqueryExpr, TimeSpan, VectorSelector};
 use crate::function_signatures::Function;
-use crate::matcher::Matcher;
 use crate::operator::{AggregateOp, BinaryOp, UnaryOp};
 use crate::source::SelectHints;
 use crate::value_type::ValueType;

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 pub use compile::{compile, depends_on_evaluation_time};
 pub use durations::{EvaluationTimes, max_of, min_of, seconds_of_ms};
+use model::matcher::Matcher;
 
 use crate::ast::{Extension, Grouping, VectorMatching};
 use crate::function_signatures::Function;
-use crate::matcher::Matcher;
 use crate::operator::{AggregateOp, BinaryOp};
 use crate::position::PositionRange;
 use crate::source::SelectHints;

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use model::histogram::FloatHistogram;
+use model::labels::Labels;
+
 use super::super::column::Column;
 use super::bytes::{Malformed, Reader, Wire, Writer};
 use super::floats::{put_floats, take_floats};
-use crate::histogram::FloatHistogram;
-use crate::labels::Labels;
 
 impl Column {
     pub fn put(&self, out: &mut Writer) {
@@ -33,7 +34,7 @@ impl Column {
             if step >= steps as u64 || column.is_present(step as usize) {
                 return Err(Malformed("a histogram where none can be"));
             }
-            column.set(step as usize, Some(crate::sample::SampleValue::Histogram(Arc::new(histogram))));
+            column.set(step as usize, Some(model::sample::SampleValue::Histogram(Arc::new(histogram))));
         }
         Ok(column)
     }

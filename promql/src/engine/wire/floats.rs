@@ -42,8 +42,9 @@ pub fn take_floats(steps: usize, from: &mut Reader) -> Result<Vec<f64>, Malforme
 
 #[cfg(test)]
 mod tests {
+    use model::sample::STALE_MARKER;
+
     use super::*;
-    use crate::sample::STALE_MARKER;
 
     #[test]
     fn every_bit_comes_back() {

@@ -1,17 +1,13 @@
 //! Native histograms.
 
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span, is_exponential_schema};
+
 use super::bytes::{Malformed, Reader, Wire, Writer};
 use super::floats::{put_floats, take_floats};
-use crate::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span, is_exponential_schema};
 
 impl Wire for CounterResetHint {
     fn put(&self, out: &mut Writer) {
-        out.byte(match self {
-            CounterResetHint::Unknown => 0,
-            CounterResetHint::Reset => 1,
-            CounterResetHint::NotReset => 2,
-            CounterResetHint::Gauge => 3,
-        });
+        out.byte(self.to_bits());
     }
 
     fn take(from: &mut Reader) -> Result<CounterResetHint, Malformed> {

@@ -1,7 +1,8 @@
 //! Label sets.
 
+use model::labels::{Label, Labels};
+
 use super::bytes::{Malformed, Reader, Wire, Writer};
-use crate::labels::{Label, Labels};
 
 impl Wire for Labels {
     fn put(&self, out: &mut Writer) {

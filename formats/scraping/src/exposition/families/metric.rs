@@ -6,8 +6,8 @@
 //! Exemplar       { label 1; value 2; timestamp 3 }      Timestamp { seconds 1; nanos 2 }
 //! ```
 
+use model::histogram::CounterResetHint;
 use storage::MetricType;
-use storage::histogram::ResetHint;
 
 use crate::exposition::classic_histograms::Classic;
 use crate::exposition::feed::Attached;
@@ -49,7 +49,7 @@ impl<'a> Metric<'a> {
                 7 => {
                     let mut forms = native::read(field.bytes(), &mut metric.attached, &mut metric.bad_exemplars)?;
                     if let Some(native) = forms.native.as_mut().filter(|_| metric_type == MetricType::GaugeHistogram) {
-                        native.reset_hint = ResetHint::Gauge;
+                        native.reset_hint = CounterResetHint::Gauge;
                     }
                     metric.numbers = Numbers::Histogram(Box::new(forms));
                 }

@@ -8,8 +8,9 @@
 //! BucketSpan { offset 1; length 2 }
 //! ```
 
+use model::histogram::{CounterResetHint, Span};
 use storage::Histogram;
-use storage::histogram::{Counts, ResetHint, Span, absolute_counts};
+use storage::histogram::{Counts, absolute_counts};
 
 use crate::exposition::classic_histograms::Classic;
 use crate::exposition::feed::Attached;
@@ -132,7 +133,7 @@ impl Fields {
         // An empty span only marks the histogram as native.
         let filled = |spans: Vec<Span>| if spans == [Span::default()] { Vec::new() } else { spans };
         let histogram = Histogram {
-            reset_hint: ResetHint::Unknown,
+            reset_hint: CounterResetHint::Unknown,
             schema: self.schema,
             zero_threshold: self.zero_threshold,
             sum: self.sum,

@@ -1,11 +1,12 @@
 //! Parsers for fields that several messages share: numbers, timestamps, labels and exemplars.
 
+use model::labels::METRIC_NAME;
 use storage::histogram::NORMAL_NAN_BITS;
 
 use crate::exposition::problem::{LABELS_MAX, Problem};
 use crate::exposition::sample::ExposedExemplar;
 use crate::exposition::wire::Field;
-use crate::labels::{METRIC_NAME, MutableLabels};
+use crate::labels::MutableLabels;
 use crate::protobuf::Cursor;
 
 /// The labels of `LabelPair { name 1; value 2 }` messages.

@@ -1,7 +1,8 @@
 //! The parts of a date, in UTC.
 
+use model::time_text::civil_from_days;
+
 use crate::function_signatures::Function;
-use crate::time_text::civil_from_days;
 
 const SECONDS_PER_DAY: i64 = 86_400;
 

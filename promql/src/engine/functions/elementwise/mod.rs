@@ -2,12 +2,13 @@
 
 mod civil_time;
 
+use model::histogram::FloatHistogram;
+use model::labels::Labels;
+
 use super::super::column::{ABSENT, Column, is_absent};
 use super::super::grid::Grid;
 use super::super::plan::{max_of, min_of};
 use crate::function_signatures::Function;
-use crate::histogram::FloatHistogram;
-use crate::labels::Labels;
 use civil_time::part_of;
 
 /// Whether `apply` knows the function.

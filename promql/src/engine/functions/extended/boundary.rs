@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use model::histogram::{CounterResetHint, FloatHistogram};
+
 use super::super::super::notes::Notes;
 use super::super::histogram_rate::{add, sub};
 use super::super::window::{Samples, Subject};
-use crate::histogram::{CounterResetHint, FloatHistogram};
 
 /// Whether a decrease is a counter reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use model::histogram::{CounterResetHint, FloatHistogram};
+
 use super::super::super::error::QueryError;
 use super::super::super::notes::Notes;
 use super::super::extrapolation::RateKind;
@@ -10,7 +12,6 @@ use super::super::histogram_rate::{add, sub};
 use super::super::window::{Bounds, Samples, SplitSeries, Subject, Window};
 use super::boundary::{Edges, Monotonicity, edge_floats, edge_histogram};
 use crate::ast::Extension;
-use crate::histogram::{CounterResetHint, FloatHistogram};
 
 fn monotonicity(kind: RateKind) -> Monotonicity {
     if kind.is_counter() { Monotonicity::Counter } else { Monotonicity::Gauge }

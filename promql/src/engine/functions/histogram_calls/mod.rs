@@ -3,6 +3,9 @@
 mod classic_histogram;
 
 use hashbrown::HashMap;
+use model::histogram::{FloatHistogram, NanNote};
+use model::labels::{BUCKET_LABEL, Labels};
+use model::sample::SampleValue;
 
 use super::super::budget::Budget;
 use super::super::column::{Column, is_absent};
@@ -10,10 +13,7 @@ use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::notes::Notes;
 use crate::annotations::{AnnotationKind, ForcedMonotonicity};
-use crate::histogram::{FloatHistogram, NanNote};
-use crate::labels::{BUCKET_LABEL, Labels};
 use crate::position::PositionRange;
-use crate::sample::SampleValue;
 use classic_histogram::ClassicBucket;
 
 /// So much of a label is quoted in a warning. No stored value is longer.

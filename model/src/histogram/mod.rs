@@ -36,6 +36,28 @@ pub enum CounterResetHint {
     Gauge,
 }
 
+impl CounterResetHint {
+    /// As two bits: the number that it has in Prometheus' remote write protocol.
+    pub fn to_bits(self) -> u8 {
+        match self {
+            Self::Unknown => 0,
+            Self::Reset => 1,
+            Self::NotReset => 2,
+            Self::Gauge => 3,
+        }
+    }
+
+    /// From the lowest two bits.
+    pub fn from_bits(bits: u8) -> Self {
+        match bits & 3 {
+            0 => Self::Unknown,
+            1 => Self::Reset,
+            2 => Self::NotReset,
+            _ => Self::Gauge,
+        }
+    }
+}
+
 /// A run of neighbouring buckets: `offset` is the distance to the end of the span before (for the first span, to index
 /// 0), `length` the number of buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

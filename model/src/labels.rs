@@ -1,4 +1,4 @@
-//! Label sets of PromQL: sorted, cheap to clone, sharing their strings.
+//! Label sets: sorted, cheap to clone, sharing their strings.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -25,6 +25,7 @@ pub struct Label {
 
 /// Orders by name, then value. Series of one source share their strings, so most comparisons need only the pointers.
 impl Ord for Label {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let compare = |left: &Arc<str>, right: &Arc<str>| if Arc::ptr_eq(left, right) { Ordering::Equal } else { left.cmp(right) };
         compare(&self.name, &other.name).then_with(|| compare(&self.value, &other.value))
@@ -32,6 +33,7 @@ impl Ord for Label {
 }
 
 impl PartialOrd for Label {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -84,6 +86,7 @@ impl Labels {
     }
 
     /// The value of `name`, empty when there is none.
+    #[inline]
     pub fn get(&self, name: &str) -> &str {
         self.find(name).map_or("", |label| &label.value)
     }
@@ -94,6 +97,7 @@ impl Labels {
     }
 
     /// Whether there is a label `name`.
+    #[inline]
     pub fn has(&self, name: &str) -> bool {
         self.find(name).is_some()
     }
@@ -141,6 +145,7 @@ impl Labels {
         builder.build()
     }
 
+    #[inline]
     fn find(&self, name: &str) -> Option<&Label> {
         // Label sets are short: a linear walk over neighbours beats a binary search up to a dozen entries.
         if self.0.len() <= 12 {
@@ -205,7 +210,7 @@ impl fmt::Debug for Labels {
 }
 
 /// Writes a label name as it appears in a query: bare when it is a classic name, else quoted.
-pub(crate) fn write_label_name(out: &mut impl fmt::Write, name: &str) -> fmt::Result {
+pub fn write_label_name(out: &mut impl fmt::Write, name: &str) -> fmt::Result {
     if is_classic_label_name(name) { out.write_str(name) } else { out.write_str(&quote(name)) }
 }
 

@@ -1,0 +1,13 @@
+//! The data model that storage, PromQL and the formats share, like Prometheus' `model` packages.
+//!
+//! Modules are listed bottom-up: each imports only those above it.
+
+pub mod quote;
+pub mod number;
+pub mod kahan;
+pub mod time_text;
+pub mod labels;
+pub mod matcher;
+pub mod histogram;
+pub mod sample;
+pub mod rollup;

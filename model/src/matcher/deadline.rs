@@ -1,0 +1,37 @@
+//! Stops regular expressions that run for too long: they come from clients, and one can take minutes over the values of a label.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// A match that may be slow begins only if this much time is left. Deadlines under a lock or on an HTTP thread are shorter.
+pub(super) const SLOW_MATCH_TIME: Duration = Duration::from_millis(50);
+
+/// A deadline for running regular expressions. After it matchers accept nothing, so their selection must be discarded.
+#[derive(Debug)]
+pub struct RegexDeadline {
+    at: Instant,
+    /// Makes the deadline pass at once.
+    is_canceled: Option<Arc<AtomicBool>>,
+    is_missed: AtomicBool,
+}
+
+impl RegexDeadline {
+    pub fn new(at: Instant, is_canceled: Option<Arc<AtomicBool>>) -> Arc<RegexDeadline> {
+        Arc::new(RegexDeadline { at, is_canceled, is_missed: AtomicBool::new(false) })
+    }
+
+    /// Whether a value was skipped because of the deadline.
+    pub fn is_missed(&self) -> bool {
+        self.is_missed.load(Ordering::Relaxed)
+    }
+
+    /// Whether it is too late to begin a match that may take this long.
+    pub(super) fn is_too_late_for(&self, time: Duration) -> bool {
+        let is_canceled = self.is_canceled.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
+        if !self.is_missed() && (is_canceled || Instant::now() + time.min(SLOW_MATCH_TIME) >= self.at) {
+            self.is_missed.store(true, Ordering::Relaxed);
+        }
+        self.is_missed()
+    }
+}

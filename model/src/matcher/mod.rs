@@ -1,0 +1,289 @@
+//! Label matchers. Regular expressions match the whole value, and the dot matches newlines, as in Prometheus 3.
+
+mod deadline;
+mod pattern;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use go_regex::{AnchoredRegex, RegexError};
+
+use crate::labels::write_label_name;
+use crate::quote::quote;
+pub use deadline::RegexDeadline;
+use pattern::Pattern;
+pub use pattern::Shape;
+
+/// How a label's value is compared. Alertmanager sorts matchers with equal names and values in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum MatchOp {
+    /// `=`
+    Equal,
+    /// `!=`
+    NotEqual,
+    /// `=~`, the whole value
+    Regex,
+    /// `!~`, the whole value
+    NotRegex,
+}
+
+impl MatchOp {
+    pub fn new(is_equal: bool, is_regex: bool) -> Self {
+        match (is_equal, is_regex) {
+            (true, false) => Self::Equal,
+            (false, false) => Self::NotEqual,
+            (true, true) => Self::Regex,
+            (false, true) => Self::NotRegex,
+        }
+    }
+
+    pub fn is_regex(self) -> bool {
+        matches!(self, Self::Regex | Self::NotRegex)
+    }
+
+    pub fn is_equal(self) -> bool {
+        matches!(self, Self::Equal | Self::Regex)
+    }
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Equal => "=",
+            Self::NotEqual => "!=",
+            Self::Regex => "=~",
+            Self::NotRegex => "!~",
+        }
+    }
+}
+
+impl fmt::Display for MatchOp {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(self.as_str())
+    }
+}
+
+/// A label matcher. A missing label is treated as having the empty value.
+#[derive(Clone, Debug)]
+pub struct Matcher {
+    pub name: Arc<str>,
+    pub op: MatchOp,
+    /// The value, or the pattern of a regular expression as it was written.
+    pub value: Arc<str>,
+    /// Present exactly for the two regular expression operators. Clones share it, so a repeated query compiles nothing.
+    pattern: Option<Arc<Pattern>>,
+    deadline: Option<Arc<RegexDeadline>>,
+}
+
+impl PartialEq for Matcher {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.name, self.op, &self.value) == (&other.name, other.op, &other.value)
+    }
+}
+
+impl Matcher {
+    /// Fails only on a bad regular expression.
+    pub fn new(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
+        let value = value.into();
+        let regex = op.is_regex().then(|| AnchoredRegex::for_matching(&value)).transpose()?;
+        let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: OnceLock::new() }));
+        Ok(Self { name: name.into(), op, value, pattern, deadline: None })
+    }
+
+    /// `name = value`.
+    pub fn equal(name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Self {
+        Self { name: name.into(), op: MatchOp::Equal, value: value.into(), pattern: None, deadline: None }
+    }
+
+    /// The compiled pattern of a regular expression matcher.
+    pub fn regex(&self) -> Option<&AnchoredRegex> {
+        self.pattern.as_ref().map(|pattern| &pattern.regex)
+    }
+
+    /// Whether a label with this value (empty: no such label) passes.
+    pub fn matches(&self, value: &str) -> bool {
+        self.accepts(value) == self.op.is_equal()
+    }
+
+    /// Whether the value equals the operand or matches its pattern, ignoring negation.
+    #[inline]
+    pub fn accepts(&self, value: &str) -> bool {
+        match &self.pattern {
+            Some(pattern) => {
+                let is_late = self.deadline.as_ref().is_some_and(|deadline| deadline.is_too_late_for(pattern.regex.match_time_max(value)));
+                !is_late && pattern.accepts(value)
+            }
+            None => *self.value == *value,
+        }
+    }
+
+    /// Whether values have to be tried with a regular expression.
+    pub fn runs_pattern(&self) -> bool {
+        self.pattern.as_ref().is_some_and(|pattern| matches!(pattern.shape(), Shape::Prefixes(_) | Shape::Opaque))
+    }
+
+    /// Calls `select` with matchers whose regular expressions stop running at `deadline`, or when `is_canceled` is set. `None` if one has
+    /// stopped: what was selected is then incomplete.
+    pub fn until<R>(
+        selectors: &[&[Self]],
+        deadline: Instant,
+        is_canceled: &Arc<AtomicBool>,
+        select: impl FnOnce(&[Vec<Self>]) -> R,
+    ) -> Option<R> {
+        let deadline = RegexDeadline::new(deadline, Some(Arc::clone(is_canceled)));
+        let limited = |matchers: &&[Self]| matchers.iter().map(|matcher| matcher.with_deadline(&deadline)).collect();
+        let selected = select(&selectors.iter().map(limited).collect::<Vec<_>>());
+        (!deadline.is_missed()).then_some(selected)
+    }
+
+    /// This matcher, with a regular expression that stops running at `deadline`.
+    pub fn with_deadline(&self, deadline: &Arc<RegexDeadline>) -> Self {
+        Self { deadline: self.runs_pattern().then(|| Arc::clone(deadline)), ..self.clone() }
+    }
+
+    /// Whether a value was skipped because of the deadline.
+    pub fn has_missed_deadline(&self) -> bool {
+        self.deadline.as_ref().is_some_and(|deadline| deadline.is_missed())
+    }
+
+    /// Matchers that select the same series as `matchers` and run no pattern. `values_of` returns all values of a label name.
+    ///
+    /// All patterns of one name become a single list of the values that pass them, so the result is at most as large as these values,
+    /// however many patterns there are.
+    pub fn without_patterns(matchers: &[Self], values_of: impl Fn(&str) -> Vec<Arc<str>>) -> Vec<Self> {
+        let mut plain = Vec::new();
+        let mut by_name: BTreeMap<&str, Vec<&Self>> = BTreeMap::new();
+        for matcher in matchers {
+            match matcher.runs_pattern() {
+                true => by_name.entry(&matcher.name).or_default().push(matcher),
+                false => plain.push(matcher.clone()),
+            }
+        }
+        for (name, group) in by_name {
+            let values = values_of(name);
+            let tried = values.iter().map(|value| &**value).chain([""]).take_while(|_| !group[0].has_missed_deadline());
+            let passing = tried.filter(|value| group.iter().all(|it| it.matches(value)));
+            let mut literals: Vec<String> = passing.map(str::to_owned).collect();
+            literals.sort_unstable();
+            // Only the shape is looked at, never the regular expression.
+            let pattern =
+                group[0].pattern.as_ref().map(|it| Arc::new(Pattern { regex: it.regex.clone(), shape: Shape::Literals(literals).into() }));
+            plain.push(Self { op: MatchOp::Regex, pattern, deadline: None, ..group[0].clone() });
+        }
+        plain
+    }
+
+    /// Where the accepted values can be found.
+    pub fn shape(&self) -> Cow<'_, Shape> {
+        match &self.pattern {
+            Some(pattern) => Cow::Borrowed(pattern.shape()),
+            None => Cow::Owned(Shape::Literals(vec![self.value.to_string()])),
+        }
+    }
+}
+
+/// `name="value"` as it appears in a query.
+impl fmt::Display for Matcher {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_label_name(out, &self.name)?;
+        write!(out, "{}{}", self.op, quote(&self.value))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::deadline::SLOW_MATCH_TIME;
+    use super::*;
+
+    fn matcher(op: MatchOp, value: &str) -> Matcher {
+        Matcher::new(op, "label", value).expect("valid pattern")
+    }
+
+    #[test]
+    fn operators_compare_whole_values() {
+        assert!(matcher(MatchOp::Equal, "a").matches("a") && !matcher(MatchOp::Equal, "a").matches("ab"));
+        assert!(matcher(MatchOp::NotEqual, "a").matches("") && !matcher(MatchOp::NotEqual, "a").matches("a"));
+        assert!(matcher(MatchOp::Regex, "a|b").matches("b") && !matcher(MatchOp::Regex, "a|b").matches("ab"));
+        assert!(matcher(MatchOp::NotRegex, "a.*").matches("b") && !matcher(MatchOp::NotRegex, "a.*").matches("ab"));
+    }
+
+    #[test]
+    fn printing_quotes_what_needs_it() {
+        assert_eq!(Matcher::equal("a", "x\"y").to_string(), r#"a="x\"y""#);
+        assert_eq!(Matcher::new(MatchOp::NotEqual, "a.b", "").unwrap().to_string(), r#""a.b"!="""#);
+    }
+
+    fn shape(text: &str) -> Shape {
+        Matcher::new(MatchOp::Regex, "l", text).unwrap().shape().into_owned()
+    }
+
+    fn texts(list: &[&str]) -> Vec<String> {
+        list.iter().map(|text| text.to_string()).collect()
+    }
+
+    #[test]
+    fn a_pattern_matches_the_same_values_once_its_shape_is_known() {
+        for pattern in [".*", ".+", "", "a?", "a|b", "a|b.*", "(?i)ab", "a.c", "x(1|2)", "[ab]{2}"] {
+            let (matcher, values) = (matcher(MatchOp::Regex, pattern), ["", "a", "b", "ab", "Ab", "bc", "a\nc", "\n", "x1", "x12"]);
+            let before = values.map(|value| matcher.matches(value));
+            matcher.shape();
+            assert_eq!(values.map(|value| matcher.matches(value)), before, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn literal_patterns_become_seeks() {
+        assert_eq!(shape("b|a|a"), Shape::Literals(texts(&["a", "b"])));
+        assert_eq!(shape("x(1|2)"), Shape::Literals(texts(&["x1", "x2"])));
+        assert_eq!(shape(""), Shape::Literals(texts(&[""])));
+        assert_eq!(shape("a?"), Shape::Literals(texts(&["", "a"])));
+        assert_eq!(shape("node_.*"), Shape::Prefixes(texts(&["node_"])));
+        assert_eq!(shape("(?:ab|a).+"), Shape::Prefixes(texts(&["a"])));
+        assert_eq!(shape(".*x"), Shape::Opaque);
+        assert_eq!(shape(r"a\b"), Shape::Opaque);
+        assert_eq!(shape(".*"), Shape::Everything);
+    }
+
+    #[test]
+    fn the_literals_of_a_pattern_weigh_about_as_much_as_its_text() {
+        assert_eq!(shape(&format!("[a-p]{{3}}{}", "x".repeat(400))), Shape::Opaque);
+        let pods: Vec<String> = (0..1400).map(|number| format!("web-{:x}", number * 7919)).collect();
+        assert!(matches!(shape(&format!("({}):9100", pods.join("|"))), Shape::Literals(literals) if literals.len() == 1400));
+    }
+
+    #[test]
+    fn a_selection_that_misses_its_deadline_is_discarded() {
+        let matchers = [Matcher::new(MatchOp::Regex, "l", ".*x").unwrap()];
+        let select = |selectors: &[Vec<Matcher>]| Matcher::without_patterns(&selectors[0], |_| vec!["x".into()]).len();
+        let later = Instant::now() + Duration::from_secs(3600);
+        let until = |deadline, is_canceled: bool| Matcher::until(&[&matchers], deadline, &Arc::new(is_canceled.into()), select);
+        assert_eq!([until(later, false), until(Instant::now(), false), until(later, true)], [Some(1), None, None]);
+    }
+
+    #[test]
+    fn a_match_that_may_outlast_a_short_deadline_is_not_begun() {
+        // This pattern fails at the first byte, but its size does not say so.
+        let matchers = [Matcher::new(MatchOp::Regex, "l", r"\d\w{1000}").unwrap()];
+        let value = "-".repeat(16_000);
+        let until = |time| Matcher::until(&[&matchers], Instant::now() + time, &Arc::default(), |it| it[0][0].matches(&value));
+        assert_eq!([until(SLOW_MATCH_TIME), until(Duration::from_secs(3600))], [None, Some(false)]);
+    }
+
+    #[test]
+    fn whole_values_match_and_the_dot_takes_newlines() {
+        let re = |text| Matcher::new(MatchOp::Regex, "l", text).unwrap();
+        assert!(re("a.c").matches("a\nc"));
+        assert!(!re("a").matches("ab"));
+        assert!(!re("a|b").matches("ab"));
+        assert!(re("a|b").matches("b"));
+        assert!(!re("a|b.*").matches("ac"));
+        assert!(re("a|b.*").matches("bc"));
+        assert!(re("(?i)ab").matches("Ab"));
+        assert!(Matcher::new(MatchOp::NotRegex, "l", "a").unwrap().matches(""));
+        assert!(Matcher::new(MatchOp::Regex, "l", "(").is_err());
+    }
+}

@@ -1,0 +1,9 @@
+//! The lifecycle of rolled-up days, on an in-memory disk.
+
+#[path = "../../../promql/tests/peak_memory/allocator.rs"]
+mod allocator;
+mod world;
+mod life_cycle;
+mod interruptions;
+mod late_samples;
+mod memory;

@@ -1,0 +1,151 @@
+//! The memory that it takes to roll up, seal and compact large series.
+
+use std::sync::Arc;
+
+use model::histogram::Span;
+use tern_storage::batch::{BatchBuilder, ConflictPolicy};
+use tern_storage::histogram::{Counts, Histogram};
+use tern_storage::index::DAY_MS;
+use tern_storage::rollup::Resolution;
+use tern_storage::{EngineOptions, batch, labels, rollup};
+
+use crate::allocator::peak_of;
+use crate::world::{FIRST_DAY, STEP_MS, World, count, open_with, options, read};
+
+/// Many small targets: two series each, with times of their own.
+#[test]
+fn a_rollup_keeps_to_the_memory_of_tables() {
+    const LIMIT: usize = 1 << 20;
+    let mut world = World::new();
+    for target in 0..500i64 {
+        for name in ["a", "b"] {
+            let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+            let mut canonical = Vec::new();
+            labels::canonicalize(&mut vec![("__name__", name), ("n", &target.to_string())], &mut canonical).unwrap();
+            let defined = builder.define(&canonical);
+            for minute in 0..1440 {
+                builder.push_defined(
+                    defined,
+                    FIRST_DAY * DAY_MS + minute * STEP_MS + target * 13 + (minute * target * 7) % 5,
+                    minute as f64,
+                );
+            }
+            world.apply(builder);
+        }
+    }
+    world.seal();
+    (world.engine, world.shard) = open_with(&world.disk, EngineOptions { recent_bytes_max: LIMIT as _, ..options() });
+    let greatest = std::cell::Cell::new(0);
+    let engine = Arc::clone(&world.engine);
+    let goes_on = || {
+        greatest.set(greatest.get().max(engine.stats().unwrap().recent_bytes));
+        true
+    };
+    world.roll_up((FIRST_DAY + 4) * DAY_MS + 3_600_000, &goes_on).unwrap();
+    assert!(greatest.get() < 2 * LIMIT as u64, "{} bytes, {LIMIT} are allowed", greatest.get());
+}
+
+/// Decoded, the 600 histograms of this day take 300 MiB; on disk, a hundredth of that.
+#[test]
+fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
+    const BUCKETS: usize = 1 << 16;
+    const PEAK_MAX: usize = 100 << 20;
+    let time_ms = |at: u64| FIRST_DAY * DAY_MS + at as i64 * 1000;
+    let histogram = |at: u64| {
+        let mut positive = vec![0; BUCKETS];
+        positive[0] = at;
+        let counts = Counts::Integer { count: at, zero_count: 0, positive, negative: Vec::new() };
+        Histogram { sum: 1.0, counts, positive_spans: vec![Span { offset: 0, length: BUCKETS as u32 }], ..Histogram::stale() }
+    };
+    let write = |world: &mut World, samples: &mut dyn Iterator<Item = u64>| {
+        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        labels::canonicalize(&mut vec![("__name__", "wide")], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        samples.for_each(|at| builder.push_defined_histogram(series, time_ms(at), &histogram(at).encoded()));
+        world.apply(builder);
+    };
+    let read = |world: &World, first: u64, last: u64| {
+        let (mut reader, mut times) = (world.shard.reader().with_rollups(Resolution::FiveMinutes).at_most(32 << 20), Vec::new());
+        reader.read(0, time_ms(first), time_ms(last), &mut times, &mut Vec::new())?;
+        Ok::<_, tern_storage::StorageError>(
+            reader.histograms().drain(..).map(|(at, histogram)| (times[at as usize], histogram)).collect::<Vec<_>>(),
+        )
+    };
+    let expected = |samples: &[u64]| samples.iter().map(|at| (time_ms(*at), histogram(*at))).collect::<Vec<_>>();
+    let mut world = World::new();
+    // Two tables at a time have alternating samples.
+    for table in 0..6 {
+        write(&mut world, &mut (0..100).map(|at| 1 + table / 2 * 200 + at * 2 + table % 2));
+        world.seal();
+    }
+    assert!(peak_of(|| write(&mut world, &mut [1, 600].into_iter())) < PEAK_MAX, "a repeated write");
+    assert!(read(&world, 1, 600).is_err_and(|error| matches!(error, tern_storage::StorageError::SeriesTooLarge(_))));
+    assert!(peak_of(|| world.shard.compact(world.shard.compactable(time_ms(4 * 3600))[0]).unwrap()) < PEAK_MAX, "compaction");
+    assert_eq!(world.shard.stats().tables, 1);
+    assert!(read(&world, 199, 202).unwrap() == expected(&[199, 200, 201, 202]));
+    assert!(peak_of(|| assert_eq!(world.maintain(FIRST_DAY + 3), 1)) < PEAK_MAX, "the rollup");
+    assert!(read(&world, 1, 600).unwrap() == expected(&[300, 600]));
+
+    let mut world = World::new();
+    (0..6).for_each(|batch| write(&mut world, &mut (1..=100).map(|at| batch * 100 + at)));
+    assert!(peak_of(|| world.seal()) < PEAK_MAX, "a seal");
+    assert!(read(&world, 31, 34).unwrap() == expected(&[31, 32, 33, 34]));
+}
+
+/// Decoded, the samples of this day take 69 MB.
+#[test]
+fn the_floats_of_a_dense_series_are_never_decoded_all_at_once() {
+    // Four times a piece: columns double as they grow, and are copied to be sorted.
+    const PEAK_MAX: usize = 64 << 20;
+    let (start_ms, hour_ms) = (FIRST_DAY * DAY_MS, 3_600_000);
+    let mut samples: Vec<(i64, f64)> = (0..DAY_MS / 20).map(|at| (start_ms + at * 20, (at % 7001) as f64 / 10.0)).collect();
+    let mut world = World::new();
+    samples.chunks(500_000).for_each(|part| world.write(part.iter().map(|(time_ms, value)| (1, *time_ms, *value))));
+    let is_refused = |read| matches!(read, Err(tern_storage::StorageError::SeriesTooLarge(_)));
+    let read_head = || world.shard.reader().at_most(1 << 20).read(1, start_ms, i64::MAX, &mut Vec::new(), &mut Vec::new());
+    assert!(peak_of(|| assert!(is_refused(read_head()))) < 4 << 20, "a read of the head");
+    world.seal();
+
+    // A second table, a deletion, a histogram that is reset between two hours, and series before and behind the dense one.
+    let deleted = start_ms + 5 * hour_ms - 100..=start_ms + 5 * hour_ms + 100;
+    world.delete(*deleted.start(), *deleted.end());
+    samples.retain(|(time_ms, _)| !deleted.contains(time_ms));
+    samples.insert(1, (start_ms + 7, 0.5));
+    world.write([(0, start_ms + 7, 1.0), (1, start_ms + 7, 0.5)].into_iter());
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    let [gauge, last] = ["gauge", "last"].map(|name| {
+        let mut canonical = Vec::new();
+        labels::canonicalize(&mut vec![("__name__", name)], &mut canonical).unwrap();
+        builder.define(&canonical)
+    });
+    builder.push_defined(last, start_ms + 7, 2.0);
+    for (after_ms, count) in [(-3, 8), (-1, 9), (1, 1), (3, 2), (5, 3)] {
+        let counts = Counts::Integer { count, zero_count: count, positive: Vec::new(), negative: Vec::new() };
+        builder.push_defined_histogram(
+            gauge,
+            start_ms + hour_ms + after_ms,
+            &Histogram { sum: 1.0, counts, ..Histogram::stale() }.encoded(),
+        );
+    }
+    world.apply(builder);
+    world.seal();
+
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    builder.set_command(&batch::Command::Digest { series: 1..2 });
+    world.apply(builder);
+    let digest = || {
+        let day = world.shard.digest(world.entries, start_ms + DAY_MS).unwrap().unwrap().parts[0].days[&FIRST_DAY];
+        assert_eq!((day.series, day.count), (1, samples.len() as u64 + 5));
+    };
+    let peak = peak_of(digest);
+    assert!(peak < PEAK_MAX, "the digest took {peak} bytes");
+    assert!(peak_of(|| assert_eq!(world.maintain(FIRST_DAY + 3), 1)) < PEAK_MAX, "the rollup");
+
+    let (times, values): (Vec<i64>, Vec<f64>) = samples.into_iter().unzip();
+    for resolution in Resolution::ALL {
+        let mut buckets = Vec::new();
+        rollup::fold(&times, &values, resolution.width_ms(), &mut buckets);
+        assert!(read(&world.shard, 1, FIRST_DAY..FIRST_DAY + 1, resolution) == (buckets, 3), "{resolution:?}");
+        assert_eq!([0, 2].map(|series| count(&read(&world.shard, series, FIRST_DAY..FIRST_DAY + 1, resolution).0)), [1, 1]);
+    }
+}
