@@ -27,8 +27,9 @@ use crate::disk;
 use crate::exit;
 use crate::http::{self, App, Web};
 use crate::ingest::refusal_log::RefusalLog;
+use crate::ingest::router::{Retention, Router};
 use crate::ingest::series_limit::SeriesLimits;
-use crate::ingest::writer::{Retention, Writer};
+use crate::ingest::writer::Writer;
 use crate::logging;
 use crate::maintenance;
 use crate::notifications::Notifications;
@@ -205,9 +206,9 @@ async fn start(
     let peers = Peers::new(Arc::clone(&node));
     let history = settings.storage.history();
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
-    let writer =
-        Writer::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), series_limits, retention, refusals, raft_runtime.clone());
-    let writer = Arc::new(writer);
+    let router =
+        Router::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), series_limits, retention, Arc::clone(refusals.metrics()));
+    let writer = Arc::new(Writer::new(Arc::clone(&node), router, &settings.ingest, refusals, raft_runtime.clone()));
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping);
     scrape_service.attach(Arc::clone(&scraper));
     // Nothing below waits, so scraping and rule evaluation begin in a moment.

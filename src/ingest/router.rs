@@ -1,470 +1,186 @@
-//! Routes one parsed request: assigns each series a shard and an id, and appends each sample to its shard's batch. It makes three tight
-//! passes over the whole request, so that the CPU cache misses of consecutive series overlap:
-//!
-//! 1. *cache*: hash each series' raw label bytes, look it up;
-//! 2. *resolve*, for cache misses only: sort and validate the labels, compute the canonical hash and the shard, and look up the ids in bulk
-//!    in the local replica. New series are sent with their labels;
-//! 3. *append*: samples into one [`ShardEncoder`] per shard, each batch encoded once.
+//! Decides where the samples of a decoded request go, and which are rejected before they reach a shard. It owns what outlives a request:
+//! the series cache, the series limits and the metadata that was sent. The work on one request is in [`super::routed`].
 
-mod exemplars;
-mod outcomes;
-#[cfg(test)]
-mod tests;
-
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use formats::columns::SampleColumns;
-use formats::decode_error::DecodeError;
-use formats::remote_write::v1;
-use model::labels::METRIC_NAME;
+use futures::future::join_all;
+use raft::Node;
+use storage::HashKey;
 use storage::batch::ConflictPolicy;
-use storage::labels::{self, HashKey, SeriesHash, SeriesId, ShardId};
-use storage::{Metadata, UNKNOWN_SERIES};
+use storage::labels::ShardId;
 
-use crate::config::BySelector;
-use crate::ingest::refusals::{RefusalCause, Refusals};
-use crate::ingest::series_cache::{SeriesCache, SeriesLocation};
-use crate::ingest::series_limit::NO_ROOM;
-use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
-use exemplars::Exemplars;
+use crate::clock;
+use crate::config::{BySelector, IngestSettings};
+use crate::ingest::budget::Reservation;
+use crate::ingest::routed::{Bounds, Routed, Topology};
+use crate::ingest::sent_metadata::SentMetadata;
+use crate::ingest::series_cache::SeriesCache;
+use crate::ingest::series_limit::SeriesLimits;
+use crate::ingest::shard_encoder::ShardBatch;
+use crate::ingest::write_report::WriteFailure;
+use crate::peers::Peers;
+use crate::self_metrics::SelfMetrics;
 
-/// Series that are prefetched together: about as many memory loads as a core can have outstanding.
-const FETCHED_AT_ONCE: usize = 16;
+/// Timeout for looking up series ids on another node. On timeout the series are sent with their labels.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// The memory that routing needs for each series that is not in the cache: indexes, keys, hashes.
+const ROUTING_BYTES: usize = 64;
+/// If a request has more new series than this, their ids are left for the next request to look up on a blocking thread.
+const REMEMBERED_MAX: usize = 4096;
 
-const TOO_OLD: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
-const TOO_FAR_IN_FUTURE: &str = "out of bounds: the timestamp is too far in the future (ingest.future_limit)";
-const EXPIRED: &str = "older than this series is kept (storage.retention_by_selector)";
-
-/// The entry in `locations` for a rejected series.
-const REFUSED: SeriesLocation = SeriesLocation { shard: u32::MAX, series: UNKNOWN_SERIES };
-
-/// The inclusive range of timestamps that a request may contain.
-#[derive(Clone, Copy, Debug)]
-pub struct Bounds {
-    pub oldest_ms: i64,
-    pub newest_ms: i64,
+/// How long samples are kept.
+pub struct Retention {
+    /// Older samples are rejected.
+    pub longest: Duration,
+    /// Series with a shorter retention. Their older samples are dropped without an error.
+    pub by_selector: Vec<BySelector<Duration>>,
 }
 
-/// Canonical labels of the request's series that the cache did not know.
-#[derive(Default)]
-struct Resolved {
-    series: Vec<u32>,
-    keys: Vec<u128>,
-    hashes: Vec<SeriesHash>,
-    shards: Vec<ShardId>,
-    /// The end offset of each series' canonical bytes in `bytes`.
-    ends: Vec<u32>,
-    bytes: Vec<u8>,
+/// One per node. A write calls [`Router::route`], [`Router::look_up_elsewhere`], [`Router::encode`] and, once it is committed,
+/// [`Router::remember`].
+pub struct Router {
+    node: Arc<Node>,
+    peers: Peers,
+    settings: IngestSettings,
+    limits: Arc<SeriesLimits>,
+    retention: Retention,
+    metrics: Arc<SelfMetrics>,
+    cache: SeriesCache,
+    sent_metadata: SentMetadata,
+    /// A per-process key, so that senders cannot construct collisions of the raw label hash.
+    secret: u64,
 }
 
-/// One request, routed to its shards. Keeps enough to resend a shard's part with labels.
-pub struct Routed {
-    columns: SampleColumns,
-    body: Bytes,
-    locations: Vec<SeriesLocation>,
-    resolved: Resolved,
-    bounds: Bounds,
-    /// Series with a shorter retention, in series order, each with its oldest accepted timestamp.
-    kept_shorter: Vec<(u32, i64)>,
-    /// For each series, the HA replica that sent it, or 0; empty without deduplication.
-    ha_replicas: Vec<u32>,
-    ha_interval_ms: u32,
-    pub refusals: Refusals,
-}
-
-/// Hashes of series whose shard has no local replica, for a lookup on a node that has one.
-pub struct ShardLookup {
-    pub shard: ShardId,
-    pub hashes: Vec<SeriesHash>,
-    /// Positions in `Resolved`.
-    at: Vec<usize>,
-}
-
-/// A snapshot of the cluster state that routing needs.
-#[derive(Clone, Copy)]
-pub struct Topology {
-    pub hash_key: HashKey,
-    pub shards: u32,
-}
-
-impl Topology {
-    /// The shard that stores the metadata of a metric; `None` for an invalid name.
-    pub fn shard_of_metric(&self, metric: &str) -> Option<ShardId> {
-        let mut canonical = Vec::new();
-        labels::canonicalize(&mut vec![(METRIC_NAME, metric)], &mut canonical).ok()?;
-        Some(labels::shard_of(labels::hash(&self.hash_key, &canonical), self.shards))
+impl Router {
+    pub fn new(
+        node: Arc<Node>,
+        peers: Peers,
+        settings: IngestSettings,
+        limits: Arc<SeriesLimits>,
+        retention: Retention,
+        metrics: Arc<SelfMetrics>,
+    ) -> Router {
+        let (cache, sent_metadata) = (SeriesCache::new(settings.series_cache_entries), SentMetadata::new());
+        Router { node, peers, settings, limits, retention, metrics, cache, sent_metadata, secret: rand::random() }
     }
-}
 
-impl Routed {
-    /// Pass 1. Fails if a request with new series turns out to be malformed.
-    pub fn new(columns: SampleColumns, body: Bytes, bounds: Bounds, cache: &SeriesCache, secret: u64) -> Result<Routed, DecodeError> {
-        let (locations, resolved, kept_shorter, ha_replicas, refusals) = Default::default();
-        let mut routed = Routed { columns, body, locations, resolved, bounds, kept_shorter, ha_replicas, ha_interval_ms: 0, refusals };
-        routed.look_into_cache(cache, secret);
-        if routed.presumes_too_much() {
-            v1::decode_again(&routed.body, &mut routed.columns)?;
-            routed.locations.clear();
-            routed.resolved = Resolved::default();
-            routed.look_into_cache(cache, secret);
+    /// Fails with `Unavailable` until the cluster has shards.
+    pub fn topology(&self) -> Result<Topology, WriteFailure> {
+        let map = self.node.shard_map();
+        if map.shard_count() == 0 {
+            return Err(WriteFailure::Unavailable("the cluster is still forming; try again".to_string()));
         }
+        Ok(Topology { hash_key: HashKey(self.node.meta().hash_key), shards: map.shard_count() })
+    }
+
+    /// The timestamps that are accepted now.
+    pub fn bounds(&self) -> Bounds {
+        let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+        Bounds {
+            oldest_ms: clock::earliest_now_ms().saturating_sub(ms(self.retention.longest)),
+            newest_ms: clock::latest_now_ms().saturating_add(ms(self.settings.future_limit)),
+        }
+    }
+
+    /// Finds the shard of each series, and its id as far as this node knows it. `body` is what the columns point into, `part_starts` the
+    /// first series of each sender, and `has_pairs` whether a sender may be one of an HA pair. The request's memory is added to
+    /// `reservation`.
+    ///
+    /// Errors: the budget is used up, or the request turns out to be malformed.
+    pub fn route(
+        &self,
+        (mut columns, body): (SampleColumns, Bytes),
+        topology: Topology,
+        part_starts: Vec<usize>,
+        has_pairs: bool,
+        reservation: &mut Reservation,
+    ) -> Result<Routed, WriteFailure> {
+        let (start, body_bytes) = (Instant::now(), body.len());
+        let needed = |columns: &SampleColumns| body_bytes + columns.bytes() + columns.series_count() * ROUTING_BYTES;
+        // Columns are accounted for after decoding: few requests are parsed at once, and each decoder has its own limits.
+        reservation.grow_to(needed(&columns))?;
+        let dedup = Some(&self.settings.dedup).filter(|dedup| has_pairs && !dedup.interval.is_zero());
+        dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
+        let mut routed = Routed::new(columns, body, topology, self.bounds(), &self.cache, self.secret)?;
+        routed.begin_refusals(part_starts);
+        dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
+        // A request that was decoded again may need more.
+        reservation.grow_to(needed(routed.columns()))?;
+        routed.resolve(&self.cache, |shard, hashes, ids| {
+            self.node.replica_for_lookups(shard).map(|replica| self.limits.look_up(&replica, topology.shards, hashes, ids)).is_some()
+        });
+        routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
+        self.metrics.ingest.route.observe_since(start);
+        let misses = routed.cache_misses() as u64;
+        if misses > 0 && self.cache.is_crowded() {
+            self.cache.make_room(self.living_series(topology));
+        }
+        self.metrics.ingest.series_cache_misses.add(misses);
+        self.metrics.ingest.series_cache_hits.add(routed.columns().series_count() as u64 - misses);
         Ok(routed)
     }
 
-    /// Initializes the rejections with those of the decoder. See [`Refusals::with_parts`].
-    pub fn begin_refusals(&mut self, part_starts: Vec<usize>) {
-        self.refusals = Refusals::with_parts(part_starts);
-        for refused in &self.columns.refused {
-            self.refusals.add(refused.cause, 0, refused.samples as u64, || refused.reason.clone());
-        }
-        if let count @ 1.. = self.columns.exemplars_refused {
-            let reason =
-                || format!("{count} exemplars are left out: their labels are invalid or over 128 characters, or they are too many");
-            self.refusals.add(RefusalCause::InvalidExemplar, 0, count as u64, reason);
-        }
-    }
-
-    /// Rejects a whole series.
-    fn refuse(&mut self, cause: RefusalCause, series: usize, reason: impl FnOnce() -> String) {
-        self.locations[series] = REFUSED;
-        let samples = self.columns.samples(series);
-        let described = || describe(&self.columns, &self.body, series, samples.start, &reason());
-        self.refusals.add(cause, series, samples.len() as u64, described);
-    }
-
-    /// Rejects the samples of a series whose timestamps are `is_wrong`, and returns whether there were any.
-    fn refuse_times(&mut self, cause: RefusalCause, series: usize, is_wrong: impl Fn(i64) -> bool, reason: &str) -> bool {
-        let mut wrong = self.columns.samples(series).filter(|sample| is_wrong(self.columns.timestamps[*sample]));
-        let Some(first) = wrong.next() else { return false };
-        self.refusals.add(cause, series, 1 + wrong.count() as u64, || describe(&self.columns, &self.body, series, first, reason));
-        true
-    }
-
-    /// Reads the replica label of every series, which the columns leave out. `interval` is `ingest.dedup_interval`.
-    pub fn find_ha_replicas(&mut self, interval: Duration) {
-        let replica = |value: &str| if value.is_empty() { 0 } else { xxhash_rust::xxh3::xxh3_64(value.as_bytes()) as u32 | 1 };
-        self.ha_replicas = self.columns.left_out_values(&self.body).map(replica).collect();
-        self.ha_interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
-    }
-
-    #[inline]
-    fn name_ha_replica(&self, series: usize, encoder: &mut ShardEncoder) {
-        if let Some(replica) = self.ha_replicas.get(series) {
-            encoder.set_ha_replica(*replica, self.ha_interval_ms);
-        }
-    }
-
-    /// Whether the decoder wrongly presumed that a key contains only labels. Keys found in the cache need no check.
-    fn presumes_too_much(&self) -> bool {
-        let key = |series: &u32| self.columns.key(&self.body, *series as usize);
-        self.columns.presumes() && !self.resolved.series.iter().map(key).all(v1::are_labels)
-    }
-
-    /// Pass 2. `lookup` queries the local replica of a shard and returns whether there is one.
-    pub fn resolve(
-        &mut self,
-        cache: &SeriesCache,
-        topology: Topology,
-        lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool,
-    ) -> Vec<ShardLookup> {
-        self.canonicalize_unknown(topology);
-        self.look_up(cache, lookup)
-    }
-
-    fn look_into_cache(&mut self, cache: &SeriesCache, secret: u64) {
-        let view = cache.view();
-        let count = self.columns.series_count();
-        self.locations.reserve_exact(count);
-        let mut keys = [0; FETCHED_AT_ONCE];
-        for first in (0..count).step_by(FETCHED_AT_ONCE) {
-            let keys = &mut keys[..FETCHED_AT_ONCE.min(count - first)];
-            for (series, key) in (first..).zip(keys.iter_mut()) {
-                let seed = secret ^ self.columns.key_seed(series);
-                *key = xxhash_rust::xxh3::xxh3_128_with_seed(self.columns.key(&self.body, series), seed);
-            }
-            view.fetch(keys);
-            for (series, &key) in (first..).zip(keys.iter()) {
-                let location = view.get(key).unwrap_or_else(|| {
-                    self.resolved.series.push(series as u32);
-                    self.resolved.keys.push(key);
-                    REFUSED
-                });
-                self.locations.push(location);
-            }
-        }
-    }
-
-    fn canonicalize_unknown(&mut self, topology: Topology) {
-        let mut pairs = Vec::new();
-        for at in 0..self.resolved.series.len() {
-            let series = self.resolved.series[at] as usize;
-            let start = self.resolved.bytes.len();
-            let canonical = self
-                .columns
-                .labels(&self.body, series, &mut pairs)
-                .map_err(|problem| (label_cause(&problem), problem.to_string()))
-                .and_then(|()| {
-                    labels::canonicalize(&mut pairs, &mut self.resolved.bytes)
-                        .map_err(|problem| (RefusalCause::InvalidLabels, problem.to_string()))
-                });
-            let hash = labels::hash(&topology.hash_key, &self.resolved.bytes[start..]);
-            self.resolved.hashes.push(hash);
-            self.resolved.shards.push(labels::shard_of(hash, topology.shards));
-            self.resolved.ends.push(self.resolved.bytes.len() as u32);
-            match canonical {
-                Ok(()) => self.locations[series] = SeriesLocation { shard: self.resolved.shards[at], series: UNKNOWN_SERIES },
-                Err((cause, reason)) => {
-                    let samples = self.columns.samples(series);
-                    let described = || describe(&self.columns, &self.body, series, samples.start, &reason);
-                    self.refusals.add(cause, series, samples.len() as u64, described);
+    /// Looks up ids for all shards without a local replica, in parallel. Series of shards that do not respond are sent with labels.
+    pub async fn look_up_elsewhere(&self, routed: &mut Routed) {
+        let parts = std::mem::take(&mut routed.open_lookups);
+        let answers = join_all(parts.iter().map(|part| tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(part.shard, &part.hashes))));
+        let answers = answers.await;
+        for (part, answer) in parts.into_iter().zip(answers) {
+            match answer {
+                Ok(Ok(ids)) => {
+                    routed.learn(&self.cache, &part, &ids);
+                    continue;
                 }
+                Ok(Err(error)) => tracing::debug!(shard = part.shard, %error, "look up series at another node"),
+                Err(_) => tracing::debug!(shard = part.shard, "no node answered a series lookup in time"),
             }
+            routed.open_lookups.push(part);
         }
     }
 
-    fn look_up(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) -> Vec<ShardLookup> {
-        let mut foreign = Vec::new();
-        let mut ids = Vec::new();
-        for part in self.unknown_by_shard() {
-            ids.clear();
-            if lookup(part.shard, &part.hashes, &mut ids) {
-                self.learn(cache, &part, &ids);
-            } else {
-                foreign.push(part);
-            }
+    /// Rejects what may not be stored, and returns the batches of the rest in the order of their shards.
+    pub fn encode(&self, routed: &mut Routed, conflicts: ConflictPolicy) -> Vec<ShardBatch> {
+        if self.limits.has_selectors() && routed.cache_misses() > 0 {
+            let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), routed.topology.shards);
+            routed.limit_newcomers(|shard, hash, canonical| rooms.enter(shard, hash, canonical).map_err(str::to_owned));
         }
-        foreign
+        let start = Instant::now();
+        routed.refuse_out_of_bounds();
+        routed.refuse_exemplars();
+        let batches = routed.encode(conflicts, |metadata| !self.sent_metadata.knows(metadata));
+        self.metrics.ingest.route.observe_since(start);
+        batches
     }
 
-    /// Caches the ids of the series that this request created, as far as `lookup` knows them by now, so that the next request need not sort
-    /// their labels again.
-    pub fn remember_new(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
-        let is_new = |series: &u32| self.locations[*series as usize].series == UNKNOWN_SERIES;
-        if self.resolved.series.iter().any(is_new) {
-            self.look_up(cache, lookup);
-        }
+    /// Encodes a shard's part with labels, after the shard has reported unknown ids: their series were removed.
+    pub fn encode_again(&self, routed: &Routed, shard: ShardId, conflicts: ConflictPolicy) -> Vec<ShardBatch> {
+        self.metrics.ingest.unknown_series_retries.add(1);
+        self.cache.clear();
+        routed.encode_with_labels(shard, conflicts)
     }
 
-    fn unknown_by_shard(&self) -> Vec<ShardLookup> {
-        let mut parts: Vec<ShardLookup> = Vec::new();
-        for (at, &series) in self.resolved.series.iter().enumerate() {
-            let SeriesLocation { shard, .. } = self.locations[series as usize];
-            if shard == REFUSED.shard {
-                continue;
-            }
-            let part = match parts.iter().position(|part| part.shard == shard) {
-                Some(found) => &mut parts[found],
-                None => {
-                    parts.push(ShardLookup { shard, hashes: Vec::new(), at: Vec::new() });
-                    let last = parts.len() - 1;
-                    &mut parts[last]
-                }
-            };
-            part.hashes.push(self.resolved.hashes[at]);
-            part.at.push(at);
-        }
-        parts
-    }
-
-    /// Records the ids that a replica returned, in the order of `part.hashes`.
-    pub fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
-        let mut learnt = Vec::with_capacity(ids.len());
-        for (&at, &series_id) in part.at.iter().zip(ids) {
-            let series = self.resolved.series[at] as usize;
-            match series_id {
-                UNKNOWN_SERIES => {}
-                NO_ROOM if self.columns.is_exempt_from_limits(series) => {}
-                NO_ROOM => {
-                    let reason = || "new, and the cluster takes no more series now (ingest.series_max, ingest.new_series_max)".to_owned();
-                    self.refuse(RefusalCause::SeriesLimit, series, reason);
-                }
-                _ => {
-                    let location = SeriesLocation { shard: part.shard, series: series_id };
-                    self.locations[series] = location;
-                    learnt.push((self.resolved.keys[at], location));
-                }
-            }
-        }
-        cache.insert(learnt);
-    }
-
-    /// Rejects new series for which `enter` fails with the limit that was reached. Series of the `silent` shards, whose lookup failed, are
-    /// skipped: they may already exist.
-    pub fn limit_newcomers(&mut self, silent: &[ShardId], mut enter: impl FnMut(ShardId, SeriesHash, &[u8]) -> Result<(), String>) {
-        for at in 0..self.resolved.series.len() {
-            let series = self.resolved.series[at] as usize;
-            let SeriesLocation { shard, series: id } = self.locations[series];
-            if id != UNKNOWN_SERIES || shard == REFUSED.shard || silent.contains(&shard) || self.columns.is_exempt_from_limits(series) {
-                continue;
-            }
-            if let Err(selector) = enter(shard, self.resolved.hashes[at], self.resolved.labels(at)) {
-                let reason =
-                    || format!("new, and the cluster has as many series of {selector} as it takes (ingest.series_max_by_selector)");
-                self.refuse(RefusalCause::SeriesLimit, series, reason);
-            }
+    /// Caches the metadata and the new series ids of a committed request.
+    pub fn remember(&self, routed: &mut Routed) {
+        self.sent_metadata.remember(&routed.columns().metadata);
+        if routed.cache_misses() <= REMEMBERED_MAX {
+            routed.remember_new(&self.cache, |shard, hashes, ids| {
+                self.node.replica_for_lookups(shard).map(|replica| replica.lookup(hashes, ids)).is_some()
+            });
         }
     }
 
-    /// Rejects samples outside the bounds. Runs after everything that rejects whole series, so that no sample is counted twice.
-    pub fn refuse_out_of_bounds(&mut self) {
-        let Bounds { oldest_ms, newest_ms } = self.bounds;
-        // One branch-free pass over the column; the offending samples are located only in the rare request that has any.
-        let in_bounds = self.columns.timestamps.iter().fold(true, |all, &t| all & (t >= oldest_ms) & (t <= newest_ms));
-        if in_bounds {
-            return;
+    /// Estimates the number of series in the cluster from the local replicas: series are spread evenly over the shards.
+    fn living_series(&self, topology: Topology) -> usize {
+        let replicas: Vec<_> = (0..topology.shards).filter_map(|shard| self.node.replica(shard)).collect();
+        let series: u64 = replicas.iter().map(|replica| replica.series_count()).sum();
+        match replicas.len() {
+            // Without a local replica there is no estimate.
+            0 => self.settings.series_cache_entries,
+            // Each server of an HA pair sends its own label sets.
+            known => series as usize * topology.shards as usize / known * if self.settings.dedup.interval.is_zero() { 1 } else { 2 },
         }
-        for series in 0..self.columns.series_count() {
-            if self.locations[series].shard != REFUSED.shard {
-                self.refuse_times(RefusalCause::TooOld, series, |t| t < oldest_ms, TOO_OLD);
-                self.refuse_times(RefusalCause::TooFarInFuture, series, |t| t > newest_ms, TOO_FAR_IN_FUTURE);
-            }
-        }
-    }
-
-    /// Drops samples that are older than their series' retention (`storage.retention_by_selector`): if they arrived after their day was
-    /// deleted, nothing would delete them. Labels are read only for series with samples that may be too old.
-    pub fn leave_out_expired(&mut self, rules: &[BySelector<Duration>], now_ms: i64) {
-        let oldest_ms = |rule: &BySelector<Duration>| now_ms.saturating_sub(rule.value.as_millis() as i64);
-        let Some(earliest_ms) = rules.iter().map(oldest_ms).max() else { return };
-        let (bounds, mut canonical) = (self.bounds, Vec::new());
-        for series in 0..self.columns.series_count() {
-            let timestamps = &self.columns.timestamps[self.columns.samples(series)];
-            if self.locations[series].shard == REFUSED.shard || timestamps.iter().all(|&t| t >= earliest_ms) {
-                continue;
-            }
-            canonical.clear();
-            let mut pairs = Vec::new();
-            if self.columns.labels(&self.body, series, &mut pairs).is_err() || labels::canonicalize(&mut pairs, &mut canonical).is_err() {
-                continue;
-            }
-            let Some(oldest_ms) = rules.iter().filter(|rule| rule.covers(&canonical)).map(oldest_ms).max() else { continue };
-            // Samples beyond the global retention are rejected separately.
-            if self.refuse_times(RefusalCause::Expired, series, |t| t < oldest_ms && bounds.contain(t), EXPIRED) {
-                self.kept_shorter.push((series as u32, oldest_ms));
-            }
-        }
-    }
-
-    fn bounds_of(&self, series: usize) -> Bounds {
-        match self.kept_shorter.binary_search_by_key(&(series as u32), |(series, _)| *series) {
-            Ok(at) => Bounds { oldest_ms: self.kept_shorter[at].1, ..self.bounds },
-            Err(_) => self.bounds,
-        }
-    }
-
-    /// Pass 3: encodes everything that was not rejected, in one batch per shard, or several if it is large. Includes only the metadata for
-    /// which `is_news` is true.
-    pub fn encode(&self, policy: ConflictPolicy, topology: Topology, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
-        let mut encoders: Vec<ShardEncoder> = (0..topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
-        let check = [RefusalCause::TooOld, RefusalCause::TooFarInFuture].into_iter().any(|cause| self.refusals.has(cause))
-            || !self.kept_shorter.is_empty();
-        let exemplars = Exemplars::new(self);
-        let mut next_resolved = 0;
-        for (series, &location) in self.locations.iter().enumerate() {
-            let is_resolved = self.resolved.series.get(next_resolved).is_some_and(|&at| at as usize == series);
-            let at = next_resolved;
-            next_resolved += usize::from(is_resolved);
-            // A rejected series has a shard number beyond the last.
-            let Some(encoder) = encoders.get_mut(location.shard as usize) else { continue };
-            self.name_ha_replica(series, encoder);
-            let range = self.columns.samples(series);
-            let bounds = self.bounds_of(series);
-            let is_new = location.series == UNKNOWN_SERIES;
-            if self.columns.has_histograms(&range) {
-                let kept = self.columns.mixed(range).filter(|(t, _)| bounds.contain(*t));
-                if is_new {
-                    encoder.push_new_mixed(self.resolved.labels(at), kept);
-                } else {
-                    encoder.push_known_mixed(location.series, kept);
-                }
-            } else {
-                let samples = self.columns.timestamps[range.clone()].iter().zip(&self.columns.values[range]);
-                let kept = samples.filter(|(t, _)| !check || bounds.contain(**t));
-                if is_new {
-                    encoder.push_new(self.resolved.labels(at), kept);
-                } else {
-                    encoder.push_known(location.series, kept);
-                }
-            }
-            if self.columns.exemplars.is_empty() {
-                continue;
-            }
-            if is_new {
-                encoder.push_new_exemplars(self.resolved.labels(at), exemplars.of(series));
-            } else {
-                encoder.push_known_exemplars(location.series, exemplars.of(series));
-            }
-        }
-        for metadata in self.columns.metadata.iter().filter(|metadata| is_news(metadata)) {
-            if let Some(encoder) = topology.shard_of_metric(&metadata.metric).and_then(|shard| encoders.get_mut(shard as usize)) {
-                encoder.push_metadata(metadata);
-            }
-        }
-        encoders.into_iter().flat_map(ShardEncoder::finish).collect()
-    }
-
-    /// Encodes a shard's part again with the labels of every series, after the shard reported unknown ids.
-    pub fn encode_with_labels(&self, shard: ShardId, policy: ConflictPolicy) -> Vec<ShardBatch> {
-        let mut encoder = ShardEncoder::new(shard, policy);
-        let exemplars = Exemplars::new(self);
-        let mut pairs = Vec::new();
-        let mut canonical = Vec::new();
-        for (series, &location) in self.locations.iter().enumerate() {
-            if location.shard != shard || self.columns.labels(&self.body, series, &mut pairs).is_err() {
-                continue;
-            }
-            canonical.clear();
-            if labels::canonicalize(&mut pairs, &mut canonical).is_ok() {
-                self.name_ha_replica(series, &mut encoder);
-                let (range, bounds) = (self.columns.samples(series), self.bounds_of(series));
-                let samples = self.columns.timestamps[range.clone()].iter().zip(&self.columns.values[range.clone()]);
-                if self.columns.has_histograms(&range) {
-                    encoder.push_new_mixed(&canonical, self.columns.mixed(range).filter(|(t, _)| bounds.contain(*t)));
-                } else {
-                    encoder.push_new(&canonical, samples.filter(|(t, _)| bounds.contain(**t)));
-                }
-                encoder.push_new_exemplars(&canonical, exemplars.of(series));
-            }
-        }
-        encoder.finish()
-    }
-
-    pub fn cache_misses(&self) -> usize {
-        self.resolved.series.len()
-    }
-
-    pub fn columns(&self) -> &SampleColumns {
-        &self.columns
-    }
-
-    /// Returns the columns for reuse by the next request.
-    pub fn into_columns(self) -> SampleColumns {
-        self.columns
-    }
-}
-
-impl Bounds {
-    fn contain(&self, timestamp_ms: i64) -> bool {
-        (self.oldest_ms..=self.newest_ms).contains(&timestamp_ms)
-    }
-}
-
-impl Resolved {
-    fn labels(&self, at: usize) -> &[u8] {
-        let start = if at == 0 { 0 } else { self.ends[at - 1] as usize };
-        &self.bytes[start..self.ends[at] as usize]
-    }
-}
-
-/// `line 3: reason: name{label="value"} 17 at TIME`
-fn describe(columns: &SampleColumns, body: &[u8], series: usize, sample: usize, reason: &str) -> String {
-    format!("{}{reason}: {}", columns.describe_place(body, series), columns.describe_sample(body, series, sample))
-}
-
-fn label_cause(problem: &formats::label_forms::LabelProblem) -> RefusalCause {
-    match problem {
-        formats::label_forms::LabelProblem::Malformed => RefusalCause::Malformed,
-        _ => RefusalCause::InvalidLabels,
     }
 }

@@ -66,8 +66,25 @@ pub struct SampleColumns {
     pub(crate) references: Vec<u32>,
     /// A label that is removed from all series.
     left_out: Option<Arc<str>>,
-    /// Whether a key may hold more than labels.
-    presumes: bool,
+    /// Set if a key may hold more than labels.
+    presumption: Option<&'static Presumption>,
+}
+
+/// How to check the keys that a decoder has staged without reading them.
+#[derive(Debug)]
+pub(crate) struct Presumption {
+    /// Whether a key holds labels and nothing else.
+    pub holds: fn(&[u8]) -> bool,
+    /// Replaces what was staged, without presuming.
+    pub decode_again: fn(&[u8], &mut SampleColumns) -> Result<(), DecodeError>,
+}
+
+/// The result of [`SampleColumns::check_keys`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyCheck {
+    Passed,
+    /// Series and their keys may have changed.
+    DecodedAgain,
 }
 
 impl SampleColumns {
@@ -98,7 +115,7 @@ impl SampleColumns {
         self.symbols.clear();
         self.references.clear();
         self.left_out = None;
-        self.presumes = false;
+        self.presumption = None;
     }
 
     /// Clears what was staged, but keeps the label to remove.
@@ -273,14 +290,33 @@ impl SampleColumns {
 
     /// The same for a key that may hold more than labels.
     #[inline]
-    pub(crate) fn presume_series(&mut self, form: KeyForm, key_start: usize, key_end: usize) -> Result<(), DecodeError> {
-        self.presumes = true;
+    pub(crate) fn presume_series(
+        &mut self,
+        presumption: &'static Presumption,
+        form: KeyForm,
+        key_start: usize,
+        key_end: usize,
+    ) -> Result<(), DecodeError> {
+        self.presumption = Some(presumption);
         self.begin_series(form, key_start, key_end)
     }
 
-    /// Whether keys that are new must be checked; see [`crate::remote_write::v1::decode_presuming`].
+    /// Whether keys that are new need [`Self::check_keys`].
     pub fn presumes(&self) -> bool {
-        self.presumes
+        self.presumption.is_some()
+    }
+
+    /// Checks the keys of these series, and decodes `body` again if the decoder has presumed wrongly that one holds only labels. Call it
+    /// before anything but the keys is used, for all series whose keys have not passed it in an earlier request.
+    ///
+    /// Errors: the body is malformed.
+    pub fn check_keys(&mut self, body: &[u8], series: &[u32]) -> Result<KeyCheck, DecodeError> {
+        match self.presumption {
+            Some(presumption) if !series.iter().all(|series| (presumption.holds)(self.key(body, *series as usize))) => {
+                (presumption.decode_again)(body, self).map(|()| KeyCheck::DecodedAgain)
+            }
+            _ => Ok(KeyCheck::Passed),
+        }
     }
 
     /// Opens a series whose own labels are at the range `own` of the kept labels; `form` says whether the common labels are included.

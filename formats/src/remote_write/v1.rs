@@ -17,7 +17,7 @@
 use scraping::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
 use storage::{Exemplar, Metadata, MetricType};
 
-use crate::columns::{KeyForm, RefusalCause, SampleColumns};
+use crate::columns::{KeyForm, Presumption, RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::label_forms::protobuf_label;
 use crate::remote_write::histogram;
@@ -48,12 +48,17 @@ pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeErro
 }
 
 /// Stages a whole request without parsing each series' labels: if the last bytes of a series look like its only sample, all bytes before
-/// them are presumed to be its labels. That is confirmed by [`are_labels`], or by the same key having passed it earlier. If it is wrong,
-/// [`decode_again`] must run before anything but the keys is used. The first series is always parsed, so that its labels can be inspected.
+/// them are presumed to be its labels. [`SampleColumns::check_keys`] confirms that.
+/// The first series is always parsed, so that its labels can be inspected.
 pub fn decode_presuming(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
     decode_with(body, columns, |series, columns| match only_sample(series.rest()).filter(|_| columns.series_count() > 0) {
         Some((labels, timestamp_ms, value)) => {
-            columns.presume_series(KeyForm::Protobuf, series.at(), series.at() + labels)?;
+            columns.presume_series(
+                &Presumption { holds: are_labels, decode_again },
+                KeyForm::Protobuf,
+                series.at(),
+                series.at() + labels,
+            )?;
             columns.push_sample(timestamp_ms, value);
             Ok(())
         }
@@ -62,7 +67,7 @@ pub fn decode_presuming(body: &[u8], columns: &mut SampleColumns) -> Result<(), 
 }
 
 /// Whether a key that was presumed holds labels and nothing else.
-pub fn are_labels(key: &[u8]) -> bool {
+pub(super) fn are_labels(key: &[u8]) -> bool {
     let mut labels = Cursor::new(key);
     while labels.peek() == Some(LABEL as u8) {
         labels.step();
@@ -74,7 +79,7 @@ pub fn are_labels(key: &[u8]) -> bool {
 }
 
 /// Replaces what [`decode_presuming`] staged with the result of [`decode`].
-pub fn decode_again(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
+pub(super) fn decode_again(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
     columns.restart();
     decode(body, columns)
 }

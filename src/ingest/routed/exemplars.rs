@@ -8,13 +8,13 @@ use std::collections::HashSet;
 use storage::labels::SeriesHash;
 use storage::{Exemplar, UNKNOWN_SERIES};
 
-use super::{Routed, Topology};
+use super::Routed;
 use crate::ingest::refusals::RefusalCause;
 
 impl Routed {
-    /// Rejects the exemplars that are not sent to a shard, and returns how many are sent to each.
-    pub fn refuse_exemplars(&mut self, topology: Topology) -> Vec<u64> {
-        let (mut sent, mut refusals) = (vec![0; topology.shards as usize], std::mem::take(&mut self.refusals));
+    /// Rejects the exemplars that are not sent to a shard, and counts the others.
+    pub fn refuse_exemplars(&mut self) {
+        let (mut sent, mut refusals) = (vec![0; self.topology.shards as usize], std::mem::take(&mut self.refusals));
         let exemplars = Exemplars::new(self);
         for all in self.columns.exemplars.chunk_by(|one, other| one.0 == other.0) {
             let (series, mut kept) = (all[0].0 as usize, 0);
@@ -30,8 +30,7 @@ impl Routed {
                 });
             }
         }
-        self.refusals = refusals;
-        sent
+        (self.refusals, self.exemplars_sent) = (refusals, sent);
     }
 }
 

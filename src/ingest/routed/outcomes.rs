@@ -10,8 +10,8 @@ const DOWNSAMPLED: &str = "they fall into hours of which their series have aggre
     delete the time range first";
 
 impl Routed {
-    /// Adds the losses in the outcome of a shard, to which `exemplars` were sent. Only writes of one sender report lost samples here.
-    pub fn explain(&self, shard: ShardId, outcome: &PartOutcome, exemplars: u64, refusals: &mut Refusals) {
+    /// Adds the losses in the outcome of a shard. Only writes of one sender report lost samples here.
+    pub fn explain(&self, shard: ShardId, outcome: &PartOutcome, refusals: &mut Refusals) {
         if outcome.conflicts > 0 {
             let reason = || outcome.first_problem.clone().unwrap_or_else(|| "duplicate sample for timestamp".to_owned());
             refusals.add(RefusalCause::Conflict, 0, outcome.conflicts, reason);
@@ -22,7 +22,7 @@ impl Routed {
         if outcome.downsampled > 0 {
             refusals.add(RefusalCause::Downsampled, 0, outcome.downsampled, || DOWNSAMPLED.to_owned());
         }
-        if let missing @ 1.. = exemplars.saturating_sub(outcome.exemplars) {
+        if let missing @ 1.. = self.exemplars_sent[shard as usize].saturating_sub(outcome.exemplars) {
             let is_first = |series: &usize| {
                 self.locations[*series].shard == shard && Some(self.locations[*series].series) == outcome.first_out_of_order
             };

@@ -1,0 +1,472 @@
+//! The routing of one decoded request: assigns each series a shard and an id, and appends each sample to its shard's batch. It makes three tight
+//! passes over the whole request, so that the CPU cache misses of consecutive series overlap:
+//!
+//! 1. *cache*: hash each series' raw label bytes, look it up;
+//! 2. *resolve*, for cache misses only: sort and validate the labels, compute the canonical hash and the shard, and look up the ids in bulk
+//!    in the local replica. New series are sent with their labels;
+//! 3. *append*: samples into one [`ShardEncoder`] per shard, each batch encoded once.
+
+mod exemplars;
+mod outcomes;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use formats::columns::{KeyCheck, SampleColumns};
+use formats::decode_error::DecodeError;
+use model::labels::METRIC_NAME;
+use storage::batch::ConflictPolicy;
+use storage::labels::{self, HashKey, SeriesHash, SeriesId, ShardId};
+use storage::{Metadata, UNKNOWN_SERIES};
+
+use crate::config::BySelector;
+use crate::ingest::refusals::{RefusalCause, Refusals};
+use crate::ingest::series_cache::{SeriesCache, SeriesLocation};
+use crate::ingest::series_limit::NO_ROOM;
+use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
+use exemplars::Exemplars;
+
+/// Series that are prefetched together: about as many memory loads as a core can have outstanding.
+const FETCHED_AT_ONCE: usize = 16;
+
+const TOO_OLD: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
+const TOO_FAR_IN_FUTURE: &str = "out of bounds: the timestamp is too far in the future (ingest.future_limit)";
+const EXPIRED: &str = "older than this series is kept (storage.retention_by_selector)";
+
+/// The entry in `locations` for a rejected series.
+const REFUSED: SeriesLocation = SeriesLocation { shard: u32::MAX, series: UNKNOWN_SERIES };
+
+/// The inclusive range of timestamps that a request may contain.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    pub oldest_ms: i64,
+    pub newest_ms: i64,
+}
+
+/// Canonical labels of the request's series that the cache did not know.
+#[derive(Default)]
+struct Resolved {
+    series: Vec<u32>,
+    keys: Vec<u128>,
+    hashes: Vec<SeriesHash>,
+    shards: Vec<ShardId>,
+    /// The end offset of each series' canonical bytes in `bytes`.
+    ends: Vec<u32>,
+    bytes: Vec<u8>,
+}
+
+/// One request, routed to its shards. Keeps enough to resend a shard's part with labels.
+pub struct Routed {
+    columns: SampleColumns,
+    body: Bytes,
+    locations: Vec<SeriesLocation>,
+    resolved: Resolved,
+    bounds: Bounds,
+    /// Series with a shorter retention, in series order, each with its oldest accepted timestamp.
+    kept_shorter: Vec<(u32, i64)>,
+    /// For each series, the HA replica that sent it, or 0; empty without deduplication.
+    ha_replicas: Vec<u32>,
+    ha_interval_ms: u32,
+    /// For each shard, the number of exemplars that are sent to it.
+    exemplars_sent: Vec<u64>,
+    pub topology: Topology,
+    /// The lookups that no replica has answered yet.
+    pub open_lookups: Vec<ShardLookup>,
+    pub refusals: Refusals,
+}
+
+/// Hashes of series whose shard has no local replica, for a lookup on a node that has one.
+pub struct ShardLookup {
+    pub shard: ShardId,
+    pub hashes: Vec<SeriesHash>,
+    /// Positions in `Resolved`.
+    at: Vec<usize>,
+}
+
+/// A snapshot of the cluster state that routing needs.
+#[derive(Clone, Copy)]
+pub struct Topology {
+    pub hash_key: HashKey,
+    pub shards: u32,
+}
+
+impl Topology {
+    /// The shard that stores the metadata of a metric; `None` for an invalid name.
+    pub fn shard_of_metric(&self, metric: &str) -> Option<ShardId> {
+        let mut canonical = Vec::new();
+        labels::canonicalize(&mut vec![(METRIC_NAME, metric)], &mut canonical).ok()?;
+        Some(labels::shard_of(labels::hash(&self.hash_key, &canonical), self.shards))
+    }
+}
+
+impl Routed {
+    /// Pass 1. Fails if a request with new series turns out to be malformed.
+    pub fn new(
+        columns: SampleColumns,
+        body: Bytes,
+        topology: Topology,
+        bounds: Bounds,
+        cache: &SeriesCache,
+        secret: u64,
+    ) -> Result<Routed, DecodeError> {
+        let (locations, resolved, kept_shorter, ha_replicas, ha_interval_ms, exemplars_sent, open_lookups, refusals) = Default::default();
+        let mut routed = Routed {
+            columns,
+            body,
+            locations,
+            resolved,
+            bounds,
+            kept_shorter,
+            ha_replicas,
+            ha_interval_ms,
+            exemplars_sent,
+            topology,
+            open_lookups,
+            refusals,
+        };
+        routed.look_into_cache(cache, secret);
+        // Keys that are in the cache were checked before.
+        if routed.columns.check_keys(&routed.body, &routed.resolved.series)? == KeyCheck::DecodedAgain {
+            routed.locations.clear();
+            routed.resolved = Resolved::default();
+            routed.look_into_cache(cache, secret);
+        }
+        Ok(routed)
+    }
+
+    /// Initializes the rejections with those of the decoder. See [`Refusals::with_parts`].
+    pub fn begin_refusals(&mut self, part_starts: Vec<usize>) {
+        self.refusals = Refusals::with_parts(part_starts);
+        for refused in &self.columns.refused {
+            self.refusals.add(refused.cause, 0, refused.samples as u64, || refused.reason.clone());
+        }
+        if let count @ 1.. = self.columns.exemplars_refused {
+            let reason =
+                || format!("{count} exemplars are left out: their labels are invalid or over 128 characters, or they are too many");
+            self.refusals.add(RefusalCause::InvalidExemplar, 0, count as u64, reason);
+        }
+    }
+
+    /// Rejects a whole series.
+    fn refuse(&mut self, cause: RefusalCause, series: usize, reason: impl FnOnce() -> String) {
+        self.locations[series] = REFUSED;
+        let samples = self.columns.samples(series);
+        let described = || describe(&self.columns, &self.body, series, samples.start, &reason());
+        self.refusals.add(cause, series, samples.len() as u64, described);
+    }
+
+    /// Rejects the samples of a series whose timestamps are `is_wrong`, and returns whether there were any.
+    fn refuse_times(&mut self, cause: RefusalCause, series: usize, is_wrong: impl Fn(i64) -> bool, reason: &str) -> bool {
+        let mut wrong = self.columns.samples(series).filter(|sample| is_wrong(self.columns.timestamps[*sample]));
+        let Some(first) = wrong.next() else { return false };
+        self.refusals.add(cause, series, 1 + wrong.count() as u64, || describe(&self.columns, &self.body, series, first, reason));
+        true
+    }
+
+    /// Reads the replica label of every series, which the columns leave out. `interval` is `ingest.dedup_interval`.
+    pub fn find_ha_replicas(&mut self, interval: Duration) {
+        let replica = |value: &str| if value.is_empty() { 0 } else { xxhash_rust::xxh3::xxh3_64(value.as_bytes()) as u32 | 1 };
+        self.ha_replicas = self.columns.left_out_values(&self.body).map(replica).collect();
+        self.ha_interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
+    }
+
+    /// Pass 2. `lookup` queries the local replica of a shard and returns whether there is one.
+    pub fn resolve(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
+        self.canonicalize_unknown();
+        self.open_lookups = self.look_up(cache, lookup);
+    }
+
+    fn look_into_cache(&mut self, cache: &SeriesCache, secret: u64) {
+        let view = cache.view();
+        let count = self.columns.series_count();
+        self.locations.reserve_exact(count);
+        let mut keys = [0; FETCHED_AT_ONCE];
+        for first in (0..count).step_by(FETCHED_AT_ONCE) {
+            let keys = &mut keys[..FETCHED_AT_ONCE.min(count - first)];
+            for (series, key) in (first..).zip(keys.iter_mut()) {
+                let seed = secret ^ self.columns.key_seed(series);
+                *key = xxhash_rust::xxh3::xxh3_128_with_seed(self.columns.key(&self.body, series), seed);
+            }
+            view.fetch(keys);
+            for (series, &key) in (first..).zip(keys.iter()) {
+                let location = view.get(key).unwrap_or_else(|| {
+                    self.resolved.series.push(series as u32);
+                    self.resolved.keys.push(key);
+                    REFUSED
+                });
+                self.locations.push(location);
+            }
+        }
+    }
+
+    fn canonicalize_unknown(&mut self) {
+        let (topology, mut pairs) = (self.topology, Vec::new());
+        for at in 0..self.resolved.series.len() {
+            let series = self.resolved.series[at] as usize;
+            let start = self.resolved.bytes.len();
+            let canonical = self
+                .columns
+                .labels(&self.body, series, &mut pairs)
+                .map_err(|problem| (label_cause(&problem), problem.to_string()))
+                .and_then(|()| {
+                    labels::canonicalize(&mut pairs, &mut self.resolved.bytes)
+                        .map_err(|problem| (RefusalCause::InvalidLabels, problem.to_string()))
+                });
+            let hash = labels::hash(&topology.hash_key, &self.resolved.bytes[start..]);
+            self.resolved.hashes.push(hash);
+            self.resolved.shards.push(labels::shard_of(hash, topology.shards));
+            self.resolved.ends.push(self.resolved.bytes.len() as u32);
+            match canonical {
+                Ok(()) => self.locations[series] = SeriesLocation { shard: self.resolved.shards[at], series: UNKNOWN_SERIES },
+                Err((cause, reason)) => {
+                    let samples = self.columns.samples(series);
+                    let described = || describe(&self.columns, &self.body, series, samples.start, &reason);
+                    self.refusals.add(cause, series, samples.len() as u64, described);
+                }
+            }
+        }
+    }
+
+    fn look_up(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) -> Vec<ShardLookup> {
+        let mut foreign = Vec::new();
+        let mut ids = Vec::new();
+        for part in self.unknown_by_shard() {
+            ids.clear();
+            if lookup(part.shard, &part.hashes, &mut ids) {
+                self.learn(cache, &part, &ids);
+            } else {
+                foreign.push(part);
+            }
+        }
+        foreign
+    }
+
+    /// Caches the ids of the series that this request created, as far as `lookup` knows them by now, so that the next request need not sort
+    /// their labels again.
+    pub fn remember_new(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
+        let is_new = |series: &u32| self.locations[*series as usize].series == UNKNOWN_SERIES;
+        if self.resolved.series.iter().any(is_new) {
+            self.look_up(cache, lookup);
+        }
+    }
+
+    fn unknown_by_shard(&self) -> Vec<ShardLookup> {
+        let mut parts: Vec<ShardLookup> = Vec::new();
+        for (at, &series) in self.resolved.series.iter().enumerate() {
+            let SeriesLocation { shard, .. } = self.locations[series as usize];
+            if shard == REFUSED.shard {
+                continue;
+            }
+            let part = match parts.iter().position(|part| part.shard == shard) {
+                Some(found) => &mut parts[found],
+                None => {
+                    parts.push(ShardLookup { shard, hashes: Vec::new(), at: Vec::new() });
+                    let last = parts.len() - 1;
+                    &mut parts[last]
+                }
+            };
+            part.hashes.push(self.resolved.hashes[at]);
+            part.at.push(at);
+        }
+        parts
+    }
+
+    /// Records the ids that a replica returned, in the order of `part.hashes`.
+    pub fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
+        let mut learnt = Vec::with_capacity(ids.len());
+        for (&at, &series_id) in part.at.iter().zip(ids) {
+            let series = self.resolved.series[at] as usize;
+            match series_id {
+                UNKNOWN_SERIES => {}
+                NO_ROOM if self.columns.is_exempt_from_limits(series) => {}
+                NO_ROOM => {
+                    let reason = || "new, and the cluster takes no more series now (ingest.series_max, ingest.new_series_max)".to_owned();
+                    self.refuse(RefusalCause::SeriesLimit, series, reason);
+                }
+                _ => {
+                    let location = SeriesLocation { shard: part.shard, series: series_id };
+                    self.locations[series] = location;
+                    learnt.push((self.resolved.keys[at], location));
+                }
+            }
+        }
+        cache.insert(learnt);
+    }
+
+    /// Rejects new series for which `enter` fails with the limit that was reached. Series of shards whose lookup is still open are
+    /// skipped: they may already exist.
+    pub fn limit_newcomers(&mut self, mut enter: impl FnMut(ShardId, SeriesHash, &[u8]) -> Result<(), String>) {
+        let silent: Vec<ShardId> = self.open_lookups.iter().map(|part| part.shard).collect();
+        for at in 0..self.resolved.series.len() {
+            let series = self.resolved.series[at] as usize;
+            let SeriesLocation { shard, series: id } = self.locations[series];
+            if id != UNKNOWN_SERIES || shard == REFUSED.shard || silent.contains(&shard) || self.columns.is_exempt_from_limits(series) {
+                continue;
+            }
+            if let Err(selector) = enter(shard, self.resolved.hashes[at], self.resolved.labels(at)) {
+                let reason =
+                    || format!("new, and the cluster has as many series of {selector} as it takes (ingest.series_max_by_selector)");
+                self.refuse(RefusalCause::SeriesLimit, series, reason);
+            }
+        }
+    }
+
+    /// Rejects samples outside the bounds. Runs after everything that rejects whole series, so that no sample is counted twice.
+    pub fn refuse_out_of_bounds(&mut self) {
+        let Bounds { oldest_ms, newest_ms } = self.bounds;
+        // One branch-free pass over the column; the offending samples are located only in the rare request that has any.
+        let in_bounds = self.columns.timestamps.iter().fold(true, |all, &t| all & (t >= oldest_ms) & (t <= newest_ms));
+        if in_bounds {
+            return;
+        }
+        for series in 0..self.columns.series_count() {
+            if self.locations[series].shard != REFUSED.shard {
+                self.refuse_times(RefusalCause::TooOld, series, |t| t < oldest_ms, TOO_OLD);
+                self.refuse_times(RefusalCause::TooFarInFuture, series, |t| t > newest_ms, TOO_FAR_IN_FUTURE);
+            }
+        }
+    }
+
+    /// Drops samples that are older than their series' retention (`storage.retention_by_selector`): if they arrived after their day was
+    /// deleted, nothing would delete them. Labels are read only for series with samples that may be too old.
+    pub fn leave_out_expired(&mut self, rules: &[BySelector<Duration>], now_ms: i64) {
+        let oldest_ms = |rule: &BySelector<Duration>| now_ms.saturating_sub(rule.value.as_millis() as i64);
+        let Some(earliest_ms) = rules.iter().map(oldest_ms).max() else { return };
+        let (bounds, mut canonical) = (self.bounds, Vec::new());
+        for series in 0..self.columns.series_count() {
+            let timestamps = &self.columns.timestamps[self.columns.samples(series)];
+            if self.locations[series].shard == REFUSED.shard || timestamps.iter().all(|&t| t >= earliest_ms) {
+                continue;
+            }
+            canonical.clear();
+            let mut pairs = Vec::new();
+            if self.columns.labels(&self.body, series, &mut pairs).is_err() || labels::canonicalize(&mut pairs, &mut canonical).is_err() {
+                continue;
+            }
+            let Some(oldest_ms) = rules.iter().filter(|rule| rule.covers(&canonical)).map(oldest_ms).max() else { continue };
+            // Samples beyond the global retention are rejected separately.
+            if self.refuse_times(RefusalCause::Expired, series, |t| t < oldest_ms && bounds.contain(t), EXPIRED) {
+                self.kept_shorter.push((series as u32, oldest_ms));
+            }
+        }
+    }
+
+    fn bounds_of(&self, series: usize) -> Bounds {
+        match self.kept_shorter.binary_search_by_key(&(series as u32), |(series, _)| *series) {
+            Ok(at) => Bounds { oldest_ms: self.kept_shorter[at].1, ..self.bounds },
+            Err(_) => self.bounds,
+        }
+    }
+
+    /// Pass 3: encodes everything that was not rejected, in one batch per shard, or several if it is large. Includes only the metadata for
+    /// which `is_news` is true.
+    pub fn encode(&self, policy: ConflictPolicy, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
+        let mut encoders: Vec<ShardEncoder> = (0..self.topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
+        let check = [RefusalCause::TooOld, RefusalCause::TooFarInFuture].into_iter().any(|cause| self.refusals.has(cause))
+            || !self.kept_shorter.is_empty();
+        let exemplars = Exemplars::new(self);
+        let mut next_resolved = 0;
+        for (series, &location) in self.locations.iter().enumerate() {
+            let is_resolved = self.resolved.series.get(next_resolved).is_some_and(|&at| at as usize == series);
+            let at = next_resolved;
+            next_resolved += usize::from(is_resolved);
+            // A rejected series has a shard number beyond the last.
+            let Some(encoder) = encoders.get_mut(location.shard as usize) else { continue };
+            let labels = (location.series == UNKNOWN_SERIES).then(|| self.resolved.labels(at));
+            self.append(encoder, series, labels, check, &exemplars);
+        }
+        for metadata in self.columns.metadata.iter().filter(|metadata| is_news(metadata)) {
+            if let Some(encoder) = self.topology.shard_of_metric(&metadata.metric).and_then(|shard| encoders.get_mut(shard as usize)) {
+                encoder.push_metadata(metadata);
+            }
+        }
+        encoders.into_iter().flat_map(ShardEncoder::finish).collect()
+    }
+
+    /// Encodes a shard's part again with the labels of every series, after the shard reported unknown ids.
+    pub fn encode_with_labels(&self, shard: ShardId, policy: ConflictPolicy) -> Vec<ShardBatch> {
+        let mut encoder = ShardEncoder::new(shard, policy);
+        let exemplars = Exemplars::new(self);
+        let mut pairs = Vec::new();
+        let mut canonical = Vec::new();
+        for (series, &location) in self.locations.iter().enumerate() {
+            if location.shard != shard || self.columns.labels(&self.body, series, &mut pairs).is_err() {
+                continue;
+            }
+            canonical.clear();
+            if labels::canonicalize(&mut pairs, &mut canonical).is_ok() {
+                self.append(&mut encoder, series, Some(&canonical), true, &exemplars);
+            }
+        }
+        encoder.finish()
+    }
+
+    /// Appends the samples and exemplars of a series, with its canonical `labels` if given, else with its id. Unless `check` is set, all
+    /// floats are known to be within the bounds.
+    #[inline(always)]
+    fn append(&self, encoder: &mut ShardEncoder, series: usize, labels: Option<&[u8]>, check: bool, exemplars: &Exemplars<'_>) {
+        if let Some(replica) = self.ha_replicas.get(series) {
+            encoder.set_ha_replica(*replica, self.ha_interval_ms);
+        }
+        let (id, range, bounds) = (self.locations[series].series, self.columns.samples(series), self.bounds_of(series));
+        if self.columns.has_histograms(&range) {
+            let kept = self.columns.mixed(range).filter(|(t, _)| bounds.contain(*t));
+            match labels {
+                Some(labels) => encoder.push_new_mixed(labels, kept),
+                None => encoder.push_known_mixed(id, kept),
+            }
+        } else {
+            let samples = self.columns.timestamps[range.clone()].iter().zip(&self.columns.values[range]);
+            let kept = samples.filter(|(t, _)| !check || bounds.contain(**t));
+            match labels {
+                Some(labels) => encoder.push_new(labels, kept),
+                None => encoder.push_known(id, kept),
+            }
+        }
+        match labels {
+            _ if self.columns.exemplars.is_empty() => {}
+            Some(labels) => encoder.push_new_exemplars(labels, exemplars.of(series)),
+            None => encoder.push_known_exemplars(id, exemplars.of(series)),
+        }
+    }
+
+    pub fn cache_misses(&self) -> usize {
+        self.resolved.series.len()
+    }
+
+    pub fn columns(&self) -> &SampleColumns {
+        &self.columns
+    }
+
+    /// Returns the columns for reuse by the next request.
+    pub fn into_columns(self) -> SampleColumns {
+        self.columns
+    }
+}
+
+impl Bounds {
+    fn contain(&self, timestamp_ms: i64) -> bool {
+        (self.oldest_ms..=self.newest_ms).contains(&timestamp_ms)
+    }
+}
+
+impl Resolved {
+    fn labels(&self, at: usize) -> &[u8] {
+        let start = if at == 0 { 0 } else { self.ends[at - 1] as usize };
+        &self.bytes[start..self.ends[at] as usize]
+    }
+}
+
+/// `line 3: reason: name{label="value"} 17 at TIME`
+fn describe(columns: &SampleColumns, body: &[u8], series: usize, sample: usize, reason: &str) -> String {
+    format!("{}{reason}: {}", columns.describe_place(body, series), columns.describe_sample(body, series, sample))
+}
+
+fn label_cause(problem: &formats::label_forms::LabelProblem) -> RefusalCause {
+    match problem {
+        formats::label_forms::LabelProblem::Malformed => RefusalCause::Malformed,
+        _ => RefusalCause::InvalidLabels,
+    }
+}
