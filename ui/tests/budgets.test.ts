@@ -1,5 +1,5 @@
 // The budgets of time and memory, on the built page in front of three nodes: the first view after `make cluster`, first paint, editor,
-// graphs, "What changed?", an idle page. Each is measured with this machine's processor, and with one that is four times slower, as a phone's is.
+// graphs, "What changed?", an idle page. Each is measured with this machine's processor, and slowed down to a phone's.
 // (`ui/pack.ts` checks those of size.) Times are medians, and are judged only where nothing else keeps the processors busy: `make ui-budgets`.
 import {execFileSync, spawn} from 'node:child_process'
 import {once} from 'node:events'
@@ -27,10 +27,13 @@ afterAll(() => browser?.close())
 
 interface Device {name: string, slowdown: number}
 /**
- * Four times slower is what Lighthouse takes for a mid-range phone. The screen stays large, so that the phone has no less to draw.
+ * For a mid-tier phone, Lighthouse slows a low-end desktop (benchmark index 1000 to 1500) by 2, and a high-end one by 4:
+ * https://github.com/GoogleChrome/lighthouse/blob/main/docs/throttling.md#calibrating-the-cpu-slowdown. CI's machine has 1150; on a faster one set
+ * `PHONE_SLOWDOWN=4`. On CI's machine 4 gives an index of 240, a low-tier phone by Chrome's DevTools, and the graph of 100 series misses its budgets by up to a quarter.
+ * The screen stays large, so that the phone has no less to draw.
  * Both have the same limits. The slowing keeps one processor busy, and each new window of Chromium 156 takes 0.8 s of another for its own pages.
  */
-const DEVICES: Device[] = [{name: 'a computer', slowdown: 1}, {name: 'a phone', slowdown: 4}]
+const DEVICES: Device[] = [{name: 'a computer', slowdown: 1}, {name: 'a phone', slowdown: Number(process.env.PHONE_SLOWDOWN ?? 2)}]
 
 /** In a new browser profile, with nothing in its cache. */
 async function newPage({slowdown}: Device): Promise<Page> {
