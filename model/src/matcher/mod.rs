@@ -119,6 +119,13 @@ impl Matcher {
         }
     }
 
+    /// Computes the [`Shape`] of each pattern now instead of at its first use. That can take 0.1 s, so call it before taking a lock.
+    pub fn analyze(matchers: &[Self]) {
+        for pattern in matchers.iter().filter_map(|matcher| matcher.pattern.as_ref()) {
+            pattern.shape();
+        }
+    }
+
     /// Whether values have to be tried with a regular expression.
     pub fn runs_pattern(&self) -> bool {
         self.pattern.as_ref().is_some_and(|pattern| matches!(pattern.shape(), Shape::Prefixes(_) | Shape::Opaque))

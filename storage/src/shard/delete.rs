@@ -2,6 +2,8 @@
 //!
 //! It removes what was written earlier in the log and does not affect later writes; see `tombstones` for how.
 
+use model::matcher::Matcher;
+
 use crate::batch::Deletion;
 use crate::series_set::SeriesSet;
 use crate::shard::state::ShardState;
@@ -10,6 +12,7 @@ impl ShardState {
     /// Applies one deletion and returns the matching series. No freeze may run concurrently.
     pub fn delete(&self, deletion: &Deletion) -> SeriesSet {
         let (start_ms, end_ms) = (deletion.start_ms, deletion.end_ms);
+        Matcher::analyze(&deletion.matchers);
         // All series, also those that seem inactive: what is loaded may be newer than the entry, and replay brings samples back.
         let series = self.series.index().matching(&deletion.matchers);
         if series.is_empty() || start_ms > end_ms {

@@ -17,6 +17,7 @@ const LOCKED_TIME_MAX: Duration = Duration::from_millis(20);
 impl ShardState {
     /// The result of `read` for these matchers. `read` may be called twice.
     pub(super) fn read_index<R>(&self, matchers: &[Matcher], read: impl Fn(&Index, &[Matcher]) -> R) -> R {
+        Matcher::analyze(matchers);
         if !matchers.iter().any(Matcher::runs_pattern) {
             return read(&self.series.index(), matchers);
         }
