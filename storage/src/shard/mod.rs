@@ -4,6 +4,7 @@
 //! `labels` (their labels) and a `Reader` (their samples). In the background the Raft layer seals: `freeze`, `persist`, its own marker,
 //! `release`.
 
+pub mod stats;
 mod locks;
 pub mod applied;
 mod series;
@@ -46,6 +47,7 @@ use crate::shard::reader::Reader;
 use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotReader;
 use crate::shard::state::ShardState;
+use crate::shard::stats::ShardStats;
 use crate::state_db::StateDb;
 use crate::state_db::keys::{Owner, TimeBucket};
 use crate::state_db::rollups::DayBytes;
@@ -58,27 +60,6 @@ pub struct Shard {
     scratch: Mutex<ApplyScratch>,
     /// Whether readers leave out what cannot be read.
     skips_damage: bool,
-}
-
-/// Sizes of one shard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ShardStats {
-    /// Series in the index.
-    pub series: u64,
-    /// Samples applied since the last freeze.
-    pub head_samples: u64,
-    /// Memory of these samples, in bytes.
-    pub head_bytes: u64,
-    /// Memory of index, table of hashes and head, in bytes, roughly.
-    pub memory_bytes: u64,
-    /// Tables on disk.
-    pub tables: u64,
-    /// Buckets of two hours on disk.
-    pub buckets: u64,
-    /// Exemplars kept.
-    pub exemplars: u64,
-    /// Deletions whose samples are still in files.
-    pub tombstones: u64,
 }
 
 impl Shard {
@@ -129,6 +110,11 @@ impl Shard {
     /// The samples of an applied entry that were not stored, by the position of their batch. `None` up to [`Self::journal_purged`].
     pub fn skipped(&self, index: u64) -> Option<Vec<(usize, Skipped)>> {
         self.state().series.applied().journal.skipped(index)
+    }
+
+    /// The last entry whose batches the shard holds. After a crash between a seal and its marker, this is ahead of what Raft has applied.
+    pub fn last_entry(&self) -> u64 {
+        self.state().series.applied().index
     }
 
     /// No sample that was stored after this entry is older, in Unix milliseconds; `None` when none was stored.

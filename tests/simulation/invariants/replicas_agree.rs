@@ -36,7 +36,7 @@ impl Invariant for ReplicasAgree {
             if marked(sight) > applied || sight.host.durable(sight.group).unwrap_or(0) != marked(sight) {
                 continue;
             }
-            let Some(hash) = hash(sight) else { continue };
+            let Some((applied, hash)) = content(sight, applied) else { continue };
             let (first, expected) = *seen.entry((sight.group, applied)).or_insert((sight.node, hash));
             if expected != hash {
                 return Err(format!("nodes {first} and {} differ in group {} at {applied}", sight.node, sight.group));
@@ -46,9 +46,12 @@ impl Invariant for ReplicasAgree {
     }
 }
 
-fn hash(sight: &Sight) -> Option<u64> {
+/// The last entry that a replica holds, and a hash of its content.
+fn content(sight: &Sight, applied: u64) -> Option<(u64, u64)> {
     if sight.group == META_GROUP {
-        return Some(u64::from(crc32c::crc32c(format!("{:?}", sight.host.meta()).as_bytes())));
+        return Some((applied, u64::from(crc32c::crc32c(format!("{:?}", sight.host.meta()).as_bytes()))));
     }
-    sight.host.replica(shard_of(sight.group)?)?.content_hash(sight.kept_from_ms).ok()
+    let replica = sight.host.replica(shard_of(sight.group)?)?;
+    // A seal whose marker a crash has lost holds entries that Raft applies again only once it has a leader.
+    Some((applied.max(replica.last_entry()), replica.content_hash(sight.kept_from_ms).ok()?))
 }
