@@ -16,8 +16,8 @@ use crate::rocks::memory_disk::MemoryDisk;
 use crate::shard::Shard;
 use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotWriter;
+use crate::shard::state::ShardStats;
 use crate::shard::state::{ShardState, remove_content, tables_on_disk};
-use crate::shard::stats::ShardStats;
 use crate::state_db::catalog::{self, CatalogWriter};
 use crate::state_db::keys::{
     FAMILY_META, FAMILY_RAW_PREFIX, FAMILY_ROLLUPS, FAMILY_SERIES, Owner, bucket_of, day_of_bucket, day_of_family,

@@ -53,7 +53,7 @@ pub use shard::digest::{DayDigest, Digest, DigestPart};
 pub use shard::reader::Reader;
 pub use shard::seal::{Frozen, Sealed};
 pub use shard::snapshot::SnapshotReader;
-pub use shard::stats::ShardStats;
+pub use shard::state::ShardStats;
 pub use state_db::EngineOptions;
 pub use state_db::keys;
 pub use state_db::rollups::{DayBytes, RollupRetention};

@@ -14,6 +14,7 @@
 //! - `timestamps.len() == values.len()`;
 //! - every key range lies inside the body or the arena, as its form says.
 
+mod presumption;
 mod refusals;
 
 use std::sync::Arc;
@@ -26,6 +27,8 @@ use crate::request_limits::side_bytes_max;
 pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_ENTRIES_MAX, arena_bytes_max};
 pub use crate::staged::{KeptLabels, KeyForm, RefusalCause, RefusedSeries, Staged};
 use crate::staged::{StagedHistogram, StagedSeries};
+pub use presumption::KeyCheck;
+pub(crate) use presumption::Presumption;
 pub use refusals::describe_labels;
 
 /// One parsed request.
@@ -68,23 +71,6 @@ pub struct SampleColumns {
     left_out: Option<Arc<str>>,
     /// Set if a key may hold more than labels.
     presumption: Option<&'static Presumption>,
-}
-
-/// How to check the keys that a decoder has staged without reading them.
-#[derive(Debug)]
-pub(crate) struct Presumption {
-    /// Whether a key holds labels and nothing else.
-    pub holds: fn(&[u8]) -> bool,
-    /// Replaces what was staged, without presuming.
-    pub decode_again: fn(&[u8], &mut SampleColumns) -> Result<(), DecodeError>,
-}
-
-/// The result of [`SampleColumns::check_keys`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyCheck {
-    Passed,
-    /// Series and their keys may have changed.
-    DecodedAgain,
 }
 
 impl SampleColumns {
@@ -286,37 +272,6 @@ impl SampleColumns {
         let first_sample = self.timestamps.len() as u32;
         self.series.push(StagedSeries { key_start: key_start as u32, key_end: key_end as u32, first_sample, form, keeper: 0 });
         Ok(())
-    }
-
-    /// The same for a key that may hold more than labels.
-    #[inline]
-    pub(crate) fn presume_series(
-        &mut self,
-        presumption: &'static Presumption,
-        form: KeyForm,
-        key_start: usize,
-        key_end: usize,
-    ) -> Result<(), DecodeError> {
-        self.presumption = Some(presumption);
-        self.begin_series(form, key_start, key_end)
-    }
-
-    /// Whether keys that are new need [`Self::check_keys`].
-    pub fn presumes(&self) -> bool {
-        self.presumption.is_some()
-    }
-
-    /// Checks the keys of these series, and decodes `body` again if the decoder has presumed wrongly that one holds only labels. Call it
-    /// before anything but the keys is used, for all series whose keys have not passed it in an earlier request.
-    ///
-    /// Errors: the body is malformed.
-    pub fn check_keys(&mut self, body: &[u8], series: &[u32]) -> Result<KeyCheck, DecodeError> {
-        match self.presumption {
-            Some(presumption) if !series.iter().all(|series| (presumption.holds)(self.key(body, *series as usize))) => {
-                (presumption.decode_again)(body, self).map(|()| KeyCheck::DecodedAgain)
-            }
-            _ => Ok(KeyCheck::Passed),
-        }
     }
 
     /// Opens a series whose own labels are at the range `own` of the kept labels; `form` says whether the common labels are included.

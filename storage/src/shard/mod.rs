@@ -4,7 +4,6 @@
 //! `labels` (their labels) and a `Reader` (their samples). In the background the Raft layer seals: `freeze`, `persist`, its own marker,
 //! `release`.
 
-pub mod stats;
 mod locks;
 pub mod applied;
 mod series;
@@ -46,8 +45,7 @@ use crate::shard::digest::Digest;
 use crate::shard::reader::Reader;
 use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotReader;
-use crate::shard::state::ShardState;
-use crate::shard::stats::ShardStats;
+use crate::shard::state::{ShardState, ShardStats};
 use crate::state_db::StateDb;
 use crate::state_db::keys::{Owner, TimeBucket};
 use crate::state_db::rollups::DayBytes;
