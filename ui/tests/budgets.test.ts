@@ -29,7 +29,7 @@ interface Device {name: string, slowdown: number}
 /**
  * For a mid-tier phone, Lighthouse slows a low-end desktop (benchmark index 1000 to 1500) by 2, and a high-end one by 4:
  * https://github.com/GoogleChrome/lighthouse/blob/main/docs/throttling.md#calibrating-the-cpu-slowdown. CI's machine has 1150; on a faster one set
- * `PHONE_SLOWDOWN=4`. On CI's machine 4 gives an index of 240, a low-tier phone by Chrome's DevTools, and the graph of 100 series misses its budgets by up to a quarter.
+ * `PHONE_SLOWDOWN=4`. On CI's machine 4 gives an index of 240, a low-tier phone by Chrome's DevTools, and the graph of 100 series misses its budgets by about a quarter.
  * The screen stays large, so that the phone has no less to draw.
  * Both have the same limits. The slowing keeps one processor busy, and each new window of Chromium 156 takes 0.8 s of another for its own pages.
  */
