@@ -2,6 +2,7 @@
 //!
 //! Modules are listed bottom-up: each imports only those above it.
 
+pub mod simd;
 pub mod quote;
 pub mod number;
 pub mod kahan;

@@ -1,0 +1,61 @@
+//! Compiles hot loops a second time for AVX2, and chooses at run time, so that one binary is fast on recent processors and runs on all.
+//!
+//! Both versions come from the same source, and Rust neither reorders nor fuses float operations, so they compute the same numbers.
+
+/// Runs `work`, with the instructions of x86-64-v3 if the processor has them. This applies only to what is inlined into it, so use
+/// [`crate::vectorized!`], and mark the functions that it calls `#[inline(always)]`.
+#[inline(always)]
+pub fn dispatch<R>(work: impl FnOnce() -> R) -> R {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::is_x86_feature_detected as has;
+
+        #[target_feature(enable = "avx2,bmi1,bmi2,lzcnt")]
+        fn with_avx2<R>(work: impl FnOnce() -> R) -> R {
+            work()
+        }
+
+        if has!("avx2") && has!("bmi1") && has!("bmi2") && has!("lzcnt") {
+            // SAFETY: the processor has every feature that the function is compiled for.
+            return unsafe { with_avx2(work) };
+        }
+    }
+    work()
+}
+
+/// Whether `is_it` holds for any value. It looks at all without a branch, which is faster where the answer is nearly always no.
+#[inline(always)]
+pub fn any(values: &[f64], is_it: impl Fn(f64) -> bool) -> bool {
+    // As wide as a float, so that the comparisons' masks need no packing.
+    dispatch(
+        #[inline(always)]
+        || values.iter().fold(0u64, |found, value| found + u64::from(is_it(*value))),
+    ) > 0
+}
+
+/// Starts to load the cache line of a value that will be needed soon.
+#[inline(always)]
+pub fn prefetch<T>(value: &T) {
+    let address = std::ptr::from_ref(value);
+    // SAFETY: a prefetch changes nothing that a program can see, and every x86-64 processor has the instruction.
+    #[cfg(target_arch = "x86_64")]
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
+    }
+    // SAFETY: likewise.
+    #[cfg(target_arch = "aarch64")]
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
+    }
+}
+
+/// Evaluates an expression as the body of a closure for [`dispatch`].
+#[macro_export]
+macro_rules! vectorized {
+    ($work:expr) => {
+        $crate::simd::dispatch(
+            #[inline(always)]
+            || $work,
+        )
+    };
+}
