@@ -21,6 +21,7 @@
 //! Sums and increases of decimals are decimals except for rounding: their *steps* are the error in units of the last place.
 
 use model::rollup::RollupBucket;
+use model::vectorized;
 
 use crate::chunk::{Encoder, Hint, take_integers, take_times, take_values};
 use crate::encoding::decimal;
@@ -211,6 +212,7 @@ fn to_columns(buckets: &[RollupBucket], decimals: &[Decimals]) -> [Vec<i64>; COL
 }
 
 /// The inverse of one row of [`to_columns`].
+#[inline(always)]
 fn from_row(row: [i64; COLUMNS], last_before: i64, count: u64) -> Decimals {
     let [last, first_step, below, above, sum, sum_steps, increase, increase_steps] = row;
     let first = last_before.wrapping_add(first_step);
@@ -241,78 +243,74 @@ pub fn decode(bytes: &[u8], base_ms: i64, buckets: &mut Vec<RollupBucket>) -> Re
     if count == 0 {
         return Err(corrupt("no buckets"));
     }
+    let mut integers = Vec::with_capacity(COLUMNS * count);
+    take_times(&mut cursor, base_ms, count, &mut integers)?;
+    take_integers(&mut cursor, count, &mut integers)?;
+    take_integers(&mut cursor, count, &mut integers)?;
+    let [first_times, spans, counts] = split(&integers, count);
     let from = buckets.len();
-    let (mut first_times, mut spans, mut counts) = (Vec::new(), Vec::new(), Vec::new());
-    take_times(&mut cursor, base_ms, count, &mut first_times)?;
-    take_integers(&mut cursor, count, &mut spans)?;
-    take_integers(&mut cursor, count, &mut counts)?;
-    buckets.extend((0..count).map(|index| RollupBucket {
-        first_ms: first_times[index],
-        last_ms: first_times[index].wrapping_add(spans[index]),
-        count: counts[index] as u64,
+    buckets.extend(first_times.iter().zip(spans).zip(counts).map(|((&first_ms, &span_ms), &count)| RollupBucket {
+        first_ms,
+        last_ms: first_ms.wrapping_add(span_ms),
+        count: count as u64,
         ..RollupBucket::default()
     }));
-    take_all_values(&mut cursor, &mut buckets[from..])?;
+    let (buckets, layout) = (&mut buckets[from..], cursor.byte()?);
+    let listed = layout & LAYOUT_LISTED != 0;
+    match layout & !LAYOUT_LISTED {
+        LAYOUT_PLAIN => take_plain(&mut cursor, buckets, listed)?,
+        exponent if exponent <= decimal::EXPONENT_MAX => take_decimals(&mut cursor, exponent, buckets, listed, &mut integers)?,
+        _ => return Err(cursor.corrupt("unknown layout")),
+    }
+    if listed {
+        integers.clear();
+        take_integers(&mut cursor, count, &mut integers)?;
+        buckets.iter_mut().zip(integers).for_each(|(bucket, resets)| bucket.resets = resets as u64);
+    }
     if cursor.is_empty() { Ok(()) } else { Err(corrupt("bytes left over")) }
 }
 
-fn take_all_values(cursor: &mut Cursor<'_>, buckets: &mut [RollupBucket]) -> Result<()> {
-    let layout = cursor.byte()?;
-    let listed = layout & LAYOUT_LISTED != 0;
-    match layout & !LAYOUT_LISTED {
-        LAYOUT_PLAIN => take_plain(cursor, buckets, listed)?,
-        exponent if exponent <= decimal::EXPONENT_MAX => take_decimals(cursor, exponent, buckets, listed)?,
-        _ => return Err(cursor.corrupt("unknown layout")),
-    }
-    if !listed {
-        for bucket in buckets {
-            bucket.increase = bucket.last - bucket.first;
-        }
-        return Ok(());
-    }
-    let mut resets = Vec::new();
-    take_integers(cursor, buckets.len(), &mut resets)?;
-    buckets.iter_mut().zip(resets).for_each(|(bucket, resets)| bucket.resets = resets as u64);
-    Ok(())
+/// The first `N` columns of `count` numbers each.
+#[inline(always)]
+fn split<T, const N: usize>(numbers: &[T], count: usize) -> [&[T]; N] {
+    std::array::from_fn(|column| &numbers[column * count..][..count])
 }
 
 fn take_plain(cursor: &mut Cursor<'_>, buckets: &mut [RollupBucket], listed: bool) -> Result<()> {
-    let mut columns = [const { Vec::new() }; 6];
-    let written = if listed { 6 } else { 5 };
-    for column in &mut columns[..written] {
-        take_values(cursor, buckets.len(), column)?;
+    let (count, mut values) = (buckets.len(), Vec::with_capacity(6 * buckets.len()));
+    for _ in 0..if listed { 6 } else { 5 } {
+        take_values(cursor, count, &mut values)?;
     }
-    columns[written..].iter_mut().for_each(|column| column.resize(buckets.len(), 0.0));
+    let columns: [_; 5] = split(&values, count);
     for (index, bucket) in buckets.iter_mut().enumerate() {
-        let [sum, min, max, first, last, increase] = columns.each_ref().map(|column| column[index]);
+        let [sum, min, max, first, last] = columns.map(|column| column[index]);
+        let increase = if listed { values[5 * count + index] } else { last - first };
         *bucket = RollupBucket { sum, min, max, first, last, increase, ..*bucket };
     }
     Ok(())
 }
 
-fn take_decimals(cursor: &mut Cursor<'_>, exponent: u8, buckets: &mut [RollupBucket], listed: bool) -> Result<()> {
-    let mut columns = [const { Vec::new() }; COLUMNS];
-    let written = if listed { COLUMNS } else { VALUE_COLUMNS };
-    for column in &mut columns[..written] {
-        take_integers(cursor, buckets.len(), column)?;
+/// `integers` is a reusable buffer.
+fn take_decimals(cursor: &mut Cursor<'_>, exponent: u8, buckets: &mut [RollupBucket], listed: bool, integers: &mut Vec<i64>) -> Result<()> {
+    integers.clear();
+    for _ in 0..if listed { COLUMNS } else { VALUE_COLUMNS } {
+        take_integers(cursor, buckets.len(), integers)?;
     }
-    columns[written..].iter_mut().for_each(|column| column.resize(buckets.len(), 0));
-    let power = decimal::power(exponent);
-    let exact = |mantissa: i64| mantissa as f64 / power;
-    let mut last_before = columns[0][0];
-    for (index, bucket) in buckets.iter_mut().enumerate() {
-        let decimals = from_row(columns.each_ref().map(|column| column[index]), last_before, bucket.count);
-        *bucket = RollupBucket {
-            sum: decimal::from_nearest(decimals.sum.0, power, decimals.sum.1),
-            min: exact(decimals.min),
-            max: exact(decimals.max),
-            first: exact(decimals.first),
-            last: exact(decimals.last),
-            increase: decimal::from_nearest(decimals.increase.0, power, decimals.increase.1),
-            ..*bucket
-        };
-        last_before = decimals.last;
-    }
+    integers.resize(COLUMNS * buckets.len(), 0);
+    vectorized!({
+        let columns: [_; COLUMNS] = split(integers, buckets.len());
+        let (power, mut last_before) = (decimal::power(exponent), integers[0]);
+        let exact = |mantissa: i64| decimal::small_to_double(mantissa) / power;
+        for (index, bucket) in buckets.iter_mut().enumerate() {
+            let mut row = [0; COLUMNS];
+            row.iter_mut().zip(&columns).for_each(|(number, column)| *number = column[index]);
+            let Decimals { min, max, first, last, sum, increase } = from_row(row, last_before, bucket.count);
+            (bucket.min, bucket.max, bucket.first, bucket.last) = (exact(min), exact(max), exact(first), exact(last));
+            bucket.sum = decimal::from_nearest(sum.0, power, sum.1);
+            bucket.increase = if listed { decimal::from_nearest(increase.0, power, increase.1) } else { bucket.last - bucket.first };
+            last_before = last;
+        }
+    });
     Ok(())
 }
 

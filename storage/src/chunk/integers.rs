@@ -13,8 +13,10 @@
 //! blocks          64 residuals each, packed; the last one may be shorter
 //! ```
 
+use model::vectorized;
+
 use super::exceptions::Exceptions;
-use super::residuals::{self, BitLengthCounts, Mapping, Plan, Planner};
+use super::residuals::{self, Mapping, Plan, Planner};
 use super::sequence::{FLAG_ABOVE, FLAG_EXCEPTIONS, FLAG_GCD, FLAG_REFERENCE, FLAG_SLOPE, FLAG_UNIFORM, Predictor, SLOPE_BITS, Sequence};
 use crate::encoding::bits::{self, BLOCK};
 use crate::encoding::varint::{self, Cursor};
@@ -29,6 +31,8 @@ pub(super) struct Encoder {
     /// Differences of neighbours, divided by the gcd; the first is that of elements 1 and 0.
     differences: Vec<i64>,
     residuals: Vec<i64>,
+    /// The residuals, mapped.
+    numbers: Vec<u64>,
     planner: Planner,
     exceptions: Exceptions,
 }
@@ -40,7 +44,8 @@ impl Encoder {
         let predictor = self.choose_predictor();
         self.fill_residuals(predictor);
         let plan = self.planner.plan(&self.residuals);
-        collect_exceptions(&self.residuals, plan, &mut self.exceptions);
+        plan.mapping.apply_to_all(&self.residuals, &mut self.numbers);
+        collect_exceptions(&self.numbers, plan, &mut self.exceptions);
         let shape = out.len();
         out.push(predictor.to_bits());
         let mut flags = 0;
@@ -72,7 +77,9 @@ impl Encoder {
             self.exceptions.put(out);
         }
         out[shape] |= flags;
-        put_blocks(&self.residuals, plan, out);
+        for (block, numbers) in self.numbers.chunks(BLOCK).enumerate() {
+            bits::pack(numbers, plan.width_of(block), out);
+        }
     }
 
     /// Fills the differences and returns their gcd.
@@ -89,41 +96,29 @@ impl Encoder {
     }
 
     /// The predictor whose residuals need the fewest bytes.
-    fn choose_predictor(&self) -> Predictor {
-        let mut level = Score::new();
-        let mut previous = Score::new();
-        let mut trend = Score::new();
-        let (mut sum, mut before) = (0i64, self.differences[0]);
-        for &difference in &self.differences {
-            sum = sum.wrapping_add(difference);
-            level.add(sum);
-            previous.add(difference);
-            trend.add(difference.wrapping_sub(before));
-            before = difference;
-        }
-        let mut best = (previous.bits(), Predictor::Previous);
+    fn choose_predictor(&mut self) -> Predictor {
+        let sum = self.differences.iter().fold(0i64, |sum, difference| sum.wrapping_add(*difference));
         let slope = slope_to(sum, self.differences.len());
-        let mut offer = |bits, predictor| {
-            if bits < best.0 {
-                best = (bits, predictor);
-            }
-        };
-        offer(level.bits(), Predictor::Level { slope: 0 });
-        offer(trend.bits() + 8, Predictor::Trend);
-        if slope != 0 {
-            offer(self.slope_score(slope).bits() + 24, Predictor::Level { slope });
-        }
-        best.1
+        // With the bits that their parameters take.
+        let candidates =
+            [(Predictor::Previous, 0), (Predictor::Level { slope: 0 }, 0), (Predictor::Trend, 8), (Predictor::Level { slope }, 24)];
+        let best =
+            candidates[..if slope == 0 { 3 } else { 4 }].iter().min_by_key(|(predictor, bits)| bits + self.estimate_bits(*predictor));
+        best.map_or(Predictor::Previous, |(predictor, _)| *predictor)
     }
 
-    fn slope_score(&self, slope: i64) -> Score {
-        let mut score = Score::new();
-        let mut sum = 0i64;
-        for (index, &difference) in self.differences.iter().enumerate() {
-            sum = sum.wrapping_add(difference);
-            score.add(sum.wrapping_sub(on_slope(slope, index + 1)));
-        }
-        score
+    /// The bits that the residuals of a predictor need: around zero with exceptions, or by their range.
+    fn estimate_bits(&mut self, predictor: Predictor) -> u32 {
+        self.fill_residuals(predictor);
+        // So that all predictors are compared by the same number of residuals.
+        self.residuals.resize(self.differences.len(), 0);
+        vectorized!({
+            let (least, most) = self.residuals.iter().fold((i64::MAX, i64::MIN), |(least, most), &it| (least.min(it), most.max(it)));
+            let range = bits::bit_length(most.wrapping_sub(least) as u64);
+            let reference = 8 * varint::len(varint::zigzag(least)) as u32;
+            Mapping::Around(0).apply_to_all(&self.residuals, &mut self.numbers);
+            residuals::cheapest(&self.numbers, residuals::FRAME_BITS).1.min(self.numbers.len() as u32 * range + reference)
+        })
     }
 
     fn fill_residuals(&mut self, predictor: Predictor) {
@@ -131,7 +126,7 @@ impl Encoder {
         match predictor {
             Predictor::Level { slope } => {
                 let mut sum = 0i64;
-                self.residuals.extend(self.differences.iter().enumerate().map(|(index, &difference)| {
+                self.residuals.extend(self.differences.iter().enumerate().map(move |(index, &difference)| {
                     sum = sum.wrapping_add(difference);
                     sum.wrapping_sub(on_slope(slope, index + 1))
                 }));
@@ -141,34 +136,6 @@ impl Encoder {
                 self.residuals.extend(self.differences.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])));
             }
         }
-    }
-}
-
-/// Estimates the bits that residuals need: around zero with exceptions, or by their range.
-struct Score {
-    around: BitLengthCounts,
-    count: u32,
-    least: i64,
-    most: i64,
-}
-
-impl Score {
-    fn new() -> Self {
-        Self { around: BitLengthCounts::new(), count: 0, least: i64::MAX, most: i64::MIN }
-    }
-
-    #[inline(always)]
-    fn add(&mut self, residual: i64) {
-        self.around.add(varint::zigzag(residual));
-        self.count += 1;
-        self.least = self.least.min(residual);
-        self.most = self.most.max(residual);
-    }
-
-    fn bits(&self) -> u32 {
-        let range = bits::bit_length(self.most.wrapping_sub(self.least) as u64);
-        let reference = 8 * varint::len(varint::zigzag(self.least)) as u32;
-        self.around.cheapest(residuals::FRAME_BITS).1.min(self.count * range + reference)
     }
 }
 
@@ -205,12 +172,15 @@ fn on_slope(slope: i64, index: usize) -> i64 {
 }
 
 /// Positions and upper bits of the residuals that do not fit their block's width.
-fn collect_exceptions(residuals: &[i64], plan: &Plan, exceptions: &mut Exceptions) {
+fn collect_exceptions(numbers: &[u64], plan: &Plan, exceptions: &mut Exceptions) {
     exceptions.clear();
-    for (block, values) in residuals.chunks(BLOCK).enumerate() {
+    for (block, numbers) in numbers.chunks(BLOCK).enumerate() {
         let width = plan.width_of(block);
-        for (index, &residual) in values.iter().enumerate() {
-            let upper = shift_out(plan.mapping.apply(residual), width);
+        if shift_out(numbers.iter().fold(0, |all, number| all | number), width) == 0 {
+            continue;
+        }
+        for (index, &number) in numbers.iter().enumerate() {
+            let upper = shift_out(number, width);
             if upper != 0 {
                 exceptions.push(block * BLOCK + index, upper);
             }
@@ -222,16 +192,6 @@ fn collect_exceptions(residuals: &[i64], plan: &Plan, exceptions: &mut Exception
 #[inline(always)]
 fn shift_out(number: u64, width: u32) -> i64 {
     if width >= 64 { 0 } else { number as i64 >> width }
-}
-
-fn put_blocks(residuals: &[i64], plan: &Plan, out: &mut Vec<u8>) {
-    let mut numbers = [0; BLOCK];
-    for (block, values) in residuals.chunks(BLOCK).enumerate() {
-        for (number, &residual) in numbers.iter_mut().zip(values) {
-            *number = plan.mapping.apply(residual);
-        }
-        bits::pack(&numbers[..values.len()], plan.width_of(block), out);
-    }
 }
 
 /// The shape of a column whose elements are all equal.
@@ -256,5 +216,5 @@ pub(super) fn take_column(cursor: &mut Cursor<'_>, count: usize, elements: &mut 
         elements.extend(std::iter::repeat_n(first, count));
         return Ok(());
     }
-    Sequence::parse(cursor, count)?.decode(first, 0..count, |block| elements.extend_from_slice(block))
+    Sequence::parse(cursor, count)?.decode(first, 0..count, elements, std::convert::identity)
 }

@@ -4,6 +4,8 @@
 //! (zigzag) or upward from it (offset). A value that is too large for its block's width is an exception: its
 //! lower bits stay in the block, the rest goes to a list. The planner counts bits well enough to choose.
 
+use model::vectorized;
+
 use crate::encoding::bits::{self, BLOCK};
 use crate::encoding::varint;
 
@@ -18,10 +20,19 @@ pub(super) enum Mapping {
 
 impl Mapping {
     #[inline(always)]
-    pub(super) fn apply(self, residual: i64) -> u64 {
+    fn apply(self, residual: i64) -> u64 {
         match self {
             Self::Around(reference) => varint::zigzag(residual.wrapping_sub(reference)),
             Self::Above(reference) => residual.wrapping_sub(reference) as u64,
+        }
+    }
+
+    /// Replaces `numbers` by the mapped residuals.
+    #[inline(always)]
+    pub(super) fn apply_to_all(self, residuals: &[i64], numbers: &mut Vec<u64>) {
+        numbers.resize(residuals.len(), 0);
+        for (number, &residual) in numbers.iter_mut().zip(residuals) {
+            *number = self.apply(residual);
         }
     }
 
@@ -69,6 +80,7 @@ pub(super) struct Planner {
     best: Plan,
     trial: Plan,
     sample: Vec<i64>,
+    numbers: Vec<u64>,
 }
 
 impl Planner {
@@ -82,9 +94,11 @@ impl Planner {
             self.best.widths.push(0);
             return &self.best;
         }
-        let least = residuals.iter().copied().min().unwrap_or(0);
         let (median, low) = self.typical(residuals);
-        let low = residuals.iter().copied().filter(|&residual| residual >= low).min().unwrap_or(least);
+        // The median is one of the residuals, and no outlier.
+        let least_from =
+            |from: i64| vectorized!(residuals.iter().fold(median, |least, &it| least.min(if it >= from { it } else { median })));
+        let (least, low) = (least_from(i64::MIN), least_from(low));
         self.consider(residuals, Mapping::Around(0));
         if median != 0 {
             self.consider(residuals, Mapping::Around(median));
@@ -108,25 +122,14 @@ impl Planner {
     }
 
     fn consider(&mut self, residuals: &[i64], mapping: Mapping) {
-        lay_out(residuals, mapping, &mut self.trial);
+        vectorized!({
+            mapping.apply_to_all(residuals, &mut self.numbers);
+            lay_out(&self.numbers, mapping, &mut self.trial);
+        });
         if self.trial.bits < self.best.bits {
             std::mem::swap(&mut self.trial, &mut self.best);
         }
     }
-}
-
-/// How many numbers there are of each bit length. Negative ones (below the reference) fit no width.
-///
-/// Costs are in bits. Those of exceptions are estimates of what `exceptions` writes, plus something for the
-/// time they take to decode.
-pub(super) struct BitLengthCounts {
-    counts: [u16; 64],
-    /// Bit `l` is set when there are numbers of `l` bits.
-    present: u64,
-    count: u32,
-    /// Numbers below the reference, and the bit lengths of their exceptions together.
-    below: u32,
-    below_lengths: u32,
 }
 
 /// Bits of the frame around exceptions.
@@ -135,106 +138,68 @@ pub(super) const FRAME_BITS: u32 = 24;
 /// A penalty in bits for each exception, so that only those that clearly save space are made.
 const EXCEPTION_PENALTY: u32 = 3;
 
-impl BitLengthCounts {
-    pub(super) fn new() -> Self {
-        Self { counts: [0; 64], present: 0, count: 0, below: 0, below_lengths: 0 }
-    }
-
-    #[inline(always)]
-    pub(super) fn add(&mut self, number: u64) {
-        self.count += 1;
-        if (number as i64) < 0 {
-            self.below += 1;
-            self.below_lengths += 1 + bits::bit_length(!number);
-            return;
+/// The cheapest width for `numbers` and its bits, packed values and exceptions together, with `frame_bits` if there are exceptions at all.
+/// Negative numbers (below the reference) fit no width. The bits of exceptions are an estimate of what `exceptions` writes.
+///
+/// Each width that is tried takes one pass of vector instructions. There are usually two or three, which is faster than one histogram.
+#[inline(always)]
+pub(super) fn cheapest(numbers: &[u64], frame_bits: u32) -> (u8, u32) {
+    let count = numbers.len() as u32;
+    let (mut fitting, mut width) = fitting_into(numbers, 63);
+    let below = count - fitting;
+    let negative = numbers.iter().filter(|number| (**number as i64) < 0).take(below as usize);
+    let below_lengths: u32 = negative.map(|number| 1 + bits::bit_length(!number)).sum();
+    let mut best = (64, count * 64);
+    // From wide to narrow. The bit lengths of the numbers that are longer than the width, together:
+    let mut lengths = 0;
+    while fitting * 2 >= count {
+        let exceptions = count - fitting;
+        let mut bits = count * width;
+        if let Some(gap) = count.checked_div(exceptions) {
+            let upper_lengths = below_lengths + lengths - (exceptions - below) * width;
+            bits += frame_bits + upper_lengths * 3 / 2 + exceptions * (2 + gap.ilog2() + EXCEPTION_PENALTY);
         }
-        let length = bits::bit_length(number);
-        self.counts[length as usize] += 1;
-        self.present |= 1 << length;
-    }
-
-    fn merge(&mut self, other: &Self) {
-        let mut present = other.present;
-        while present != 0 {
-            let length = present.trailing_zeros() as usize;
-            self.counts[length] += other.counts[length];
-            present &= present - 1;
+        if bits <= best.1 {
+            best = (width as u8, bits);
         }
-        self.present |= other.present;
-        self.count += other.count;
-        self.below += other.below;
-        self.below_lengths += other.below_lengths;
+        let Some(narrower) = width.checked_sub(1) else { break };
+        let next = fitting_into(numbers, narrower);
+        lengths += (fitting - next.0) * width;
+        (fitting, width) = next;
     }
-
-    /// The cheapest width and its bits, packed values and exceptions together, with `frame_bits` if there
-    /// are exceptions at all.
-    pub(super) fn cheapest(&self, frame_bits: u32) -> (u8, u32) {
-        let mut best = (64, self.count * 64);
-        let mut candidates = self.present | 1;
-        // From wide to narrow: how many numbers are longer than the width, and their lengths together.
-        let (mut longer, mut lengths) = (0, 0);
-        while candidates != 0 && (longer + self.below) * 2 <= self.count {
-            let width = candidates.ilog2();
-            candidates &= !(1 << width);
-            let mut bits = self.count * width;
-            let exceptions = longer + self.below;
-            if exceptions > 0 {
-                let upper_lengths = self.below_lengths + lengths - longer * width;
-                bits += frame_bits + upper_lengths * 3 / 2 + exceptions * (self.gap_bits(exceptions) + EXCEPTION_PENALTY);
-            }
-            if bits <= best.1 {
-                best = (width as u8, bits);
-            }
-            let count = u32::from(self.counts[width as usize]);
-            longer += count;
-            lengths += count * width;
-        }
-        best
-    }
-
-    /// Bits of the gap to an exception when there are `exceptions` (at least one).
-    fn gap_bits(&self, exceptions: u32) -> u32 {
-        2 + (self.count / exceptions).max(1).ilog2()
-    }
+    best
 }
 
-fn lay_out(residuals: &[i64], mapping: Mapping, plan: &mut Plan) {
-    plan.mapping = mapping;
+/// How many numbers have at most `width` bits, and the bit length of the longest of them.
+#[inline(always)]
+fn fitting_into(numbers: &[u64], width: u32) -> (u32, u32) {
+    let (mut count, mut all) = (0u64, 0);
+    for &number in numbers {
+        let fits = number >> width == 0;
+        count += u64::from(fits);
+        all |= if fits { number } else { 0 };
+    }
+    (count as u32, bits::bit_length(all))
+}
+
+#[inline(always)]
+fn lay_out(numbers: &[u64], mapping: Mapping, plan: &mut Plan) {
+    let (width, bits) = cheapest(numbers, FRAME_BITS);
+    let (uniform_cost, blocks) = (8 + bits, numbers.len().div_ceil(BLOCK) as u32);
+    let mut cost = uniform_cost;
     plan.widths.clear();
-    if residuals.len() <= BLOCK {
-        return lay_out_one(residuals, plan);
-    }
-    let mut total = BitLengthCounts::new();
-    let mut cost = 0;
-    let block_frame_bits = FRAME_BITS / residuals.len().div_ceil(BLOCK) as u32;
-    for block in residuals.chunks(BLOCK) {
-        let mut histogram = BitLengthCounts::new();
-        for &residual in block {
-            histogram.add(mapping.apply(residual));
+    if blocks > 1 {
+        cost = 0;
+        for block in numbers.chunks(BLOCK) {
+            let (width, bits) = cheapest(block, FRAME_BITS / blocks);
+            cost += 8 + bits;
+            plan.widths.push(width);
         }
-        let (width, bits) = histogram.cheapest(block_frame_bits);
-        cost += 8 + bits;
-        plan.widths.push(width);
-        total.merge(&histogram);
     }
-    let (width, uniform_cost) = total.cheapest(FRAME_BITS);
-    plan.uniform = 8 + uniform_cost <= cost;
+    (plan.mapping, plan.uniform) = (mapping, uniform_cost <= cost);
     if plan.uniform {
-        cost = 8 + uniform_cost;
         plan.widths.clear();
         plan.widths.push(width);
     }
-    plan.bits = cost + 8 * mapping.reference_bytes();
-}
-
-/// A single block: uniform by nature.
-fn lay_out_one(residuals: &[i64], plan: &mut Plan) {
-    let mut histogram = BitLengthCounts::new();
-    for &residual in residuals {
-        histogram.add(plan.mapping.apply(residual));
-    }
-    let (width, cost) = histogram.cheapest(FRAME_BITS);
-    plan.uniform = true;
-    plan.widths.push(width);
-    plan.bits = 8 + cost + 8 * plan.mapping.reference_bytes();
+    plan.bits = cost.min(uniform_cost) + 8 * mapping.reference_bytes();
 }

@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use model::vectorized;
+
 use super::exceptions::Remaining;
 use super::residuals::Mapping;
 use crate::encoding::bits::{self, BLOCK};
@@ -57,12 +59,10 @@ pub(super) struct Sequence<'a> {
     mapping: Mapping,
     widths: &'a [u8],
     exceptions: Remaining<'a>,
-    /// Those from `position` on.
+    /// Those from `position` on, and whatever follows them: unpacking is faster where it can read beyond a block.
     blocks: &'a [u8],
     /// Residuals before the next block.
     position: usize,
-    /// Positions of the elements that are asked for.
-    wanted: Range<usize>,
 }
 
 impl<'a> Sequence<'a> {
@@ -89,108 +89,95 @@ impl<'a> Sequence<'a> {
             0 => Remaining::none(cursor),
             _ => Remaining::parse(cursor, residuals)?,
         };
-        let blocks = cursor.take(blocks_bytes(widths, residuals, shape & FLAG_UNIFORM != 0))?;
-        Ok(Self { count, divisor, predictor, first_difference, mapping, widths, exceptions, blocks, position: 0, wanted: 0..count })
+        let blocks = cursor.rest();
+        cursor.take(blocks_bytes(widths, residuals, shape & FLAG_UNIFORM != 0))?;
+        Ok(Self { count, divisor, predictor, first_difference, mapping, widths, exceptions, blocks, position: 0 })
     }
 
-    /// Hands the elements at `positions`, which lie within the sequence, to `sink` in order, up to 64 at a time.
-    pub(super) fn decode(mut self, first: i64, positions: Range<usize>, mut sink: impl FnMut(&[i64])) -> Result<()> {
-        if positions.contains(&0) {
-            sink(&[first]);
+    /// Appends the elements at `positions`, which lie within the sequence, converted. On an error what was appended is unspecified.
+    pub(super) fn decode<T: Copy + Default>(
+        mut self,
+        first: i64,
+        positions: Range<usize>,
+        out: &mut Vec<T>,
+        convert: impl Fn(i64) -> T + Copy,
+    ) -> Result<()> {
+        let mut difference = self.first_difference.wrapping_mul(self.divisor);
+        let mut last = first.wrapping_add(difference);
+        let given = self.predictor.given();
+        out.reserve(positions.len());
+        out.extend((positions.start..positions.end.min(given)).map(|at| convert([first, last][at])));
+        let wanted = positions.start.saturating_sub(given)..positions.end.saturating_sub(given);
+        if let Predictor::Level { .. } = self.predictor {
+            self.skip_blocks(wanted.start / BLOCK)?;
         }
-        self.wanted = positions;
-        let sink = &mut sink;
-        match (self.predictor, self.mapping) {
-            (Predictor::Level { slope }, Mapping::Around(reference)) => self.decode_level::<true>(first, slope, reference, sink),
-            (Predictor::Level { slope }, Mapping::Above(reference)) => self.decode_level::<false>(first, slope, reference, sink),
-            (Predictor::Previous, Mapping::Around(reference)) => self.decode_previous::<true>(first, reference, sink),
-            (Predictor::Previous, Mapping::Above(reference)) => self.decode_previous::<false>(first, reference, sink),
-            (Predictor::Trend, Mapping::Around(reference)) => self.decode_trend::<true>(first, reference, sink),
-            (Predictor::Trend, Mapping::Above(reference)) => self.decode_trend::<false>(first, reference, sink),
-        }
-    }
-
-    fn decode_level<const AROUND: bool>(&mut self, first: i64, slope: i64, reference: i64, sink: &mut impl FnMut(&[i64])) -> Result<()> {
-        let divisor = self.divisor;
-        let base = first.wrapping_add(reference.wrapping_mul(divisor));
-        self.skip_blocks(self.wanted.start.saturating_sub(1) / BLOCK)?;
-        let mut position = slope.wrapping_mul(self.position as i64);
-        self.each_block(sink, |numbers, elements, _| {
-            for (element, &number) in elements.iter_mut().zip(numbers) {
-                *element = unmap::<AROUND>(number);
-            }
-            if slope != 0 {
-                for element in elements.iter_mut() {
-                    position = position.wrapping_add(slope);
-                    *element = element.wrapping_add(position >> SLOPE_BITS);
+        let from = out.len();
+        out.resize(from + wanted.len(), T::default());
+        let mut out = &mut out[from..];
+        vectorized!({
+            let (mut numbers, convert) = ([0u64; BLOCK], convert);
+            while self.position < wanted.end {
+                let start = self.position;
+                let length = self.next_block(&mut numbers)?.min(wanted.end - start);
+                let skipped = wanted.start.saturating_sub(start).min(length);
+                let numbers = &mut numbers[..length];
+                self.scale(start, numbers);
+                match self.predictor {
+                    Predictor::Level { .. } => numbers.iter_mut().for_each(|number| *number = number.wrapping_add(first as u64)),
+                    Predictor::Previous if skipped == length => {
+                        last = numbers.iter().fold(last, |sum, step| sum.wrapping_add(*step as i64))
+                    }
+                    Predictor::Previous => last = sum_up(last, numbers),
+                    Predictor::Trend => {
+                        difference = sum_up(difference, numbers);
+                        last = sum_up(last, numbers);
+                    }
+                }
+                let filled;
+                (filled, out) = std::mem::take(&mut out).split_at_mut(length - skipped);
+                for (out, element) in filled.iter_mut().zip(&numbers[skipped..]) {
+                    *out = convert(*element as i64);
                 }
             }
-            if divisor != 1 {
-                elements.iter_mut().for_each(|element| *element = element.wrapping_mul(divisor));
-            }
-            elements.iter_mut().for_each(|element| *element = element.wrapping_add(base));
+            let has_more = self.position < self.count - given;
+            if has_more || self.exceptions.position == usize::MAX { Ok(()) } else { Err(self.exceptions.damaged()) }
         })
     }
 
-    fn decode_previous<const AROUND: bool>(&mut self, first: i64, reference: i64, sink: &mut impl FnMut(&[i64])) -> Result<()> {
-        let divisor = self.divisor;
-        let mut last = first;
-        self.each_block(sink, |numbers, elements, is_wanted| {
-            if !is_wanted {
-                let steps = numbers.iter().fold(0i64, |sum, &number| sum.wrapping_add(unmap::<AROUND>(number)));
-                last = last.wrapping_add(steps.wrapping_add(reference.wrapping_mul(numbers.len() as i64)).wrapping_mul(divisor));
-                return;
-            }
-            for (element, &number) in elements.iter_mut().zip(numbers) {
-                last = last.wrapping_add(unmap::<AROUND>(number).wrapping_add(reference).wrapping_mul(divisor));
-                *element = last;
-            }
-        })
-    }
-
-    fn decode_trend<const AROUND: bool>(&mut self, first: i64, reference: i64, sink: &mut impl FnMut(&[i64])) -> Result<()> {
-        let divisor = self.divisor;
-        let mut difference = self.first_difference.wrapping_mul(divisor);
-        let mut last = first.wrapping_add(difference);
-        if self.wanted.contains(&1) {
-            sink(&[last]);
-        }
-        self.each_block(sink, |numbers, elements, _| {
-            for (element, &number) in elements.iter_mut().zip(numbers) {
-                let step = unmap::<AROUND>(number).wrapping_add(reference);
-                difference = difference.wrapping_add(step.wrapping_mul(divisor));
-                last = last.wrapping_add(difference);
-                *element = last;
-            }
-        })
-    }
-
-    /// Unpacks blocks up to the last requested one, patches the exceptions in, and has `transform` fill as many elements. Its last argument
-    /// says whether any of them are requested.
+    /// Unpacks the next block with its exceptions, and returns its length.
     #[inline(always)]
-    fn each_block(&mut self, sink: &mut impl FnMut(&[i64]), mut transform: impl FnMut(&[u64], &mut [i64], bool)) -> Result<()> {
-        let given = self.predictor.given();
-        let wanted = self.wanted.start.saturating_sub(given)..self.wanted.end.saturating_sub(given);
-        let mut numbers = [0u64; BLOCK];
-        let mut elements = [0i64; BLOCK];
-        while self.position < wanted.end {
-            let (start, length) = (self.position, self.block_length());
-            let width = self.width();
-            bits::unpack(self.blocks, width, &mut numbers);
-            while self.exceptions.position < start + length {
-                let number = &mut numbers[self.exceptions.position - start];
-                *number |= (self.exceptions.upper as u64).checked_shl(width).unwrap_or(0);
-                self.exceptions.advance()?;
-            }
-            self.step_over(length, width);
-            let (from, to) = (wanted.start.saturating_sub(start), length.min(wanted.end - start));
-            transform(&numbers[..length], &mut elements[..length], from < to);
-            if from < to {
-                sink(&elements[from..to]);
+    fn next_block(&mut self, numbers: &mut [u64; BLOCK]) -> Result<usize> {
+        let (start, length, width) = (self.position, self.block_length(), self.width());
+        bits::unpack(self.blocks, width, length, numbers);
+        while self.exceptions.position < start + length {
+            numbers[self.exceptions.position - start] |= (self.exceptions.upper as u64).checked_shl(width).unwrap_or(0);
+            self.exceptions.advance()?;
+        }
+        self.step_over(length, width);
+        Ok(length)
+    }
+
+    /// Undoes mapping, slope and division for the numbers from the residual `start` on.
+    #[inline(always)]
+    fn scale(&self, start: usize, numbers: &mut [u64]) {
+        match self.mapping {
+            Mapping::Around(reference) => numbers.iter_mut().for_each(|it| *it = varint::unzigzag(*it).wrapping_add(reference) as u64),
+            Mapping::Above(0) => {}
+            Mapping::Above(reference) => numbers.iter_mut().for_each(|it| *it = it.wrapping_add(reference as u64)),
+        }
+        if let Predictor::Level { slope } = self.predictor
+            && slope != 0
+        {
+            let mut height = slope.wrapping_mul(start as i64);
+            for number in numbers.iter_mut() {
+                height = height.wrapping_add(slope);
+                *number = number.wrapping_add((height >> SLOPE_BITS) as u64);
             }
         }
-        let has_more = self.position < self.count - given;
-        if has_more || self.exceptions.position == usize::MAX { Ok(()) } else { Err(self.exceptions.damaged()) }
+        let divisor = self.divisor as u64;
+        if divisor != 1 {
+            numbers.iter_mut().for_each(|number| *number = number.wrapping_mul(divisor));
+        }
     }
 
     /// Steps over as many blocks, where no element depends on those before it.
@@ -218,9 +205,14 @@ impl<'a> Sequence<'a> {
     }
 }
 
+/// Replaces each number by `sum` plus all numbers up to it, and returns the last.
 #[inline(always)]
-fn unmap<const AROUND: bool>(number: u64) -> i64 {
-    if AROUND { varint::unzigzag(number) } else { number as i64 }
+fn sum_up(mut sum: i64, numbers: &mut [u64]) -> i64 {
+    for number in numbers {
+        sum = sum.wrapping_add(*number as i64);
+        *number = sum as u64;
+    }
+    sum
 }
 
 fn blocks_bytes(widths: &[u8], residuals: usize, uniform: bool) -> usize {

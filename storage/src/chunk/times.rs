@@ -10,6 +10,8 @@
 
 use std::ops::Range;
 
+use model::vectorized;
+
 use super::integers;
 use super::sequence::Sequence;
 use crate::encoding::varint::{self, Cursor};
@@ -115,10 +117,9 @@ impl<'a> Times<'a> {
                 Ok(())
             }
             Body::Irregular { bytes } => {
-                timestamps.reserve(count);
                 let mut cursor = bytes;
                 let sequence = Sequence::parse(&mut cursor, count)?;
-                sequence.decode(self.first_ms, 0..count, |elements| timestamps.extend_from_slice(elements))
+                sequence.decode(self.first_ms, 0..count, timestamps, std::convert::identity)
             }
         }
     }
@@ -149,11 +150,11 @@ impl<'a> Times<'a> {
     fn push_regular(&self, interval_ms: i64, positions: Range<usize>, timestamps: &mut Vec<i64>) {
         // By additions: products of 64 bits do not compile to vector instructions.
         let mut next_ms = self.first_ms.wrapping_add(interval_ms.wrapping_mul(positions.start as i64));
-        timestamps.extend(positions.map(move |_| {
+        vectorized!(timestamps.extend(positions.map(move |_| {
             let time_ms = next_ms;
             next_ms = next_ms.wrapping_add(interval_ms);
             time_ms
-        }));
+        })));
     }
 }
 

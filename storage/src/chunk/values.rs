@@ -16,6 +16,7 @@
 use std::ops::Range;
 
 use model::sample::STALE_MARKER_BITS;
+use model::vectorized;
 
 use super::integers;
 use super::sequence::Sequence;
@@ -90,16 +91,20 @@ impl Encoder {
 
     /// Fills the mantissas if all values are exact at `exponent`.
     fn all_at(&mut self, values: &[f64], exponent: u8) -> bool {
-        self.mantissas.clear();
+        self.mantissas.resize(values.len(), 0);
         let power = decimal::power(exponent);
-        for &value in values {
-            let found = if exponent == 0 { decimal::integer(value) } else { decimal::mantissa(value, power) };
-            match found {
-                Some(mantissa) => self.mantissas.push(mantissa),
-                None => return false,
+        let are_exact = vectorized!({
+            let mut misses = 0u64;
+            for (mantissa, &value) in self.mantissas.iter_mut().zip(values) {
+                let found = decimal::mantissa(value, power);
+                misses += u64::from(found.is_none());
+                *mantissa = found.unwrap_or(0);
             }
-        }
-        true
+            misses == 0
+        });
+        // Integers may be larger than the mantissas of fractions.
+        let mut pairs = self.mantissas.iter_mut().zip(values);
+        are_exact || exponent == 0 && pairs.all(|(mantissa, &value)| decimal::integer(value).map(|found| *mantissa = found).is_some())
     }
 
     /// The smallest exponent at which all but a few values are exact.
@@ -232,7 +237,7 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, count: usize, positions: Range<usi
         exponent if exponent <= decimal::EXPONENT_MAX => {
             let first = cursor.signed()?;
             let power = decimal::power(exponent);
-            column.decode(cursor, first, values, |number| decimal::small_to_double(number) / power)?;
+            column.decode(cursor, first, values, move |number| decimal::small_to_double(number) / power)?;
         }
         _ => return Err(cursor.corrupt("unknown exponent")),
     }
@@ -251,13 +256,13 @@ struct Column {
 
 impl Column {
     #[inline(always)]
-    fn decode(self, cursor: &mut Cursor<'_>, first: i64, values: &mut Vec<f64>, convert: impl Fn(i64) -> f64) -> Result<()> {
+    fn decode(self, cursor: &mut Cursor<'_>, first: i64, values: &mut Vec<f64>, convert: impl Fn(i64) -> f64 + Copy) -> Result<()> {
         if self.head & FLAG_CONSTANT != 0 || self.count == 1 {
             values.extend(std::iter::repeat_n(convert(first), self.positions.len()));
             return Ok(());
         }
         let sequence = Sequence::parse(cursor, self.count)?;
-        sequence.decode(first, self.positions, |elements| values.extend(elements.iter().map(|&element| convert(element))))
+        sequence.decode(first, self.positions, values, convert)
     }
 }
 

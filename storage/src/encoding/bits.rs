@@ -48,54 +48,51 @@ pub fn pack(values: &[u64], width: u32, out: &mut Vec<u8>) {
     out.truncate(start + packed_bytes(values.len(), width));
 }
 
-/// Unpacks a block of 64 values of `width` bits. `bytes` may be shorter than a full block, and the values
-/// beyond its end are unspecified; bytes after the block's are not looked at.
-#[inline]
-pub fn unpack(bytes: &[u8], width: u32, values: &mut [u64; BLOCK]) {
+/// Unpacks the first `count` values of a block of `width` bits. The other values are unspecified, as are those beyond the end of `bytes`.
+#[inline(always)]
+pub fn unpack(bytes: &[u8], width: u32, count: usize, values: &mut [u64; BLOCK]) {
     assert!(width <= 64, "{width} bits");
-    let full = 8 * width as usize;
+    let values = &mut values[..count.next_multiple_of(8)];
     // Eight bytes of slack let every value be read as one word, whatever its position.
-    match bytes.get(..full + 8) {
-        Some(padded) => unpack_padded(padded, width, values),
-        None => {
-            let mut padded = [0; 8 * BLOCK + 8];
-            let length = bytes.len().min(full);
-            padded[..length].copy_from_slice(&bytes[..length]);
-            unpack_padded(&padded[..full + 8], width, values);
-        }
+    let needed = packed_bytes(values.len(), width) + 8;
+    let mut padded;
+    let bytes = if bytes.len() >= needed {
+        bytes
+    } else {
+        padded = [0; 8 * BLOCK + 8];
+        padded[..bytes.len()].copy_from_slice(bytes);
+        &padded
+    };
+    match width as usize {
+        0 => values.fill(0),
+        width @ 1..=8 => unpack_narrow::<8>(bytes, width, values),
+        width @ 9..=16 => unpack_narrow::<4>(bytes, width, values),
+        width @ 17..=28 => unpack_narrow::<2>(bytes, width, values),
+        width @ 29..=56 => unpack_narrow::<1>(bytes, width, values),
+        _ => unpack_wide(bytes, width, values),
     }
 }
 
-fn unpack_padded(bytes: &[u8], width: u32, values: &mut [u64; BLOCK]) {
-    macro_rules! by_width {
-        ($($narrow:literal)*) => {
-            match width {
-                0 => values.fill(0),
-                $($narrow => unpack_narrow::<$narrow>(bytes, values),)*
-                _ => unpack_wide(bytes, width, values),
-            }
-        };
-    }
-    by_width!(
-        1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28
-        29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56
-    )
-}
-
-/// Up to 56 bits. Eight values take exactly `WIDTH` bytes, so every group of eight begins at a byte, and with a
-/// constant width the compiler knows each value's place in it.
-fn unpack_narrow<const WIDTH: usize>(bytes: &[u8], values: &mut [u64; BLOCK]) {
-    let mask = mask(WIDTH as u32);
+/// For widths at which one load of eight bytes has `PER_WORD` values. Eight values take exactly `width` bytes, so every group of eight
+/// begins at a byte and needs the same shifts.
+#[inline(always)]
+fn unpack_narrow<const PER_WORD: usize>(bytes: &[u8], width: usize, values: &mut [u64]) {
+    let mask = mask(width as u32);
+    let byte_of = |index: usize| index / PER_WORD * PER_WORD * width / 8;
+    let shifts: [u64; 8] = std::array::from_fn(|index| (index * width - 8 * byte_of(index)) as u64);
     for (group, values) in values.as_chunks_mut::<8>().0.iter_mut().enumerate() {
-        let bytes = &bytes[group * WIDTH..][..WIDTH + 8];
-        for (index, value) in values.iter_mut().enumerate() {
-            let position = index * WIDTH;
-            *value = word_at(bytes, position >> 3) >> (position & 7) & mask;
+        let bytes = &bytes[group * width..][..width + 8];
+        let mut words = [0; 8];
+        for (index, word) in words.iter_mut().enumerate() {
+            *word = word_at(bytes, byte_of(index));
+        }
+        for ((value, word), shift) in values.iter_mut().zip(words).zip(shifts) {
+            *value = word >> shift & mask;
         }
     }
 }
 
-fn unpack_wide(bytes: &[u8], width: u32, values: &mut [u64; BLOCK]) {
+fn unpack_wide(bytes: &[u8], width: u32, values: &mut [u64]) {
     let mask = mask(width);
     let mut position = 0usize;
     for value in values {
@@ -267,7 +264,7 @@ mod tests {
             prop_assert_eq!(bytes.len(), packed_bytes(values.len(), width));
             bytes.extend(std::iter::repeat_n(0xff, slack));
             let mut unpacked = [1; BLOCK];
-            unpack(&bytes, width, &mut unpacked);
+            unpack(&bytes, width, values.len(), &mut unpacked);
             for (value, unpacked) in values.iter().zip(unpacked) {
                 prop_assert_eq!(value & mask(width), unpacked);
             }
@@ -317,7 +314,7 @@ mod tests {
 
         #[test]
         fn any_bytes_unpack(bytes in prop::collection::vec(any::<u8>(), 0..600), width in 0u32..=64) {
-            unpack(&bytes, width, &mut [0; BLOCK]);
+            unpack(&bytes, width, BLOCK, &mut [0; BLOCK]);
         }
     }
 }

@@ -39,7 +39,7 @@ pub fn integer(value: f64) -> Option<i64> {
 pub fn mantissa(value: f64, power: f64) -> Option<i64> {
     let scaled = value * power;
     let mantissa = (scaled + ROUNDER).to_bits().wrapping_sub(ROUNDER.to_bits()) as i64;
-    let exact = scaled.abs() < MANTISSA_LIMIT && (mantissa as f64 / power).to_bits() == value.to_bits();
+    let exact = (scaled.abs() < MANTISSA_LIMIT) & ((small_to_double(mantissa) / power).to_bits() == value.to_bits());
     exact.then_some(mantissa)
 }
 
@@ -56,6 +56,7 @@ pub fn nearest(value: f64, power: f64) -> Option<(i64, i64)> {
 }
 
 /// The inverse of [`nearest`]; unspecified for other input.
+#[inline]
 pub fn from_nearest(mantissa: i64, power: f64, steps: i64) -> f64 {
     f64::from_bits(unordered(ordered((mantissa as f64 / power).to_bits()).wrapping_add(steps)))
 }

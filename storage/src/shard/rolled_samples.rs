@@ -8,7 +8,7 @@ use model::rollup::{RollupBucket, Thinned};
 
 use crate::fault::Result;
 use crate::histogram::EncodedSamples;
-use crate::index::DAY_MS;
+use crate::index::{DAY_MS, day_of};
 use crate::labels::SeriesId;
 use crate::rollup::{self, Resolution};
 use crate::shard::state::ShardState;
@@ -132,6 +132,9 @@ impl RolledSamples {
                 let Some(cleaned) = cleaned(place.day) else { return Ok(()) };
                 let from = self.buckets.len();
                 rollup::decode(record, base_of(place.day), &mut self.buckets)?;
+                if veil.is_empty() && day_of(start_ms) < place.day && place.day < day_of(end_ms) {
+                    return Ok(());
+                }
                 let slot = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
                 // The first moment of all belongs to no bucket.
                 let near = slot(start_ms.max(i64::MIN + 1))..=slot(end_ms);
@@ -173,9 +176,5 @@ fn stretches(days: &RolledDays, wanted: Resolution, start_ms: i64, end_ms: i64) 
 }
 
 fn retain_from<T>(list: &mut Vec<T>, from: usize, mut stays: impl FnMut(&T) -> bool) {
-    let mut at = 0;
-    list.retain(|item| {
-        at += 1;
-        at <= from || stays(item)
-    });
+    list.extract_if(from.., |item| !stays(item)).for_each(drop);
 }
