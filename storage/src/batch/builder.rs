@@ -101,6 +101,13 @@ impl BatchBuilder {
         self.policy = policy;
     }
 
+    /// Makes room for so many more samples of known series.
+    pub fn reserve(&mut self, samples: usize) {
+        self.known.targets.reserve(samples);
+        self.known.timestamps.reserve(samples);
+        self.known.values.reserve(samples);
+    }
+
     /// Adds a sample of a series whose number is known.
     #[inline]
     pub fn push(&mut self, series: SeriesId, timestamp_ms: i64, value: f64) {
@@ -196,6 +203,7 @@ impl BatchBuilder {
     }
 
     /// Samples added.
+    #[inline]
     pub fn len(&self) -> usize {
         self.new.len() + self.known.len()
     }
@@ -218,6 +226,8 @@ impl BatchBuilder {
         assert!(self.len() <= SAMPLES_MAX, "{} samples in a batch, at most {SAMPLES_MAX}", self.len());
         assert!(self.defined as usize <= NEW_SERIES_MAX, "{} new series in a batch", self.defined);
         let mut out = Vec::with_capacity(64 + self.definitions.len() + self.histogram_bytes() + self.len() * 4);
+        self.section.reserve(self.len() * 5);
+        self.scratch.reserve(self.len() / 2);
         out.extend_from_slice(&[0; CHECKSUM_BYTES]);
         out.extend_from_slice(&[VERSION, self.policy.to_byte()]);
         if self.defined > 0 {

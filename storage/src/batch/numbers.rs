@@ -43,11 +43,12 @@ impl Encoder {
     /// Appends the column to `out`.
     pub(super) fn encode(&mut self, values: &[f64], out: &mut Vec<u8>) {
         self.exponents.clear();
+        self.exponents.reserve(values.len() / 2);
         self.codes.clear();
         self.codes.resize(values.len() + 1, 0);
         self.mantissas.clear();
         self.mantissas.resize(values.len() * 8 + 8, 0);
-        let written = self.write_values(values);
+        let written = model::vectorized!(self.write_values(values));
         varint::put(out, self.exponents.len() as u64);
         out.extend_from_slice(&self.exponents);
         out.extend(self.codes[..values.len().next_multiple_of(2)].chunks_exact(2).map(|pair| pair[0] | pair[1] << 4));
@@ -55,6 +56,7 @@ impl Encoder {
     }
 
     /// Fills codes and mantissas; returns the bytes of the mantissas.
+    #[inline(always)]
     fn write_values(&mut self, values: &[f64]) -> usize {
         let mut position = 0;
         let mut exponent = 0;
@@ -125,7 +127,7 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, count: usize, values: &mut Vec<f64
     let exponents_length = cursor.varint()?.min(usize::MAX as u64) as usize;
     let mut exponents = Cursor::new(cursor.take(exponents_length)?, Columns::FORMAT);
     let codes = cursor.take(count.div_ceil(2))?;
-    if codes.iter().any(|pair| usize::from(pair & 15) >= CODES || usize::from(pair >> 4) >= CODES) {
+    if usize::from(codes.iter().fold(0u8, |most, pair| most.max(pair & 15).max(pair >> 4))) >= CODES {
         return Err(cursor.corrupt("a value has an unknown length"));
     }
     let mut reader = MantissaReader { bytes: cursor.rest(), position: 0 };

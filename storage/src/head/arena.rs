@@ -31,7 +31,7 @@ pub(super) struct Arena {
 
 impl Arena {
     /// Appends a sample to a chain; it must be later than all others.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, chain: &mut Chain, timestamp_ms: i64, bits: u64) {
         if chain.count == 0 {
             chain.last = self.allocate(0);
@@ -41,11 +41,13 @@ impl Arena {
     }
 
     /// Appends a sample to a block, or to a new one after it. Returns the block that was used.
-    #[inline]
+    #[inline(always)]
     fn push_after(&mut self, number: u32, timestamp_ms: i64, bits: u64) -> u32 {
-        if self.block_mut(number).push(timestamp_ms, bits) {
-            return number;
-        }
+        if self.block_mut(number).push(timestamp_ms, bits) { number } else { self.push_to_new_block(number, timestamp_ms, bits) }
+    }
+
+    #[cold]
+    fn push_to_new_block(&mut self, number: u32, timestamp_ms: i64, bits: u64) -> u32 {
         let fresh = self.allocate(self.block(number).exponent);
         let block = self.block_mut(fresh);
         block.previous = number;
@@ -54,10 +56,12 @@ impl Arena {
         fresh
     }
 
-    /// Prefetches the block that the next sample goes to; see `Stripe::fetch`.
+    /// Prefetches the block that the next sample goes to.
     #[inline]
-    pub fn touch(&self, chain: &Chain) -> u64 {
-        if chain.count > 0 { self.block(chain.last).touch() } else { 0 }
+    pub fn prefetch(&self, chain: &Chain) {
+        if chain.count > 0 {
+            self.block(chain.last).prefetch();
+        }
     }
 
     /// A quick check for a retried sample, without decoding the block as `find` does. False does not mean that it differs.
@@ -134,7 +138,7 @@ impl Arena {
             }
             if block.first_ms <= end_ms {
                 // Prefetch, so that the block is loaded together with the previous one.
-                std::hint::black_box(block.touch());
+                block.prefetch();
                 numbers.push(number);
             }
             number = if block.first_ms <= start_ms { NONE } else { block.previous };

@@ -22,6 +22,8 @@
 //! Its upper four bits say by how much the distance to the sample before changed (zigzag); with 15 that comes last, as a varint. The first distance is
 //! nowhere: the block knows the last one.
 
+use model::simd;
+
 use crate::encoding::decimal;
 use crate::encoding::varint::{unzigzag, zigzag};
 
@@ -82,8 +84,9 @@ impl Block {
 
     /// Prefetches both cache lines.
     #[inline]
-    pub fn touch(&self) -> u64 {
-        self.first_ms as u64 ^ u64::from(self.bytes[CODE_BYTES - 1])
+    pub fn prefetch(&self) {
+        simd::prefetch(&self.first_ms);
+        simd::prefetch(&self.bytes[CODE_BYTES - 1]);
     }
 
     /// Whether the last sample is known to be this one.
@@ -93,7 +96,7 @@ impl Block {
     }
 
     /// Appends a sample that is later than all others. False when the block is full.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, timestamp_ms: i64, bits: u64) -> bool {
         if self.count == 0 {
             self.first_ms = timestamp_ms;

@@ -10,6 +10,7 @@
 
 mod block;
 mod arena;
+mod out_of_order;
 mod stripe;
 
 #[cfg(test)]
@@ -31,8 +32,8 @@ use crate::tombstones::{Tombstones, Veil};
 pub(crate) use block::BLOCK_BYTES;
 use stripe::{AppendContext, AppendOutcome, FrozenStripe, Lateness, STRIPE_SERIES, Stripe};
 
-/// Samples whose memory is prefetched together: about as many cache misses as a core can have outstanding.
-const FETCHED_AT_ONCE: usize = 16;
+/// How many samples ahead memory is prefetched: appending them takes about as long as a cache miss.
+const PREFETCHED: usize = 12;
 
 /// Samples of one series, oldest generation first; of equal times the last is the newest.
 #[derive(Default)]
@@ -89,10 +90,18 @@ impl Tally {
     }
 }
 
-/// The sealed values looked up so far, by (series, time): the value's bits, or `None` if there is no sample.
-pub(crate) type SealedValues = HashMap<(SeriesId, i64), Option<u64>>;
+/// The bits of the sealed values that were found, by (series, time).
+pub(crate) type SealedValues = HashMap<(SeriesId, i64), u64>;
 
-/// Looks up the sealed values at these (series, time) and adds them.
+/// What is known about the disk while a batch is appended.
+#[derive(Default)]
+struct LookedUp {
+    values: SealedValues,
+    /// By position in the batch: whether a sealed value at that sample's time would be in `values`. Empty before the first lookup.
+    is_known: Vec<bool>,
+}
+
+/// Looks up the sealed values at these (series, time) and adds those that exist.
 pub(crate) type LookUp<'a> = dyn FnMut(&[(SeriesId, i64)], &mut SealedValues) -> Result<()> + 'a;
 
 /// The in-memory samples of one shard.
@@ -199,7 +208,7 @@ impl Head {
         tombstones: &Tombstones,
         marks: &mut Vec<(i64, SeriesId)>,
     ) -> Result<Tally> {
-        let mut sealed = SealedValues::default();
+        let mut sealed = LookedUp::default();
         let mut tally = Tally::default();
         let mut next = 0;
         loop {
@@ -207,8 +216,8 @@ impl Head {
             if next == columns.len() {
                 return Ok(tally);
             }
-            let late = self.late_samples(columns, next, series_count, tombstones, &mut sealed);
-            look_up(&late, &mut sealed)?;
+            let late = self.late_samples(columns, next, series_count, tombstones, &mut sealed.is_known);
+            look_up(&late, &mut sealed.values)?;
         }
     }
 
@@ -220,7 +229,7 @@ impl Head {
         next: &mut usize,
         series_count: u32,
         policy: ConflictPolicy,
-        sealed: &SealedValues,
+        sealed: &LookedUp,
         tombstones: &Tombstones,
         marks: &mut Vec<(i64, SeriesId)>,
         tally: &mut Tally,
@@ -246,9 +255,11 @@ impl Head {
             let first = number * STRIPE_SERIES;
             let here = series_count.min(first.saturating_add(STRIPE_SERIES));
             let before = (stripe.open_samples(), stripe.open_bytes());
-            let ask = |place: u32, time: i64| sealed.get(&(first + place, time)).copied();
+            let ask = |position: usize, place: u32, time: i64| {
+                sealed.is_known.get(position)?.then(|| sealed.values.get(&(first + place, time)).copied())
+            };
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
-            let mut context = AppendContext { sealed: &ask, hidden: &hidden, marks: &mut stripe_marks };
+            let mut context = AppendContext { position: *next, sealed: &ask, hidden: &hidden, marks: &mut stripe_marks };
             goes_on = append_run(&mut stripe, columns, next, first..here, policy, &mut today, &mut histograms, &mut context, tally);
             marks.extend(stripe_marks.drain(..).map(|(day, place)| (day, first + place)));
             self.open_samples.fetch_add(stripe.open_samples() - before.0, Ordering::Relaxed);
@@ -257,23 +268,24 @@ impl Head {
         }
     }
 
-    /// The samples from `from` on that may be sealed already. Samples that will be late when their turn comes but cannot have been sealed
-    /// are recorded in `sealed`, so one call serves the rest of the batch.
+    /// The samples from `from` on that may be sealed already. They are marked in `is_known`, like those that cannot be sealed but may be
+    /// late when their turn comes. So one call serves the rest of the batch, unless a frozen generation is released meanwhile.
     fn late_samples(
         &self,
         columns: &Columns,
         from: usize,
         series_count: u32,
         tombstones: &Tombstones,
-        sealed: &mut SealedValues,
+        is_known: &mut Vec<bool>,
     ) -> Vec<(SeriesId, i64)> {
         let stripes = self.stripes.read();
         let mut late = Vec::new();
-        let mut newest = i64::MIN;
+        is_known.resize(from, false);
         let mut samples = columns.targets[from..].iter().copied().zip(columns.timestamps[from..].iter().copied()).peekable();
         while let Some(&(series, _)) = samples.peek() {
             if series >= series_count {
                 samples.next();
+                is_known.push(false);
                 continue;
             }
             let number = series / STRIPE_SERIES;
@@ -281,13 +293,9 @@ impl Head {
             let stripe = stripes[number as usize].read();
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
             while let Some((series, time)) = samples.next_if(|&(series, _)| series < series_count && series / STRIPE_SERIES == number) {
-                match stripe.lateness(series - first, time, &hidden) {
-                    Lateness::Late => late.push((series, time)),
-                    // An earlier sample of the batch may be newer.
-                    Lateness::Newest if time <= newest => drop(sealed.insert((series, time), None)),
-                    Lateness::Newest | Lateness::Here => {}
-                }
-                newest = newest.max(time);
+                let lateness = stripe.lateness(series - first, time, &hidden);
+                is_known.push(lateness != Lateness::Here);
+                late.extend((lateness == Lateness::Late).then_some((series, time)));
             }
         }
         late
@@ -380,16 +388,17 @@ fn append_run(
     tally: &mut Tally,
 ) -> bool {
     let from = *next;
+    columns.targets[from..].iter().take(PREFETCHED).for_each(|target| stripe.prefetch(target.wrapping_sub(series.start)));
     let rest = columns.targets[from..].iter().zip(&columns.timestamps[from..]).zip(&columns.values[from..]);
     for (at, ((&target, &timestamp_ms), value)) in rest.enumerate() {
         if !series.contains(&target) {
             return true;
         }
-        if at % FETCHED_AT_ONCE == 0 {
-            let coming = columns.targets[from + at..].iter().take(FETCHED_AT_ONCE);
-            stripe.fetch(coming.map(|target| target.wrapping_sub(series.start)));
+        if let Some(coming) = columns.targets.get(from + at + PREFETCHED) {
+            stripe.prefetch(coming.wrapping_sub(series.start));
         }
         let bits = value.to_bits();
+        context.position = from + at;
         let outcome = stripe.append(target - series.start, timestamp_ms, bits, policy, today, context);
         if outcome == AppendOutcome::Unknown {
             return false;

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::arena::{Arena, Chain};
+use super::out_of_order::OutOfOrder;
 use super::{HeadExtent, HeadSamples};
 use crate::batch::ConflictPolicy;
 use crate::histogram;
@@ -67,8 +68,7 @@ const UNUSED: Entry = Entry { time_max: i64::MIN, chain: Chain::EMPTY };
 #[derive(Default)]
 struct Generation {
     arena: Arena,
-    /// Samples that came out of order, by series and time.
-    side: BTreeMap<(u32, i64), u64>,
+    out_of_order: OutOfOrder,
     samples: u64,
     /// Encoded histograms by series and time. A replaced one stays here; only those whose marker is the stored value count.
     histograms: BTreeMap<(u32, i64), Arc<[u8]>>,
@@ -125,11 +125,12 @@ impl Stripe {
         self.unmarked.insert(place);
     }
 
-    /// Prefetches what appending to these series needs, so that the cache misses overlap.
+    /// Prefetches what appending to a series needs, if it is in this stripe.
     #[inline]
-    pub fn fetch(&self, places: impl Iterator<Item = u32>) {
-        let entries = places.filter_map(|place| self.entries.get(place as usize));
-        std::hint::black_box(entries.fold(0, |all, entry| all ^ self.open.arena.touch(&entry.chain)));
+    pub fn prefetch(&self, place: u32) {
+        if let Some(entry) = self.entries.get(place as usize) {
+            self.open.arena.prefetch(&entry.chain);
+        }
     }
 
     /// Applies one sample. `today` caches the last day seen. A day in which the series was not yet known to be active is added to the
@@ -195,19 +196,19 @@ impl Stripe {
             }
             return outcome;
         }
-        let in_head = self.open.side.get(&(place, timestamp_ms)).copied();
+        let in_head = self.open.out_of_order.get(place, timestamp_ms);
         let older = match in_head.or_else(|| self.find_frozen(place, timestamp_ms, context.hidden)) {
             Some(older) => Some(older),
-            None => match (context.sealed)(place, timestamp_ms) {
+            None => match (context.sealed)(context.position, place, timestamp_ms) {
                 Some(sealed) => sealed,
                 None => return AppendOutcome::Unknown,
             },
         };
         let outcome = older.map_or(AppendOutcome::Accepted, |older| judge(older, bits, policy));
         if matches!(outcome, AppendOutcome::Accepted | AppendOutcome::Replaced) {
-            self.open.samples += u64::from(self.open.side.insert((place, timestamp_ms), bits).is_none());
+            self.open.samples += u64::from(self.open.out_of_order.insert(place, timestamp_ms, bits));
         }
-        if outcome != AppendOutcome::Conflict {
+        if outcome != AppendOutcome::Conflict && context.marks.last() != Some(&(day_of(timestamp_ms), place)) {
             // Also for a duplicate: a later deletion in the log may have removed the activity from the image.
             context.marks.push((day_of(timestamp_ms), place));
         }
@@ -229,7 +230,7 @@ impl Stripe {
             return Lateness::Newest;
         }
         let is_here = self.open.arena.find(&entry.chain, timestamp_ms).is_some()
-            || self.open.side.contains_key(&(place, timestamp_ms))
+            || self.open.out_of_order.get(place, timestamp_ms).is_some()
             || self.find_frozen(place, timestamp_ms, hidden).is_some();
         if is_here { Lateness::Here } else { Lateness::Late }
     }
@@ -269,12 +270,8 @@ impl Stripe {
             entry.time_max = start_ms.saturating_sub(1);
             self.unmarked.insert(place);
         }
-        let mut removed = u64::from(self.open.arena.remove(&mut entry.chain, start_ms, end_ms));
-        let side: Vec<_> = self.open.side.range((place, start_ms)..=(place, end_ms)).map(|(key, _)| *key).collect();
-        removed += side.len() as u64;
-        for key in side {
-            self.open.side.remove(&key);
-        }
+        let removed = u64::from(self.open.arena.remove(&mut entry.chain, start_ms, end_ms))
+            + self.open.out_of_order.remove(place, start_ms, end_ms) as u64;
         self.open.samples -= removed;
         removed
     }
@@ -287,8 +284,7 @@ impl Stripe {
             if entry.time_max >= start_ms || entry.time_max == i64::MIN {
                 continue;
             }
-            let is_here =
-                has_frozen || entry.chain.count > 0 || self.open.side.range((place, i64::MIN)..=(place, i64::MAX)).next().is_some();
+            let is_here = has_frozen || entry.chain.count > 0 || self.open.out_of_order.range(place, i64::MIN, i64::MAX).next().is_some();
             match is_here {
                 true => drop(self.unmarked.insert(place)),
                 false => entry.time_max = i64::MIN,
@@ -388,7 +384,7 @@ impl FrozenStripe {
     fn find(&self, place: u32, timestamp_ms: i64) -> Option<u64> {
         let entry = self.entries.get(place as usize)?;
         let found = self.generation.arena.find(&entry.chain, timestamp_ms).map(|found| found.bits);
-        found.or_else(|| self.generation.side.get(&(place, timestamp_ms)).copied())
+        found.or_else(|| self.generation.out_of_order.get(place, timestamp_ms))
     }
 
     fn memory_bytes(&self) -> usize {
@@ -400,8 +396,8 @@ impl Generation {
     fn read(&self, place: u32, chain: &Chain, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) {
         let (from, samples_max) = (samples.values.len(), samples.samples_max.unwrap_or(usize::MAX));
         self.arena.read(chain, (start_ms, end_ms), samples_max, &mut samples.blocks, &mut samples.timestamps, &mut samples.values);
-        if !self.side.is_empty() && start_ms <= end_ms {
-            for (&(_, time), &bits) in self.side.range((place, start_ms)..=(place, end_ms)).take(samples_max.saturating_add(1)) {
+        if !self.out_of_order.is_empty() && start_ms <= end_ms {
+            for (time, bits) in self.out_of_order.range(place, start_ms, end_ms).take(samples_max.saturating_add(1)) {
                 samples.timestamps.push(time);
                 samples.values.push(f64::from_bits(bits));
             }
@@ -428,19 +424,20 @@ impl Generation {
             extent.pieces += 1;
             extent.add(self.arena.first_time(&entry.chain), self.arena.last_time(&entry.chain));
         }
-        self.side.keys().for_each(|&(_, time)| extent.add(time, time));
+        self.out_of_order.times().for_each(|time| extent.add(time, time));
     }
 
     fn memory_bytes(&self) -> usize {
-        const SIDE_ENTRY_BYTES: usize = 40;
-        self.arena.memory_bytes() + self.side.len() * SIDE_ENTRY_BYTES + self.histogram_bytes
+        self.arena.memory_bytes() + self.out_of_order.memory_bytes() + self.histogram_bytes
     }
 }
 
 /// The callbacks and outputs of `append`.
 pub(crate) struct AppendContext<'a> {
-    /// The sealed value at (place in the stripe, time), if it was looked up; called only for late samples.
-    pub sealed: &'a dyn Fn(u32, i64) -> Option<Option<u64>>,
+    /// The position of the sample in its batch.
+    pub position: usize,
+    /// The sealed value at (position, place in the stripe, time), if it was looked up; called only for late samples.
+    pub sealed: &'a dyn Fn(usize, u32, i64) -> Option<Option<u64>>,
     /// Whether a deletion hides (place in the stripe, time) under a seal.
     pub hidden: &'a dyn Fn(u32, i64, u64) -> bool,
     /// Days in which series became active: (day, place in the stripe).

@@ -16,8 +16,7 @@ fn columns(samples: &[(u32, i64, f64)]) -> Columns {
     }
 }
 
-fn nothing_sealed(late: &[(u32, i64)], sealed: &mut SealedValues) -> Result<()> {
-    sealed.extend(late.iter().map(|place| (*place, None)));
+fn nothing_sealed(_: &[(u32, i64)], _: &mut SealedValues) -> Result<()> {
     Ok(())
 }
 
@@ -72,7 +71,7 @@ proptest! {
                         rounds += 1;
                         for &(series, time) in late {
                             let found = disk.borrow().get(&(series, time)).filter(|it| !tombstones.hides(series, time, it.1)).map(|it| it.0);
-                            sealed.insert((series, time), found);
+                            sealed.extend(found.map(|bits| ((series, time), bits)));
                         }
                         Ok(())
                     };
@@ -126,6 +125,23 @@ proptest! {
             prop_assert_eq!(all, expected);
         }
     }
+}
+
+#[test]
+fn a_sample_that_leaves_the_head_during_a_lookup_is_looked_up_too() {
+    let head = Head::default();
+    head.reserve(1);
+    let append = |samples: &[(u32, i64, f64)], look_up: &mut LookUp<'_>| {
+        head.append(&columns(samples), 1, ConflictPolicy::Reject, look_up, &Tombstones::default(), &mut Vec::new()).unwrap()
+    };
+    append(&[(0, 20, 1.0)], &mut nothing_sealed);
+    head.freeze(1);
+    let tally = append(&[(0, 10, 1.0), (7, 10, 1.0), (0, 20, 2.0)], &mut |late, sealed| {
+        head.release(1);
+        sealed.extend(late.contains(&(0, 20)).then_some(((0, 20), 1f64.to_bits())));
+        Ok(())
+    });
+    assert_eq!((tally.accepted, tally.unknown_series, tally.conflicts), (1, 1, 1));
 }
 
 #[test]

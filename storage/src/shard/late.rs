@@ -42,10 +42,14 @@ impl ShardState {
 
     /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins.
     pub fn look_up(self: &Arc<Self>, late: &[(SeriesId, i64)], policy: ConflictPolicy, sealed: &mut SealedValues) -> Result<()> {
+        // These samples are not in the head, so a table that has one is in the list by now. Most backfills go where there is no table.
+        let tables = self.tables.list();
+        let runs = late.chunk_by(|left, right| bucket_of(left.1) == bucket_of(right.1));
+        let late = runs.filter(|run| tables.between(run[0].1, run[0].1).next().is_some()).flatten();
         let mut late: Vec<_> = {
             let index = self.series.index();
             let metric = |series: SeriesId| index.metrics().get(series as usize).copied().unwrap_or(0);
-            late.iter().map(|&(series, time)| (bucket_of(time), metric(series), series, time)).collect()
+            late.map(|&(series, time)| (bucket_of(time), metric(series), series, time)).collect()
         };
         late.sort_unstable();
         // Where the last write wins, a value that cannot be read is simply replaced.
@@ -65,7 +69,7 @@ impl ShardState {
                     &mut values,
                 )?;
                 let value = |time: i64| timestamps.binary_search(&time).ok().map(|at| values[at].to_bits());
-                sealed.extend(samples.iter().map(|&(_, _, _, time)| ((series, time), value(time))));
+                sealed.extend(samples.iter().filter_map(|&(_, _, _, time)| Some(((series, time), value(time)?))));
             }
         }
         Ok(())
