@@ -82,6 +82,7 @@ impl Column {
     }
 
     /// Sets or removes the value at a step.
+    #[inline]
     pub fn set(&mut self, step: usize, value: Option<SampleValue>) {
         match value {
             Some(SampleValue::Float(float)) => self.set_float(step, float),
@@ -96,6 +97,7 @@ impl Column {
         }
     }
 
+    #[inline]
     fn set_float(&mut self, step: usize, float: f64) {
         self.floats[step] = float;
         if let Some(histogram) = self.histograms.get_mut(step) {

@@ -8,7 +8,7 @@ use model::sample::{SampleValue, is_stale};
 
 use super::column::Column;
 use super::functions::downsampled::holding;
-use super::functions::window::{Bounds, SplitSeries, Subject, first_after};
+use super::functions::window::{Bounds, EvenSearch, SplitSeries, Subject};
 use super::functions::{Monotonicity, interpolate, interpolate_histograms, monotonicity_of};
 use super::grid::Grid;
 use super::notes::Notes;
@@ -25,12 +25,11 @@ pub fn for_each_holding(
     mut found: impl FnMut(usize, usize, Option<&Arc<model::histogram::FloatHistogram>>),
 ) {
     let times = &buffer.timestamps;
-    let mut after = 0;
+    let mut search = EvenSearch::default();
     let mut histograms = buffer.histograms.iter().peekable();
     for step in 0..grid.steps {
         let reference_ms = selector.reference_ms(grid.time_ms(step));
-        after = first_after(times, after, reference_ms);
-        let Some(position) = after.checked_sub(1) else { continue };
+        let Some(position) = search.first_after(times, reference_ms).checked_sub(1) else { continue };
         while histograms.next_if(|(at, _)| (*at as usize) < position).is_some() {}
         let histogram = histograms.peek().filter(|(at, _)| *at as usize == position);
         // A downsampled histogram stays valid until the next one is due.
@@ -48,20 +47,32 @@ pub fn for_each_holding(
 
 /// The values of a selector at all steps. `column` must be empty.
 pub fn values_at_steps(selector: &Selector, buffer: &SeriesBuffer, grid: &Grid, lookback_ms: i64, column: &mut Column, notes: &mut Notes) {
-    for_each_holding(selector, buffer, grid, lookback_ms, |step, position, histogram| match histogram {
-        None => {
-            column.floats[step] = buffer.values[position];
-            notes.count(step, 1);
-        }
-        Some(histogram) => {
-            column.set(step, Some(SampleValue::Histogram(Arc::clone(histogram))));
-            notes.count(step, histogram.size_in_samples());
-        }
-    });
+    if buffer.histograms.is_empty() {
+        floats_at_steps(selector, buffer, *grid, lookback_ms, &mut column.floats);
+        notes.count_present(&column.floats);
+    } else {
+        for_each_holding(selector, buffer, grid, lookback_ms, |step, position, histogram| {
+            let value = histogram.cloned().map_or(SampleValue::Float(buffer.values[position]), SampleValue::Histogram);
+            column.set(step, Some(value));
+            notes.count(step, histogram.map_or(1, |histogram| histogram.size_in_samples()));
+        });
+    }
     for_each_holding_bucket(selector, buffer, grid, lookback_ms, |step, _, value| {
         column.set(step, Some(SampleValue::Float(value)));
         notes.count(step, 1);
     });
+}
+
+/// A staleness marker needs no check: it is what marks a step as absent.
+fn floats_at_steps(selector: &Selector, buffer: &SeriesBuffer, grid: Grid, lookback_ms: i64, floats: &mut [f64]) {
+    let mut search = EvenSearch::default();
+    for (step, float) in floats.iter_mut().enumerate() {
+        let reference_ms = selector.reference_ms(grid.time_ms(step));
+        let position = search.first_after(&buffer.timestamps, reference_ms).checked_sub(1);
+        if let Some(position) = position.filter(|position| buffer.timestamps[*position] > reference_ms - lookback_ms) {
+            *float = buffer.values[position];
+        }
+    }
 }
 
 /// For each step without a selected sample, the value from the buckets: (step, timestamp, value).
@@ -73,13 +84,15 @@ pub fn for_each_holding_bucket(
     mut found: impl FnMut(usize, i64, f64),
 ) {
     let Some(last) = buffer.buckets.last() else { return };
+    let (mut begun, mut search) = (0, EvenSearch::default());
     for step in 0..grid.steps {
         let reference_ms = selector.reference_ms(grid.time_ms(step));
         if reference_ms - lookback_ms >= last.last_ms {
             break;
         }
-        let Some((time_ms, value)) = holding(&buffer.buckets, reference_ms, lookback_ms) else { continue };
-        let samples = buffer.timestamps.partition_point(|sample| *sample <= reference_ms);
+        begun += buffer.buckets[begun..].iter().take_while(|bucket| bucket.first_ms <= reference_ms).count();
+        let Some((time_ms, value)) = buffer.buckets[..begun].last().and_then(|it| holding(it, reference_ms, lookback_ms)) else { continue };
+        let samples = search.first_after(&buffer.timestamps, reference_ms);
         if samples == 0 || buffer.timestamps[samples - 1] < time_ms {
             found(step, time_ms, value);
         }

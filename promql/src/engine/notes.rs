@@ -3,9 +3,12 @@
 
 use std::sync::Arc;
 
+use model::vectorized;
+
 use crate::annotations::{AnnotationKind, Annotations};
 use crate::position::PositionRange;
 
+use super::column::is_absent;
 use super::grid::Grid;
 
 #[derive(Clone, Debug, Default)]
@@ -35,6 +38,13 @@ impl Notes {
     pub fn count(&mut self, step: usize, samples: usize) {
         self.samples_per_step[step] += samples as u64;
         self.read_per_step[step] += samples as u64;
+    }
+
+    /// [`Notes::count`] with one sample for each step that has a float.
+    pub fn count_present(&mut self, floats: &[f64]) {
+        for counts in [&mut self.samples_per_step, &mut self.read_per_step] {
+            vectorized!(counts.iter_mut().zip(floats).for_each(|(count, float)| *count += u64::from(!is_absent(*float))));
+        }
     }
 
     /// Counts the samples in the window of a step, of which `new` are in no earlier window.

@@ -156,7 +156,8 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
         client: client.0,
     };
     let mut answer = app.queries.run_followed(query, read.admitted.clone(), Arc::clone(&progress)).await?;
-    let is_small = values(&answer.output.value) <= envelope::VALUES_IN_PLACE && answer.output.annotations.is_empty();
+    let is_changed = limit.is_some() || params.get("round_digits").is_some();
+    let is_quick = answer.output.annotations.is_empty() && (!is_changed || values(&answer.output.value) <= envelope::VALUES_IN_PLACE);
     let (params, admitted) = (call.params, call.read.admitted.clone());
     let finish = move || {
         let _held = admitted;
@@ -167,7 +168,7 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
         Ok::<_, Failure>((answer, remarks))
     };
     // This handler may be on an async worker.
-    let (answer, mut remarks) = match is_small {
+    let (answer, mut remarks) = match is_quick {
         true => finish()?,
         false => spawn_blocking(finish).await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))??,
     };

@@ -1,8 +1,8 @@
 //! The running aggregate of one group at all steps.
 
-use model::kahan;
 use model::labels::Labels;
 use model::sample::SampleValue;
+use model::{kahan, vectorized};
 
 use super::super::budget::Ticker;
 use super::super::column::{ABSENT, Column, SAMPLE_BYTES, is_absent};
@@ -130,15 +130,7 @@ impl Accumulator {
         }
         let present = column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value));
         match &mut self.floats {
-            Floats::Sum(sums, compensations) => {
-                for (step, value) in present {
-                    if is_absent(sums[step]) {
-                        sums[step] = *value;
-                    } else {
-                        (sums[step], compensations[step]) = kahan::add(*value, sums[step], compensations[step]);
-                    }
-                }
-            }
+            Floats::Sum(sums, compensations) => vectorized!(add_to_sums(&column.floats, sums, compensations)),
             Floats::Mean(means) => present.for_each(|(step, value)| match &mut means[step] {
                 Some(mean) => mean.add(*value),
                 empty => *empty = Some(Mean::new(*value)),
@@ -281,6 +273,16 @@ impl RunningVariance {
         }
         let variance = self.squares / self.count;
         if op == AggregateOp::Stddev { variance.sqrt() } else { variance }
+    }
+}
+
+/// Adds every step and then chooses, so that the loop has no branch.
+#[inline(always)]
+fn add_to_sums(values: &[f64], sums: &mut [f64], compensations: &mut [f64]) {
+    for ((&value, sum), compensation) in values.iter().zip(sums).zip(compensations) {
+        let added = kahan::add(value, *sum, *compensation);
+        let only = if is_absent(value) { *sum } else { value };
+        (*sum, *compensation) = std::hint::select_unpredictable(is_absent(value) | is_absent(*sum), (only, *compensation), added);
     }
 }
 

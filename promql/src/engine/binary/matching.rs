@@ -8,12 +8,12 @@ use model::labels::{Label, Labels};
 use model::sample::SampleValue;
 
 use super::super::budget::{Budget, Charge, Ticker};
-use super::super::column::{Column, SAMPLE_BYTES};
+use super::super::column::{ABSENT, Column, SAMPLE_BYTES, is_absent};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::notes::Notes;
 use super::super::plan::VectorVector;
-use super::element::Operation;
+use super::element::{Operation, arithmetic, changes_meaning};
 pub use super::result_labels::NameRemoval;
 use super::result_labels::result_labels;
 use super::signatures::{Signatures, by_signature, matched_labels, work};
@@ -146,9 +146,17 @@ impl SeriesPairs<'_> {
         let swapped = operation.matching.cardinality == Cardinality::OneToMany;
         let (left, right) = if swapped { (one, many) } else { (many, one) };
         let mut column = Column { drop_name: operation.return_bool, ..Column::empty(Labels::empty(), self.grid.steps) };
-        for step in (0..self.grid.steps).filter(|step| left.is_present(*step) && right.is_present(*step)) {
-            let Some((value, holds)) = outcome(element, Side::Column(left), Side::Column(right), step, notes) else { continue };
-            column.set(step, given(operation, value, holds));
+        if left.histograms.is_empty() && right.histograms.is_empty() && changes_meaning(operation.op) {
+            for ((result, &left), &right) in column.floats.iter_mut().zip(&left.floats).zip(&right.floats) {
+                if !is_absent(left) && !is_absent(right) {
+                    *result = arithmetic(operation.op, left, right).unwrap_or(ABSENT);
+                }
+            }
+        } else {
+            for step in (0..self.grid.steps).filter(|step| left.is_present(*step) && right.is_present(*step)) {
+                let Some((value, holds)) = outcome(element, Side::Column(left), Side::Column(right), step, notes) else { continue };
+                column.set(step, given(operation, value, holds));
+            }
         }
         if column.is_empty() {
             return Ok(());

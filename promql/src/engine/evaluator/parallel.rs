@@ -105,13 +105,13 @@ pub(super) fn read<S: Send>(
     let tasks = Mutex::new(tasks);
     let work = || {
         let _alarm = Alarm(&how.failure);
-        let (mut held, mut own) = (Vec::new(), None);
+        let (mut held, mut own, mut scratch) = (Vec::new(), None, Scratch::default());
         // In the condition of `while let` the lock would be held until the task is done.
         let mut next = || lock(&tasks).next(&mut own);
         while let Some(task) = next() {
             let done = match task {
-                Task::Part(number, part) => read_part(evaluator, part, &places[number], how),
-                Task::Slice(part, number, cursor) => read_slice(evaluator, cursor, number, &places[part], &mut held, how),
+                Task::Part(number, part) => read_part(evaluator, part, &places[number], &mut scratch, how),
+                Task::Slice(part, number, cursor) => read_slice(evaluator, cursor, number, &places[part], &mut held, &mut scratch, how),
             };
             if let Err(error) = done {
                 let _ = how.failure.set(error);
@@ -137,10 +137,16 @@ pub(super) fn read<S: Send>(
     Ok(outcomes.map(|outcome| (outcome.state.expect("a part that was read"), outcome.notes)).collect())
 }
 
-fn read_part<S>(evaluator: &Evaluator, part: Part, place: &PartState<S>, how: &Reading<S>) -> Result<(), QueryError> {
+fn read_part<S>(
+    evaluator: &Evaluator,
+    part: Part,
+    place: &PartState<S>,
+    scratch: &mut Scratch,
+    how: &Reading<S>,
+) -> Result<(), QueryError> {
     let Outcome { state, notes, .. } = &mut *lock(&place.outcome);
     if let Some(before) = state.take() {
-        *state = Some(evaluator.read(part, how, before, notes)?);
+        *state = Some(evaluator.read(part, how, before, scratch, notes)?);
     }
     Ok(())
 }
@@ -152,6 +158,7 @@ fn read_slice<'p, S>(
     number: usize,
     place: &PartState<S>,
     held: &mut Vec<Column>,
+    scratch: &mut Scratch,
     how: &Reading<S>,
 ) -> Result<(), QueryError> {
     // If it is its turn already, no column has to wait.
@@ -160,7 +167,7 @@ fn read_slice<'p, S>(
     {
         let Outcome { state, notes, .. } = &mut *outcome;
         if let Some(before) = state.take() {
-            *state = Some(evaluator.read(Part::Series(cursor), how, before, notes)?);
+            *state = Some(evaluator.read(Part::Series(cursor), how, before, scratch, notes)?);
         }
         outcome.turn += 1;
         drop(outcome);
@@ -168,12 +175,11 @@ fn read_slice<'p, S>(
         return Ok(());
     }
     let Each::Column { make, take } = how.each else { return Ok(()) };
-    let mut scratch = Scratch::default();
     let (mut charge, mut held_charge) = (evaluator.budget.charge(), evaluator.budget.charge());
     let mut notes = Notes::new(how.grid);
     let (mut count, mut bytes) = (0, 0);
-    while evaluator.next_series(&mut cursor, &mut scratch, how, &mut charge)? {
-        make(&mut scratch, &mut notes)?;
+    while evaluator.next_series(&mut cursor, scratch, how, &mut charge)? {
+        make(scratch, &mut notes)?;
         if scratch.column.is_empty() {
             continue;
         }

@@ -16,7 +16,7 @@ use super::sink::{PartOptions, Push, Pushdown};
 use super::{Charge, Evaluator};
 use crate::source::{Part, PartAnswer, PartFrame, SeriesBuffer, SeriesCursor};
 
-/// What is reused from series to series.
+/// What is reused from series to series of one selection, by one thread.
 #[derive(Default)]
 pub struct Scratch {
     pub buffer: SeriesBuffer,
@@ -47,11 +47,18 @@ pub(super) struct Reading<'r, S> {
 
 impl Evaluator<'_> {
     /// Reads one part to its end.
-    pub(super) fn read<S>(&self, part: Part, how: &Reading<S>, state: S, notes: &mut Notes) -> Result<S, QueryError> {
+    pub(super) fn read<S>(
+        &self,
+        part: Part,
+        how: &Reading<S>,
+        state: S,
+        scratch: &mut Scratch,
+        notes: &mut Notes,
+    ) -> Result<S, QueryError> {
         match (part, how.parts.offer) {
-            (Part::Series(cursor), _) => self.read_series(cursor, state, how, notes),
+            (Part::Series(cursor), _) => self.read_series(cursor, state, how, scratch, notes),
             (Part::Evaluated(answer), Some(offer)) => self.read_answer(answer, offer, state, how, notes),
-            (Part::Evaluated(answer), None) => self.read_series(answer.into_series()?, state, how, notes),
+            (Part::Evaluated(answer), None) => self.read_series(answer.into_series()?, state, how, scratch, notes),
         }
     }
 
@@ -68,7 +75,9 @@ impl Evaluator<'_> {
             self.budget.check_time()?;
             let bytes = match answer.next()? {
                 PartFrame::Bytes(bytes) => bytes,
-                PartFrame::NotUnderstood if is_first => return self.read_series(answer.into_series()?, state, how, notes),
+                PartFrame::NotUnderstood if is_first => {
+                    return self.read_series(answer.into_series()?, state, how, &mut Scratch::default(), notes);
+                }
                 PartFrame::NotUnderstood => return Err(Malformed("no frame after the first").into()),
             };
             is_first = false;
@@ -88,15 +97,15 @@ impl Evaluator<'_> {
         mut cursor: Box<dyn SeriesCursor + Send + 'p>,
         mut state: S,
         how: &Reading<S>,
+        scratch: &mut Scratch,
         notes: &mut Notes,
     ) -> Result<S, QueryError> {
-        let mut scratch = Scratch::default();
         let mut charge = self.budget.charge();
-        while self.next_series(&mut cursor, &mut scratch, how, &mut charge)? {
+        while self.next_series(&mut cursor, scratch, how, &mut charge)? {
             match how.each {
-                Each::Series(each) => each(&mut state, &mut scratch, notes)?,
+                Each::Series(each) => each(&mut state, scratch, notes)?,
                 Each::Column { make, take } => {
-                    make(&mut scratch, notes)?;
+                    make(scratch, notes)?;
                     if !scratch.column.is_empty() {
                         take(&mut state, &mut scratch.column, notes)?;
                     }

@@ -7,7 +7,7 @@ use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::notes::Notes;
 use super::super::plan::{HistogramDetail, Selector};
-use super::reading::{Each, Reading};
+use super::reading::{Each, Reading, Scratch};
 use super::sink::PartOptions;
 use super::{Evaluator, parallel};
 use crate::source::{Part, SelectHints, SelectRequest};
@@ -71,8 +71,8 @@ impl Evaluator<'_> {
                 }
             }
         }
-        let how = reading();
-        selected.into_iter().map(|part| self.read(part, &how, (parts.new)(), notes)).collect()
+        let (how, mut scratch) = (reading(), Scratch::default());
+        selected.into_iter().map(|part| self.read(part, &how, (parts.new)(), &mut scratch, notes)).collect()
     }
 
     fn threads_for<S>(&self, parts: &[Part], series_values: usize, slice_series_min: usize, each: &Each<'_, S>) -> usize {

@@ -52,17 +52,17 @@ impl Downsampled<'_> {
 
     /// The value of a window that has samples.
     fn of_some(&self, value: impl FnOnce() -> f64) -> Option<f64> {
-        (self.count() > 0.0).then(value)
+        (!self.samples.is_empty() || self.samples_within().any(|(_, samples)| samples > 0.0)).then(value)
     }
 
     /// Each bucket with the number of its samples that lie in the window, if they are equally far apart.
     fn samples_within(&self) -> impl Iterator<Item = (&RollupBucket, f64)> {
         self.buckets.iter().map(|bucket| {
-            let intervals = bucket.count.saturating_sub(1) as f64;
-            let distance = (bucket.last_ms - bucket.first_ms) as f64 / intervals.max(1.0);
-            if distance == 0.0 {
+            if self.start_ms < bucket.first_ms && bucket.last_ms <= self.end_ms || bucket.first_ms == bucket.last_ms {
                 return (bucket, bucket.count as f64);
             }
+            let intervals = bucket.count.saturating_sub(1) as f64;
+            let distance = (bucket.last_ms - bucket.first_ms) as f64 / intervals.max(1.0);
             // Samples up to a time, the first one included.
             let upto = |time_ms: i64| ((time_ms - bucket.first_ms) as f64 / distance + 1e-9).floor().clamp(-1.0, intervals) + 1.0;
             (bucket, upto(self.end_ms) - upto(self.start_ms))
@@ -163,7 +163,7 @@ impl Downsampled<'_> {
         if last_ms <= first_ms {
             return None;
         }
-        let samples = (self.count().round() as usize).max(2);
+        let samples = (self.count() as usize).max(2);
         let reach = Reach::new((first_ms, last_ms), samples, (self.start_ms, self.end_ms));
         let reach = if kind.is_counter() { reach.not_below_zero(growth, first) } else { reach };
         Some(growth * (reach.factor() / kind.divisor(self.end_ms - self.start_ms)))
@@ -215,11 +215,10 @@ pub fn add_ends(series: &SplitSeries) -> SplitSeries {
     with_ends
 }
 
-/// The value of a series at an instant, from its buckets: (timestamp, value). A bucket's first sample applies until its last one, which
-/// then applies for the usual lookback.
-pub fn holding(buckets: &[RollupBucket], time_ms: i64, lookback_ms: i64) -> Option<(i64, f64)> {
-    let after = buckets.partition_point(|bucket| bucket.first_ms <= time_ms);
-    let bucket = &buckets[after.checked_sub(1)?];
+/// The value of a series at an instant, from the last bucket that has begun: (timestamp, value). A bucket's first sample applies until its
+/// last one, which then applies for the usual lookback.
+#[inline]
+pub fn holding(bucket: &RollupBucket, time_ms: i64, lookback_ms: i64) -> Option<(i64, f64)> {
     if time_ms < bucket.last_ms {
         return Some((bucket.first_ms, bucket.first));
     }

@@ -64,7 +64,9 @@ impl<'a> RangeFunction<'a> {
         let mut ticker = self.budget.ticker();
         let (mut touched, mut floats, mut ends) = (Bounds::default(), Bounds::default(), Bounds::default());
         let mut with_ends = None;
-        let grown = downsampled::growth_up_to(&series.floats.values);
+        // Only the samples that share a window with a bucket.
+        let reach_ms = series.buckets.iter().map(|bucket| bucket.last_ms).max().unwrap_or(0).saturating_add(self.call.source.range_ms());
+        let grown = downsampled::growth_up_to(&series.floats.values[..series.floats.times.partition_point(|time_ms| *time_ms <= reach_ms)]);
         for step in 0..self.grid.steps {
             let mut window = self.window(self.grid.time_ms(step));
             while series.buckets.get(touched.to).is_some_and(|bucket| bucket.first_ms <= window.end_ms) {

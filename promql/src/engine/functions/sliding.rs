@@ -5,6 +5,8 @@
 //! different bits. So sums and variances visit every sample of every window, but process several windows in parallel lanes, which keeps the
 //! CPU's adders busy.
 
+use model::simd;
+
 use super::super::budget::Ticker;
 use super::super::column::Column;
 use super::super::error::QueryError;
@@ -208,7 +210,7 @@ fn first_extremes(
     column: &mut Column,
     better: impl Fn(f64, f64) -> f64,
 ) {
-    let is_plain = values.iter().fold(true, |plain, value| plain & !value.is_nan() & (value.to_bits() != (-0.0_f64).to_bits()));
+    let is_plain = !simd::any(values, |value| value.is_nan() | (value.to_bits() == (-0.0_f64).to_bits()));
     if is_plain && overlap_little(windows, values.len()) {
         for (window, value) in windows.iter().zip(&mut column.floats).filter(|(window, _)| window.len() > 0) {
             *value = best_of(&values[window.from..window.to], &better);

@@ -6,6 +6,7 @@ use model::histogram::FloatHistogram;
 use model::labels::Labels;
 use model::rollup::{RollupBucket, Thinned};
 use model::sample::is_stale;
+use model::simd;
 
 use crate::annotations::AnnotationKind;
 use crate::ast::Extension;
@@ -72,9 +73,7 @@ impl SplitSeries {
         if start_times == StartTimes::Ignore {
             buffer.start_timestamps.clear();
         }
-        // Branch-free, because stale markers are rare.
-        let has_markers = buffer.values.iter().fold(false, |found, value| found | is_stale(*value));
-        if buffer.histograms.is_empty() && !has_markers {
+        if buffer.histograms.is_empty() && !simd::any(&buffer.values, is_stale) {
             // The usual case: nothing to filter or separate.
             std::mem::swap(&mut self.floats.times, &mut buffer.timestamps);
             std::mem::swap(&mut self.floats.values, &mut buffer.values);
@@ -196,6 +195,26 @@ pub fn first_after(times: &[i64], mut from: usize, time_ms: i64) -> usize {
         from += 1;
     }
     from
+}
+
+/// [`first_after`] for times that rise evenly. Samples do too, so each step usually passes as many of them as the step before.
+#[derive(Default)]
+pub struct EvenSearch {
+    position: usize,
+    stride: usize,
+}
+
+impl EvenSearch {
+    /// `times` are the same in every call, and `time_ms` does not fall.
+    #[inline(always)]
+    pub fn first_after(&mut self, times: &[i64], time_ms: i64) -> usize {
+        let guess = self.position + self.stride;
+        if !matches!(times.get(guess.wrapping_sub(1)..guess + 1), Some(&[before, after]) if before <= time_ms && time_ms < after) {
+            self.stride = first_after(times, self.position, time_ms) - self.position;
+        }
+        self.position += self.stride;
+        self.position
+    }
 }
 
 /// Samples of one kind within a window.

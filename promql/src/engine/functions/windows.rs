@@ -4,7 +4,7 @@
 //! is reused from series to series, and recomputed only when the timestamps differ.
 
 use super::extrapolation::Reach;
-use super::window::Bounds;
+use super::window::{Bounds, EvenSearch};
 
 /// The windows at the times of the series seen last. One belongs to one function on one grid.
 #[derive(Debug, Default)]
@@ -38,13 +38,15 @@ impl Windows {
         self.samples.clear();
         self.read.clear();
         self.reaches.sampled.clear();
-        let mut bounds = Bounds::default();
-        for (after_ms, until_ms) in ranges {
-            let new = bounds.advance(times, after_ms, until_ms);
-            self.bounds.push(bounds);
-            self.samples.push(bounds.len() as u64);
-            self.read.push(new.len() as u64);
-        }
+        let (mut from, mut to) = (EvenSearch::default(), EvenSearch::default());
+        self.bounds.extend(ranges.map(move |(after_ms, until_ms)| {
+            let to = to.first_after(times, until_ms);
+            Bounds { from: from.first_after(times, after_ms).min(to), to }
+        }));
+        self.samples.extend(self.bounds.iter().map(|bounds| bounds.len() as u64));
+        let mut known = 0;
+        self.read
+            .extend(self.bounds.iter().map(move |bounds| (bounds.to - std::mem::replace(&mut known, bounds.to).max(bounds.from)) as u64));
     }
 
     /// The samples of each step's window.
@@ -82,6 +84,7 @@ impl Windows {
 
     /// Extrapolates `increases`, one per window, to the whole range and divides them. `firsts` has each window's first value, which limits
     /// a counter's extrapolation; `None` for gauges.
+    #[inline(always)]
     pub fn extrapolate(&self, increases: &mut [f64], firsts: Option<&[f64]>, divisor: f64) {
         let Reaches { sampled, to_start, to_end } = &self.reaches;
         let reaches = sampled.iter().zip(to_start).zip(to_end);
