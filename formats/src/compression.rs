@@ -173,8 +173,8 @@ impl ReusedBuffer {
             return Self { buffer: vec![0; length], length };
         }
         let mut spare = SPARE_BUFFERS.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        // Avoid a much larger buffer: budgets count lengths, not capacities.
-        let fitting = spare.iter().position(|buffer| (length..=2 * length).contains(&buffer.len()));
+        // Avoid a much larger buffer: budgets count lengths, not capacities. The newest may still be in the processor's cache.
+        let fitting = spare.iter().rposition(|buffer| (length..=2 * length).contains(&buffer.len()));
         let buffer = fitting.map(|at| spare.remove(at));
         drop(spare);
         let buffer = buffer.unwrap_or_else(|| vec![0; length.next_power_of_two()]);

@@ -12,7 +12,10 @@ pub fn push_value(out: &mut Vec<u8>, value: f64) {
         out.extend_from_slice(if value > 0.0 { b"+Inf" } else { b"-Inf" });
     } else if is_small_integer(value) {
         push_integer(out, value as i64);
-    } else if !push_fraction(out, value) {
+    } else if (1e-5..1e16).contains(&value.abs()) && value as i64 as f64 != value {
+        // Several times faster than the standard library. Other values would get an exponent or ".0".
+        out.extend_from_slice(zmij::Buffer::new().format_finite(value).as_bytes());
+    } else {
         let magnitude = value.abs();
         if magnitude != 0.0 && !(1e-6..1e21).contains(&magnitude) {
             push_exponent(out, value);
@@ -34,18 +37,6 @@ pub fn push_json_value(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// Appends a value with a fraction using zmij, which is several times faster than the standard library. Appends nothing and returns false
-/// if the value has no fraction or zmij would use an exponent.
-fn push_fraction(out: &mut Vec<u8>, value: f64) -> bool {
-    let mut buffer = zmij::Buffer::new();
-    let text = buffer.format_finite(value);
-    let is_plain = value.fract() != 0.0 && !text.contains('e');
-    if is_plain {
-        out.extend_from_slice(text.as_bytes());
-    }
-    is_plain
-}
-
 /// Appends `value` in Go's `'e'` layout with the shortest digits: `1e+00`, `-2.5e-07`.
 pub fn push_exponent(out: &mut Vec<u8>, value: f64) {
     out.extend_from_slice(model::number::scientific(value).as_bytes());
@@ -57,7 +48,7 @@ pub fn push_timestamp(out: &mut Vec<u8>, timestamp_ms: i64) {
         out.push(b'-');
     }
     let magnitude = timestamp_ms.unsigned_abs();
-    push_unsigned(out, magnitude / 1000);
+    push_integer(out, (magnitude / 1000) as i64);
     let milliseconds = magnitude % 1000;
     if milliseconds != 0 {
         let digit = |power: u64| b'0' + ((milliseconds / power) % 10) as u8;
@@ -67,24 +58,7 @@ pub fn push_timestamp(out: &mut Vec<u8>, timestamp_ms: i64) {
 
 /// Appends a decimal integer.
 pub fn push_integer(out: &mut Vec<u8>, value: i64) {
-    if value < 0 {
-        out.push(b'-');
-    }
-    push_unsigned(out, value.unsigned_abs());
-}
-
-fn push_unsigned(out: &mut Vec<u8>, mut value: u64) {
-    let mut digits = [0u8; 20];
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (value % 10) as u8;
-        value /= 10;
-        if value == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[at..]);
+    out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
 /// A sample value as text; see [`push_value`].
@@ -96,7 +70,7 @@ pub fn value_text(value: f64) -> String {
 
 fn is_small_integer(value: f64) -> bool {
     // -0.0 prints as "-0" in Go, which the integer path would lose.
-    value.abs() < 1e15 && value.fract() == 0.0 && !(value == 0.0 && value.is_sign_negative())
+    value.abs() < 1e15 && (value as i64 as f64).to_bits() == value.to_bits()
 }
 
 #[cfg(test)]

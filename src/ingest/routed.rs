@@ -28,8 +28,8 @@ use crate::ingest::series_limit::NO_ROOM;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use exemplars::Exemplars;
 
-/// Series that are prefetched together: about as many memory loads as a core can have outstanding.
-const FETCHED_AT_ONCE: usize = 16;
+/// Series that are prefetched together: the first have arrived when the last are hashed.
+const FETCHED_AT_ONCE: usize = 64;
 
 const TOO_OLD: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
 const TOO_FAR_IN_FUTURE: &str = "out of bounds: the timestamp is too far in the future (ingest.future_limit)";
@@ -188,8 +188,8 @@ impl Routed {
             for (series, key) in (first..).zip(keys.iter_mut()) {
                 let seed = secret ^ self.columns.key_seed(series);
                 *key = xxhash_rust::xxh3::xxh3_128_with_seed(self.columns.key(&self.body, series), seed);
+                view.prefetch(*key);
             }
-            view.fetch(keys);
             for (series, &key) in (first..).zip(keys.iter()) {
                 let location = view.get(key).unwrap_or_else(|| {
                     self.resolved.series.push(series as u32);
@@ -364,16 +364,25 @@ impl Routed {
     /// which `is_news` is true.
     pub fn encode(&self, policy: ConflictPolicy, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
         let mut encoders: Vec<ShardEncoder> = (0..self.topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
+        let share = self.columns.sample_count().saturating_sub(self.cache_misses()) / encoders.len();
+        encoders.iter_mut().for_each(|encoder| encoder.reserve(share + share / 4));
         let check = [RefusalCause::TooOld, RefusalCause::TooFarInFuture].into_iter().any(|cause| self.refusals.has(cause))
             || !self.kept_shorter.is_empty();
         let exemplars = Exemplars::new(self);
         let mut next_resolved = 0;
+        let is_plain = !check && self.ha_replicas.is_empty() && self.columns.exemplars.is_empty() && self.columns.histogram_count() == 0;
         for (series, &location) in self.locations.iter().enumerate() {
             let is_resolved = self.resolved.series.get(next_resolved).is_some_and(|&at| at as usize == series);
             let at = next_resolved;
             next_resolved += usize::from(is_resolved);
             // A rejected series has a shard number beyond the last.
             let Some(encoder) = encoders.get_mut(location.shard as usize) else { continue };
+            let samples = self.columns.samples(series);
+            // What Prometheus and scrapes send nearly always.
+            if is_plain && !is_resolved && samples.len() == 1 {
+                encoder.push(location.series, self.columns.timestamps[samples.start], self.columns.values[samples.start]);
+                continue;
+            }
             let labels = (location.series == UNKNOWN_SERIES).then(|| self.resolved.labels(at));
             self.append(encoder, series, labels, check, &exemplars);
         }

@@ -117,18 +117,24 @@ impl SeriesCache {
 }
 
 impl SeriesCacheView {
-    /// Prefetches the cache lines of these keys together; separate lookups would each wait for memory.
+    /// Prefetches the cache lines of a key, so that a later lookup does not wait for memory.
     #[inline]
-    pub fn fetch(&self, keys: &[u128]) {
-        let touch = |line: &Line| line.slots[0].location.load(Ordering::Relaxed);
-        let lines = keys.iter().flat_map(|key| self.0.lines(ShortKey::of(*key)));
-        std::hint::black_box(lines.fold(0, |all, line| all ^ touch(line)));
+    pub fn prefetch(&self, key: u128) {
+        self.0.lines(ShortKey::of(key)).into_iter().for_each(model::simd::prefetch);
     }
 
     #[inline]
     pub fn get(&self, key: u128) -> Option<SeriesLocation> {
         let key = ShortKey::of(key);
-        self.0.lines(key).into_iter().find_map(|line| line.slots.iter().find_map(|slot| slot.get(key)))
+        let lines = self.0.lines(key);
+        // Which slot has a key cannot be predicted, so it is chosen without branches, by 16 bits. Only if that fails are all compared.
+        let mut likely = &lines[0].slots[0];
+        for line in lines {
+            for slot in &line.slots {
+                likely = std::hint::select_unpredictable((slot.location.load(Ordering::Relaxed) >> 48) as u16 == key.low, slot, likely);
+            }
+        }
+        likely.get(key).or_else(|| lines.into_iter().find_map(|line| line.slots.iter().find_map(|slot| slot.get(key))))
     }
 }
 

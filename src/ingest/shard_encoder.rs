@@ -59,14 +59,23 @@ impl ShardEncoder {
         self.builder.set_ha_replica(replica, interval_ms);
     }
 
+    /// Makes room for so many samples of known series.
+    pub fn reserve(&mut self, samples: usize) {
+        self.builder.reserve(samples.min(BATCH_SAMPLES_MAX));
+    }
+
+    /// One sample of a series whose id is known.
+    #[inline(always)]
+    pub fn push(&mut self, series: SeriesId, timestamp_ms: i64, value: f64) {
+        self.builder.push(series, timestamp_ms, value);
+        if self.builder.len() >= BATCH_SAMPLES_MAX {
+            self.flush();
+        }
+    }
+
     /// Samples of a series whose id is known.
     pub fn push_known<'a>(&mut self, series: SeriesId, samples: impl Iterator<Item = (&'a i64, &'a f64)>) {
-        for (&t, &v) in samples {
-            self.builder.push(series, t, v);
-            if self.builder.len() >= BATCH_SAMPLES_MAX {
-                self.flush();
-            }
-        }
+        samples.for_each(|(&t, &v)| self.push(series, t, v));
     }
 
     /// Appends samples of a new series, which this batch defines.

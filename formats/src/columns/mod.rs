@@ -125,6 +125,13 @@ impl SampleColumns {
             + self.references.capacity() * 4
     }
 
+    /// Makes room for so many more series of one sample each.
+    pub fn reserve(&mut self, series: usize) {
+        self.series.reserve(series);
+        self.timestamps.reserve(series);
+        self.values.reserve(series);
+    }
+
     /// Bytes of the request that is staged.
     pub fn bytes(&self) -> usize {
         self.series.len() * size_of::<StagedSeries>()

@@ -57,6 +57,7 @@ impl SeriesKeys {
     }
 
     /// Begins a series in the columns.
+    #[inline]
     pub fn begin(&self, series: u32, columns: &mut SampleColumns) -> Result<(), DecodeError> {
         let place = self.ranges[series as usize];
         let form = if place.has_common { KeyForm::KeptWithCommon } else { KeyForm::Kept };

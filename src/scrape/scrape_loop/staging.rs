@@ -15,6 +15,9 @@ use super::keys::SeriesKeys;
 /// The maximum [`weight`] of one write.
 pub const WRITE_WEIGHT: usize = 4 << 20;
 
+/// Room for so many series is made in advance; more may need several writes.
+const RESERVED_SERIES_MAX: usize = 1 << 13;
+
 /// Estimates the writer's cost for these columns, in bytes. Labels count less, because they are copied only for new series.
 pub fn weight(columns: &SampleColumns) -> usize {
     columns.bytes() + columns.spelled_kept_bytes() / 8
@@ -79,6 +82,7 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
     let (exposed, own) = batch.floats.split_at(batch.floats.len() - batch.own_floats);
     for (floats, is_own) in [(own, true), (exposed, false)] {
         writes.close();
+        writes.open.reserve(floats.len().min(RESERVED_SERIES_MAX));
         for &(series, time_ms, value) in floats {
             let columns = writes.next();
             keys.begin(series, columns)?;

@@ -39,6 +39,8 @@ const DROPPED: u32 = u32::MAX;
 
 /// Memory of one sample until it is written: in the scrape cache, in the batch, and in the caller's own form.
 const SAMPLE_BYTES: usize = 72;
+/// Few lines are shorter. Room is made in advance for no more samples than the body has of these.
+const SAMPLE_LINE_BYTES: usize = 24;
 /// Memory of a sample that relabelling drops.
 const DROPPED_BYTES: usize = 16;
 /// Memory of a new series, apart from the text of its labels.
@@ -198,6 +200,7 @@ impl<S: Copy> ScrapeState<S> {
         batch: &mut Batch<S>,
     ) -> Report {
         let report = Report::default();
+        batch.floats.reserve(self.series.len().min(answer.body.len() / SAMPLE_LINE_BYTES) + OWN_SERIES.len());
         let (series, exposed_times) = (&mut self.series, &mut self.exposed_times);
         let memory = Memory { reserve: answer.reserve, left: RESERVED_BYTES, refusal: None };
         let mut reading = Reading { scrape, series, exposed_times, store, batch, report, memory, number: self.scrape, metadata: None };
