@@ -21,12 +21,24 @@ const SERIES_A_TARGET: usize = 700;
 /// The same load in every run.
 const SEED: u64 = 20_261_123;
 
+/// The order of the samples of a load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Order {
+    /// Scrape after scrape, each sample with its labels, as Prometheus sends them.
+    Scrapes,
+    /// Day after day, with the samples of a series side by side, as a migration sends them.
+    Days,
+    /// The same, but the newest scrape comes first: all other samples are out of order.
+    Backfill,
+}
+
 /// Size and shape of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadOptions {
     pub targets: usize,
     pub scrapes: usize,
     pub interval_ms: i64,
+    pub order: Order,
     pub batch_samples: usize,
     pub connections: usize,
 }
@@ -79,21 +91,37 @@ impl Load {
         let scrapes_together = (options.batch_samples / group_size.max(1)).clamp(1, options.scrapes.max(1));
         let time_of = |scrape: usize| end_ms - (options.scrapes - 1 - scrape) as i64 * options.interval_ms;
         let times: Vec<i64> = (0..options.scrapes).map(time_of).collect();
-        let mut scrapes = vec![Vec::new(); options.scrapes.div_ceil(scrapes_together)];
+        let scrapes_a_day = (86_400_000 / options.interval_ms) as usize;
+        // For each group its bodies, round by round.
+        let mut groups: Vec<Vec<Vec<Body>>> = Vec::new();
         let mut series = series_of(0..options.targets);
         loop {
             let mut members: Vec<Series> = series.by_ref().take(group_size).collect();
             if members.is_empty() {
                 break;
             }
-            for (times, bodies) in times.chunks(scrapes_together).zip(&mut scrapes) {
-                bodies.push(scrapes_of(&mut members, times, &mut random));
+            let (past, newest) = times.split_at(times.len().saturating_sub(usize::from(options.order == Order::Backfill)));
+            let mut rounds: Vec<Vec<Body>> = Vec::new();
+            if options.order == Order::Scrapes {
+                rounds.extend(past.chunks(scrapes_together).map(|times| vec![scrapes_of(&mut members, times, &mut random)]));
+            } else {
+                for times in past.chunks(scrapes_a_day.min(options.batch_samples)) {
+                    rounds.push(
+                        members.chunks_mut(options.batch_samples / times.len()).map(|some| history_of(some, times, &mut random)).collect(),
+                    );
+                }
             }
+            if !newest.is_empty() {
+                rounds.insert(0, vec![scrapes_of(&mut members, newest, &mut random)]);
+            }
+            groups.push(rounds);
         }
-        let introductions = scrapes.first().map_or(0, Vec::len);
+        let introductions = groups.iter().filter_map(|rounds| rounds.first()).map(Vec::len).sum();
         let mut connections = vec![Vec::new(); options.connections];
-        for (group, body) in scrapes.into_iter().flat_map(|bodies| bodies.into_iter().enumerate()) {
-            connections[group % options.connections].push(body);
+        for round in 0..groups.first().map_or(0, Vec::len) {
+            for (group, rounds) in groups.iter_mut().enumerate() {
+                connections[group % options.connections].append(&mut rounds[round]);
+            }
         }
         let bodies = || connections.iter().flatten();
         let (samples, body_bytes) = (bodies().map(|body| body.samples).sum(), bodies().map(|body| body.bytes.len() as u64).sum());
@@ -139,6 +167,14 @@ fn scrapes_of(members: &mut [Series], times_ms: &[i64], random: &mut StdRng) -> 
     }
     let encoded = members.iter().cycle().zip(&samples).map(|(series, sample)| TimeSeries { labels: &series.labels, samples: sample });
     Body { samples: samples.len() as u64, bytes: encode_v1(encoded).into() }
+}
+
+/// One request with the values of these series at these times, and the labels of each once.
+fn history_of(members: &mut [Series], times_ms: &[i64], random: &mut StdRng) -> Body {
+    let history = |series: &mut Series| times_ms.iter().map(|time_ms| (*time_ms, series.values.next(random))).collect();
+    let samples: Vec<Vec<Sample>> = members.iter_mut().map(history).collect();
+    let encoded = members.iter().zip(&samples).map(|(series, samples)| TimeSeries { labels: &series.labels, samples });
+    Body { samples: (members.len() * times_ms.len()) as u64, bytes: encode_v1(encoded).into() }
 }
 
 /// How the values of a series evolve, and the current one.
@@ -441,7 +477,14 @@ mod tests {
 
     #[test]
     fn every_sample_is_sent_once_and_in_time_order() {
-        let options = LoadOptions { targets: 1, scrapes: 3, interval_ms: SCRAPE_INTERVAL_MS, batch_samples: 100, connections: 4 };
+        let options = LoadOptions {
+            targets: 1,
+            scrapes: 3,
+            interval_ms: SCRAPE_INTERVAL_MS,
+            order: Order::Scrapes,
+            batch_samples: 100,
+            connections: 4,
+        };
         let load = Load::generate(&options);
         assert_eq!((load.samples, load.connections.len()), (2100, 4));
         assert!(load.connections.iter().flatten().all(|body| body.samples <= 100));
