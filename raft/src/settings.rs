@@ -98,7 +98,7 @@ impl Default for Settings {
             heartbeat_interval: Duration::from_millis(100),
             election_timeout_min: Duration::from_millis(275),
             election_timeout_max: Duration::from_millis(550),
-            merge_from_entries: 8,
+            merge_from_entries: 2,
             merge_linger: Duration::from_millis(10),
             merge_bytes_max: 1 << 20,
             entries_in_flight_max: 16,

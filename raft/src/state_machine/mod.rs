@@ -31,7 +31,9 @@ const RUN_ENTRIES_MAX: usize = 256;
 /// Their payload bytes.
 const RUN_BYTES_MAX: usize = 4 << 20;
 /// A smaller run is applied inline. A larger one, or one that reads the disk, would delay the heartbeats of other groups.
-const INLINE_BYTES_MAX: usize = 8 << 10;
+const INLINE_BYTES_MAX: usize = 64 << 10;
+/// The same for the metadata group, whose commands cost more per byte than samples.
+const INLINE_META_BYTES_MAX: usize = 8 << 10;
 
 /// The state machine of one group.
 pub struct StateMachine {
@@ -84,7 +86,7 @@ impl StateMachine {
             }
         }
         match &mut self.machine {
-            Machine::Meta(meta) if run.bytes <= INLINE_BYTES_MAX => apply_to_meta(meta, &mut self.applied_batches, run)?,
+            Machine::Meta(meta) if run.bytes <= INLINE_META_BYTES_MAX => apply_to_meta(meta, &mut self.applied_batches, run)?,
             Machine::Meta(meta) => {
                 let (mut copy, mut applied_batches) = (meta.clone(), std::mem::take(&mut self.applied_batches));
                 let apply = move || apply_to_meta(&mut copy, &mut applied_batches, run).map(|()| (copy, applied_batches));
