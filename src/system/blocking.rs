@@ -39,14 +39,20 @@ where
     W: FnOnce() -> T + Send + 'static,
 {
     let (runtime, (started, job)) = (Handle::current(), oneshot::channel());
+    // The caller waits for the result and not for the start, so that it is woken once.
+    let (finished, result) = oneshot::channel();
+    let work = move || drop(finished.send(work()));
     let start: Start = Box::new(move || drop(started.send(runtime.spawn_blocking(work))));
     match HANDS_OVER.get().then(|| STARTER.as_ref()).flatten() {
         Some(starter) => starter.send(start).unwrap_or_else(|unsent| unsent.0()),
         None => start(),
     }
     BlockingJob(Box::pin(async move {
+        if let Ok(value) = result.await {
+            return Ok(value);
+        }
         match job.await {
-            Ok(job) => job.await,
+            Ok(job) => Err(job.await.expect_err("work that has ended without a result has panicked or was cancelled")),
             // Tokio panics when it has no thread and cannot start one.
             Err(_) => std::panic::resume_unwind(Box::new("no thread could be started")),
         }
