@@ -322,4 +322,18 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn an_even_search_finds_what_a_binary_search_finds_across_gaps() {
+        // Every subset of ten times.
+        for present in 0..1u32 << 10 {
+            let times: Vec<i64> = (0..10).filter(|bit| present >> bit & 1 == 1).map(|bit| bit * 3).collect();
+            for step in 1..12 {
+                let mut search = EvenSearch::default();
+                for time_ms in (-5..40).step_by(step) {
+                    assert_eq!(search.first_after(&times, time_ms), times.partition_point(|time| *time <= time_ms), "{times:?} {time_ms}");
+                }
+            }
+        }
+    }
 }
