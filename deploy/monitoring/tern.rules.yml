@@ -51,8 +51,10 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} answers writes 503. Senders keep their samples and send them again."
       - alert: TernSamplesRefused
-        expr: sum by (instance) (rate(tern_ingest_samples_total{outcome!~"accepted|duplicate"}[10m])) + sum by (instance) (rate(tern_ingest_refused_requests_total[10m])) > 0
-          or sum by (instance) (rate(tern_ingest_refused_samples_total{cause="replaced"}[10m])) > 0
+        # The window is longer than an hour, so that it also fires for senders that run hourly. One denied request or correction is not enough.
+        expr: sum by (instance) (rate(tern_ingest_samples_total{outcome!~"accepted|duplicate"}[90m])) > 0
+          or sum by (instance) (changes(tern_ingest_refused_requests_total[90m])) > 1
+          or sum by (instance) (changes(tern_ingest_refused_samples_total{cause="replaced"}[90m])) > 1
         for: 15m
         labels: {severity: warning}
         annotations:

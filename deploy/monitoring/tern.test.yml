@@ -89,6 +89,18 @@ tests:
           - {labels: '{alertname="TernQueriesFail"}', value: 1}
           - {labels: '{alertname="TernScrapesLost"}', value: 1}
 
+  - name: hourly jobs lose samples or are denied; a stranger is denied once
+    interval: 1m
+    input_series:
+      - {series: 'tern_ingest_samples_total{instance="a",outcome="invalid"}', values: '0x9 1000x59 2000x30'}
+      - {series: 'tern_ingest_refused_requests_total{instance="a",protocol="otlp"}', values: '0x100'}
+      - {series: 'tern_ingest_refused_requests_total{instance="b",protocol="otlp"}', values: '0x9 1x59 2x30'}
+      - {series: 'tern_ingest_refused_requests_total{instance="c",protocol="otlp"}', values: '0x69 1x30'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing",alertname="TernSamplesRefused"})
+        eval_time: 90m
+        exp_samples: [{labels: '{instance="a"}', value: 1}, {labels: '{instance="b"}', value: 1}]
+
   - name: the host and its files are not in order
     interval: 1m
     input_series:
