@@ -78,7 +78,7 @@ pub fn decompress(content_encoding: &str, raw: Bytes, decompressed_bytes_max: us
             Ok(raw)
         }
         Encoding::Snappy => snappy(&raw, decompressed_bytes_max),
-        _ => drain(&mut open(encoding, &raw)?, encoding, raw.len(), decompressed_bytes_max, |_| Ok(())),
+        _ => drain(encoding, &raw, decompressed_bytes_max, |_| Ok(())),
     }
 }
 
@@ -88,7 +88,7 @@ pub fn gunzip_counted<E: From<DecodeError>>(
     decompressed_bytes_max: usize,
     reserve: impl FnMut(usize) -> Result<(), E>,
 ) -> Result<Bytes, E> {
-    drain(&mut open(Encoding::Gzip, raw)?, Encoding::Gzip, raw.len(), decompressed_bytes_max, reserve)
+    drain(Encoding::Gzip, raw, decompressed_bytes_max, reserve)
 }
 
 /// The same for any encoding.
@@ -101,7 +101,7 @@ pub fn decompress_counted<E: From<DecodeError>>(
     match Encoding::from_header(content_encoding)? {
         Encoding::Identity => {}
         Encoding::Snappy => reserve(claimed_bytes(content_encoding, &raw).filter(|bytes| *bytes <= decompressed_bytes_max).unwrap_or(0))?,
-        encoding => return drain(&mut open(encoding, &raw)?, encoding, raw.len(), decompressed_bytes_max, reserve),
+        encoding => return drain(encoding, &raw, decompressed_bytes_max, reserve),
     }
     Ok(decompress(content_encoding, raw, decompressed_bytes_max)?)
 }
@@ -115,7 +115,7 @@ pub fn claimed_bytes(content_encoding: &str, raw: &[u8]) -> Option<usize> {
     }
 }
 
-fn open<'a>(encoding: Encoding, raw: &'a [u8]) -> Result<Box<dyn Read + 'a>, DecodeError> {
+fn open<'a>(encoding: Encoding, raw: &'a mut &[u8]) -> Result<Box<dyn Read + 'a>, DecodeError> {
     Ok(match encoding {
         Encoding::Identity | Encoding::Snappy => Box::new(raw),
         Encoding::SnappyFramed => Box::new(snap::read::FrameDecoder::new(raw)),
@@ -208,12 +208,13 @@ fn is_zlib(raw: &[u8]) -> bool {
 
 /// Reads a stream to its end in chunks, and stops as soon as it passes a limit.
 fn drain<E: From<DecodeError>>(
-    stream: &mut dyn Read,
     encoding: Encoding,
-    compressed: usize,
+    mut raw: &[u8],
     limit_bytes: usize,
     mut reserve: impl FnMut(usize) -> Result<(), E>,
 ) -> Result<Bytes, E> {
+    let compressed = raw.len();
+    let mut stream = open(encoding, &mut raw)?;
     let mut out = Vec::new();
     let mut filled = 0;
     loop {
@@ -230,6 +231,10 @@ fn drain<E: From<DecodeError>>(
             return Err(DecodeError::Bomb { encoding: encoding.name(), limit: RATIO_MAX }.into());
         }
         if read == 0 {
+            drop(stream);
+            if !raw.is_empty() {
+                return Err(damaged(encoding, "bytes follow the end of the stream; send one stream").into());
+            }
             out.truncate(filled);
             return Ok(Bytes::from(out));
         }

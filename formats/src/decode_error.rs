@@ -17,6 +17,10 @@ pub enum DecodeError {
     #[error("malformed protobuf at byte {offset}: {reason}")]
     Protobuf { offset: usize, reason: &'static str },
 
+    /// A remote write request has only series of the other version, whose message this names.
+    #[error("the body is a remote write message of another version; send it with Content-Type: application/x-protobuf;proto={0}")]
+    OtherVersion(&'static str),
+
     /// A line of the text exposition format is malformed. Lines count from 1.
     #[error("line {line}: {reason}")]
     Text { line: usize, reason: String },

@@ -55,7 +55,7 @@ const PAGE: &str = "the web page is at /ui/";
 const CLUSTER: &str = "use /api/v1/status/cluster, or tern admin status";
 
 /// Hints for paths that are not served. Each path includes its subpaths, also under the prefixes above.
-const ADVICE: [(&[&str], &str); 18] = [
+const ADVICE: [(&[&str], &str); 21] = [
     (
         &["/api/v1/receive", "/receive", "/api/v1/prom/write", "/api/v1/push", "/push", "/api/prom/push"],
         "send remote write to /api/v1/write",
@@ -68,7 +68,10 @@ const ADVICE: [(&[&str], &str); 18] = [
         &["/otlp", "/api/v1/otlp", "/opentelemetry", "/v1/metrics"],
         "send OTLP to /v1/metrics; an exporter adds that path to OTEL_EXPORTER_OTLP_ENDPOINT by itself",
     ),
-    (&["/graphite", "/render", "/metrics/find", "/tags"], "Tern answers PromQL, at /api/v1/query and /api/v1/query_range"),
+    (
+        &["/graphite", "/render", "/metrics/find", "/tags", "/api/v2/query", "/api/v3/query_sql"],
+        "Tern answers PromQL, at /api/v1/query and /api/v1/query_range",
+    ),
     (
         &["/api/v1/metrics", "/api/v1/admin/wipe"],
         "the query push_time_seconds lists pushed groups, and DELETE /metrics/job/JOB/… deletes one",
@@ -78,9 +81,12 @@ const ADVICE: [(&[&str], &str); 18] = [
     (&["/snapshot"], "use POST /api/v1/admin/tsdb/snapshot, or tern backup"),
     (&["/api/v1/cardinality", "/api/v1/user_stats"], "use /api/v1/status/tsdb"),
     (&["/vmui", "/vmalert", "/targets", "/alerts", "/rules", "/status", "/service-discovery", "/flags"], PAGE),
+    (&["/api/v2/buckets", "/api/v2/orgs"], "Tern needs no buckets or organizations; send InfluxDB lines to /api/v2/write"),
+    (&["/runtime_config"], "use /api/v1/status/config"),
+    (&["/internal"], "Tern needs no flush, merge or cache reset: queries see every acknowledged sample"),
     (&["/ready"], "use /-/ready"),
     (&["/healthz"], "use /-/healthy"),
-    (&["/ring", "/memberlist", "/services", "/ingester", "/distributor", "/admin/tenants"], CLUSTER),
+    (&["/ring", "/memberlist", "/services", "/ingester", "/distributor", "/admin/tenants", "/api/v1/stores"], CLUSTER),
     (&["/ruler"], "rules are listed at /api/v1/rules and changed at /config/v1/rules"),
     (&["/api/v1/silences", "/api/v1/silence"], "use the alert manager's API v2: /api/v2/silences"),
 ];

@@ -11,7 +11,13 @@ use storage::{Metadata, MetricType};
 /// Stages all samples of a body; those without a timestamp get `now_ms`. Lines that cannot be read are listed in `columns.refused`. After an error nothing that was staged may be used.
 pub fn decode(format: Format, body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let mut import = Import { body, now_ms, columns, place: 0, limit: None };
-    let result = read(format, body, HistogramOptions::default(), &mut SeriesMemory::new(0), &mut import);
+    let result = read(
+        format,
+        body,
+        HistogramOptions { native: true, classic_too: true, ..Default::default() },
+        &mut SeriesMemory::new(0),
+        &mut import,
+    );
     result.map_err(|error| import.limit.unwrap_or_else(|| DecodeError::Text { line: error.place, reason: error.problem.to_string() }))
 }
 

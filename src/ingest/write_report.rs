@@ -16,6 +16,8 @@ const REASON_BYTES_MAX: usize = 1024;
 /// The result of an acknowledged write.
 #[derive(Clone, Debug, Default)]
 pub struct WriteReport {
+    /// Conflicts that are counted as duplicates in `outcome`, because the rules of the write do not report them.
+    pub unreported_conflicts: u64,
     /// The sum over all shards.
     pub outcome: PartOutcome,
     /// The rejected samples.

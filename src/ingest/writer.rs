@@ -258,6 +258,7 @@ impl Writer {
             match outcome {
                 Ok((mut outcome, entry)) => {
                     if !rules.reports_conflicts {
+                        report.unreported_conflicts += outcome.conflicts;
                         outcome.duplicates += std::mem::take(&mut outcome.conflicts);
                         outcome.first_replacing = None;
                     }
@@ -275,6 +276,7 @@ impl Writer {
                 }
             }
         }
+        routed.explain_duplicates(report.outcome.duplicates, &mut report.refusals);
         self.count(&report.outcome);
         failure.map_or(Ok(report), Err)
     }

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use super::catalog::RuleGroup;
 use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
-use super::samples::SampleWriter;
+use super::samples::{SampleWriter, WrittenSeries};
 use super::shared_barrier::SharedBarrier;
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
@@ -114,15 +114,17 @@ impl Evaluator {
         metrics: &GroupMetrics,
     ) -> Outcome {
         let mut outcome = Outcome { is_complete: true, ..Outcome::default() };
-        let mut unwritten = Unwritten::default();
+        let (mut unwritten, mut written) = (Unwritten::default(), WrittenSeries::default());
         for (index, rule) in group.group.rules.iter().enumerate() {
             if rules == Rules::Recording && rule.definition.is_alert() {
                 continue;
             }
-            if (unwritten.is_full() || unwritten.may_be_read_by(rule))
-                && !self.write_rules(&mut unwritten, state, &mut outcome, since).await
-            {
-                return outcome;
+            if unwritten.is_full() || unwritten.may_be_read_by(rule) {
+                self.samples.record_replaced(&written, unwritten.samples());
+                written.add(unwritten.samples());
+                if !self.write_rules(&mut unwritten, state, &mut outcome, since).await {
+                    return outcome;
+                }
             }
             let start = Instant::now();
             let is_available = self.evaluate_rule(group, index, (state, memory), (slot_ms, *since), (&mut outcome, &mut unwritten)).await;
@@ -137,6 +139,7 @@ impl Evaluator {
                 return outcome;
             }
         }
+        self.samples.record_replaced(&written, unwritten.samples());
         if !self.write_rules(&mut unwritten, state, &mut outcome, since).await {
             return outcome;
         }
@@ -415,6 +418,10 @@ impl Unwritten {
             true => self.names.extend(["ALERTS".to_owned(), "ALERTS_FOR_STATE".to_owned()]),
             false => self.names.push(rule.definition.name.clone()),
         }
+    }
+
+    fn samples(&self) -> impl Iterator<Item = &Sample> {
+        self.rules.iter().flat_map(|(.., samples)| samples)
     }
 
     fn is_full(&self) -> bool {

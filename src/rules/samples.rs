@@ -1,6 +1,7 @@
 //! Writes the samples of rules through the normal write path.
 
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -91,6 +92,13 @@ impl SampleWriter {
         self.batcher.submit(part, bytes).await.unwrap_or_else(|| Err(WriteFailure::Unavailable("this node is stopping".to_owned())))
     }
 
+    /// Records the values of `earlier` that these samples are about to replace.
+    pub fn record_replaced<'s>(&self, earlier: &WrittenSeries, samples: impl Iterator<Item = &'s Sample>) {
+        if !earlier.0.is_empty() {
+            record_replaced(&self.writer, samples.filter(|sample| earlier.has_other_value(sample)));
+        }
+    }
+
     /// Writes the samples in parts, and records rejected ones under `origins`.
     pub async fn write_alone(&self, samples: Arc<Vec<Sample>>, origins: Origins) -> Written {
         let (mut part, mut refused) = (Part::of(&samples, 0), None);
@@ -127,13 +135,45 @@ async fn write(writer: &Arc<Writer>, origins: Origins, parts: Vec<Part>) -> Writ
 
 /// Records the values that another rule of the same write has replaced. What a repeated evaluation replaces is not a loss.
 fn record_duplicates(writer: &Writer, parts: &[Part]) {
-    let is_marker = |sample: &Sample| matches!(sample.value, SampleValue::Float(value) if value.to_bits() == STALE_MARKER_BITS);
     let (mut last, samples) = (HashMap::new(), parts.iter().flat_map(Part::samples).filter(|sample| !is_marker(sample)));
-    let mut replaced = samples.filter_map(|sample| last.insert((&sample.labels, sample.time_ms), sample));
+    record_replaced(writer, samples.filter_map(|sample| last.insert((&sample.labels, sample.time_ms), sample)));
+}
+
+fn record_replaced<'s>(writer: &Writer, mut replaced: impl Iterator<Item = &'s Sample>) {
     if let Some(first) = replaced.next() {
         let origin = Origin::new(Protocol::Rule, Client::Node, format!("rule {}", first.labels.metric_name()));
         let example = format!("two rules write {} at one time, and the later one counts", first.labels);
         writer.refusals().record_samples(&origin, RefusalCause::Replaced, 1 + replaced.count() as u64, &example);
+    }
+}
+
+fn is_marker(sample: &Sample) -> bool {
+    matches!(sample.value, SampleValue::Float(value) if value.to_bits() == STALE_MARKER_BITS)
+}
+
+/// What the earlier writes of one evaluation held: by the hash of a series, its value or the sum of its histogram.
+#[derive(Default)]
+pub struct WrittenSeries(HashMap<u64, u64>);
+
+impl WrittenSeries {
+    pub fn add<'s>(&mut self, samples: impl Iterator<Item = &'s Sample>) {
+        for sample in samples.filter(|sample| !is_marker(sample)) {
+            let (series, bits) = self.entry(sample);
+            self.0.insert(series, bits);
+        }
+    }
+
+    fn has_other_value(&self, sample: &Sample) -> bool {
+        let (series, bits) = self.entry(sample);
+        !is_marker(sample) && self.0.get(&series).is_some_and(|known| *known != bits)
+    }
+
+    fn entry(&self, sample: &Sample) -> (u64, u64) {
+        let value = match &sample.value {
+            SampleValue::Float(value) => *value,
+            SampleValue::Histogram(histogram) => histogram.sum,
+        };
+        (self.0.hasher().hash_one(&sample.labels), value.to_bits())
     }
 }
 

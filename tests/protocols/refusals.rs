@@ -318,3 +318,127 @@ async fn requests_that_are_refused_whole_are_recorded_once() -> TestResult {
     assert!(answer.header("x-tern-warning").is_some_and(|text| text.contains("twice{host=")), "{:?}", answer.headers);
     cluster.finish()
 }
+
+/// An OTLP request with the gauge `NAME`, and a second resource with these attributes and metrics. `TIME` stands for nanoseconds.
+fn otlp_beside(attributes: &str, metrics: &str) -> Vec<u8> {
+    let good = r#"{"scopeMetrics":[{"metrics":[{"name":"NAME","gauge":{"dataPoints":[{"timeUnixNano":TIME,"asInt":1}]}}]}]}"#;
+    format!(r#"{{"resourceMetrics":[{{"resource":{{"attributes":[{attributes}]}},"scopeMetrics":[{{"metrics":[{metrics}]}}]}},{good}]}}"#)
+        .into()
+}
+
+/// A name, a path, a content type, bodies, the samples of metrics that begin with the name, and the entry that is recorded.
+type Case = (&'static str, &'static str, &'static str, Vec<Vec<u8>>, u32, Option<(&'static str, u64)>);
+
+fn otlp_cases() -> Vec<Case> {
+    let metric = |name: &str, head: &str, point: &str| format!(r#"{{"name":"NAME{name}",{head}:[{{"timeUnixNano":{point}}}]}}}}"#);
+    let gauge = |name: &str, point: &str| metric(name, r#""gauge":{"dataPoints""#, point);
+    let (one, later, last) = (r#"TIME,"asInt":1"#, r#"SECOND001000000,"asInt":2"#, r#"SECOND002000000,"asInt":3"#);
+    let host = |value: &str| format!(r#"{{"key":"host","value":{{"stringValue":{value}}}}}"#);
+    let histogram = metric("_x", r#""histogram":{"aggregationTemporality":2,"dataPoints""#, r#"TIME,"count":6,"bucketCounts":[1,2,3]"#);
+    let replicas = [("\"a\"", one), ("\"b\"", later), ("\"a\"", last)].map(|(name, point)| otlp_beside(&host(name), &gauge("_x", point)));
+    let plain = |metrics: String| vec![otlp_beside("", &metrics)];
+    let cases = [
+        ("resource", vec![otlp_beside(&host("5"), &[gauge("_x", one), gauge("_y", one)].join(","))], 1, Some(("malformed", 2))),
+        ("unit", plain(metric("_x", r#""unit":5,"gauge":{"dataPoints""#, one)), 1, Some(("malformed", 1))),
+        ("shape", plain(gauge("_x", r#"TIME,"asInt":1,"attributes":{"a":"b"}"#)), 1, Some(("invalid_value", 1))),
+        ("bare_nan", plain(gauge("_x", r#"TIME,"asDouble":NaN"#)), 2, None),
+        ("typo", plain(metric("_x", r#""gauge":{"datapoints""#, one)), 1, Some(("warning", 0))),
+        ("no_bounds", plain(histogram), 1, Some(("invalid_value", 1))),
+        ("two_names", plain([gauge(".x", one), gauge("_x", later)].join(",")), 2, Some(("duplicate_timestamp", 1))),
+        ("replicas", replicas.into(), 4, Some(("warning", 0))),
+    ];
+    cases.map(|(name, bodies, stored, entry)| (name, "/v1/metrics", "application/json", bodies, stored, entry)).into()
+}
+
+#[tokio::test]
+async fn odd_requests_lose_nothing_in_silence() -> TestResult {
+    const PROTOBUF: &str = "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
+    let (at, cluster) = (recent_second(), one_node().await?);
+    let (client, labels, samples) = (cluster.client(1), labels(&[("__name__", "version")]), [(at * 1000, 1.0)]);
+    let series = || [TimeSeries { labels: &labels, samples: &samples }];
+    let python = r#"{"metric":{"__name__":"NAME"},"values":[1,NaN,-Infinity,true],"timestamps":[SECOND001,SECOND002,SECOND003,SECOND004]}"#;
+    // Families of gauges with one metric each.
+    let (not_utf8, gauge) = (b"\x09\x0a\x01\xff\x18\x01\x22\x02\x12\x00", b"\x0e\x0a\x06family\x18\x01\x22\x02\x12\x00");
+    let (write, import, whole) = ("/api/v1/write", "/api/v1/import/prometheus", Some(("malformed", 0)));
+    let cases: [Case; 8] = [
+        (
+            "events",
+            "/write",
+            "text/plain",
+            vec!["NAME v=1 SECOND000000100".into(), "NAME v=1 SECOND000000200".into()],
+            1,
+            Some(("warning", 0)),
+        ),
+        ("version_2", write, CONTENT_TYPE_V1, vec![encode_v2(series())], 0, whole),
+        ("version_1", write, CONTENT_TYPE_V2, vec![encode_v1(series())], 0, whole),
+        ("slash", "/api/v1/write/", CONTENT_TYPE_V1, vec![encode_v1(series())], 0, Some(("denied", 0))),
+        ("python", "/api/v1/import", "text/plain", vec![python.into()], 3, Some(("invalid_value", 1))),
+        ("after_end", import, "application/openmetrics-text", vec!["NAME 1\n# EOF\nNAME_x 2\n".into()], 1, Some(("malformed", 1))),
+        ("family", import, PROTOBUF, vec![[&not_utf8[..], gauge].concat()], 1, Some(("malformed", 1))),
+        ("no_value", "/metrics/job/x", PROTOBUF, vec![b"\x07\x0a\x01x\x18\x01\x22\x00".into()], 0, Some(("malformed", 1))),
+    ];
+    let mut wrong = Vec::new();
+    for (name, path, content_type, bodies, stored, entry) in cases.into_iter().chain(otlp_cases()) {
+        for body in bodies {
+            let fill =
+                |text: String| text.replace("NAME", name).replace("TIME", "SECOND000000000").replace("SECOND", &at.to_string()).into();
+            let body: Vec<u8> = String::from_utf8(body).map_or_else(|binary| binary.into_bytes(), fill);
+            client.post(path, &[("user-agent", name), ("content-type", content_type)], body).await?;
+        }
+        let mut found = 0;
+        for suffix in ["", "_x", "_v"] {
+            found +=
+                client.number(&format!("count_over_time({name}{suffix}[1d])"), now_ms() as f64 / 1000.0 + 1.0).await?.unwrap_or(0.0) as u32;
+        }
+        let recorded = counts(&refusals_of(&client, &format!("({name})")).await?);
+        if found != stored || !recorded.iter().map(|(cause, samples)| (cause.as_str(), *samples)).eq(entry) {
+            wrong.push(format!("{name}: {found} stored, {recorded:?}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn values_that_collide_in_scrapes_or_rules_are_named() -> TestResult {
+    let target = async |page: String| {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let address = listener.local_addr()?.to_string();
+        tokio::spawn(serve(listener, page, Arc::new(AtomicBool::new(true))));
+        anyhow::Ok(address)
+    };
+    // Of 250 targets some thirty pairs have the same millisecond of a second.
+    let mut sharing = Vec::new();
+    for value in 0..250 {
+        sharing.push(target(format!("shared{{instance=\"one\"}} {value}\n")).await?);
+    }
+    let twice = target("# TYPE h histogram\nh_bucket{le=\"+Inf\"} 1\nh_sum 2\nh_bucket{le=\"+Inf\"} 3\nh_sum 4\n".into()).await?;
+    let names = target("{\"a.b\"} 1\ngood 1\n".into()).await?;
+    let jobs = json!([
+        {"job_name": "sharing", "honor_labels": true, "static_configs": [{"targets": sharing}]},
+        {"job_name": "twice", "convert_classic_histograms_to_nhcb": true, "static_configs": [{"targets": [twice]}]},
+        {"job_name": "names", "metric_name_validation_scheme": "legacy", "static_configs": [{"targets": [names]}]},
+    ]);
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, json!({"global": {"scrape_interval": "1s"}, "scrape_configs": jobs}).to_string())?;
+    let cluster = Cluster::start_with(TERN, 1, &["--prometheus-config", &file.path().display().to_string()]).await?;
+    let client = cluster.client(1);
+    let rules = [("a", "vector(1)"), ("b", "a"), ("a", "vector(2)")].map(|(name, expr)| json!({"record": name, "expr": expr}));
+    expect_status(&client.post("/config/v1/rules/a", &[], json!({"name": "a", "interval": "1s", "rules": rules}).to_string()).await?, 202);
+    wait::until("all losses to be named", PATIENCE, || async {
+        let mut missing = Vec::new();
+        for (sender, quoted) in
+            [("share a series", "shared{"), ("job twice", "stands twice"), ("job names", "a.b"), ("rule a", "two rules")]
+        {
+            let refusals = refusals_of(&client, sender).await.map_err(|error| error.to_string())?;
+            missing.extend(
+                refusals.values().all(|entry| entry["samples"] == 0 || !entry["example"].to_string().contains(quoted)).then_some(sender),
+            );
+        }
+        let stored =
+            client.number("sum(histogram_sum(h)) + sum(good)", now_ms() as f64 / 1000.0).await.map_err(|error| error.to_string())?;
+        if missing.is_empty() && stored == Some(3.0) { Ok(()) } else { Err(format!("{missing:?}, {stored:?}")) }
+    })
+    .await?;
+    cluster.finish()
+}

@@ -58,6 +58,8 @@ pub struct SampleColumns {
     refusal_count: usize,
     /// Whether a sample that conflicts with a stored value is rejected, regardless of the protocol's conflict policy.
     pub must_not_replace: bool,
+    /// Whether timestamps were finer than a millisecond, so that a duplicate may be another point.
+    pub has_rounded_times: bool,
     /// Series whose keys are in the arena, with their positions in the body; see [`Self::remember_place`].
     places: Vec<(u32, u32)>,
     /// Whether series are elements of a JSON array. For a series without a recorded position, the element number is its index.
@@ -94,7 +96,7 @@ impl SampleColumns {
         self.spelled_kept_bytes = 0;
         self.refused.clear();
         self.refusal_count = 0;
-        self.must_not_replace = false;
+        (self.must_not_replace, self.has_rounded_times) = (false, false);
         self.places.clear();
         self.has_elements = false;
         self.exempt.clear();

@@ -133,6 +133,7 @@ impl<'a> Staging<'a> {
     /// The timestamp at which the next point is stored; `None` if no millisecond is free.
     fn time(&mut self, series: u64, (timestamp_ms, fraction_ns): (i64, u32)) -> Option<i64> {
         let position = self.times.len() as u32;
+        self.columns.has_rounded_times |= fraction_ns > 0;
         self.times.push(PointTime { series, timestamp_ms, fraction_ns, position });
         match self.moves.split_first() {
             Some((next, rest)) if next.position == position => {

@@ -7,7 +7,7 @@
 //! `"StaleNaN"`, …, or a native histogram as Tern's export writes it, `"histogram:"` and hexadecimal digits. A series may be split over
 //! several lines.
 //!
-//! A text that is no number, and a histogram that breaks the rules, are rejected individually; any other error costs its line.
+//! A value that is no number, and a histogram that breaks the rules, are rejected individually; any other error costs its line.
 //!
 //! Strings and numbers go straight into the columns; nothing is allocated per sample.
 
@@ -20,7 +20,7 @@ use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 use crate::columns::{RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, LabelsVisitor};
-use crate::sample_text::{parse_histogram_text, parse_sample_text};
+use crate::sample_text::{parse_histogram_text, parse_sample_text, quote_non_finite};
 
 /// Stages some lines; `first_line` is the number of the first one. Those that cannot be read are listed in `columns.refused`. Fails when
 /// there are too many lines.
@@ -29,20 +29,28 @@ pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> R
         if line.trim_ascii().is_empty() {
             continue;
         }
-        let checkpoint = columns.checkpoint();
-        let mut json = serde_json::Deserializer::from_slice(line);
-        let mut bad = BadValues::default();
-        if let Err(error) = (Line { columns: &mut *columns, bad: &mut bad }).deserialize(&mut json).and_then(|()| json.end()) {
-            columns.roll_back(checkpoint);
-            let problem = || excerpt(error.to_string().as_bytes());
-            columns.refuse_malformed(sample_count(line), || format!("line {}: {}: {}", first_line + position, problem(), excerpt(line)))?;
-        } else if let Some(problem) = bad.first {
-            columns.remove_floats(&bad.positions);
-            let reason = || format!("line {}: {problem}: {}", first_line + position, excerpt(line));
-            columns.refuse(RefusalCause::InvalidValue, bad.positions.len(), reason);
+        let staged = stage(line, columns).or_else(|error| match quote_non_finite(line) {
+            quoted if quoted.len() == line.len() => Err((error, sample_count(line))),
+            quoted => stage(&quoted, columns).map_err(|error| (error, sample_count(&quoted))),
+        });
+        let reason = |problem: &str| format!("line {}: {problem}: {}", first_line + position, excerpt(line));
+        match staged {
+            Err((error, samples)) => columns.refuse_malformed(samples, || reason(&excerpt(error.to_string().as_bytes())))?,
+            Ok(BadValues { positions, first: Some(problem) }) => {
+                columns.remove_floats(&positions);
+                columns.refuse(RefusalCause::InvalidValue, positions.len(), || reason(&problem));
+            }
+            Ok(_) => {}
         }
     }
     Ok(())
+}
+
+/// Stages one line, or nothing.
+fn stage(line: &[u8], columns: &mut SampleColumns) -> Result<BadValues, serde_json::Error> {
+    let (checkpoint, mut json, mut bad) = (columns.checkpoint(), serde_json::Deserializer::from_slice(line), BadValues::default());
+    let read = Line { columns: &mut *columns, bad: &mut bad }.deserialize(&mut json).and_then(|()| json.end());
+    read.map(|()| bad).inspect_err(|_| columns.roll_back(checkpoint))
 }
 
 /// The number of samples in a rejected line; 1 if that cannot be determined.
@@ -228,11 +236,23 @@ impl<'de> DeserializeSeed<'de> for Value {
     }
 }
 
-impl Visitor<'_> for Value {
+impl<'de> Visitor<'de> for Value {
     type Value = Stored;
 
     fn expecting(&self, out: &mut fmt::Formatter) -> fmt::Result {
         out.write_str("a number, null, or a text such as \"Infinity\"")
+    }
+
+    fn visit_bool<E: Error>(self, truth: bool) -> Result<Stored, E> {
+        Ok(Stored::Bad(format!("value {truth} is not a number")))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, array: A) -> Result<Stored, A::Error> {
+        IgnoredAny.visit_seq(array).map(|_| Stored::Bad("an array is not a number".to_owned()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Stored, A::Error> {
+        IgnoredAny.visit_map(map).map(|_| Stored::Bad("an object is not a number".to_owned()))
     }
 
     fn visit_unit<E: Error>(self) -> Result<Stored, E> {

@@ -36,6 +36,8 @@ pub struct Origin<'a> {
     pub scope: u64,
     /// Offset of the metric in the request.
     pub metric: usize,
+    /// Hash of the metric's name as it was sent.
+    pub name: u64,
     pub point: Cursor<'a>,
     /// The field of the point that holds attributes.
     pub attributes: u32,
@@ -72,7 +74,7 @@ pub struct StagedPoints<'a> {
     first: HashMap<(u64, i64), First<'a>>,
     /// Series, time and attributes of the points that were added to a first one.
     added: HashSet<(u64, i64, u64)>,
-    /// Resource, scope and time of the point that began the last collection of each series.
+    /// Resource, scope with metric, and time of the point that began the last collection of each series.
     collections: HashMap<u64, (u64, u64, i64)>,
 }
 
@@ -129,11 +131,11 @@ impl<'a> StagedPoints<'a> {
         })
     }
 
-    /// The time of another scope's point of the same series and collection, if there is one; else the point's own.
+    /// The time of another scope's or metric's point of the same series and collection, if there is one; else the point's own.
     fn collection_time(&mut self, series: u64, timestamp_ms: i64, origin: &Origin) -> i64 {
-        let own = (origin.resource, origin.scope, timestamp_ms);
+        let own = (origin.resource, origin.scope ^ origin.name, timestamp_ms);
         let first = self.collections.entry(series).or_insert(own);
-        let is_same_collection = first.0 == origin.resource && first.1 != origin.scope && first.2.abs_diff(timestamp_ms) < COLLECTION_MS;
+        let is_same_collection = first.0 == origin.resource && first.1 != own.1 && first.2.abs_diff(timestamp_ms) < COLLECTION_MS;
         if !is_same_collection {
             *first = own;
         }

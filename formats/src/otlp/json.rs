@@ -5,8 +5,8 @@
 //! snake_case; unknown fields are ignored; `null` is an absent field. The bytes are read once, in any order of keys, and what is written is
 //! at most a few times as long as what was read.
 //!
-//! A wrong number, text or boolean inside a data point or an exemplar does not fail the request: that message is left with only the
-//! field [`PROBLEM`]. Text that is not Unicode is repaired, as by Go's decoder.
+//! A wrong value does not fail the request. The exemplar, data point, metric, scope or resource that it is in gets the field [`PROBLEM`];
+//! the first two lose all others. Text that is not Unicode is repaired, as by Go's decoder.
 
 use std::fmt;
 
@@ -21,18 +21,19 @@ use crate::decode_error::{DecodeError, excerpt};
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
+use crate::sample_text::quote_non_finite;
 
 /// A message's length is written after its content, so it always takes this many bytes; a padded varint is still valid.
 const LENGTH_BYTES: usize = 5;
 
-/// A field that OTLP does not have. It says what was wrong with a data point.
+/// A field that OTLP does not have. It says what was wrong with a message; in the request itself it is a warning.
 pub(super) const PROBLEM: u32 = tag(2047, LENGTH);
 /// Further wrong points of a request get no text, which bounds the output.
 const PROBLEMS_MAX: usize = 64;
 
 /// An `ExportMetricsServiceRequest` as protobuf.
 pub fn to_protobuf(body: &[u8]) -> Result<Vec<u8>, DecodeError> {
-    to_protobuf_as(&METRICS_REQUEST, body).or_else(|error| match as_unicode(body) {
+    to_protobuf_as(&METRICS_REQUEST, body).or_else(|error| match quote_non_finite(&as_unicode(body)) {
         repaired if repaired == body => Err(error),
         repaired => to_protobuf_as(&METRICS_REQUEST, &repaired),
     })
@@ -72,16 +73,31 @@ pub fn to_protobuf_as(message: &'static Message, body: &[u8]) -> Result<Vec<u8>,
     let mut input = serde_json::Deserializer::from_slice(body);
     Content { message, out: &mut out }.deserialize(&mut input).map_err(refuse)?;
     input.end().map_err(refuse)?;
+    if let Some(key) = out.first_skipped.take() {
+        out.put_problem(&format!(
+            "OTLP has no field {key:?} at that place, so the points in it are not stored; correct or upgrade the sender"
+        ));
+    }
     Ok(out.bytes)
 }
 
 #[derive(Default)]
 struct Output {
     bytes: Vec<u8>,
-    is_in_point: bool,
-    /// The first wrong value of the current point or exemplar.
+    is_lenient: bool,
+    /// The first wrong value of the innermost message that is read alone.
     problem: Option<String>,
     problems: usize,
+    /// The first unknown key that looks as if it held points.
+    first_skipped: Option<String>,
+}
+
+impl Output {
+    fn put_problem(&mut self, text: &str) {
+        varint::put(&mut self.bytes, u64::from(PROBLEM));
+        varint::put(&mut self.bytes, text.len() as u64);
+        self.bytes.extend_from_slice(text.as_bytes());
+    }
 }
 
 /// The fields of one message, appended to `out`.
@@ -91,19 +107,18 @@ struct Content<'o> {
 }
 
 impl Content<'_> {
-    /// Reads a data point or an exemplar, whose wrong values affect nothing else.
-    fn read_alone<'de, A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
+    /// Reads a message whose wrong values affect nothing outside it. One that `holds_points` keeps them, so that they can be counted.
+    fn read_alone<'de, A: MapAccess<'de>>(self, map: A, holds_points: bool) -> Result<(), A::Error> {
         let Content { message, out } = self;
-        let (start, was_in_point, outer) = (out.bytes.len(), std::mem::replace(&mut out.is_in_point, true), out.problem.take());
+        let (start, was_lenient, outer) = (out.bytes.len(), std::mem::replace(&mut out.is_lenient, true), out.problem.take());
         Content { message, out: &mut *out }.visit_map(map)?;
-        out.is_in_point = was_in_point;
+        out.is_lenient = was_lenient;
         if let Some(problem) = std::mem::replace(&mut out.problem, outer) {
             out.problems += 1;
-            let text = if out.problems <= PROBLEMS_MAX { problem.as_bytes() } else { b"" };
-            out.bytes.truncate(start);
-            varint::put(&mut out.bytes, u64::from(PROBLEM));
-            varint::put(&mut out.bytes, text.len() as u64);
-            out.bytes.extend_from_slice(text);
+            if !holds_points {
+                out.bytes.truncate(start);
+            }
+            out.put_problem(if out.problems <= PROBLEMS_MAX { &problem } else { "" });
         }
         Ok(())
     }
@@ -125,7 +140,7 @@ impl<'de> Visitor<'de> for Content<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some(field) = map.next_key_seed(FieldName(self.message))? {
+        while let Some(field) = map.next_key_seed(FieldName(self.message, &mut self.out.first_skipped))? {
             match field {
                 Some(field) => map.next_value_seed(FieldValue { field, out: &mut *self.out, in_list: false })?,
                 None => drop(map.next_value::<IgnoredAny>()?),
@@ -135,10 +150,10 @@ impl<'de> Visitor<'de> for Content<'_> {
     }
 }
 
-/// Finds a key's field without a copy of the key.
-struct FieldName(&'static Message);
+/// Finds a key's field without a copy of the key, and fills [`Output::first_skipped`].
+struct FieldName<'o>(&'static Message, &'o mut Option<String>);
 
-impl<'de> DeserializeSeed<'de> for FieldName {
+impl<'de> DeserializeSeed<'de> for FieldName<'_> {
     type Value = Option<&'static Field>;
 
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Self::Value, D::Error> {
@@ -146,7 +161,7 @@ impl<'de> DeserializeSeed<'de> for FieldName {
     }
 }
 
-impl Visitor<'_> for FieldName {
+impl Visitor<'_> for FieldName<'_> {
     type Value = Option<&'static Field>;
 
     fn expecting(&self, out: &mut fmt::Formatter) -> fmt::Result {
@@ -154,7 +169,11 @@ impl Visitor<'_> for FieldName {
     }
 
     fn visit_str<E: Error>(self, key: &str) -> Result<Self::Value, E> {
-        Ok(self.0.fields.iter().find(|field| is_name_of(field, key)))
+        let field = self.0.fields.iter().find(|field| is_name_of(field, key));
+        if field.is_none() && self.1.is_none() && ["point", "Point", "metric", "Metric"].iter().any(|word| key.contains(word)) {
+            *self.1 = Some(excerpt(key.as_bytes()));
+        }
+        Ok(field)
     }
 }
 
@@ -186,14 +205,14 @@ impl<'de> DeserializeSeed<'de> for FieldValue<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<(), D::Error> {
-        if self.out.is_in_point { input.deserialize_any(InPoint(self)) } else { input.deserialize_any(self) }
+        if self.out.is_lenient { input.deserialize_any(Lenient(self)) } else { input.deserialize_any(self) }
     }
 }
 
-/// A value inside a data point. If it is wrong, that is noted in [`Output::problem`].
-struct InPoint<'o>(FieldValue<'o>);
+/// A value inside a message that is read alone. If it is wrong, that is noted in [`Output::problem`].
+struct Lenient<'o>(FieldValue<'o>);
 
-impl InPoint<'_> {
+impl Lenient<'_> {
     fn note(self, visit: impl FnOnce(FieldValue<'_>) -> Result<(), serde::de::value::Error>) {
         let FieldValue { field, out, in_list } = self.0;
         if let Err(error) = visit(FieldValue { field, out: &mut *out, in_list }) {
@@ -202,7 +221,7 @@ impl InPoint<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for InPoint<'_> {
+impl<'de> Visitor<'de> for Lenient<'_> {
     type Value = ();
 
     fn expecting(&self, out: &mut fmt::Formatter) -> fmt::Result {
@@ -214,11 +233,19 @@ impl<'de> Visitor<'de> for InPoint<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<(), A::Error> {
-        self.0.visit_seq(list)
+        if self.0.wants_list() {
+            return self.0.visit_seq(list);
+        }
+        self.note(|value| Err(Error::invalid_type(serde::de::Unexpected::Seq, &value)));
+        IgnoredAny.visit_seq(list).map(drop)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
-        self.0.visit_map(map)
+        if !self.0.wants_list() && matches!(self.0.field.kind, Kind::Message(_)) {
+            return self.0.visit_map(map);
+        }
+        self.note(|value| Err(Error::invalid_type(serde::de::Unexpected::Map, &value)));
+        IgnoredAny.visit_map(map).map(drop)
     }
 
     fn visit_bool<E: Error>(self, truth: bool) -> Result<(), E> {
@@ -251,7 +278,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
     type Value = ();
 
     fn expecting(&self, out: &mut fmt::Formatter) -> fmt::Result {
-        let item = if self.field.repeated && !self.in_list { "a list of " } else { "" };
+        let item = if self.wants_list() { "a list of " } else { "" };
         write!(out, "{item}{} for {}", self.field.kind.what(), self.field.name)
     }
 
@@ -260,7 +287,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        if !self.field.repeated || self.in_list {
+        if !self.wants_list() {
             return Err(A::Error::invalid_type(serde::de::Unexpected::Seq, &self));
         }
         while list.next_element_seed(FieldValue { field: self.field, out: &mut *self.out, in_list: true })?.is_some() {}
@@ -276,7 +303,8 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
         let start = self.out.bytes.len() + LENGTH_BYTES;
         self.out.bytes.resize(start, 0);
         match self.field.name {
-            "dataPoints" | "exemplars" => Content { message, out: &mut *self.out }.read_alone(map)?,
+            "dataPoints" | "exemplars" => Content { message, out: &mut *self.out }.read_alone(map, false)?,
+            "metrics" | "scopeMetrics" | "resourceMetrics" => Content { message, out: &mut *self.out }.read_alone(map, true)?,
             _ => Content { message, out: &mut *self.out }.visit_map(map)?,
         }
         let length = self.out.bytes.len() - start;
@@ -345,6 +373,10 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
 }
 
 impl FieldValue<'_> {
+    fn wants_list(&self) -> bool {
+        self.field.repeated && !self.in_list
+    }
+
     fn check_place<E: Error>(&self) -> Result<(), E> {
         if self.field.repeated == self.in_list { Ok(()) } else { Err(E::custom(format_args!("{} is a list", self.field.name))) }
     }
@@ -456,7 +488,7 @@ mod tests {
             (r#"[{"attributes":[{"value":{"bytesValue":"*"}}]}]"#, "expected base64 for bytesValue"),
         ] {
             let error = to_protobuf(with_points(points).as_bytes()).map(|wire| String::from_utf8_lossy(&wire).into_owned());
-            assert_eq!(error.is_err(), points == "[[]]", "only the point is rejected: {points}");
+            assert!(error.is_ok(), "only the point or its metric is rejected: {points}");
             let error = error.unwrap_or_else(|error| error.to_string());
             assert!(error.contains(expected), "{points}: {error}");
         }

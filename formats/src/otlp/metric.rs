@@ -4,6 +4,7 @@ use scraping::protobuf::{Cursor, LENGTH, VARINT, tag};
 use storage::MetricType;
 
 use crate::decode_error::DecodeError;
+use crate::otlp::json::PROBLEM;
 use crate::otlp::names::NameKind;
 
 /// The field that holds the points, for every kind of data.
@@ -60,6 +61,8 @@ pub struct Metric<'a> {
     /// [`DELTA`], [`CUMULATIVE`] or neither.
     pub temporality: u64,
     is_monotonic: bool,
+    /// What was wrong with its JSON.
+    pub problem: Option<&'a [u8]>,
 }
 
 impl<'a> Metric<'a> {
@@ -73,7 +76,7 @@ impl<'a> Metric<'a> {
         const EXPONENTIAL: u32 = tag(10, LENGTH);
         const SUMMARY: u32 = tag(11, LENGTH);
         let [mut name, mut description, mut unit]: [&[u8]; 3] = [b""; 3];
-        let (mut kind, mut data) = (DataKind::None, Cursor::new(&[]));
+        let (mut kind, mut data, mut problem) = (DataKind::None, Cursor::new(&[]), None);
         while !metric.is_empty() {
             let found = metric.tag()?;
             kind = match found {
@@ -87,6 +90,10 @@ impl<'a> Metric<'a> {
                 }
                 UNIT => {
                     unit = metric.bytes()?;
+                    continue;
+                }
+                PROBLEM => {
+                    problem = Some(metric.bytes()?);
                     continue;
                 }
                 GAUGE => DataKind::Gauge,
@@ -104,7 +111,7 @@ impl<'a> Metric<'a> {
         let text = |bytes: &'a [u8]| bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let is_named = text(name).len() == name.len() && text(unit).len() == unit.len();
         let (name, description, unit) = (text(name), text(description), text(unit));
-        let mut read = Metric { name, is_named, description, unit, kind, data, temporality: 0, is_monotonic: false };
+        let mut read = Metric { name, is_named, description, unit, kind, data, temporality: 0, is_monotonic: false, problem };
         read.read_aggregation()?;
         Ok(read)
     }

@@ -115,6 +115,10 @@ pub fn explicit(mut point: Cursor) -> Result<ExplicitPoint, Fault> {
         }
     }
     check_count(read.counts.len().max(read.bounds.len()))?;
+    if read.counts.len() > read.bounds.len() + 1 {
+        let (counts, bounds) = (read.counts.len(), read.bounds.len());
+        return Err(Fault::value(format!("{counts} bucket counts for {bounds} explicit bounds; send one more count than bounds")));
+    }
     Ok(read)
 }
 

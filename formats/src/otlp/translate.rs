@@ -23,7 +23,7 @@ use storage::{Metadata, MetricType};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::columns::{RefusalCause, SERIES_MAX, SampleColumns};
-use crate::decode_error::DecodeError;
+use crate::decode_error::{DecodeError, excerpt};
 use crate::otlp::collisions::{Origin, PointAction, StagedPoints};
 use crate::otlp::exemplars::Exemplars;
 use crate::otlp::fault::Fault;
@@ -32,7 +32,7 @@ use crate::otlp::labels::{AttributeLabels, Labeller, Resource, attributes};
 use crate::otlp::metric::{CUMULATIVE, DELTA, DataKind, Metric, POINT};
 use crate::otlp::names::{MetricNamer, unit_name};
 use crate::otlp::points;
-use crate::otlp::replicas::StartTimes;
+use crate::otlp::replicas::{Period, StartTimes};
 use crate::otlp::samples::{SampleWriter, Values};
 use crate::otlp::settings::OtlpSettings;
 
@@ -83,7 +83,7 @@ pub fn decode(
         writer: SampleWriter::new(columns, arena_bytes_max(body.len())),
         staged: StagedPoints::default(),
         start_times,
-        start_times_left: 0,
+        start_times_left: [0; 2],
         first_of_replicas: None,
         first_added: None,
         interval_ms,
@@ -95,6 +95,7 @@ pub fn decode(
     while !request.is_empty() {
         match request.tag()? {
             PART => translation.resource_metrics(request.message()?)?,
+            PROBLEM => translation.refuse(RefusalCause::Warning, 0, &String::from_utf8_lossy(request.bytes()?)),
             other => request.skip(other)?,
         }
     }
@@ -112,8 +113,8 @@ struct Translation<'t, 'a> {
     writer: SampleWriter<'t>,
     staged: StagedPoints<'a>,
     start_times: &'t StartTimes,
-    /// The remaining start times to track for the current resource.
-    start_times_left: usize,
+    /// The remaining points to track for the current resource: others, and cumulative ones.
+    start_times_left: [usize; 2],
     /// A description of the first series that two processes write.
     first_of_replicas: Option<String>,
     /// A description of the first series whose points were added up.
@@ -149,6 +150,8 @@ struct Context<'c, 'a> {
     metric: &'c Metric<'a>,
     /// The metric's Prometheus name.
     name: &'c str,
+    /// The hash of its name as it was sent.
+    name_hash: u64,
 }
 
 impl<'a> Translation<'_, 'a> {
@@ -163,6 +166,7 @@ impl<'a> Translation<'_, 'a> {
                     Err(Fault::Refused(_, reason)) => problem = Some(reason),
                     Err(Fault::Broken(error)) => return Err(error),
                 },
+                PROBLEM => return self.refuse_malformed(whole, 2, parts.bytes()?),
                 other => parts.skip(other)?,
             }
         }
@@ -173,7 +177,7 @@ impl<'a> Translation<'_, 'a> {
         };
         let source = Source { resource, hash };
         let samples_before = self.writer.columns.sample_count();
-        self.start_times_left = START_TIMES_MAX;
+        self.start_times_left = [START_TIMES_MAX; 2];
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {
@@ -195,6 +199,7 @@ impl<'a> Translation<'_, 'a> {
         while !parts.is_empty() {
             match parts.tag()? {
                 PART => scope = parts.message()?,
+                PROBLEM => return self.refuse_malformed(whole, 1, parts.bytes()?),
                 SCHEMA_URL => schema_url = std::str::from_utf8(parts.bytes()?).unwrap_or_default(),
                 other => parts.skip(other)?,
             }
@@ -212,6 +217,14 @@ impl<'a> Translation<'_, 'a> {
                 other => parts.skip(other)?,
             }
         }
+        Ok(())
+    }
+
+    /// Rejects the points of a message whose JSON had a wrong value, which may itself have been points. `depth` as for [`count_points`].
+    fn refuse_malformed(&mut self, whole: Cursor<'a>, depth: usize, problem: &[u8]) -> Result<(), DecodeError> {
+        let count = count_points(whole, depth)?.max(1);
+        self.refuse(RefusalCause::Malformed, count, &String::from_utf8_lossy(problem));
+        self.points += count;
         Ok(())
     }
 
@@ -242,6 +255,9 @@ impl<'a> Translation<'_, 'a> {
 
     fn metric(&mut self, whole: Cursor<'a>, source: &Source<'a>, scope: &Scope<'a>) -> Result<(), DecodeError> {
         let metric = Metric::read(whole)?;
+        if let Some(problem) = metric.problem {
+            return self.refuse_malformed(whole, 0, format!("metric \"{:.200}\": {}", metric.name, excerpt(problem)).as_bytes());
+        }
         let count = metric.point_count()?;
         let name = match self.check(&metric) {
             Ok(name) => name,
@@ -260,7 +276,7 @@ impl<'a> Translation<'_, 'a> {
             help: metric.description.to_string(),
             unit: unit_name(metric.unit),
         });
-        let context = Context { source, scope, metric: &metric, name: &name };
+        let context = Context { source, scope, metric: &metric, name: &name, name_hash: xxh3_64(metric.name.as_bytes()) };
         let mut data = metric.data;
         while !data.is_empty() {
             match data.tag()? {
@@ -319,7 +335,7 @@ impl<'a> Translation<'_, 'a> {
     }
 
     fn point(&mut self, point: Cursor<'a>, context: &Context<'_, 'a>) -> Result<(), Fault> {
-        let Context { source, scope, metric, name } = *context;
+        let Context { source, scope, metric, name, name_hash } = *context;
         self.labeller.spelled_bytes += name.len();
         check_json(point)?;
         let found = attributes(point, metric.kind.attributes()).map_err(Fault::of_point)?;
@@ -333,6 +349,7 @@ impl<'a> Translation<'_, 'a> {
             resource: source.hash,
             scope: scope.hash,
             metric: metric.data.at(),
+            name: name_hash,
             point,
             attributes: metric.kind.attributes(),
             layout: values.layout(metric.kind),
@@ -352,9 +369,13 @@ impl<'a> Translation<'_, 'a> {
                 return Err(Fault::Refused(RefusalCause::Conflict, format!("{}: {reason}", labels.series_text(name))));
             }
         };
-        if adding_to.is_none() && metric.temporality == CUMULATIVE && self.start_times_left > 0 {
-            self.start_times_left -= 1;
-            if self.start_times.shows_replicas(series, points::period(point)?) && self.first_of_replicas.is_none() {
+        let is_cumulative = metric.temporality == CUMULATIVE;
+        let left = &mut self.start_times_left[usize::from(is_cumulative)];
+        if adding_to.is_none() && *left > 0 {
+            *left -= 1;
+            let period = points::period(point)?;
+            let period = if is_cumulative { period } else { Period { start_ns: 0, ..period } };
+            if self.start_times.shows_replicas(series, source.hash, period) && self.first_of_replicas.is_none() {
                 self.first_of_replicas = Some(format!(
                     "{}: two processes write this series, so its rates are wrong; give each its own service.instance.id, \
                      as in OTEL_RESOURCE_ATTRIBUTES=service.instance.id=$HOSTNAME",
@@ -385,6 +406,19 @@ impl<'a> Translation<'_, 'a> {
         self.writer.columns.push_sample(last_ms, 1.0);
         Ok(())
     }
+}
+
+/// The points of a metric (`depth` 0), a scope (1) or a resource (2).
+fn count_points(mut whole: Cursor, depth: usize) -> Result<usize, DecodeError> {
+    let Some(below) = depth.checked_sub(1) else { return Metric::read(whole)?.point_count() };
+    let mut count = 0;
+    while !whole.is_empty() {
+        match whole.tag()? {
+            PARTS => count += count_points(whole.message()?, below)?,
+            other => whole.skip(other)?,
+        }
+    }
+    Ok(count)
 }
 
 /// Rejects a point whose JSON had a wrong value.

@@ -23,7 +23,9 @@ use crate::label_forms::protobuf_label;
 use crate::remote_write::histogram;
 use crate::request_limits::check_decoded_bytes;
 
-const SERIES: u32 = tag(1, LENGTH);
+pub(super) const SERIES: u32 = tag(1, LENGTH);
+/// The series of remote write 2.0.
+pub(super) const SERIES_V2: u32 = tag(5, LENGTH);
 const METADATA: u32 = tag(3, LENGTH);
 
 const LABEL: u32 = tag(1, LENGTH);
@@ -120,7 +122,7 @@ fn decode_with(
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "remote write request", limit_bytes: u32::MAX as usize });
     }
-    let mut request = Cursor::new(body);
+    let (mut request, mut has_v2) = (Cursor::new(body), false);
     while !request.is_empty() {
         match request.tag()? {
             SERIES => parse_series(request.message()?, columns)?,
@@ -129,10 +131,13 @@ fn decode_with(
                     columns.push_metadata(metadata);
                 }
             }
-            other => request.skip(other)?,
+            other => {
+                has_v2 |= other == SERIES_V2;
+                request.skip(other)?;
+            }
         }
     }
-    Ok(())
+    if has_v2 && columns.series_count() == 0 { Err(DecodeError::OtherVersion("io.prometheus.write.v2.Request")) } else { Ok(()) }
 }
 
 #[inline]
@@ -156,9 +161,9 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
                 series.bytes()?;
                 scattered = true;
             }
-            EXEMPLAR => match parse_exemplar(series.message()?)? {
-                Some(exemplar) => columns.push_exemplar(&exemplar),
-                None => columns.exemplars_refused += 1,
+            EXEMPLAR => match parse_exemplar(series.message()?) {
+                Ok(Some(exemplar)) => columns.push_exemplar(&exemplar),
+                Ok(None) | Err(_) => columns.exemplars_refused += 1,
             },
             HISTOGRAM => match histogram::parse(series.message()?)? {
                 Ok((timestamp_ms, histogram)) => columns.push_histogram(timestamp_ms, &histogram),
@@ -195,6 +200,10 @@ pub(super) fn parse_sample(mut sample: Cursor) -> Result<(i64, f64), DecodeError
         match sample.tag()? {
             VALUE => value = f64::from_bits(sample.fixed64()?),
             TIMESTAMP => timestamp_ms = sample.varint()? as i64,
+            // Skipping it would store a zero.
+            other if matches!(other >> 3, 1 | 2) => {
+                return Err(DecodeError::protobuf(sample.at(), "the value of a sample must be a double, and its timestamp an int64"));
+            }
             other => sample.skip(other)?,
         }
     }

@@ -32,7 +32,7 @@ use crate::request_limits::check_decoded_bytes;
 use crate::request_limits::side_bytes_max;
 
 const SYMBOL: u32 = tag(4, LENGTH);
-const SERIES: u32 = tag(5, LENGTH);
+const SERIES: u32 = super::v1::SERIES_V2;
 
 const REFERENCES: u32 = tag(1, LENGTH);
 const REFERENCE: u32 = tag(1, VARINT);
@@ -58,17 +58,20 @@ pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeErro
     }
     find_symbols(body, columns)?;
     let mut request = Cursor::new(body);
-    let (mut position, mut staged) = (0, StagedMetadata::default());
+    let (mut position, mut staged, mut has_v1) = (0, StagedMetadata::default(), false);
     while !request.is_empty() {
         match request.tag()? {
             SERIES => {
                 parse_series(body, request.message()?, position, &mut staged, columns)?;
                 position += 1;
             }
-            other => request.skip(other)?,
+            other => {
+                has_v1 |= other == super::v1::SERIES;
+                request.skip(other)?;
+            }
         }
     }
-    Ok(())
+    if has_v1 && position == 0 { Err(DecodeError::OtherVersion("prometheus.WriteRequest")) } else { Ok(()) }
 }
 
 /// Records the position of every symbol, including its length prefix.

@@ -44,7 +44,9 @@ pub async fn track_denied(State(app): State<Arc<App>>, request: Request, next: N
     let (method, path) = (request.method(), request.uri().path());
     let protocol = match method.is_safe() {
         true => None,
-        false => protocol_of(other_systems::own_path(method, path).as_deref().unwrap_or(path)),
+        // Also at a wrong address.
+        false if request.headers().contains_key("x-prometheus-remote-write-version") => Some(Protocol::RemoteWrite),
+        false => protocol_of(other_systems::own_path(method, path).as_deref().unwrap_or(path).trim_end_matches('/')),
     };
     let (Some(protocol), Some(peer)) = (protocol, request.extensions().get::<PeerAddress>()) else { return next.run(request).await };
     let address = peer.client(request.headers(), &app.settings.web.trusted_proxies);

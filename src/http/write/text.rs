@@ -20,7 +20,7 @@ use crate::ingest::text_import;
 
 const HINT: &str = "send lines of the Prometheus text format: http_requests{service=\"auth\"} 1 1700000000000";
 
-/// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics by its content type.
+/// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics or protobuf by its content type.
 pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, NativeFailure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
     write_text(&app, &headers, body, &params, ExtraLabels::new()).await
@@ -39,10 +39,7 @@ pub async fn write_text(
         None => clock::now_ms(),
     };
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let format = match format_of_answer(content_type, Some(ScrapeProtocol::PrometheusText0_0_4)) {
-        Ok(Format::OpenMetrics) => Format::OpenMetrics,
-        _ => Format::Text,
-    };
+    let format = format_of_answer(content_type, Some(ScrapeProtocol::PrometheusText0_0_4)).unwrap_or(Format::Text);
     let written = write(app, content_encoding(headers), body, LAST_WINS, move |body, columns| {
         text_import::decode(format, &body, now_ms, columns)?;
         columns.set_labels(&body, &labels)?;

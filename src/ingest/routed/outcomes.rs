@@ -10,6 +10,19 @@ const DOWNSAMPLED: &str = "they fall into hours of which their series have aggre
     delete the time range first";
 
 impl Routed {
+    /// Warns of duplicates that may be distinct points. They cannot be told from those of a request that was sent again.
+    pub fn explain_duplicates(&self, duplicates: u64, refusals: &mut Refusals) {
+        if duplicates > 0 && self.columns.has_rounded_times {
+            refusals.add(RefusalCause::Warning, 0, 0, || {
+                format!(
+                    "{duplicates} points of the request that begins with {} have the value and the millisecond of a stored one. Unless they \
+                     were sent again, they are missing: add events up before sending, or tell them apart by a tag",
+                    self.columns.describe_series(&self.body, 0)
+                )
+            });
+        }
+    }
+
     /// Adds the losses in the outcome of a shard. Only writes of one sender report lost samples here.
     pub fn explain(&self, shard: ShardId, outcome: &PartOutcome, refusals: &mut Refusals) {
         if outcome.conflicts > 0 {

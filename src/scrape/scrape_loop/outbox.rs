@@ -15,11 +15,11 @@ use storage::batch::ConflictPolicy;
 use tokio::sync::oneshot;
 
 use super::staging::{WRITE_WEIGHT, weight};
-use crate::fairness::{FairBudget, Lease};
-use crate::ingest::origin::{Origin, Origins};
+use crate::fairness::{Client, FairBudget, Lease};
+use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
-use crate::ingest::write_report::WriteFailure;
+use crate::ingest::write_report::{WriteFailure, WriteReport};
 use crate::ingest::writer::{WriteRules, Writer};
 use crate::scrape::metrics::ScrapeMetrics;
 
@@ -29,7 +29,7 @@ const BATCH_WINDOW: Duration = Duration::from_millis(400);
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// The first value at a timestamp wins. A different one comes from the target's previous owner, and is not reported as a loss.
+/// The first value at a timestamp wins. A different one is no loss if it comes from the target's previous owner; see [`Outbox::record_conflicts`].
 const SAMPLES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: false, has_pairs: false };
 /// If the target sets timestamps, a conflict is its own fault and is reported.
 const TIMESTAMPED: WriteRules = WriteRules { reports_conflicts: true, ..SAMPLES };
@@ -150,11 +150,32 @@ impl Outbox {
 
     async fn deliver_together(&self, scrapes: Vec<PendingScrape>) {
         let (samples, markers, _held) = self.open(scrapes);
-        for (columns, rules) in [(samples, SAMPLES), (markers, MARKERS)] {
-            if self.write(&columns, rules).await.is_err() {
-                // Writing samples again is harmless.
-                self.write_each(&columns, rules).await;
-            }
+        // Writing samples again is harmless.
+        let reports = match self.write(&samples, SAMPLES).await {
+            Ok(report) => vec![report],
+            Err(_) => self.write_each(&samples, SAMPLES).await,
+        };
+        if self.write(&markers, MARKERS).await.is_err() {
+            self.write_each(&markers, MARKERS).await;
+        }
+        self.record_conflicts(&samples, &reports).await;
+    }
+
+    /// Records the conflicts in the `reports` of these samples, if two targets write one series. A scrape that another node did too is told
+    /// apart by its generated series: `scrape_duration_seconds` conflicts as well.
+    async fn record_conflicts(&self, samples: &[Part], reports: &[WriteReport]) {
+        let Some(first) = reports.iter().find(|report| report.unreported_conflicts > 0) else { return };
+        let generated = samples.iter().filter(|(columns, _)| columns.is_exempt_from_limits(0));
+        let generated: Vec<Part> = generated.map(|(columns, _)| (Arc::clone(columns), None)).collect();
+        if self.try_write(&generated, SAMPLES).await.is_ok_and(|again| again.unreported_conflicts == 0) {
+            let origin = Origin::new(Protocol::Scrape, Client::Node, "targets that share a series".to_owned());
+            let conflicts = reports.iter().map(|report| report.unreported_conflicts).sum();
+            self.refusals().record_samples(
+                &origin,
+                RefusalCause::Conflict,
+                conflicts,
+                first.outcome.first_problem.as_deref().unwrap_or(""),
+            );
         }
     }
 
@@ -163,8 +184,9 @@ impl Outbox {
         let (samples, markers, _held) = self.open(vec![pending]);
         let (own, exposed) = samples.split_at(samples.len().min(1));
         self.write_each(own, SAMPLES).await;
-        self.write_each(exposed, rules).await;
+        let reports = self.write_each(exposed, rules).await;
         self.write_each(&markers, MARKERS).await;
+        self.record_conflicts(own, &reports).await;
     }
 
     /// Splits scrapes into samples, stale markers and leases.
@@ -184,19 +206,22 @@ impl Outbox {
         (samples, markers, held)
     }
 
-    async fn write_each(&self, columns: &[Part], rules: WriteRules) {
+    /// Returns the reports of the writes that have succeeded.
+    async fn write_each(&self, columns: &[Part], rules: WriteRules) -> Vec<WriteReport> {
+        let mut reports = Vec::new();
         for one in columns.chunks(1) {
             match (self.write(one, rules).await, &one[0]) {
                 // The writer has recorded it.
                 (Err(WriteFailure::Decode(_)), _) => self.metrics.scrapes_lost.add(1),
                 (Err(error), (columns, Some(origin))) => self.lose(origin, columns.sample_count(), &error.to_string()),
-                _ => {}
+                (written, _) => reports.extend(written),
             }
         }
+        reports
     }
 
     /// Retries a write until its shards are available. Fails if it is rejected.
-    async fn write(&self, columns: &[Part], rules: WriteRules) -> Result<(), WriteFailure> {
+    async fn write(&self, columns: &[Part], rules: WriteRules) -> Result<WriteReport, WriteFailure> {
         let mut written = self.try_write(columns, rules).await;
         if !matches!(written, Err(WriteFailure::Unavailable(_))) {
             return written;
@@ -213,9 +238,9 @@ impl Outbox {
         written
     }
 
-    async fn try_write(&self, columns: &[Part], rules: WriteRules) -> Result<(), WriteFailure> {
+    async fn try_write(&self, columns: &[Part], rules: WriteRules) -> Result<WriteReport, WriteFailure> {
         if columns.is_empty() {
-            return Ok(());
+            return Ok(WriteReport::default());
         }
         let (mut origins, mut series) = (Origins::default(), 0);
         for (columns, origin) in columns {
@@ -227,7 +252,7 @@ impl Outbox {
             columns.iter().try_for_each(|(columns, _)| into.append(columns))?;
             Ok(body)
         };
-        self.writer.write(origins, Bytes::new(), Some(bytes), rules, parse).await.map(drop)
+        self.writer.write(origins, Bytes::new(), Some(bytes), rules, parse).await
     }
 
     pub fn refusals(&self) -> &RefusalLog {

@@ -29,9 +29,7 @@ impl Classic {
     /// count or `+Inf` bucket is derived from the other.
     pub fn to_custom_buckets(&self) -> Option<Histogram> {
         let mut buckets = self.buckets.clone();
-        // Targets may write them in any order; of two with the same bound, the first is used.
-        buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
-        buckets.dedup_by(|later, first| later.0 == first.0);
+        sort_buckets(&mut buckets);
         let count = self.count.or(buckets.last().map(|last| last.1)).unwrap_or_default();
         if buckets.last().is_none_or(|last| last.0 != f64::INFINITY) {
             buckets.push((f64::INFINITY, count));
@@ -64,6 +62,12 @@ impl Classic {
     }
 }
 
+/// Targets may write them in any order; of two with the same bound, the first is used.
+fn sort_buckets(buckets: &mut Vec<(f64, f64)>) {
+    buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
+    buckets.dedup_by(|later, first| later.0 == first.0);
+}
+
 /// The spans of rising bucket indexes.
 fn spans_of(indexes: impl Iterator<Item = i32>) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
@@ -84,6 +88,19 @@ pub struct Collected {
     pub labels: MutableLabels,
     pub classic: Classic,
     pub attached: Attached,
+    /// Samples that are left out because the histogram had that bucket, sum or count already.
+    pub repeated: usize,
+}
+
+/// A histogram whose family has not ended.
+#[derive(Default)]
+struct Collecting {
+    /// Among those of the family.
+    position: usize,
+    classic: Classic,
+    sum: Option<f64>,
+    attached: Attached,
+    samples: usize,
 }
 
 /// Joins the samples of the histograms of one family in a text. They may come in any order: Python's client with several processes
@@ -92,8 +109,8 @@ pub struct Collected {
 pub struct Collector {
     /// The name on the last `TYPE` line. Samples with other names do not belong to it.
     pub family: String,
-    /// By labels and time; each with its position in the family.
-    histograms: HashMap<(MutableLabels, Option<i64>), (usize, Classic, Attached)>,
+    /// By labels and time.
+    histograms: HashMap<(MutableLabels, Option<i64>), Collecting>,
 }
 
 /// Which part of a histogram a sample is.
@@ -108,18 +125,20 @@ impl Collector {
     pub fn take(&mut self, mut labels: MutableLabels, value: f64, attached: &Attached) -> Option<usize> {
         let part = part(&mut labels).filter(|_| labels.get(METRIC_NAME) == self.family)?;
         let (position, mut bytes) = (self.histograms.len(), size_of::<(f64, f64)>());
-        let (_, classic, kept) = self.histograms.entry((labels, attached.timestamp_ms)).or_insert_with_key(|(labels, _)| {
-            bytes += 2 * size_of::<Collected>() + labels.bytes();
-            (position, Classic::default(), attached.times())
-        });
+        let Collecting { classic, sum, attached: kept, samples, .. } =
+            self.histograms.entry((labels, attached.timestamp_ms)).or_insert_with_key(|(labels, _)| {
+                bytes += 2 * size_of::<Collected>() + labels.bytes();
+                Collecting { position, attached: attached.times(), ..Collecting::default() }
+            });
+        *samples += 1;
         for exemplar in attached.exemplars.iter().take(EXEMPLARS_MAX - kept.exemplars.len()) {
             bytes += size_of::<ExposedExemplar>() + exemplar.labels.bytes();
             kept.exemplars.push(exemplar.clone());
         }
         match part {
             Part::Bucket(bound) => classic.buckets.push((bound, value)),
-            Part::Sum => classic.sum = value,
-            Part::Count => classic.count = Some(value),
+            Part::Sum => *sum = sum.or(Some(value)),
+            Part::Count => classic.count = classic.count.or(Some(value)),
         }
         Some(bytes)
     }
@@ -127,8 +146,12 @@ impl Collector {
     /// The family has ended: its histograms in the order of their first samples.
     pub fn finish(&mut self) -> impl Iterator<Item = Collected> + use<> {
         let mut all: Vec<_> = std::mem::take(&mut self.histograms).into_iter().collect();
-        all.sort_unstable_by_key(|(_, (position, ..))| *position);
-        all.into_iter().map(|((labels, _), (_, classic, attached))| Collected { labels, classic, attached })
+        all.sort_unstable_by_key(|(_, histogram)| histogram.position);
+        all.into_iter().map(|((labels, _), Collecting { mut classic, sum, attached, samples, .. })| {
+            sort_buckets(&mut classic.buckets);
+            let repeated = samples - classic.buckets.len() - sum.iter().chain(&classic.count).count();
+            Collected { labels, classic: Classic { sum: sum.unwrap_or_default(), ..classic }, attached, repeated }
+        })
     }
 }
 

@@ -83,10 +83,10 @@ const WHOLE: Part<'static> = Part { suffix: "", bound: None };
 impl<S: Sink> Families<'_, S> {
     fn family<'a>(&mut self, place: usize, rest: &mut Cursor<'a>, header: &mut Header<'a>) -> Result<(), Problem> {
         let family = Cursor::new(rest.bytes()?);
-        let mut fields = family;
+        let (mut fields, mut named) = (family, Ok(()));
         while let Some((number, field)) = fields.field()? {
             match number {
-                1 => header.name = field.text()?,
+                1 => named = field.text().map(|name| header.name = name),
                 2 => header.help = field.bytes(),
                 3 => header.metric_type = metric_type(field),
                 5 => header.unit = field.bytes(),
@@ -97,7 +97,7 @@ impl<S: Sink> Families<'_, S> {
         let mut fields = family;
         while let Some((number, field)) = fields.field()? {
             if number == 4 {
-                let metric = check_entry(field.bytes()).and_then(|bytes| Metric::read(bytes, header.metric_type));
+                let metric = named.clone().and(check_entry(field.bytes())).and_then(|bytes| Metric::read(bytes, header.metric_type));
                 if let Err(problem) = metric.and_then(|metric| self.metric(header, &metric)) {
                     self.feed.skip_malformed(problem, |problem| ReadError::in_family(place, header.name, field.bytes(), problem))?;
                 }
@@ -109,7 +109,12 @@ impl<S: Sink> Families<'_, S> {
     fn metric(&mut self, header: &Header<'_>, metric: &Metric<'_>) -> Result<(), Problem> {
         (0..metric.bad_exemplars).for_each(|_| self.feed.skip_exemplar());
         match &metric.numbers {
-            Numbers::None => Ok(()),
+            // Prometheus does not fail the scrape.
+            Numbers::None if S::IS_SCRAPE => {
+                self.feed.leave_out(|| format!("{:.200}: {}", header.name, Problem::NoValue));
+                Ok(())
+            }
+            Numbers::None => Err(Problem::NoValue),
             Numbers::Float(value) => self.part(header, metric, WHOLE, &metric.attached.float(*value)),
             Numbers::Summary(summary) => {
                 for (quantile, value) in &summary.buckets {

@@ -42,6 +42,8 @@ pub enum Problem {
     NotUtf8,
     #[error("expected a number as value, found {0:?}")]
     BadValue(String),
+    #[error("a metric has no gauge, counter, summary, histogram or untyped value")]
+    NoValue,
     #[error("expected a time (milliseconds in the text format, seconds in OpenMetrics), found {0:?}")]
     BadTime(String),
     #[error("unexpected text after the sample")]

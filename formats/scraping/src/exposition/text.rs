@@ -77,7 +77,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             match self.body.get(self.at) {
                 None => break,
                 Some(b'\n') => self.at += 1,
-                Some(_) if has_end => return Err(Problem::AfterEnd),
+                Some(_) if has_end => self.skip_line(self.at, Problem::AfterEnd)?,
                 Some(b'#') => has_end = self.comment()?,
                 Some(0) if !self.is_openmetrics && S::IS_SCRAPE => {
                     self.end_at_nul();
@@ -299,6 +299,11 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     }
 
     fn native(&mut self, finished: &Collected) -> Result<(), Problem> {
+        // With `classic_too` the sink has seen the duplicates itself.
+        for _ in (0..finished.repeated).filter(|_| !self.options.classic_too) {
+            self.feed
+                .leave_out(|| format!("a sample of the histogram {:.200} stands twice in one answer", finished.labels.get(METRIC_NAME)));
+        }
         let Some(histogram) = finished.classic.to_custom_buckets() else {
             self.feed.leave_out_histogram(finished.labels.get(METRIC_NAME));
             return Ok(());
@@ -311,7 +316,10 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     fn end_at_nul(&mut self) {
         let rest = &self.body[self.at..];
         if let Some(text) = rest.iter().position(|&byte| byte != 0 && !byte.is_ascii_whitespace()) {
-            self.feed.leave_out(|| format!("a NUL byte ends the page, and the {} bytes of text after it are not read", rest.len() - text));
+            for _ in rest[text..].split(|&byte| byte == b'\n').filter(|line| !matches!(line.trim_ascii().first(), None | Some(0 | b'#'))) {
+                self.feed
+                    .leave_out(|| format!("a NUL byte ends the page, and the {} bytes of text after it are not read", rest.len() - text));
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::try_relabel;
 
-/// Merges the labels of the target with the exposed ones, applies `metric_relabel_configs`, and validates the result. `None`: the sample is
+/// Merges the labels of the target with the exposed ones, applies `metric_relabel_configs`, and checks the limits. `None`: the sample is
 /// dropped. An error fails the whole scrape.
 ///
 /// Where both have a label the target's wins and the exposed one becomes `exported_NAME`; with `honor_labels` the exposed one wins, and an
@@ -24,7 +24,7 @@ pub fn stored_labels(job: &ScrapeConfig, target: &MutableLabels, exposed: &Mutab
     if !try_relabel(&job.metric_relabel_configs, &mut labels).map_err(|error| error.to_string())? || labels.is_empty() {
         return Ok(None);
     }
-    judge(job, &labels).map(|()| Some(labels))
+    check_limits(job, &labels).map(|()| Some(labels))
 }
 
 fn join(labels: &mut MutableLabels, target: &MutableLabels) {
@@ -46,7 +46,8 @@ fn join(labels: &mut MutableLabels, target: &MutableLabels) {
     }
 }
 
-fn judge(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
+/// An error makes the sample malformed.
+pub fn check_names(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
     let name = labels.get(METRIC_NAME);
     if name.is_empty() {
         return Err("a sample has no metric name after metric_relabel_configs; labelkeep may have taken __name__ away".to_owned());
@@ -58,7 +59,11 @@ fn judge(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
     if let Some((label, _)) = labels.iter().find(|(label, _)| !names.allows_label(label)) {
         return Err(format!("invalid label name {label:?} of {name}: metric_name_validation_scheme is legacy"));
     }
-    let limit = job.label_limit;
+    Ok(())
+}
+
+fn check_limits(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
+    let (name, limit) = (labels.get(METRIC_NAME), job.label_limit);
     if limit > 0 && labels.len() as u64 > limit {
         return Err(format!("{name} has {} labels with those of the target, label_limit is {limit}", labels.len()));
     }
