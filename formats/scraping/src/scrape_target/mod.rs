@@ -27,7 +27,7 @@ mod state;
 
 pub use outcome::{Batch, Failure, Report};
 pub use populate::{TargetFailure, Targets, targets_of};
-pub use sample_labels::stored_labels;
+pub use sample_labels::{LabelError, stored_labels};
 pub use state::{Scrape, ScrapeResponse, ScrapeState};
 pub use target::Target;
 pub use url::scrape_url;

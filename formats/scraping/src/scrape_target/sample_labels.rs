@@ -6,12 +6,23 @@ use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::try_relabel;
 
-/// Merges the labels of the target with the exposed ones, applies `metric_relabel_configs`, and checks the limits. `None`: the sample is
-/// dropped. An error fails the whole scrape.
+/// Why a sample fails its scrape.
+#[derive(Debug, thiserror::Error)]
+pub enum LabelError {
+    /// A name is missing or invalid. The other samples can be stored.
+    #[error("{0}")]
+    InvalidName(String),
+    /// A limit is exceeded, so nothing of the scrape is stored.
+    #[error("{0}")]
+    Limit(String),
+}
+
+/// Merges the labels of the target with the exposed ones, applies `metric_relabel_configs`, and validates the result. `None`: the sample is
+/// dropped.
 ///
 /// Where both have a label the target's wins and the exposed one becomes `exported_NAME`; with `honor_labels` the exposed one wins, and an
 /// exposed empty label removes the target's.
-pub fn stored_labels(job: &ScrapeConfig, target: &MutableLabels, exposed: &MutableLabels) -> Result<Option<MutableLabels>, String> {
+pub fn stored_labels(job: &ScrapeConfig, target: &MutableLabels, exposed: &MutableLabels) -> Result<Option<MutableLabels>, LabelError> {
     let mut labels = exposed.clone();
     if job.honor_labels {
         for (name, value) in target.iter().filter(|(name, _)| !exposed.contains(name)) {
@@ -21,10 +32,12 @@ pub fn stored_labels(job: &ScrapeConfig, target: &MutableLabels, exposed: &Mutab
         join(&mut labels, target);
     }
     labels.retain(|_, value| !value.is_empty());
-    if !try_relabel(&job.metric_relabel_configs, &mut labels).map_err(|error| error.to_string())? || labels.is_empty() {
+    if !try_relabel(&job.metric_relabel_configs, &mut labels).map_err(|error| LabelError::Limit(error.to_string()))? || labels.is_empty() {
         return Ok(None);
     }
-    check_limits(job, &labels).map(|()| Some(labels))
+    check_names(job, &labels).map_err(LabelError::InvalidName)?;
+    check_limits(job, &labels).map_err(LabelError::Limit)?;
+    Ok(Some(labels))
 }
 
 fn join(labels: &mut MutableLabels, target: &MutableLabels) {
@@ -46,8 +59,7 @@ fn join(labels: &mut MutableLabels, target: &MutableLabels) {
     }
 }
 
-/// An error makes the sample malformed.
-pub fn check_names(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
+fn check_names(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
     let name = labels.get(METRIC_NAME);
     if name.is_empty() {
         return Err("a sample has no metric name after metric_relabel_configs; labelkeep may have taken __name__ away".to_owned());

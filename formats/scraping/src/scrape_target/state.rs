@@ -15,7 +15,7 @@ use crate::prometheus_config::ScrapeConfig;
 
 use super::outcome::{Batch, Failure, Report};
 use super::resolution;
-use super::sample_labels::{check_names, stored_labels};
+use super::sample_labels::{LabelError, stored_labels};
 use super::series_table::{ScrapedSeries, SeriesTable};
 use super::target::Target;
 
@@ -341,14 +341,20 @@ impl<S: Copy> Sink for Reading<'_, S> {
 
     fn meet(&mut self, exposed: &MutableLabels) -> Result<u32, String> {
         let target = &self.scrape.target.labels;
-        // The sample that fails the scrape was read, too.
-        let stored = stored_labels(self.scrape.job, target, exposed).inspect_err(|_| self.report.scraped += 1);
-        let Some(mut labels) = stored? else { return Ok(DROPPED) };
-        if let Err(reason) = check_names(self.scrape.job, &labels) {
-            self.report.malformed += 1;
-            self.report.failure.get_or_insert_with(|| Failure::Refused(reason.clone()));
-            return if self.report.malformed <= MALFORMED_MAX { Ok(DROPPED) } else { Err(reason) };
-        }
+        let mut labels = match stored_labels(self.scrape.job, target, exposed) {
+            Ok(Some(labels)) => labels,
+            Ok(None) => return Ok(DROPPED),
+            Err(LabelError::InvalidName(reason)) if self.report.malformed < MALFORMED_MAX => {
+                self.report.malformed += 1;
+                self.report.failure.get_or_insert(Failure::Refused(reason));
+                return Ok(DROPPED);
+            }
+            Err(error) => {
+                // The sample that fails the scrape was read, too.
+                self.report.scraped += 1;
+                return Err(error.to_string());
+            }
+        };
         let name = labels.get(METRIC_NAME);
         // A target may expose a series that the scraper writes itself.
         if OWN_SERIES.contains(&name) && labels.len() == target.len() + 1 && target.iter().all(|(name, value)| labels.get(name) == value) {

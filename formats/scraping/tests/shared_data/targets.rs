@@ -54,7 +54,7 @@ fn exposed_samples_become_the_stored_series() {
     all(cases("samples.yaml"), |case| {
         let (target, exposed) = (labels(case.get("target").unwrap()), labels(case.get("exposed").unwrap()));
         let expected = case.get("stored").map(labels);
-        match stored_labels(&job_of(case), &target, &exposed) {
+        match stored_labels(&job_of(case), &target, &exposed).map_err(|error| error.to_string()) {
             Err(reason) if !field(case, "failed").is_empty() => {
                 let is_named = reason.contains(field(case, "failed"));
                 if is_named { Ok(()) } else { Err(format!("the reason is {reason:?}")) }
