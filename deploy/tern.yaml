@@ -106,7 +106,7 @@ raft:
   # continents, raise both on all nodes.
   election_timeout_min: 275ms
   election_timeout_max: 550ms
-  # When a shard has eight log entries in flight, further writes are merged into one entry, for at most this time and up to this size.
+  # When a shard has two log entries in flight, further writes are merged into one entry, for at most this time and up to this size.
   merge_wait: 10ms
   merge_bytes: 1MiB
   # Maximum bytes of writes in flight on this node. Further writes get 503 with Retry-After.

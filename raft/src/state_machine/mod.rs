@@ -34,6 +34,8 @@ const RUN_BYTES_MAX: usize = 4 << 20;
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The same for the metadata group, whose commands cost more per byte than samples.
 const INLINE_META_BYTES_MAX: usize = 8 << 10;
+/// After a run that read the disk, this many are not applied inline: a backfill alternates with other writes.
+const BLOCKING_RUNS_AFTER_LOOKUP: u32 = 256;
 
 /// The state machine of one group.
 pub struct StateMachine {
@@ -46,6 +48,8 @@ pub struct StateMachine {
     writer: LogWriter,
     image_lock: ImageLock,
     applied_batches: AppliedBatches,
+    /// What is left of [`BLOCKING_RUNS_AFTER_LOOKUP`].
+    blocking_runs: u32,
 }
 
 /// Committed entries that are applied together.
@@ -69,7 +73,7 @@ impl StateMachine {
         let applied_batches = AppliedBatches::decode(applied_batches)?;
         let (applied, membership) = (meta.last_log_id, meta.last_membership);
         applied_index.send_replace(applied.as_ref().map(EntryAt::from));
-        Ok(Self { group, machine, applied, membership, durable, applied_index, writer, image_lock, applied_batches })
+        Ok(Self { group, machine, applied, membership, durable, applied_index, writer, image_lock, applied_batches, blocking_runs: 0 })
     }
 
     async fn apply_together(&mut self, run: JointEntries) -> io::Result<()> {
@@ -95,7 +99,8 @@ impl StateMachine {
             Machine::Shard(shard) => {
                 let shard = Arc::clone(shard);
                 let mut applied_batches = std::mem::take(&mut self.applied_batches);
-                let is_quick = run.bytes <= INLINE_BYTES_MAX && !shard.take_looked_up();
+                self.blocking_runs = if shard.take_looked_up() { BLOCKING_RUNS_AFTER_LOOKUP } else { self.blocking_runs.saturating_sub(1) };
+                let is_quick = run.bytes <= INLINE_BYTES_MAX && self.blocking_runs == 0;
                 let apply = move || apply_to_shard(&shard, &mut applied_batches, run).map(|()| applied_batches);
                 // After an error the table is lost, and Raft stops the group.
                 self.applied_batches = match is_quick {
