@@ -40,6 +40,9 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// A snappy element of three bytes yields at most 64.
 const SNAPPY_RATIO_MAX: usize = 64;
 
+/// A bare deflate stream may keep the checksum of the zlib stream that it was cut from. A stream with a sample is longer.
+const TRAILER_BYTES_MAX: usize = 4;
+
 /// The initial growth step of the output; later it grows by a quarter.
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -232,7 +235,7 @@ fn drain<E: From<DecodeError>>(
         }
         if read == 0 {
             drop(stream);
-            if !raw.is_empty() {
+            if raw.len() > TRAILER_BYTES_MAX {
                 return Err(damaged(encoding, "bytes follow the end of the stream; send one stream").into());
             }
             out.truncate(filled);
@@ -273,6 +276,15 @@ mod tests {
             _ => body.to_vec(),
         };
         Bytes::from(out)
+    }
+
+    #[test]
+    fn a_checksum_may_follow_a_deflate_stream_but_no_second_stream() {
+        assert_eq!(&decompress("deflate", compress("deflate", b"a 1").slice(2..), MAX).unwrap()[..], b"a 1");
+        for encoding in ["deflate", "bare deflate"] {
+            let error = decompress("deflate", compress(encoding, b"a 1").repeat(2).into(), MAX).unwrap_err();
+            assert!(error.to_string().contains("send one stream"), "{error}");
+        }
     }
 
     fn body() -> impl Strategy<Value = Vec<u8>> {
