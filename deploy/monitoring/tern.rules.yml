@@ -51,10 +51,10 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} answers writes 503. Senders keep their samples and send them again."
       - alert: TernSamplesRefused
-        # The window is longer than an hour, so that it also fires for senders that run hourly. One denied request or correction is not enough.
-        expr: sum by (instance) (rate(tern_ingest_samples_total{outcome!~"accepted|duplicate"}[90m])) > 0
-          or sum by (instance) (changes(tern_ingest_refused_requests_total[90m])) > 1
-          or sum by (instance) (changes(tern_ingest_refused_samples_total{cause="replaced"}[90m])) > 1
+        # Losses at two moments within 90 minutes, so that it also fires for senders that run hourly.
+        expr: max by (instance) (changes(tern_ingest_samples_total{outcome!~"accepted|duplicate"}[90m]) - resets(tern_ingest_samples_total[90m])) > 1
+          or max by (instance) (changes(tern_ingest_refused_requests_total[90m]) - resets(tern_ingest_refused_requests_total[90m])) > 1
+          or max by (instance) (changes(tern_ingest_refused_samples_total{cause="replaced"}[90m]) - resets(tern_ingest_refused_samples_total[90m])) > 1
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -89,13 +89,14 @@ tests:
           - {labels: '{alertname="TernQueriesFail"}', value: 1}
           - {labels: '{alertname="TernScrapesLost"}', value: 1}
 
-  - name: hourly jobs lose samples or are denied; a stranger is denied once
+  - name: hourly jobs lose samples or are denied; single losses do not count, nor does a restart
     interval: 1m
     input_series:
       - {series: 'tern_ingest_samples_total{instance="a",outcome="invalid"}', values: '0x9 1000x59 2000x30'}
       - {series: 'tern_ingest_refused_requests_total{instance="a",protocol="otlp"}', values: '0x100'}
       - {series: 'tern_ingest_refused_requests_total{instance="b",protocol="otlp"}', values: '0x9 1x59 2x30'}
-      - {series: 'tern_ingest_refused_requests_total{instance="c",protocol="otlp"}', values: '0x69 1x30'}
+      - {series: 'tern_ingest_refused_requests_total{instance="c",protocol="otlp"}', values: '0x49 1x9 0x40'}
+      - {series: 'tern_ingest_samples_total{instance="d",outcome="invalid"}', values: '0x49 1x50'}
     promql_expr_test:
       - expr: count by (instance) (ALERTS{alertstate="firing",alertname="TernSamplesRefused"})
         eval_time: 90m

@@ -335,7 +335,9 @@ fn otlp_cases() -> Vec<Case> {
     let (one, later, last) = (r#"TIME,"asInt":1"#, r#"SECOND001000000,"asInt":2"#, r#"SECOND002000000,"asInt":3"#);
     let host = |value: &str| format!(r#"{{"key":"host","value":{{"stringValue":{value}}}}}"#);
     let histogram = metric("_x", r#""histogram":{"aggregationTemporality":2,"dataPoints""#, r#"TIME,"count":6,"bucketCounts":[1,2,3]"#);
-    let replicas = [("\"a\"", one), ("\"b\"", later), ("\"a\"", last)].map(|(name, point)| otlp_beside(&host(name), &gauge("_x", point)));
+    let replicas = |more: &str| {
+        [("\"a\"", one), ("\"b\"", later), ("\"a\"", last)].map(|(name, point)| otlp_beside(&(host(name) + more), &gauge("_x", point)))
+    };
     let plain = |metrics: String| vec![otlp_beside("", &metrics)];
     let cases = [
         ("resource", vec![otlp_beside(&host("5"), &[gauge("_x", one), gauge("_y", one)].join(","))], 1, Some(("malformed", 2))),
@@ -343,9 +345,11 @@ fn otlp_cases() -> Vec<Case> {
         ("shape", plain(gauge("_x", r#"TIME,"asInt":1,"attributes":{"a":"b"}"#)), 1, Some(("invalid_value", 1))),
         ("bare_nan", plain(gauge("_x", r#"TIME,"asDouble":NaN"#)), 2, None),
         ("typo", plain(metric("_x", r#""gauge":{"datapoints""#, one)), 1, Some(("warning", 0))),
+        ("unknown", plain(gauge("_x", r#"TIME,"asInt":1,"endpoint":"a""#)), 2, None),
         ("no_bounds", plain(histogram), 1, Some(("invalid_value", 1))),
         ("two_names", plain([gauge(".x", one), gauge("_x", later)].join(",")), 2, Some(("duplicate_timestamp", 1))),
-        ("replicas", replicas.into(), 4, Some(("warning", 0))),
+        ("replicas", replicas("").into(), 4, Some(("warning", 0))),
+        ("collectors", replicas(r#",{"key":"service.instance.id","value":{"stringValue":"i"}}"#).into(), 4, None),
     ];
     cases.map(|(name, bodies, stored, entry)| (name, "/v1/metrics", "application/json", bodies, stored, entry)).into()
 }

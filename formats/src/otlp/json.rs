@@ -75,7 +75,7 @@ pub fn to_protobuf_as(message: &'static Message, body: &[u8]) -> Result<Vec<u8>,
     input.end().map_err(refuse)?;
     if let Some(key) = out.first_skipped.take() {
         out.put_problem(&format!(
-            "OTLP has no field {key:?} at that place, so the points in it are not stored; correct or upgrade the sender"
+            "OTLP has no field {key:?} at that place, so any points in it are not stored; correct or upgrade the sender"
         ));
     }
     Ok(out.bytes)
@@ -170,7 +170,7 @@ impl Visitor<'_> for FieldName<'_> {
 
     fn visit_str<E: Error>(self, key: &str) -> Result<Self::Value, E> {
         let field = self.0.fields.iter().find(|field| is_name_of(field, key));
-        if field.is_none() && self.1.is_none() && ["point", "Point", "metric", "Metric"].iter().any(|word| key.contains(word)) {
+        if field.is_none() && self.1.is_none() && ["datapoints", "Points", "metrics", "Metrics"].iter().any(|end| key.ends_with(end)) {
             *self.1 = Some(excerpt(key.as_bytes()));
         }
         Ok(field)

@@ -108,7 +108,7 @@ impl<'a> AttributeLabels<'a> {
 pub struct Resource<'a> {
     pub attributes: Attributes<'a>,
     job: Option<Cow<'a, str>>,
-    instance: Option<Cow<'a, str>>,
+    pub instance: Option<Cow<'a, str>>,
     promoted: AttributeLabels<'a>,
 }
 

@@ -177,7 +177,8 @@ impl<'a> Translation<'_, 'a> {
         };
         let source = Source { resource, hash };
         let samples_before = self.writer.columns.sample_count();
-        self.start_times_left = [START_TIMES_MAX; 2];
+        // Resources of one instance may differ, for example in the collector that they came through.
+        self.start_times_left = [usize::from(source.resource.instance.is_none()), START_TIMES_MAX];
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use formats::columns::SampleColumns;
@@ -29,6 +29,9 @@ const BATCH_WINDOW: Duration = Duration::from_millis(400);
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
+/// Conflicts that are further apart have different causes.
+const CONFLICT_GAP_MAX: Duration = Duration::from_secs(330);
+
 /// The first value at a timestamp wins. A different one is no loss if it comes from the target's previous owner; see [`Outbox::record_conflicts`].
 const SAMPLES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: false, has_pairs: false };
 /// If the target sets timestamps, a conflict is its own fault and is reported.
@@ -48,6 +51,8 @@ pub struct Outbox {
     batch: Mutex<Batch>,
     /// The number of writes that wait for a shard.
     retrying: AtomicUsize,
+    /// The first and the last of the recent conflicts.
+    conflicts: Mutex<Option<(Instant, Instant)>>,
 }
 
 /// The samples of one scrape.
@@ -97,7 +102,7 @@ impl PendingScrape {
 
 impl Outbox {
     pub fn new(writer: Arc<Writer>, budget: Arc<FairBudget>, metrics: Arc<ScrapeMetrics>) -> Outbox {
-        Outbox { writer, budget, metrics, batch: Mutex::default(), retrying: AtomicUsize::new(0) }
+        Outbox { writer, budget, metrics, batch: Mutex::default(), retrying: AtomicUsize::new(0), conflicts: Mutex::default() }
     }
 
     pub fn budget(&self) -> &Arc<FairBudget> {
@@ -167,7 +172,7 @@ impl Outbox {
         let Some(first) = reports.iter().find(|report| report.unreported_conflicts > 0) else { return };
         let generated = samples.iter().filter(|(columns, _)| columns.is_exempt_from_limits(0));
         let generated: Vec<Part> = generated.map(|(columns, _)| (Arc::clone(columns), None)).collect();
-        if self.try_write(&generated, SAMPLES).await.is_ok_and(|again| again.unreported_conflicts == 0) {
+        if self.try_write(&generated, SAMPLES).await.is_ok_and(|again| again.unreported_conflicts == 0) && self.conflicts_persist() {
             let origin = Origin::new(Protocol::Scrape, Client::Node, "targets that share a series".to_owned());
             let conflicts = reports.iter().map(|report| report.unreported_conflicts).sum();
             self.refusals().record_samples(
@@ -177,6 +182,14 @@ impl Outbox {
                 first.outcome.first_problem.as_deref().unwrap_or(""),
             );
         }
+    }
+
+    /// Notes a conflict, and returns whether they outlast a hand-over, in which each of two nodes may be the first on some shards.
+    fn conflicts_persist(&self) -> bool {
+        let (now, mut recent) = (Instant::now(), self.conflicts.lock());
+        let first = recent.filter(|(_, last)| now - *last < CONFLICT_GAP_MAX).map_or(now, |(first, _)| first);
+        *recent = Some((first, now));
+        now - first > BACKOFF_MAX
     }
 
     async fn deliver_alone(&self, pending: PendingScrape) {
