@@ -136,11 +136,14 @@ async fn old_days_answer_as_before_they_were_rolled_up() -> TestResult {
         }
         cluster.wait_ready().await?;
         wait_rolled_up(&cluster).await?;
+        // A node counts the buckets of its own replicas, and may have none of the four series.
+        let mut buckets_read = 0;
         for (number, client) in cluster.clients() {
             let at = ((days[0] + 1) * DAY_S).to_string();
             let stats =
                 client.get("/api/v1/query", &[("query", "count_over_time(g[1d])"), ("time", &at), ("stats", "true")]).await?.data()?;
-            assert!(stats["stats"]["samples"]["bucketsRead"].as_u64() >= Some(24), "{}", stats["stats"]);
+            assert_eq!(stats["stats"]["samples"]["samplesRead"], 4 * 24, "hourly buckets: {}", stats["stats"]);
+            buckets_read += stats["stats"]["samples"]["bucketsRead"].as_u64().unwrap_or(0);
             assert_steps_stand_alone(&client, days[0]).await?;
             for (day, before) in days.iter().zip(&histograms_before) {
                 let now = histogram_answers(&client, *day).await?;
@@ -159,6 +162,7 @@ async fn old_days_answer_as_before_they_were_rolled_up() -> TestResult {
                 }
             }
         }
+        assert!(buckets_read >= 4 * 24, "{buckets_read}");
     }
     cluster.finish()
 }
