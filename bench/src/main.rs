@@ -47,13 +47,9 @@ struct Arguments {
     /// Scrapes of every target, 15 s apart, the last one now. 240 are an hour.
     #[arg(long, default_value_t = 240)]
     scrapes: usize,
-    /// Instead of these scrapes, those of so many days, and questions over a day and twelve days; from 360 days on, over a year. Meant for
-    /// few targets. Prometheus takes 14 days at most.
-    #[arg(long, conflicts_with = "scrapes", value_parser = clap::value_parser!(u16).range(1..=364))]
-    days: Option<u16>,
-    /// Minutes between the scrapes of these days.
-    #[arg(long, default_value_t = 1, requires = "days", value_parser = clap::value_parser!(u16).range(1..=30))]
-    interval_minutes: u16,
+    /// Instead of these scrapes, one a minute for so many days, and questions over a day and twelve days. Meant for few targets.
+    #[arg(long, conflicts_with = "scrapes", value_parser = clap::value_parser!(u8).range(1..=14))]
+    days: Option<u8>,
     /// In which order the samples are sent.
     #[arg(long, value_enum, default_value_t = Order::Scrapes)]
     order: Order,
@@ -91,11 +87,7 @@ struct Arguments {
 
 impl Arguments {
     fn questions(&self) -> Questions {
-        match self.days {
-            None => queries::OF_AN_HOUR,
-            Some(..360) => queries::OF_WEEKS,
-            Some(_) => queries::OF_A_YEAR,
-        }
+        if self.days.is_some() { queries::OF_WEEKS } else { queries::OF_AN_HOUR }
     }
 }
 
@@ -123,8 +115,8 @@ async fn main() -> anyhow::Result<ExitCode> {
     }
     let load = Load::generate(&LoadOptions {
         targets: arguments.targets,
-        scrapes: arguments.days.map_or(arguments.scrapes, |days| usize::from(days) * 24 * 60 / usize::from(arguments.interval_minutes)),
-        interval_ms: if arguments.days.is_some() { 60_000 * i64::from(arguments.interval_minutes) } else { SCRAPE_INTERVAL_MS },
+        scrapes: arguments.days.map_or(arguments.scrapes, |days| usize::from(days) * 24 * 60),
+        interval_ms: if arguments.days.is_some() { 60_000 } else { SCRAPE_INTERVAL_MS },
         order: arguments.order,
         batch_samples: arguments.batch_samples,
         connections: arguments.connections,

@@ -1,5 +1,5 @@
 //! What dashboards ask: ten queries over the last hour in steps of a minute, two of one moment, and the look-ups behind menus and completion.
-//! Of a load of weeks: queries over a day and over twelve days. Of a year: queries over 360 days, which Tern answers from aggregates.
+//! Of a load of weeks: queries over a day and over twelve days.
 //!
 //! Results are compared with those of the first system. Prometheus is the reference; VictoriaMetrics computes `rate` differently by design,
 //! so its differences are not errors.
@@ -92,14 +92,6 @@ pub const OF_WEEKS: Questions = &[
     ("load p95", Question::Instant("quantile_over_time(0.95, node_load1[12d])")),
     ("top network", Question::Instant("topk(5, increase(node_network_receive_bytes_total[12d]))")),
     ("memory share", Question::Instant("avg_over_time((node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes)[12d:5m])")),
-];
-
-pub const OF_A_YEAR: Questions = &[
-    ("load", Question::Days { query: "avg by (env) (avg_over_time(node_load1[1h]))", days: 360, step_seconds: 3600 }),
-    ("network", Question::Days { query: "sum by (dc) (rate(node_network_receive_bytes_total[1h]))", days: 360, step_seconds: 3600 }),
-    ("cpu by mode", Question::Days { query: "sum by (mode) (rate(node_cpu_seconds_total[1d]))", days: 360, step_seconds: DAY_SECONDS }),
-    ("highest load", Question::Instant("max_over_time(node_load1[365d])")),
-    ("requests", Question::Instant(r#"sum by (path) (increase(http_request_duration_seconds_bucket{le="+Inf"}[365d]))"#)),
 ];
 
 /// Series by their labels, as text.

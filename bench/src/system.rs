@@ -12,7 +12,7 @@ use tern_jepsen::run_directory::RunDirectory;
 use tern_jepsen::wait;
 
 /// Longest time given to flush and merge after the load.
-const SETTLE_LIMIT: Duration = Duration::from_secs(600);
+const SETTLE_LIMIT: Duration = Duration::from_secs(25);
 /// A system has settled when its processes together used less than a tenth of this time.
 const SETTLE_WINDOW: Duration = Duration::from_secs(2);
 
