@@ -44,12 +44,15 @@ pub fn parse_sample_text(text: &str) -> Option<f64> {
     Some(if value.is_nan() { f64::from_bits(NORMAL_NAN_BITS) } else { value })
 }
 
-/// Puts `NaN`, `Infinity` and `-Infinity` into quotes. JSON has no such words, but Python's `json` writes them.
+/// Puts `NaN` and the infinities into quotes, however they are spelled. JSON has no such words, but Python's `json` writes `Infinity`, Go's
+/// `fmt` (vmctl 1.145) `+Inf`, and C's `printf` `-nan`.
 pub(crate) fn quote_non_finite(json: &[u8]) -> Vec<u8> {
     let (mut out, mut rest, mut is_in_text) = (Vec::with_capacity(json.len()), json, false);
     while let Some(&byte) = rest.first() {
-        let word = [&b"NaN"[..], b"Infinity", b"-Infinity"].into_iter().find(|word| !is_in_text && rest.starts_with(word));
-        let length = word.map_or(1 + usize::from(byte == b'\\'), <[u8]>::len).min(rest.len());
+        let sign = usize::from(matches!(byte, b'+' | b'-'));
+        let is_next = |word: &[u8]| rest.get(sign..sign + word.len()).is_some_and(|next| next.eq_ignore_ascii_case(word));
+        let word = [&b"nan"[..], b"infinity", b"inf"].into_iter().find(|word| !is_in_text && is_next(word));
+        let length = word.map_or(1 + usize::from(byte == b'\\'), |word| sign + word.len()).min(rest.len());
         let quote = word.map(|_| &b'"');
         out.extend(quote.into_iter().chain(&rest[..length]).chain(quote));
         is_in_text ^= byte == b'"';

@@ -12,6 +12,7 @@
 //! Strings and numbers go straight into the columns; nothing is allocated per sample.
 
 use std::fmt;
+use std::io::Write;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use storage::Histogram;
@@ -29,8 +30,8 @@ pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> R
         if line.trim_ascii().is_empty() {
             continue;
         }
-        let staged = stage(line, columns).or_else(|error| match quote_non_finite(line) {
-            quoted if quoted.len() == line.len() => Err((error, sample_count(line))),
+        let staged = stage(line, columns).or_else(|error| match quote_non_finite(&replace_go_escapes(line)) {
+            quoted if quoted == line => Err((error, sample_count(line))),
             quoted => stage(&quoted, columns).map_err(|error| (error, sample_count(&quoted))),
         });
         let reason = |problem: &str| format!("line {}: {problem}: {}", first_line + position, excerpt(line));
@@ -44,6 +45,31 @@ pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> R
         }
     }
     Ok(())
+}
+
+/// Replaces the escapes of Go's `%q` that JSON lacks. vmctl 1.145 writes labels that way.
+fn replace_go_escapes(mut line: &[u8]) -> Vec<u8> {
+    let hexadecimal =
+        |digits: &[u8]| char::from_u32(digits.iter().try_fold(0, |code, &digit| Some(code << 4 | char::from(digit).to_digit(16)?))?);
+    let mut out = Vec::with_capacity(line.len());
+    while !line.is_empty() {
+        let (character, length) = match line {
+            [b'\\', b'a', ..] => (Some('\x07'), 2),
+            [b'\\', b'v', ..] => (Some('\x0b'), 2),
+            // Beyond ASCII it stands for a byte of invalid UTF-8.
+            [b'\\', b'x', ..] if line.len() >= 4 => (hexadecimal(&line[2..4]).filter(char::is_ascii), 4),
+            [b'\\', b'U', ..] if line.len() >= 10 => (hexadecimal(&line[2..10]), 10),
+            [b'\\', _, ..] => (None, 2),
+            _ => (None, 1),
+        };
+        match character {
+            // Writing to a Vec cannot fail.
+            Some(character) => _ = character.encode_utf16(&mut [0; 2]).iter().try_for_each(|unit| write!(out, "\\u{unit:04x}")),
+            None => out.extend_from_slice(&line[..length]),
+        }
+        line = &line[length..];
+    }
+    out
 }
 
 /// Stages one line, or nothing.
@@ -302,6 +328,25 @@ mod tests {
             "{\"metric\":{\"__name__\":\"none\"},\"values\":[],\"timestamps\":[]}",
         );
         assert_eq!(staged(text).expect("valid"), ["__name__=up|a\"b=é 1@10 2.5@20 NaN@30", "__name__=x inf@-1 -inf@5"]);
+    }
+
+    #[test]
+    fn non_finite_values_need_no_quotes_in_any_spelling() {
+        let line =
+            r#"{"metric":{"__name__":"info","le":"\"+Inf"},"values":[+Inf,-Inf,inf,-Infinity,-nan,1e+21],"timestamps":[1,2,3,4,5,6]}"#;
+        let quoted =
+            r#"{"metric":{"__name__":"info","le":"\"+Inf"},"values":["Inf","-Inf","Inf","-Inf",null,1e21],"timestamps":[1,2,3,4,5,6]}"#;
+        assert_eq!(staged(line).unwrap(), staged(quoted).unwrap());
+        assert!(staged(&line.replace("-nan", "nano")).is_err());
+    }
+
+    #[test]
+    fn labels_may_have_the_escapes_of_go() {
+        let with = |value: &str| staged(&format!(r#"{{"metric":{{"__name__":"x","a":"{value}"}},"values":[1],"timestamps":[1]}}"#));
+        assert_eq!(with(r"\a\v\x7f\x22\U000f0000 C:\\apps").unwrap(), ["__name__=x|a=\x07\x0b\x7f\"\u{f0000} C:\\apps 1@1"]);
+        for wrong in [r"\xff", r"\x+1", r"\x", r"\U0000d800", r"\Uffffffff", r"\q"] {
+            assert!(with(wrong).is_err(), "{wrong}");
+        }
     }
 
     #[test]
