@@ -103,7 +103,8 @@ pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, c
     let arena_max = columns.arena_mark() + 2 * arena_bytes_max(rows.len());
     let metric_count = format.metrics().count();
     let (mut line, mut searches_left) = (first_line, FAILED_SEARCHES_MAX);
-    let mut rest = &*text;
+    // Excel begins a file with a byte order mark.
+    let mut rest = text.strip_prefix('\u{feff}').filter(|_| first_line == 1).unwrap_or(&text);
     let mut fields = Vec::new();
     while !rest.is_empty() {
         fields.clear();
@@ -267,6 +268,11 @@ mod tests {
                 format!("__name__=bid|ticker=MSFT 3.2@{NOW}"),
             ]
         );
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_label() {
+        assert_eq!(staged("1:label:x,2:metric:m", "\u{feff}a,1").expect("valid"), [format!("__name__=m|x=a 1@{NOW}")]);
     }
 
     #[test]

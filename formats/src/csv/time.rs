@@ -14,28 +14,39 @@ pub enum TimeForm {
     Milliseconds,
     Nanoseconds,
     Rfc3339,
-    /// For `strtime`; `ends_in_zone`: the layout's last element is `Z07:00`, a `Z` or an offset.
+    /// Patterns for `strtime`. A text must fit one of `read`.
     Custom {
-        pattern: String,
-        ends_in_zone: bool,
+        write: String,
+        read: [String; 2],
     },
 }
 
-/// The elements of Go's layouts and their `strtime` equivalents; longer ones come before their prefixes.
-const WORDS: [(&str, &str); 22] = [
+/// The zones of Go's layouts, with the `strtime` patterns to write UTC and to read what else is accepted. Other abbreviations than these
+/// two are ambiguous (Go takes those it does not know for UTC), so they are refused.
+const ZONES: [(&str, &str, &str); 6] = [
+    ("Z07:00:00", "Z", "%::z"),
+    ("Z07:00", "Z", "%:z"),
+    ("Z070000", "Z", "%z"),
+    ("Z0700", "Z", "%z"),
+    ("Z07", "Z", "%:::z"),
+    ("MST", "UTC", "GMT"),
+];
+
+/// The other elements (<https://pkg.go.dev/time#Layout>), except fractions. Longer ones come before their prefixes.
+const WORDS: [(&str, &str); 28] = [
     ("2006", "%Y"),
+    ("_2006", "_%Y"),
     ("January", "%B"),
     ("Jan", "%b"),
     ("Monday", "%A"),
     ("Mon", "%a"),
+    ("-07:00:00", "%::z"),
     ("-07:00", "%:z"),
+    ("-070000", "%z"),
     ("-0700", "%z"),
-    (".000000000", "%.9f"),
-    (".000000", "%.6f"),
-    (".000", "%.3f"),
-    (".999999999", "%.f"),
-    (".999999", "%.f"),
-    (".999", "%.f"),
+    ("-07", "%:::z"),
+    ("002", "%j"),
+    ("__2", "%_j"),
     ("01", "%m"),
     ("02", "%d"),
     ("03", "%I"),
@@ -44,9 +55,14 @@ const WORDS: [(&str, &str); 22] = [
     ("06", "%y"),
     ("15", "%H"),
     ("_2", "%e"),
+    ("1", "%-m"),
+    ("2", "%-d"),
+    ("3", "%-I"),
+    ("4", "%-M"),
+    ("5", "%-S"),
     ("PM", "%p"),
+    ("pm", "%P"),
 ];
-const ZONE: &str = "Z07:00";
 
 impl TimeForm {
     /// `unix_s`, `unix_ms`, `unix_ns`, `rfc3339`, `custom:LAYOUT`.
@@ -67,7 +83,7 @@ impl TimeForm {
             TimeForm::Milliseconds => text.parse().ok(),
             TimeForm::Nanoseconds => text.parse::<i64>().ok().map(|nanoseconds| nanoseconds.div_euclid(1_000_000)),
             TimeForm::Rfc3339 => text.parse::<Timestamp>().ok().map(Timestamp::as_millisecond),
-            TimeForm::Custom { pattern, ends_in_zone } => read_custom(text, pattern, *ends_in_zone),
+            TimeForm::Custom { read, .. } => read.iter().find_map(|pattern| read_custom(text, pattern)),
         }
     }
 
@@ -78,12 +94,9 @@ impl TimeForm {
             TimeForm::Milliseconds => push_integer(out, timestamp_ms),
             TimeForm::Nanoseconds => push_integer(out, timestamp_ms.saturating_mul(1_000_000)),
             TimeForm::Rfc3339 => out.extend_from_slice(timestamp.to_string().as_bytes()),
-            TimeForm::Custom { pattern, ends_in_zone } => {
-                let zoned = timestamp.to_zoned(TimeZone::UTC);
-                let pattern = if *ends_in_zone { pattern.trim_end_matches("%:z") } else { pattern };
+            TimeForm::Custom { write, .. } => {
                 // The pattern is built from the elements above, so it is always valid.
-                out.extend_from_slice(strtime::format(pattern, &zoned).unwrap_or_default().as_bytes());
-                out.extend_from_slice(if *ends_in_zone { b"Z" } else { b"" });
+                out.extend_from_slice(strtime::format(write, &timestamp.to_zoned(TimeZone::UTC)).unwrap_or_default().as_bytes());
             }
         }
     }
@@ -98,9 +111,8 @@ fn read_seconds(text: &str) -> Option<i64> {
     (milliseconds.abs() < 9e15).then_some(milliseconds as i64)
 }
 
-fn read_custom(text: &str, pattern: &str, ends_in_zone: bool) -> Option<i64> {
-    let numeric = text.strip_suffix('Z').filter(|_| ends_in_zone).map(|before| format!("{before}+00:00"));
-    let broken_down = strtime::parse(pattern, numeric.as_deref().unwrap_or(text)).ok()?;
+fn read_custom(text: &str, pattern: &str) -> Option<i64> {
+    let broken_down = strtime::parse(pattern, text).ok()?;
     if broken_down.offset().is_some() {
         return broken_down.to_timestamp().ok().map(Timestamp::as_millisecond);
     }
@@ -108,23 +120,39 @@ fn read_custom(text: &str, pattern: &str, ends_in_zone: bool) -> Option<i64> {
     civil.to_zoned(TimeZone::UTC).ok().map(|zoned| zoned.timestamp().as_millisecond())
 }
 
-fn custom(layout: &str) -> TimeForm {
-    let ends_in_zone = layout.ends_with(ZONE);
-    let mut rest = layout;
-    let mut pattern = String::new();
-    while let Some(first) = rest.chars().next() {
-        if let Some(tail) = rest.strip_prefix(ZONE) {
-            pattern.push_str("%:z");
-            rest = tail;
-        } else if let Some((word, name)) = WORDS.iter().find(|(word, _)| rest.starts_with(word)) {
-            pattern.push_str(name);
-            rest = &rest[word.len()..];
+fn custom(mut layout: &str) -> TimeForm {
+    let mut patterns: [String; 3] = Default::default();
+    let mut push = |parts: [&str; 3]| patterns.iter_mut().zip(parts).for_each(|(pattern, part)| pattern.push_str(part));
+    while let Some(first) = layout.chars().next() {
+        let length = if let Some(&(zone, utc, other)) = ZONES.iter().find(|(zone, ..)| layout.starts_with(zone)) {
+            push([utc, other, utc]);
+            zone.len()
+        } else if let Some(digits) = fraction_digits(layout) {
+            let prefix = if first == '.' { "%." } else { ",%" };
+            let (any, fixed) = (format!("{prefix}f"), format!("{prefix}{}f", digits.len().min(9)));
+            push([if digits.starts_with('0') { &fixed } else { &any }, &any, &any]);
+            1 + digits.len()
+        } else if let Some(&(word, pattern)) = WORDS.iter().find(|(word, _)| layout.starts_with(word)) {
+            push([pattern; 3]);
+            // Go reads a fraction after the seconds, even if the layout has none.
+            if pattern.ends_with('S') && !layout[word.len()..].starts_with('.') {
+                push(["", "%.f", "%.f"]);
+            }
+            word.len()
         } else {
-            pattern.push_str(if first == '%' { "%%" } else { &rest[..first.len_utf8()] });
-            rest = &rest[first.len_utf8()..];
-        }
+            push([if first == '%' { "%%" } else { &layout[..first.len_utf8()] }; 3]);
+            first.len_utf8()
+        };
+        layout = &layout[length..];
     }
-    TimeForm::Custom { pattern, ends_in_zone }
+    let [write, read @ ..] = patterns;
+    TimeForm::Custom { write, read }
+}
+
+/// The digits of the `.000` or `,999` that the layout begins with.
+fn fraction_digits(layout: &str) -> Option<&str> {
+    let digits = layout.strip_prefix(['.', ','])?.split(|character: char| !character.is_ascii_digit()).next()?;
+    (!digits.is_empty() && ['0', '9'].iter().any(|&digit| digits.trim_matches(digit).is_empty())).then_some(digits)
 }
 
 #[cfg(test)]
@@ -154,11 +182,26 @@ mod tests {
             ("custom:2006-01-02T15:04:05.000Z07:00", "2023-11-14T22:13:20.125Z", MS),
             ("custom:02 Jan 06 03:04:05.999 PM", "14 Nov 23 10:13:20.125 PM", MS),
             ("custom:Monday 2006/01/02 15:04 -0700", "Tuesday 2023/11/14 22:13 +0000", MS - 20_125),
+            ("custom:2006-01-02 15:04:05.0-07", "2023-11-14 22:13:20.1+00", MS - 25),
+            ("custom:1/2/2006 3:4:5pm", "2/3/1970 1:2:3am", 2_854_923_000),
+            ("custom:Mon Jan _2 15:04:05 MST 2006", "Tue Nov 14 22:13:20 UTC 2023", MS - 125),
+            ("custom:02.01.2006 15:04:05,000", "14.11.2023 22:13:20,125", MS),
+            ("custom:150405Z0700 002_2006", "221320Z 318_2023", MS - 125),
         ];
         for (form, text, timestamp_ms) in cases {
             assert_eq!(written(form, timestamp_ms), text, "{form}");
             assert_eq!(read(form, text), Some(timestamp_ms), "{form}");
         }
+    }
+
+    #[test]
+    fn no_zone_is_taken_for_utc() {
+        let with = |zone: &str, text: &str| read(&format!("custom:2006-01-02 15:04:05{zone}"), &format!("2023-11-14 15:13:20{text}"));
+        for offset in ["-07", "-0700", "-07:00", "-070000", "-07:00:00"] {
+            assert_eq!(with(offset, offset), Some(MS - 125), "{offset}");
+            assert_eq!(with(&offset.replace('-', "Z"), &format!(".125{offset}")), Some(MS), "{offset}");
+        }
+        assert_eq!(with(" MST", " MST"), None);
     }
 
     #[test]
