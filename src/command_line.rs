@@ -455,7 +455,7 @@ fn backup_commands() -> [Command; 3] {
         _ => Err("write NAME=VALUE"),
     };
     let label = Arg::new("label").long("label").value_name("NAME=VALUE").action(ArgAction::Append).value_parser(is_label).help(
-        "Added to all series: what Prometheus adds when it writes elsewhere (external_labels) is not in its own files. May be repeated",
+        "Added to the series that lack it: what Prometheus adds when it writes elsewhere (external_labels) is not in its own files. May be repeated",
     );
     let import = Command::new("import")
         .about("Write the samples of a Prometheus or a VictoriaMetrics into a running cluster")

@@ -122,7 +122,13 @@ async fn blocks_of_a_prometheus_are_imported_without_what_was_deleted() -> TestR
     let again = tern(place.path(), &["import", &source, "--match", "imported"], &cluster)?;
     ensure!(again.contains("done before") && !again.contains(" samples\n"), "{again}");
     let other = one_node().await?;
-    let (succeeded, printed) = run(place.path(), &["import", &source, "--label", "region=eu", "--label", "replica=a"], &other)?;
+    drop(prometheus);
+    for file in std::fs::read_dir(&data)?.flatten().map(|block| block.path().join("meta.json")).filter(|file| file.exists()) {
+        let mut meta: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
+        meta["thanos"] = serde_json::json!({"labels": {"replica": "a"}});
+        std::fs::write(file, meta.to_string())?;
+    }
+    let (succeeded, printed) = run(place.path(), &["import", &source, "--label", "region=eu", "--label", "job=external"], &other)?;
     ensure!(!succeeded && printed.contains("but not 1 series") && printed.contains(r#""refused""#), "{printed}");
     let values = |series: &[Value]| series.iter().map(|series| series["values"].clone()).collect::<Vec<_>>();
     let imported = raw(&other.client(1), second).await?;
@@ -145,6 +151,8 @@ async fn a_victoria_metrics_is_imported() -> TestResult {
     let values: Vec<i64> = (0..SAMPLES).collect();
     let line = format!(r#"{{"metric":{{"__name__":"imported","job":"a"}},"values":{values:?},"timestamps":{times:?}}}"#);
     expect_status(&source.client().post("/api/v1/import", &[], line).await?, 204);
+    let latin1 = [&b"legacy{job=\"caf\xe9\"} 1 "[..], (second * 1000).to_string().as_bytes()].concat();
+    expect_status(&source.client().post("/api/v1/import/prometheus", &[], latin1).await?, 204);
     let ended = [((second - 60) * 1000, 1.0), ((second - 30) * 1000, f64::from_bits(STALE_NAN))];
     let labels = labels(&[("__name__", "ended"), ("job", "a")]);
     let body = encode_v1([TimeSeries { labels: &labels, samples: &ended }]);
@@ -152,13 +160,17 @@ async fn a_victoria_metrics_is_imported() -> TestResult {
     wait::until("VictoriaMetrics to show what it took", LIMIT, || async {
         let lines = all(&source.client()).await.map_err(|error| error.to_string())?;
         let samples = lines.iter().map(|line| line.matches("000,").count() + 1).sum::<usize>();
-        if samples >= SAMPLES as usize + 2 { Ok(()) } else { Err(format!("{lines:?}")) }
+        if samples >= SAMPLES as usize + 3 { Ok(()) } else { Err(format!("{lines:?}")) }
     })
     .await?;
     let cluster = one_node().await?;
     let start = (second - SAMPLES * MINUTE).to_string();
-    let printed = tern(place.path(), &["import", &format!("http://{}", source.address()), "--start", &start], &cluster)?;
+    let address = format!("http://{}", source.address());
+    let arguments = ["import", &address, "--start", &start, "--label", "region=eu", "--label", "job=external"];
+    let (succeeded, printed) = run(place.path(), &arguments, &cluster)?;
+    ensure!(!succeeded && printed.contains("but not 1 series") && printed.contains("legacy"), "{printed}");
     let imported = raw(&cluster.client(1), second).await?;
+    assert_eq!(imported[0]["metric"], serde_json::json!({"__name__": "imported", "job": "a", "region": "eu"}));
     let samples = imported[0]["values"].as_array().context("samples")?;
     assert_eq!((imported.len(), samples.len()), (1, SAMPLES as usize), "{printed}");
     assert_eq!(samples[7], serde_json::json!([times[7] / 1000, "7"]));

@@ -46,7 +46,7 @@ pub struct Import {
     /// Credentials and TLS of an address.
     pub source_config: Option<PathBuf>,
     pub part: Part,
-    /// `NAME=VALUE`, added to all series.
+    /// `NAME=VALUE`, added to the series that lack it, as Prometheus adds its `external_labels`.
     pub labels: Vec<String>,
     /// A line for each block or day that is done.
     pub progress: PathBuf,
@@ -57,6 +57,7 @@ struct Importing<'a> {
     import: &'a Import,
     cluster: &'a ClusterClient,
     wanted: ResolvedPart,
+    labels: Labels,
     /// The prefix of the progress file's lines: target cluster, source and selection.
     name: String,
     failed: usize,
@@ -64,12 +65,16 @@ struct Importing<'a> {
 
 impl Import {
     pub async fn run(&self, cluster: &ClusterClient) -> anyhow::Result<()> {
+        let labels = self.labels.iter().map(|label| {
+            label.split_once('=').filter(|(name, _)| !name.is_empty()).with_context(|| format!("--label {label}: write NAME=VALUE"))
+        });
+        let labels = Labels::from_pairs(labels.collect::<anyhow::Result<Vec<_>>>()?);
         let status = cluster.ask(&ApiRequest::get("/api/v1/status/cluster")).await?.into_body().collect().await?.to_bytes();
         let status: Value = serde_json::from_slice(&status)?;
         let Part { selector, start_ms, end_ms } = &self.part;
         let part = format!("{} {start_ms} {end_ms} {}", selector.as_deref().unwrap_or("-"), self.labels.join(","));
         let name = format!("{} {} {part}", status["data"]["clusterId"].as_str().unwrap_or("-"), self.source);
-        let mut importing = Importing { import: self, cluster, wanted: self.part.wanted(cluster).await?, name, failed: 0 };
+        let mut importing = Importing { import: self, cluster, wanted: self.part.wanted(cluster).await?, labels, name, failed: 0 };
         // Fail now rather than after the first hour.
         importing.open_progress()?;
         if self.source.starts_with("http://") || self.source.starts_with("https://") {
@@ -164,17 +169,18 @@ impl Importing<'_> {
     /// `ends`: `null` stands for a stale marker.
     async fn import_lines(&self, source: &ClusterClient, ask: &ApiRequest, ends: bool) -> anyhow::Result<usize> {
         let mut body = source.ask(ask).await?.into_body();
-        let mut storing = self.wanted.store(self.cluster, &self.import.labels);
+        let wanted = self.wanted.without_selector();
+        let mut storing = wanted.store(self.cluster);
         let mut rest: Vec<u8> = Vec::new();
         while let Some(frame) = body.frame().await {
             let Ok(data) = frame.context("the answer broke off")?.into_data() else { continue };
             rest.extend_from_slice(&data);
             let Some(end) = rest.iter().rposition(|byte| *byte == b'\n') else { continue };
             let lines: Vec<u8> = rest.drain(..=end).collect();
-            for line in std::str::from_utf8(&lines)?.lines().filter(|line| !line.is_empty()) {
-                match ends && line.contains("null") {
-                    true => storing.push_line(&with_ends(line)?).await?,
-                    false => storing.push_line(line).await?,
+            for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()) {
+                match convert_line(line, ends, &self.labels) {
+                    Ok(line) => storing.push_line(&line).await?,
+                    Err(error) => storing.refuse(format!("{:.300}: {error:#}", String::from_utf8_lossy(line))),
                 }
             }
         }
@@ -198,7 +204,7 @@ impl Importing<'_> {
                 continue;
             }
             let is_all = !self.wanted.leaves_out(block.start_ms);
-            let result = block.import(self.cluster, &self.wanted, &self.import.labels).await;
+            let result = block.import(self.cluster, &self.wanted, &self.labels).await;
             if result.is_err() && !block.path.join("meta.json").exists() {
                 println!("{}: Prometheus has merged it into another block meanwhile", block.name);
                 continue;
@@ -226,13 +232,22 @@ impl Importing<'_> {
     }
 }
 
-/// Converts the `null` values of a line to stale markers.
-fn with_ends(line: &str) -> anyhow::Result<String> {
-    let mut json: Value = serde_json::from_str(line).context("no line of an export")?;
-    for value in json["values"].as_array_mut().into_iter().flatten().filter(|value| value.is_null()) {
+/// Adds the `labels` that a line lacks; with `ends`, converts its `null` values to stale markers.
+fn convert_line(line: &[u8], ends: bool, labels: &Labels) -> anyhow::Result<String> {
+    let mut json: Value = serde_json::from_slice(line).context("no line of an export")?;
+    let metric = json.get_mut("metric").and_then(Value::as_object_mut).context("a line without metric")?;
+    for label in labels {
+        metric.entry(&*label.name).or_insert_with(|| Value::from(&*label.value));
+    }
+    for value in json["values"].as_array_mut().into_iter().flatten().filter(|value| ends && value.is_null()) {
         *value = "StaleNaN".into();
     }
     Ok(json.to_string())
+}
+
+/// Adds those `external` labels that the series lacks.
+fn with_external(own: &Labels, external: &Labels) -> Labels {
+    own.iter().chain(external.iter().filter(|label| !own.has(&label.name))).cloned().collect()
 }
 
 /// A block of a Prometheus data directory.
@@ -242,6 +257,8 @@ struct BlockFolder {
     /// The first millisecond, and the one after the last.
     start_ms: i64,
     end_ms: i64,
+    /// The external labels, which Thanos keeps in `meta.json`. Without them the series of different servers would merge.
+    labels: Labels,
 }
 
 impl BlockFolder {
@@ -260,13 +277,16 @@ impl BlockFolder {
             let time = |name: &str| meta[name].as_i64().with_context(|| format!("{} has no {name}", file.display()));
             let (start_ms, end_ms) = (time("minTime")?, time("maxTime")?);
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            blocks.push(BlockFolder { path, name, start_ms, end_ms });
+            // Mimir has its tenant and its compactor's shard there, under reserved names.
+            let labels = meta["thanos"]["labels"].as_object().into_iter().flatten().filter(|(name, _)| !name.starts_with("__"));
+            let labels = Labels::from_pairs(labels.filter_map(|(name, value)| Some((name, value.as_str()?))));
+            blocks.push(BlockFolder { path, name, start_ms, end_ms, labels });
         }
         blocks.sort_by_key(|block| block.start_ms);
         Ok(blocks)
     }
 
-    async fn import(&self, cluster: &ClusterClient, wanted: &ResolvedPart, labels: &[String]) -> anyhow::Result<usize> {
+    async fn import(&self, cluster: &ClusterClient, wanted: &ResolvedPart, external: &Labels) -> anyhow::Result<usize> {
         let bytes = fs::read(self.path.join("index")).context("read the index")?;
         let index = BlockIndex::read(&bytes)?;
         let tombstones = match fs::read(self.path.join("tombstones")) {
@@ -275,14 +295,14 @@ impl BlockFolder {
             Err(error) => return Err(error).context("read the tombstones"),
         };
         let mut chunks = ChunkFiles::open(&self.path.join("chunks"))?;
-        let mut storing = wanted.store(cluster, labels);
+        let mut storing = wanted.store(cluster);
         for series in index.series() {
             let series = series?;
-            let labels = Labels::from_pairs(series.labels.iter().copied());
+            let labels = with_external(&Labels::from_pairs(series.labels.iter().copied()), &self.labels);
             if !wanted.is_wanted(&labels) {
                 continue;
             }
-            let mut read = StoredSeries { labels, ..StoredSeries::default() };
+            let mut read = StoredSeries { labels: with_external(&labels, external), ..StoredSeries::default() };
             for place in &series.chunks {
                 if place.max_ms < wanted.start_ms() || place.min_ms > wanted.end_ms() {
                     continue;
@@ -371,6 +391,9 @@ mod tests {
     #[test]
     fn nothing_but_values_becomes_the_end_of_a_series() {
         let line = r#"{"metric":{"__name__":"null"},"timestamps":[1,2],"values":[1.5,null]}"#;
-        assert_eq!(with_ends(line).expect("JSON"), r#"{"metric":{"__name__":"null"},"timestamps":[1,2],"values":[1.5,"StaleNaN"]}"#);
+        assert_eq!(
+            convert_line(line.as_bytes(), true, &Labels::empty()).expect("JSON"),
+            r#"{"metric":{"__name__":"null"},"timestamps":[1,2],"values":[1.5,"StaleNaN"]}"#
+        );
     }
 }

@@ -12,7 +12,6 @@ use hyper::Method;
 use model::labels::Labels;
 use model::matcher::Matcher;
 use model::time_text::rfc3339;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use promql::parser::{ParserOptions, parse_metric_selector};
 use serde_json::Value;
 
@@ -91,11 +90,14 @@ impl ResolvedPart {
         self.start_ms() > self.part.start_ms.max(start_ms)
     }
 
-    /// To be fed with samples. `labels`: `NAME=VALUE`, added to all series.
-    pub fn store<'a>(&'a self, cluster: &'a ClusterClient, labels: &[String]) -> ImportWriter<'a> {
-        let extra = labels.iter().map(|label| format!("extra_label={}", utf8_percent_encode(label, NON_ALPHANUMERIC)));
-        let path = format!("/api/v1/import?{}", extra.collect::<Vec<_>>().join("&"));
-        ImportWriter { wanted: self, cluster, path, block: Vec::new(), samples: 0, refused: Vec::new(), refused_count: 0 }
+    /// To be fed with samples.
+    pub fn store<'a>(&'a self, cluster: &'a ClusterClient) -> ImportWriter<'a> {
+        ImportWriter { wanted: self, cluster, block: Vec::new(), samples: 0, refused: Vec::new(), refused_count: 0 }
+    }
+
+    /// For a source that applies the selector itself.
+    pub fn without_selector(&self) -> ResolvedPart {
+        ResolvedPart { matchers: Vec::new(), part: self.part.clone(), retention_ms: self.retention_ms }
     }
 
     pub fn is_wanted(&self, labels: &Labels) -> bool {
@@ -130,7 +132,6 @@ impl ResolvedPart {
 pub struct ImportWriter<'a> {
     wanted: &'a ResolvedPart,
     cluster: &'a ClusterClient,
-    path: String,
     /// Lines that are not sent yet.
     block: Vec<u8>,
     samples: usize,
@@ -174,7 +175,7 @@ impl ImportWriter<'_> {
     async fn send(&mut self) -> anyhow::Result<()> {
         let mut blocks = vec![std::mem::take(&mut self.block)];
         while let Some(mut block) = blocks.pop().filter(|block| !block.is_empty()) {
-            let Err(error) = send(self.cluster, &self.path, &block).await else { continue };
+            let Err(error) = send(self.cluster, &block).await else { continue };
             if !error.downcast_ref::<Refused>().is_some_and(Refused::is_about_content) {
                 return Err(error);
             }
@@ -217,8 +218,8 @@ fn middle(block: &[u8]) -> Option<usize> {
 }
 
 /// Retries while the cluster is busy or elects leaders; that is harmless.
-async fn send(cluster: &ClusterClient, path: &str, block: &[u8]) -> anyhow::Result<()> {
-    let ask = ApiRequest { method: Method::POST, path: path.to_owned(), body: block.to_vec().into() };
+async fn send(cluster: &ClusterClient, block: &[u8]) -> anyhow::Result<()> {
+    let ask = ApiRequest { method: Method::POST, path: "/api/v1/import".to_owned(), body: block.to_vec().into() };
     let mut last = None;
     for _ in 0..TRIES_MAX {
         match cluster.ask(&ask).await {

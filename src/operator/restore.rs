@@ -53,7 +53,7 @@ async fn restore(cluster: &ClusterClient, wanted: &ResolvedPart, place: &OpenLoc
     let file = place.fetch(name).await?;
     // The checksum stands at the end, and wrong values must not be stored before it is met.
     manifest::verify(&file).context("the file is missing or damaged, and nothing of it was restored")?;
-    let mut storing = wanted.store(cluster, &[]);
+    let mut storing = wanted.store(cluster);
     for line in BufReader::new(MultiGzDecoder::new(BufReader::new(File::open(file)?))).lines() {
         storing.push_line(&line?).await?;
     }
