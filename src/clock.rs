@@ -2,7 +2,12 @@
 //! jumps.
 
 use std::sync::OnceLock;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// A clock that was off by no more than this counts as right. After a restart of all nodes the first time that the cluster tells may
+/// itself come from a clock that is a little behind, and samples that are slightly misdated are better than none.
+const ERROR_MS_MAX: u64 = 90_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The cluster's time as this process knows it, in milliseconds since the Unix epoch.
 pub trait ClusterClock: Send + Sync {
@@ -10,6 +15,8 @@ pub trait ClusterClock: Send + Sync {
     fn now_ms(&self) -> i64;
     /// A lower bound of the present time: a clock that is ahead is not trusted until the cluster has confirmed it.
     fn earliest_now_ms(&self) -> i64;
+    /// False while the time is only the clock of a node that is cut off.
+    fn is_confirmed(&self) -> bool;
 }
 
 static FOLLOWED: OnceLock<Box<dyn ClusterClock>> = OnceLock::new();
@@ -28,6 +35,48 @@ pub fn earliest_now_ms() -> i64 {
 /// another one's clock behind, there is no majority to say which of the two is right.
 pub fn latest_now_ms() -> i64 {
     now_ms().max(system_ms())
+}
+
+/// A reading of a clock that the cluster has not confirmed. No sample is stored or refused by it until it is (ARCHITECTURE.md, decision 10).
+pub struct Unconfirmed {
+    time_ms: i64,
+    at: Instant,
+}
+
+/// How far this node's clock was from the cluster's time.
+#[derive(Debug, thiserror::Error)]
+#[error("the clock of this node was off by {:+} s while it was cut off from the cluster; synchronise it", .ahead_ms / 1000)]
+pub struct WrongClock {
+    /// Negative if it was behind.
+    pub ahead_ms: i64,
+}
+
+impl Unconfirmed {
+    /// `None` if the present time is confirmed.
+    pub fn now() -> Option<Unconfirmed> {
+        (!is_confirmed()).then(|| Unconfirmed { time_ms: now_ms(), at: Instant::now() })
+    }
+
+    /// Waits for the cluster's time without a deadline, and fails if it contradicts the reading.
+    pub async fn confirm(self) -> Result<(), WrongClock> {
+        confirmed().await;
+        let ahead_ms = self.time_ms.saturating_add(self.at.elapsed().as_millis() as i64).saturating_sub(now_ms());
+        if ahead_ms.unsigned_abs() <= ERROR_MS_MAX { Ok(()) } else { Err(WrongClock { ahead_ms }) }
+    }
+}
+
+/// Waits, without a deadline, until [`now_ms`] is the cluster's time.
+pub async fn confirmed() {
+    // Every buffered scrape waits here, so only the first in line polls.
+    static LINE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _first = LINE.lock().await;
+    while !is_confirmed() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn is_confirmed() -> bool {
+    FOLLOWED.get().is_none_or(|clock| clock.is_confirmed())
 }
 
 /// Uses this clock from now on. Only the first call has an effect.

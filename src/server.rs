@@ -303,6 +303,10 @@ impl clock::ClusterClock for NodeClock {
     fn earliest_now_ms(&self) -> i64 {
         self.0.earliest_now_ms()
     }
+
+    fn is_confirmed(&self) -> bool {
+        self.0.is_time_confirmed()
+    }
 }
 
 /// How this node gets, or got, its id. `joined_as` is the one it has.

@@ -58,7 +58,7 @@ pub async fn run(node: Arc<Node>, writer: Arc<Writer>, engine: Arc<Engine>, rule
     let mut cleaned = progress(&node);
     while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
         if node.leads_meta()
-            && node.knows_time()
+            && node.is_time_confirmed()
             && Instant::now() >= may_delete_from
             && let Err(error) = delete_due(&node, &writer, &rules, &mut due_since).await
         {

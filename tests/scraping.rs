@@ -17,20 +17,20 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::support::*;
 
 /// Publishing, discovery and the first scrapes, on a busy machine.
-const BEGIN_LIMIT: Duration = Duration::from_secs(40);
+pub const BEGIN_LIMIT: Duration = Duration::from_secs(40);
 
 /// What a target answers to its request with this number, whose head is given: the whole response, or nothing.
 type Behaviour = fn(u64, &str) -> Option<String>;
 
 /// A small HTTP server.
-struct Target {
-    address: String,
+pub struct Target {
+    pub address: String,
     requests: Arc<AtomicU64>,
     serving: tokio::task::JoinHandle<()>,
 }
 
 impl Target {
-    async fn start(behaviour: Behaviour) -> anyhow::Result<Target> {
+    pub async fn start(behaviour: Behaviour) -> anyhow::Result<Target> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let (address, requests) = (listener.local_addr()?.to_string(), Arc::new(AtomicU64::new(0)));
         let counted = Arc::clone(&requests);
@@ -71,7 +71,7 @@ fn response(status: &str, content_type: &str, body: &str) -> Option<String> {
     Some(format!("HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"))
 }
 
-fn text(body: &str) -> Option<String> {
+pub fn text(body: &str) -> Option<String> {
     response("200 OK", "text/plain; version=0.0.4", body)
 }
 
@@ -109,17 +109,17 @@ fn failing(number: u64, _: &str) -> Option<String> {
     if number < 5 { text("alive 1\n") } else { broken(number, "") }
 }
 
-fn now() -> f64 {
+pub fn now() -> f64 {
     now_ms() as f64 / 1000.0
 }
 
 /// A configuration file in a folder of its own.
-struct Configuration {
+pub struct Configuration {
     folder: tempfile::TempDir,
 }
 
 impl Configuration {
-    fn new(text: &str) -> anyhow::Result<Configuration> {
+    pub fn new(text: &str) -> anyhow::Result<Configuration> {
         let configuration = Configuration { folder: tempfile::tempdir()? };
         configuration.write("prometheus.yml", text)?;
         Ok(configuration)
@@ -132,7 +132,7 @@ impl Configuration {
         Ok(std::fs::rename(&new, self.folder.path().join(name))?)
     }
 
-    fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         self.folder.path().join("prometheus.yml")
     }
 }
@@ -143,7 +143,7 @@ async fn cluster(size: u64, configuration: &Path) -> anyhow::Result<Cluster> {
 }
 
 /// Waits until a query has this answer now.
-async fn expect_now(client: &Client, query: &str, expected: Option<f64>) -> TestResult {
+pub async fn expect_now(client: &Client, query: &str, expected: Option<f64>) -> TestResult {
     let what = format!("{query} to be {expected:?}");
     wait::until(&what, BEGIN_LIMIT, || async {
         match client.number(query, now()).await {
@@ -411,7 +411,7 @@ async fn targets_that_do_not_fit_fail_by_themselves() -> TestResult {
 }
 
 /// The entry of `/api/v1/status/refused_samples` whose sender ends so.
-async fn refusal_of(client: &Client, sender: &str, cause: &str) -> anyhow::Result<Value> {
+pub async fn refusal_of(client: &Client, sender: &str, cause: &str) -> anyhow::Result<Value> {
     let what = format!("{cause} of {sender} to be recorded");
     let found = wait::until(&what, BEGIN_LIMIT, || async {
         let answer = client.get("/api/v1/status/refused_samples", &[]).await.map_err(|error| error.to_string())?;

@@ -284,14 +284,14 @@ impl Node {
         self.context.time.now_ms()
     }
 
-    /// Whether [`Node::now_ms`] is reliable: shortly after its start a node has only its own clock.
+    /// Whether this node has heard the cluster's time, or has waited five seconds for it since its start.
     pub fn knows_time(&self) -> bool {
         self.context.time.is_exact()
     }
 
-    /// Waits for the majority's time. Call it once a quorum has answered: [`Node::knows_time`] also becomes true on a node that was alone.
-    pub async fn wait_for_time(&self) {
-        self.context.time.wait_until_told().await;
+    /// False while [`Node::now_ms`] is only the clock of a node that is cut off: since its start, or for more than ten minutes.
+    pub fn is_time_confirmed(&self) -> bool {
+        self.context.time.is_confirmed()
     }
 
     /// A lower bound of the present time, so that a clock that is ahead hides no samples; see

@@ -102,7 +102,7 @@ impl AlertManager {
                 tokio::time::sleep(RETRY_INTERVAL / 5).await;
             }
             while !stop.is_cancelled() {
-                if self.0.node.leads_meta() && self.0.node.knows_time() {
+                if self.0.node.leads_meta() && self.0.node.is_time_confirmed() {
                     self.lead(&stop).await;
                 }
                 stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;

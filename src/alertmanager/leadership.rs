@@ -88,7 +88,6 @@ impl Leadership {
     /// Starts a new epoch and loads the state.
     pub async fn begin(node: Arc<Node>, context: ManagerContext) -> anyhow::Result<Arc<Leadership>> {
         let kv = store::read(&node, store::deadline()).await?;
-        node.wait_for_time().await;
         let mut epoch = Epoch::of(&kv, EPOCH);
         // Checked after the read, so that a deposed leader cannot take the epoch from its successor.
         anyhow::ensure!(node.leads_meta(), "another node runs the alert manager now");

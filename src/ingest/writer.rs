@@ -17,6 +17,7 @@ use storage::PartOutcome;
 use storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
 use tokio::runtime::Handle;
 
+use crate::clock::Unconfirmed;
 use crate::config::IngestSettings;
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::{ByteBudget, Reservation};
@@ -39,6 +40,10 @@ const WAITING_FACTOR: usize = 14;
 /// A request that holds more memory is encoded on a blocking thread: it would take milliseconds.
 const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
 
+/// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
+const TIME_WAIT: Duration = Duration::from_secs(2);
+
+const NO_TIME: &str = "no quorum: this node has not heard the time from a leader; try again, or another node";
 const DISK_FULL: &str = "the disk of this node is nearly full (storage.free_bytes_min); try again, or another node";
 
 /// How a protocol's writes are handled. Under all rules, valid samples are stored even if others are rejected.
@@ -128,6 +133,7 @@ impl Writer {
             return Err(WriteFailure::Unavailable(DISK_FULL.to_string()));
         }
         let deadline = Instant::now() + self.timeout;
+        self.confirm_time(Unconfirmed::now()).await?;
         let stage = Stage::of(claimed_bytes);
         let _place = self.place(origins.client(), stage, deadline).await?;
         let result = self.write_in_place(&origins, body, claimed_bytes, rules, parse, deadline).await;
@@ -139,6 +145,21 @@ impl Writer {
             (Err(_), _) => {}
         }
         result
+    }
+
+    /// A wrong clock would date samples without timestamps, and refuse good ones as too new, which senders do not retry.
+    /// Fails with `Unavailable` unless the cluster confirms `reading` soon.
+    pub async fn confirm_time(&self, reading: Option<Unconfirmed>) -> Result<(), WriteFailure> {
+        let Some(reading) = reading else { return Ok(()) };
+        let wait = if self.node.is_ready() { self.timeout } else { self.timeout.min(TIME_WAIT) };
+        let reason = match tokio::time::timeout(wait, reading.confirm()).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(wrong)) => format!("{wrong}, and try again"),
+            Err(_) => NO_TIME.to_string(),
+        };
+        self.metrics.ingest.requests_unavailable.add(1);
+        self.router.topology()?;
+        Err(WriteFailure::Unavailable(reason))
     }
 
     async fn place(&self, client: &Client, stage: Stage, deadline: Instant) -> Result<Permit<(Client, Stage)>, WriteFailure> {

@@ -145,6 +145,7 @@ impl Gateway {
             let stored = stored.unwrap_or_default();
             let mut memory = self.writer.budget().reservation(request.origin.client.clone());
             memory.grow(MEMORY_FACTOR * stored.bytes as usize)?;
+            self.writer.confirm_time(clock::Unconfirmed::now()).await?;
             let now_ms = clock::now_ms();
             let at_ms = now_ms.max(keys::round_ms(&kv, now_ms).max(keys::plausible_ms(stored.changed_ms, now_ms)) + 1);
             let mut conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, keys::ROUND)];

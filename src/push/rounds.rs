@@ -51,6 +51,8 @@ pub async fn run(gateway: Arc<Gateway>, stop: CancellationToken) {
 
 /// A new leader starts with a round of all groups.
 async fn write_rounds(gateway: &Gateway) {
+    // A clock that is ahead would expire groups.
+    clock::confirmed().await;
     let warnings = RateLimitedLog::default();
     let mut ticks = tokio::time::interval(CHECK_INTERVAL.min(gateway.settings.interval));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -163,7 +163,7 @@ impl RuleDriver {
         while self.evaluator.node.meta_barrier(Instant::now() + SYNC_INTERVAL_MAX).await.is_err() {
             tokio::time::sleep(SYNC_INTERVAL / 4).await;
         }
-        self.evaluator.node.wait_for_time().await;
+        crate::clock::confirmed().await;
         let mut tasks: HashMap<String, Task> = HashMap::new();
         let mut changes = self.evaluator.node.watch_meta();
         let mut last = None;

@@ -119,6 +119,11 @@ fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
 impl Owner {
     /// Waits for the next slot, or evaluates it.
     async fn next_iteration(&mut self) -> Result<(), NotOwner> {
+        if !self.evaluator.node.is_time_confirmed() {
+            self.may_have_missed_slots = true;
+            tokio::time::sleep(SLEEP_MAX).await;
+            return Ok(());
+        }
         let slots = self.group.group.slots();
         let now_ms = clock::now_ms();
         if self.stored.state.follow_clock_back(&slots, now_ms) {

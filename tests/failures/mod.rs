@@ -5,6 +5,7 @@ mod replication;
 mod crashes;
 mod damage;
 mod aging;
+mod unconfirmed_time;
 mod disk_full;
 mod failed_syncs;
 mod five_nodes;

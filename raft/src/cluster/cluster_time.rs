@@ -23,7 +23,6 @@ const TOLD_MAX: usize = 4;
 
 /// A node that has heard no time for so long since its start goes by its own clock.
 const PATIENCE: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The readings of the cluster's time that this node has received since it started.
 pub struct ClusterTime {
@@ -37,6 +36,8 @@ struct Heard {
     written: Option<Reading>,
     /// The times received from the meta leader, oldest first.
     told: VecDeque<Reading>,
+    /// Since when this node has been ready without interruption.
+    ready_since: Option<Instant>,
 }
 
 /// A time, and the moment at which it was read.
@@ -71,12 +72,15 @@ impl ClusterTime {
         !self.heard.lock().told.is_empty() || self.begun.elapsed() > PATIENCE
     }
 
-    /// Waits until the meta leader has told the time, for at most [`PATIENCE`] from now.
-    pub async fn wait_until_told(&self) {
-        let begun = Instant::now();
-        while self.told_ms().is_none() && begun.elapsed() <= PATIENCE {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+    /// Whether samples may be stored by [`ClusterTime::now_ms`]: the meta leader has told the time, or the cluster works and has none to
+    /// tell (one voter whose learner is down, say).
+    pub fn is_confirmed(&self) -> bool {
+        self.told_ms().is_some() || self.heard.lock().ready_since.is_some_and(|since| since.elapsed() > PATIENCE)
+    }
+
+    /// Records a change of this node's readiness.
+    pub fn set_ready(&self, is_ready: bool) {
+        self.heard.lock().ready_since = is_ready.then(Instant::now);
     }
 
     /// Milliseconds since 1970: this node's clock, or the majority's time if this clock is wrong.
@@ -197,6 +201,22 @@ mod tests {
         assert_eq!(time.told_ms(), Some(clock_ms), "the clocks were really set back");
         tokio::time::advance(HEARD_AGE_MAX + Duration::from_secs(1)).await;
         assert_eq!(time.told_ms(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_confirms_the_time_only_in_a_cluster_that_works() {
+        let time = ClusterTime::begin();
+        tokio::time::advance(2 * PATIENCE).await;
+        assert!(!time.is_confirmed(), "alone since the start");
+        time.be_told(1_700_000_000_000);
+        assert!(time.is_confirmed());
+        tokio::time::advance(2 * HEARD_AGE_MAX).await;
+        time.set_ready(true);
+        assert!(!time.is_confirmed(), "just back from a long partition");
+        tokio::time::advance(2 * PATIENCE).await;
+        assert!(time.is_confirmed());
+        time.set_ready(false);
+        assert!(!time.is_confirmed());
     }
 
     #[tokio::test]

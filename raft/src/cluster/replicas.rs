@@ -175,6 +175,7 @@ impl Keeper {
         let ready = is_founded && self.context.time.is_settled() && wanted.iter().all(|&group| self.is_served(group, patience));
         if ready != was_ready && !self.context.closing.is_cancelled() {
             self.context.ready.store(ready, Ordering::Release);
+            self.context.time.set_ready(ready);
             tracing::info!(node = self.context.local(), groups = wanted.len(), ready, "readiness changed");
         }
     }

@@ -55,6 +55,8 @@ pub async fn csv(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body
     let described = params.get("format").unwrap_or("");
     let refused = |problem| refused_early(NativeFailure::bad_request(format!("format: {problem}"), CSV_HINT));
     let rows = RowFormat::parse(described).map_err(refused)?;
+    let confirmed = app.writer.confirm_time(clock::Unconfirmed::now()).await;
+    confirmed.map_err(|failure| refused_early(NativeFailure::of_write(failure.into(), CSV_HINT)))?;
     let now_ms = clock::now_ms();
     let decode =
         Arc::new(move |lines: &[u8], first_line: usize, columns: &mut SampleColumns| decode_csv(lines, first_line, &rows, now_ms, columns));

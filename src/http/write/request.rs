@@ -34,7 +34,10 @@ where
 {
     let settings = &app.settings.ingest;
     let labels = extra_labels(&Params::from_query(&upload.query)).map_err(|failure| Failure::bad_data(failure.error))?;
+    // The caller has read the clock already.
+    let reading = crate::clock::Unconfirmed::now();
     let body = upload.read(settings.body_bytes).await?;
+    app.writer.confirm_time(reading).await?;
     let (encoding, body) = decompress_small(encoding, body);
     let claimed_bytes = compression::claimed_bytes(&encoding, &body);
     let decompressed_max = settings.decompressed_bytes;

@@ -15,6 +15,7 @@ use storage::batch::ConflictPolicy;
 use tokio::sync::oneshot;
 
 use super::staging::{WRITE_WEIGHT, weight};
+use crate::clock::Unconfirmed;
 use crate::fairness::{Client, FairBudget, Lease};
 use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::refusal_log::RefusalLog;
@@ -124,6 +125,29 @@ impl Outbox {
         self.enqueue(pending, Duration::ZERO);
     }
 
+    /// Buffers a scrape until the cluster has confirmed the clock that dated it. Returns false if it is lost, which is recorded.
+    pub async fn hold_until_confirmed(&self, pending: &mut PendingScrape, reading: Unconfirmed) -> bool {
+        self.hold_with_labels(pending);
+        if pending.columns().next().is_none() {
+            return false;
+        }
+        self.retrying.fetch_add(1, Ordering::Relaxed);
+        let confirmed = reading.confirm().await;
+        self.retrying.fetch_sub(1, Ordering::Relaxed);
+        let Err(wrong) = confirmed else { return true };
+        let cause = if wrong.ahead_ms > 0 { RefusalCause::TooFarInFuture } else { RefusalCause::TooOld };
+        let samples = pending.samples.iter().map(SampleColumns::sample_count).sum::<usize>();
+        self.refusals().record_samples(&pending.origin, cause, samples as u64, &wrong.to_string());
+        false
+    }
+
+    /// While a scrape waits, its target may change its series. Then this scrape alone keeps the old labels in memory.
+    fn hold_with_labels(&self, pending: &mut PendingScrape) {
+        if let Err((samples, reason)) = pending.hold(pending.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0)) {
+            self.lose(&pending.origin, samples, &reason);
+        }
+    }
+
     fn enqueue(self: &Arc<Self>, mut pending: PendingScrape, pause: Duration) {
         if let Err((samples, reason)) = pending.hold(0) {
             self.lose(&pending.origin, samples, &reason);
@@ -206,11 +230,8 @@ impl Outbox {
     fn open(&self, scrapes: Vec<PendingScrape>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
         for mut pending in scrapes {
-            // While the scrape waits, its target may change its series. Then this scrape alone keeps the old labels in memory.
-            if self.is_backed_up()
-                && let Err((samples, reason)) = pending.hold(pending.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0))
-            {
-                self.lose(&pending.origin, samples, &reason);
+            if self.is_backed_up() {
+                self.hold_with_labels(&mut pending);
             }
             samples.extend(pending.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&pending.origin)))));
             markers.extend(pending.markers.into_iter().map(|columns| (Arc::new(columns), None)));

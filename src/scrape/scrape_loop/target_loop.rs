@@ -35,6 +35,9 @@ const WITHHELD_MAX: usize = 4;
 /// A new owner also does a scrape that was due this recently, because the previous owner may have stopped just before it.
 const HAND_OVER_MS: i64 = 1000;
 
+/// A scrape that would begin earlier than this before its time is planned again.
+const EARLY_MS_MAX: i64 = 1000;
+
 /// A scrape costs time in proportion to the cache too, for example for stale markers. Up to this size that is negligible.
 const SMALL_CACHE_BYTES: usize = 256 << 10;
 
@@ -182,6 +185,10 @@ impl TargetLoop {
                     Err(_) => return,
                 },
             }
+            if assignment.target.start_ms(planned_ms) - clock::now_ms() > EARLY_MS_MAX {
+                // The time was set back meanwhile.
+                continue;
+            }
             let began = Instant::now();
             if clock::now_ms() - planned_ms >= interval_ms(&assignment.target) {
                 // The process was paused. Only the latest missed scrape is done.
@@ -205,7 +212,7 @@ impl TargetLoop {
         commands: &watch::Receiver<Command>,
     ) {
         let LoopContext { outbox, reachability, contact, metrics, .. } = &*self.context;
-        let began_ms = clock::now_ms();
+        let (unconfirmed, began_ms) = (clock::Unconfirmed::now(), clock::now_ms());
         let late = Duration::from_millis(u64::try_from(began_ms - planned_ms).unwrap_or(0));
         let had_contact = contact.is_fresh_since(began.checked_sub(late).unwrap_or(began));
         // Otherwise another node may do the same scrape, and both must use the same timestamp.
@@ -237,6 +244,9 @@ impl TargetLoop {
         // A page with malformed lines has samples to write, and any other node would see the same.
         let has_failed = failure.is_some() && parsed.report.malformed == 0;
         *self.outcome.lock() = Some(Outcome { failure, warning: None, began_ms, duration: began.elapsed() });
+        if let Some(reading) = unconfirmed {
+            return self.submit_when_confirmed(parsed, has_failed, reading, commands.clone());
+        }
         self.keep_order(&mut parsed.pending, has_failed, assignment.target.interval).await;
         if let Some(no_room) = parsed.no_room {
             metrics.scrapes_lost.add(1);
@@ -252,6 +262,26 @@ impl TargetLoop {
         tokio::spawn(async move {
             let is_at_fault = this.context.reachability.is_at_fault(&assignment.job, &assignment.target, began).await;
             this.submit(parsed, true, had_contact && is_at_fault, &commands);
+        });
+    }
+
+    /// Writes a scrape of a node that is cut off, once its clock has turned out to be right. The next scrape does not wait for that.
+    fn submit_when_confirmed(
+        self: &Arc<Self>,
+        mut parsed: ParsedScrape,
+        has_failed: bool,
+        reading: clock::Unconfirmed,
+        commands: watch::Receiver<Command>,
+    ) {
+        let this = Arc::clone(self);
+        this.context.metrics.scrapes_lost.add(parsed.no_room.is_some().into());
+        if has_failed && parsed.pending.markers.is_empty() {
+            return self.submit(parsed, true, false, &commands);
+        }
+        tokio::spawn(async move {
+            if this.context.outbox.hold_until_confirmed(&mut parsed.pending, reading).await {
+                this.submit(parsed, has_failed, false, &commands);
+            }
         });
     }
 
