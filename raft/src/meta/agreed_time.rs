@@ -4,8 +4,8 @@
 //! trusted only after the clocks have run for that long again ([`AgreedTime::expiry_ms`]): a cluster whose clocks are all set a month ahead
 //! by mistake keeps its data for a day, which leaves time to notice.
 //!
-//! A cluster that runs only for some hours now and then would never trust its clocks that way. So a jump at a start is trusted after
-//! [`USUAL_PAUSE_MS`] if the previous run began with a similar jump that nobody corrected.
+//! A cluster that runs only for some hours now and then would never trust its clocks that way. So a jump is trusted after
+//! [`USUAL_PAUSE_MS`] if the previous run began with a similar one that nobody corrected. A machine may be stopped or suspended in between.
 
 use super::command::MetaCommand;
 use super::kv::Expect;
@@ -32,7 +32,7 @@ pub struct AgreedTime {
     trusted_ms: i64,
     /// The first time after a jump that is not trusted yet.
     jumped_to_ms: Option<i64>,
-    /// The last jump ahead that came with a new term; cleared when the clocks have run for a day or were set back.
+    /// The last jump ahead; cleared when the clocks have run for a day or were set back.
     pause: Option<Pause>,
 }
 
@@ -60,7 +60,7 @@ impl AgreedTime {
         let is_near = |other: i64| now_ms.abs_diff(other) <= JUMP_MS as u64;
         let pause = match is_near(self.now_ms) {
             true => self.pause.filter(|pause| now_ms - pause.end_ms < JUMP_MS),
-            false => self.pause_until(now_ms).filter(|_| term != self.term && !is_near(self.trusted_ms)),
+            false => self.pause_until(now_ms).filter(|_| !is_near(self.trusted_ms)),
         };
         if is_near(self.trusted_ms) || pause.is_some_and(|pause| pause.is_usual && now_ms - pause.end_ms >= USUAL_PAUSE_MS) {
             return Self { pause, ..Self::first(now_ms, term) };
@@ -159,6 +159,15 @@ mod tests {
             }
             assert_eq!((time.expiry_ms() - START) / (24 * HOUR), expiry, "day {day}");
         }
+    }
+
+    #[test]
+    fn a_suspended_machine_keeps_its_term_and_expires_samples_too() {
+        let week = 7 * 24 * HOUR;
+        let time = run(AgreedTime::first(START, 1), START + week, 2 * HOUR);
+        assert_eq!(time.expiry_ms(), START);
+        assert_eq!(time.expiry_ms_at(START + 2 * week), START, "not before half an hour has passed");
+        assert_eq!(run(time, START + 2 * week, HOUR).expiry_ms(), START + 2 * week + HOUR);
     }
 
     #[test]
