@@ -43,7 +43,7 @@ const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
 const TIME_WAIT: Duration = Duration::from_secs(2);
 
-const NO_TIME: &str = "no quorum: this node has not heard the time from a leader; try again, or another node";
+const NO_TIME: &str = "this node has not reached a majority and does not know the cluster's time; try again, or another node";
 const DISK_FULL: &str = "the disk of this node is nearly full (storage.free_bytes_min); try again, or another node";
 
 /// How a protocol's writes are handled. Under all rules, valid samples are stored even if others are rejected.
