@@ -68,7 +68,8 @@ pub async fn read_all(client: &Client, start_ms: i64, end_ms: i64) -> anyhow::Re
 /// The part of one target.
 pub fn record(target: &Target, scraper: Scraper, all: &[Series]) -> anyhow::Result<Record> {
     let own = || all.iter().filter(|series| series.labels.iter().any(|(name, value)| name == "target" && *value == target.name));
-    let requests = target.requests(scraper).unwrap_or_default();
+    let up_samples = own().filter(|series| name(&series.labels) == "up").flat_map(|series| &series.samples);
+    let requests = target.requests(scraper).unwrap_or_else(|| Requests::none(up_samples.map(|(time_ms, _)| *time_ms)));
     let mut series = AllSeries::new();
     for one in own() {
         ensure!(one.histograms.is_empty(), "{:?} is a native histogram", one.labels);

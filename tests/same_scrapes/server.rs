@@ -53,6 +53,17 @@ pub struct Requests {
 }
 
 impl Requests {
+    /// For a target beyond `target_limit`, which gets no requests. The scraper's phase is that of its most punctual `up` sample.
+    pub fn none(up_times_ms: impl IntoIterator<Item = i64>) -> Requests {
+        let first_ms = (0..).zip(up_times_ms).map(|(turn, time_ms)| time_ms - turn * INTERVAL_MS).min();
+        Requests { zero_ms: first_ms.unwrap_or(0) % INTERVAL_MS, asked: Vec::new() }
+    }
+
+    /// A scrape may be late by three quarters of its turn.
+    fn turn_by_phase(&self, time_ms: i64) -> i64 {
+        (time_ms - self.zero_ms + INTERVAL_MS / 4) / INTERVAL_MS
+    }
+
     /// Answers with the turn of a request of now. One that is repeated because its connection ended has the turn of the first.
     fn note(&mut self, now_ms: i64, is_silent: impl Fn(i64) -> bool) -> i64 {
         let turn = match self.asked.last() {
@@ -62,8 +73,7 @@ impl Requests {
             }
             Some((before_ms, turn)) if now_ms - before_ms < INTERVAL_MS / 10 && is_silent(*turn) => *turn,
             Some((_, before)) => {
-                // A request may be late by three quarters of its turn.
-                let turn = (now_ms - self.zero_ms + INTERVAL_MS / 4) / INTERVAL_MS;
+                let turn = self.turn_by_phase(now_ms);
                 if turn <= *before {
                     // So the first one was late.
                     self.zero_ms = now_ms - (before + 1) * INTERVAL_MS;
@@ -82,8 +92,7 @@ impl Requests {
             (Some((_, turn)), _) => *turn,
             // Markers of a target that is not asked any more.
             (None, Some((last_ms, turn))) => turn + ((time_ms - last_ms + INTERVAL_MS / 2) / INTERVAL_MS).max(1),
-            // Beyond target_limit nobody asks.
-            (None, None) => time_ms / INTERVAL_MS,
+            (None, None) => self.turn_by_phase(time_ms),
         }
     }
 
@@ -175,4 +184,13 @@ fn response(reply: &Reply, accepts_packed: bool) -> Vec<u8> {
 fn gzip(body: &[u8]) -> Vec<u8> {
     let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     packer.write_all(body).and_then(|()| packer.finish()).expect("memory takes all")
+}
+
+#[test]
+fn a_late_sample_without_a_request_keeps_its_turn_at_any_phase() {
+    for phase_ms in 0..INTERVAL_MS {
+        let times_ms = [(10, 300), (11, 0), (12, 900), (13, 1)].map(|(turn, late_ms)| turn * INTERVAL_MS + phase_ms + late_ms);
+        let requests = Requests::none(times_ms);
+        assert_eq!(times_ms.map(|time_ms| requests.turn_of(time_ms)), [10, 11, 12, 13], "phase {phase_ms} ms");
+    }
 }
