@@ -2,10 +2,14 @@
 //!
 //! Appending touches the series' entry and one block; nothing is moved when a series grows, and a whole generation is freed at once.
 
+use std::collections::HashMap;
+
 use super::block::{Block, NONE};
 
 /// Blocks in a segment: 32 KiB, allocated at once and never moved.
 const SEGMENT_BLOCKS: usize = 256;
+/// A chain with this many samples gets a directory, so that a late sample does not walk all its blocks.
+const DIRECTORY_FROM: u32 = 512;
 
 /// The samples of one series in one arena. Blocks are linked backwards, because most queries want the newest samples.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +31,8 @@ pub(super) struct Arena {
     used: usize,
     /// Blocks below `used` that belong to no chain.
     free: Vec<u32>,
+    /// By the last block of a long chain: its earlier blocks in the order of time, but for the first few and those that `replace` adds.
+    directories: HashMap<u32, Vec<u32>>,
 }
 
 impl Arena {
@@ -36,8 +42,32 @@ impl Arena {
         if chain.count == 0 {
             chain.last = self.allocate(0);
         }
-        chain.last = self.push_after(chain.last, timestamp_ms, bits);
+        if !self.block_mut(chain.last).push(timestamp_ms, bits) {
+            self.extend(chain, timestamp_ms, bits);
+        }
         chain.count += 1;
+    }
+
+    /// Adds a block with this sample to a chain.
+    #[cold]
+    fn extend(&mut self, chain: &mut Chain, timestamp_ms: i64, bits: u64) {
+        let full = chain.last;
+        chain.last = self.push_to_new_block(full, timestamp_ms, bits);
+        if chain.count >= DIRECTORY_FROM {
+            let mut directory = self.directories.remove(&full).unwrap_or_default();
+            directory.push(full);
+            self.directories.insert(chain.last, directory);
+        }
+    }
+
+    /// A block from which to walk back to this time: all blocks after it begin later.
+    fn seek(&self, chain: &Chain, timestamp_ms: i64) -> u32 {
+        if chain.count <= DIRECTORY_FROM || self.block(chain.last).first_ms <= timestamp_ms {
+            return chain.last;
+        }
+        let directory = self.directories.get(&chain.last).map_or(&[][..], Vec::as_slice);
+        let at = directory.partition_point(|number| self.block(*number).last_ms() < timestamp_ms);
+        directory.get(at).copied().unwrap_or(chain.last)
     }
 
     /// Appends a sample to a block, or to a new one after it. Returns the block that was used.
@@ -74,9 +104,9 @@ impl Arena {
         self.block(chain.last).last_ms()
     }
 
-    /// The time of the first sample. The chain is not empty. Goes through all blocks.
+    /// The time of the first sample. The chain is not empty.
     pub fn first_time(&self, chain: &Chain) -> i64 {
-        let mut block = self.block(chain.last);
+        let mut block = self.block(self.seek(chain, i64::MIN));
         while block.previous != NONE {
             block = self.block(block.previous);
         }
@@ -85,7 +115,7 @@ impl Arena {
 
     /// Finds the sample at exactly this time.
     pub fn find(&self, chain: &Chain, timestamp_ms: i64) -> Option<Found> {
-        let mut number = chain.last;
+        let mut number = self.seek(chain, timestamp_ms);
         while number != NONE && self.block(number).first_ms > timestamp_ms {
             number = self.block(number).previous;
         }
@@ -117,6 +147,7 @@ impl Arena {
         let mut numbers = Vec::new();
         self.walk(chain, i64::MIN, i64::MAX, &mut numbers);
         let old = std::mem::replace(chain, Chain::EMPTY);
+        self.directories.remove(&old.last);
         for number in numbers.into_iter().rev() {
             let block = *self.block(number);
             self.free.push(number);
@@ -130,7 +161,7 @@ impl Arena {
     /// The blocks that have samples of `start_ms..=end_ms`, the newest first.
     fn walk(&self, chain: &Chain, start_ms: i64, end_ms: i64, numbers: &mut Vec<u32>) {
         numbers.clear();
-        let mut number = chain.last;
+        let mut number = self.seek(chain, end_ms);
         while number != NONE {
             let block = self.block(number);
             if block.last_ms() < start_ms {
@@ -180,7 +211,7 @@ impl Arena {
         }
     }
 
-    /// Bytes of memory.
+    /// Bytes of memory. Directories add up to a sixteenth.
     pub fn memory_bytes(&self) -> usize {
         self.segments.len() * SEGMENT_BLOCKS * size_of::<Block>()
     }
@@ -304,5 +335,24 @@ mod tests {
             }
         }
         assert!(arena.memory_bytes() < 2 * 240 * 4096, "{} bytes a sample", arena.memory_bytes() as f64 / (240.0 * 4096.0));
+    }
+
+    #[test]
+    fn a_sample_of_a_long_chain_is_found_in_few_steps() {
+        let (mut arena, mut chain) = (Arena::default(), Chain::EMPTY);
+        (0..100_000).for_each(|number| arena.push(&mut chain, number * 10, (number as f64).to_bits()));
+        arena.remove(&mut chain, 0, 0);
+        // These values need more room, so blocks are split.
+        let bits = |time: i64| (time as f64).sin().to_bits();
+        for time in (10..1_000_000).step_by(70) {
+            arena.replace(arena.find(&chain, time).unwrap(), bits(time));
+        }
+        for time in (10..1_000_000).step_by(70) {
+            let blocks = std::iter::successors(Some(arena.seek(&chain, time)), |number| Some(arena.block(*number).previous));
+            assert!(blocks.take_while(|number| arena.block(*number).first_ms > time).count() < 200, "{time}");
+            assert_eq!(read(&arena, &chain, time - 9, time + 9), [(time, bits(time))]);
+            assert!(arena.find(&chain, time + 1).is_none());
+        }
+        assert_eq!((arena.first_time(&chain), arena.directories.len()), (10, 1));
     }
 }
