@@ -30,6 +30,7 @@ use crate::config::AlertmanagerSettings;
 use crate::coordination::members::Members;
 use crate::coordination::publish::{Publisher, Reload};
 use crate::coordination::store;
+use crate::fairness::FairSemaphore;
 use crate::self_metrics::Page;
 use crate::version;
 
@@ -37,6 +38,8 @@ use crate::version;
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// Requests up to this size are parsed without queueing, unless they have regular expressions.
 const SMALL_BYTES: usize = 64 << 10;
+/// Larger requests take turns from parsing to commit: parsed alerts take twenty times their text.
+const LARGE_BYTES: usize = 512 << 10;
 /// How long a call waits for a leader. A failover takes one to two seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// The same on the minority side of a partition, where no leader will be elected.
@@ -59,6 +62,8 @@ struct Shared {
     listings: Listings,
     /// Limits the lists that the leader builds concurrently, for all nodes.
     listers: Arc<Semaphore>,
+    /// See [`LARGE_BYTES`].
+    large_writes: Arc<FairSemaphore<String>>,
     started_ms: i64,
     /// Rate-limits the warning that the manager cannot start.
     start_warnings: RateLimitedLog,
@@ -89,6 +94,7 @@ impl AlertManager {
             leading,
             listings,
             listers,
+            large_writes: FairSemaphore::new(1, usize::MAX),
             started_ms,
             start_warnings,
         }))
@@ -223,7 +229,11 @@ impl AlertManager {
     }
 
     async fn call_here(&self, leadership: &Leadership, call: wire::ApiCall) -> Result<wire::ApiAnswer, Status> {
-        let reply = if call.method == "GET" { self.read_here(leadership, call).await } else { write_here(leadership, call).await };
+        let reply = if call.method == "GET" {
+            self.read_here(leadership, call).await
+        } else {
+            write_here(leadership, &self.0.large_writes, call).await
+        };
         let Reply { status, body, allow } = reply?;
         Ok(wire::ApiAnswer { status: status.into(), body: body.map(Into::into), allow: allow.map(str::to_string) })
     }
@@ -319,11 +329,12 @@ impl AlertManager {
     }
 }
 
-async fn write_here(leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
+async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<String>>, call: wire::ApiCall) -> Result<Reply, Status> {
     let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
     // Silences contain regular expressions, and parsing a large list of alerts takes many times its size in memory.
     let is_heavy = path == "/silences" || body.len() > SMALL_BYTES;
+    let _turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };
     let sender = AlertSender::client(&sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
     let mut change = match read_on_blocking_thread(is_heavy, read).await.map_err(Status::internal)? {

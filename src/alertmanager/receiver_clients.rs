@@ -18,6 +18,10 @@ use crate::web_client::{Limits, WebClient};
 /// How much of a response is read. Receivers respond with a short message or an id.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const CLIENTS_MAX: usize = 256;
+/// Shorter texts are not redacted in errors, because they would match ordinary words: a whole path, query or header, and a part of a URL.
+const SECRET_BYTES_MIN: usize = 6;
+const TOKEN_BYTES_MIN: usize = 16;
+const SECRETS_MAX: usize = 16;
 /// The TCP-level timeout: a receiver may respond slowly, but its host must acknowledge data within this time.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -46,11 +50,12 @@ impl ReceiverClients {
     ) -> Option<ReceiverResponse> {
         let exchange = async {
             let client = self.client(files.http_config(http)?);
-            client.renew_token().await?;
+            let (credentials, outgoing) = (client.credentials().await?, for_client(request)?);
+            let secrets = secrets(&request.url, credentials.values().chain(outgoing.headers.values()));
             if !may_send() {
                 return Ok(None);
             }
-            read(client.send(for_client(request)?).await?).await.map(Some)
+            read(client.send(outgoing).await?, &secrets).await.map(Some)
         };
         match tokio::time::timeout(timeout, exchange).await {
             Ok(Ok(answer)) => answer.map(ReceiverResponse::Http),
@@ -85,12 +90,29 @@ fn for_client(request: &exchange::Request) -> Result<Request, String> {
     Ok(Request::new(method, &request.url)?.with_headers(headers).with_body(request.body.clone()))
 }
 
-async fn read(mut response: Response) -> Result<HttpResponse, String> {
+/// What an error page may repeat of a request, and readers of the history must not see. Longest first.
+fn secrets<'a>(url: &str, headers: impl Iterator<Item = &'a HeaderValue>) -> Vec<String> {
+    let target = url.splitn(4, '/').nth(3).unwrap_or_default();
+    let tokens = target.split(['/', '?', '&', '=']).filter(|part| part.len() >= TOKEN_BYTES_MIN);
+    let values = headers.filter(|value| value.is_sensitive()).filter_map(|value| value.to_str().ok()?.rsplit(' ').next());
+    let all = target.split('?').chain(tokens).chain(values);
+    let mut secrets: Vec<String> = all.filter(|secret| secret.len() >= SECRET_BYTES_MIN).map(str::to_owned).collect();
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    secrets.truncate(SECRETS_MAX);
+    secrets
+}
+
+async fn read(mut response: Response, secrets: &[String]) -> Result<HttpResponse, String> {
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.as_str().to_string(), value.to_str().ok()?.to_string()));
     let (status, headers) = (response.status(), response.headers().iter().filter_map(text).collect());
     // The body of a failure is quoted in its error.
     let bytes_max = if is_redirected(&response) && !status.is_success() { 0 } else { ANSWER_BYTES_MAX };
-    Ok(HttpResponse { status: status.as_u16(), headers, body: read_beginning(&mut response, bytes_max).await? })
+    let mut body = read_beginning(&mut response, bytes_max).await?;
+    if !status.is_success() {
+        let text = String::from_utf8_lossy(&body).into_owned();
+        body = secrets.iter().fold(text, |text, secret| text.replace(secret, "xxxxx")).into_bytes();
+    }
+    Ok(HttpResponse { status: status.as_u16(), headers, body })
 }
 
 #[cfg(test)]
@@ -176,5 +198,13 @@ mod tests {
             panic!("nobody listens there")
         };
         assert!(cause.contains("refused") && !cause.contains("secret"), "{cause}");
+    }
+
+    #[tokio::test]
+    async fn an_error_page_does_not_repeat_the_secrets_of_its_request() {
+        let (address, _served) = serve_once("HTTP/1.1 404 No\r\nContent-Length: 34\r\n\r\nCannot POST /hook/abc with hunter2").await;
+        let request = Request::new("POST", format!("http://{address}/hook/abc")).with_header("Authorization", "Bearer hunter2");
+        let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
+        assert_eq!(answer.shown(), "Cannot POST /xxxxx with xxxxx");
     }
 }

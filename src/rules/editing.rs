@@ -52,7 +52,7 @@ impl RuleDriver {
     pub async fn put_group(&self, namespace: &str, yaml: String) -> Result<(), EditError> {
         let options = self.catalog().options();
         let read = move || {
-            check_patterns(&yaml)?;
+            check_sizes(&yaml)?;
             let definition = read_group(&yaml, &options).map_err(in_words)?;
             let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
             Ok::<(GroupDefinition, String), String>((definition, text))
@@ -60,7 +60,7 @@ impl RuleDriver {
         let read = spawn_blocking(read).await.unwrap_or_else(|error| Err(error.to_string()));
         let (definition, text) = read.map_err(EditError::invalid)?;
         let id = RuleGroupId { source: Source::Ruler, namespace: namespace.to_owned(), name: definition.name };
-        id.check().and_then(|()| keys::check_size(&text)).map_err(EditError::invalid)?;
+        id.check().and_then(|()| keys::check_size(text.len())).map_err(EditError::invalid)?;
         self.refuse_foreign(&id).await?;
         self.change(vec![KvChange::Put { key: id.rules_key(), value: text.into_bytes() }], Vec::new()).await
     }
@@ -115,7 +115,7 @@ impl RuleDriver {
         let expression = self.expression(rule)?;
         let definition = rule.group(id, &expression).map_err(EditError::Invalid)?;
         let text = serde_yaml_ng::to_string(&definition).map_err(|error| EditError::invalid(error.to_string()))?;
-        keys::check_size(&text).map_err(EditError::invalid)?;
+        keys::check_size(text.len()).map_err(EditError::invalid)?;
         let hint = "labels and annotations are templates, as in Prometheus' rule files: {{ $labels.instance }}, {{ $value }}";
         let problems = read_group(&text, &self.catalog().options()).err().into_iter().flatten();
         let causes: Vec<String> = problems.map(|problem| problem.cause).collect();
@@ -183,10 +183,20 @@ fn native_id(id: &str) -> RuleGroupId {
     RuleGroupId { source: Source::Native, namespace: NAMESPACE.to_owned(), name: id.to_owned() }
 }
 
-/// Limits the size of regular expressions before they are compiled, because every node keeps them in memory. Invalid YAML is left for the
-/// parser to report.
-fn check_patterns(yaml: &str) -> Result<(), String> {
+/// The bytes of all keys and values, aliases counted in full.
+fn expanded_bytes(node: &Node) -> usize {
+    match (node.as_text(), node.elements()) {
+        (Some(text), _) => text.len(),
+        (None, Some(elements)) => elements.iter().map(expanded_bytes).sum(),
+        (None, None) => node.map().unwrap_or_default().iter().map(|(key, value)| key.name.len() + expanded_bytes(value)).sum(),
+    }
+}
+
+/// Limits the size of a group and its regular expressions before they are compiled, because every node keeps them in memory. Invalid YAML
+/// is left for the parser to report.
+fn check_sizes(yaml: &str) -> Result<(), String> {
     let Ok(group) = yaml::parse(yaml) else { return Ok(()) };
+    keys::check_size(expanded_bytes(&group))?;
     let mut budget = PatternBudget::default();
     let rules = group.get("rules").and_then(Node::elements).unwrap_or_default().iter();
     let mut expressions = rules.filter_map(|rule| rule.get("expr")?.as_text());

@@ -65,7 +65,7 @@ impl FileGroups {
                 None => parts.iter().any(|part| part.may_be_group(&id.name)).then(|| before.to_owned()),
                 Some((Ok(mut group), Ok(before))) => {
                     group.keep_rules(&before, parts);
-                    serde_yaml_ng::to_string(&group).ok().filter(|text| keys::check_size(text).is_ok())
+                    serde_yaml_ng::to_string(&group).ok().filter(|text| keys::check_size(text.len()).is_ok())
                 }
                 Some(_) => None,
             };
@@ -145,7 +145,7 @@ fn read_one(path: &str, defaults: Defaults, options: &ReadOptions, into: &mut Fi
         group.query_offset_ms = group.query_offset_ms.or(defaults.query_offset_ms);
         let id = RuleGroupId { source: Source::File, namespace: path.to_owned(), name: group.name.clone() };
         let text = serde_yaml_ng::to_string(group).map_err(|error| error.to_string());
-        match text.and_then(|text| id.check().and_then(|()| keys::check_size(&text)).map(|()| text)) {
+        match text.and_then(|text| id.check().and_then(|()| keys::check_size(text.len())).map(|()| text)) {
             Ok(text) => {
                 into.rules += group.rules.len();
                 into.groups.insert(id.rules_key(), text);

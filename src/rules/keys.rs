@@ -66,8 +66,8 @@ pub fn folder(source: Source, namespace: &str) -> String {
 }
 
 /// Fails if a group is too large for the store.
-pub fn check_size(text: &str) -> Result<(), String> {
-    match text.len() {
+pub fn check_size(bytes: usize) -> Result<(), String> {
+    match bytes {
         0..=VALUE_BYTES_MAX => Ok(()),
         _ => Err(format!("a group may have {VALUE_BYTES_MAX} bytes; split it")),
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
-use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, GroupState, OutgoingAlert, Texts};
+use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, Group, GroupState, OutgoingAlert, Texts};
 use model::labels::{Labels, METRIC_NAME};
 use model::sample::{STALE_MARKER, SampleValue};
 use promql::value::Sample;
@@ -84,12 +84,12 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
 }
 
 /// Loads the committed state. The list of members that made this node the owner is in the same log, so all earlier writes are visible.
-async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Epoch) {
-    let (mut stored, epoch) = read(evaluator, &group.id);
+async fn take_over(evaluator: &Evaluator, catalog: &Arc<Catalog>, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Epoch) {
+    let (mut stored, epoch) = read(evaluator, &group.id).await;
     if stored.definition.is_empty() || stored.definition == group.text {
         evaluator.recall_series(&group.group, &mut stored.state, memory).await;
     } else {
-        match catalog.group_of_state(&group.id, &stored.definition) {
+        match group_of_state(catalog, &group.id, &stored).await {
             Ok(before) => {
                 evaluator.recall_series(&before, &mut stored.state, &mut GroupMemory::new(&evaluator.memory)).await;
                 stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
@@ -105,11 +105,18 @@ async fn take_over(evaluator: &Evaluator, catalog: &Catalog, group: &RuleGroup, 
     (stored, epoch)
 }
 
-fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
+async fn group_of_state(catalog: &Arc<Catalog>, id: &RuleGroupId, stored: &StoredState) -> Result<Group, String> {
+    let (catalog, id, definition) = (Arc::clone(catalog), id.clone(), stored.definition.clone());
+    spawn_blocking(move || catalog.group_of_state(&id, &definition)).await.map_err(|error| error.to_string())?
+}
+
+async fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
     let meta = evaluator.node.meta();
     let epoch = Epoch::of(&meta.kv, &format!("{STATES}{}", id.path()));
     let Some(entry) = meta.kv.get(epoch.key()) else { return (StoredState::default(), epoch) };
-    let stored = StoredState::decode(&entry.value).unwrap_or_else(|error| {
+    let value = entry.value.clone();
+    let decoded = spawn_blocking(move || StoredState::decode(&value).map_err(|error| error.to_string())).await;
+    let stored = decoded.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|error| {
         tracing::error!(group = id.name, %error, "the state of a rule group cannot be read; its alerts begin anew");
         StoredState::default()
     });
@@ -289,8 +296,8 @@ fn posted(alert: OutgoingAlert, slot_ms: i64) -> PostedAlert {
 /// Cleans up after a deleted group. After two intervals its series get stale markers and its alerts are resolved, unless a rule of the same
 /// name still exists (a renamed group, a moved rule). Then its state is deleted.
 pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId) {
-    let (mut stored, epoch) = read(&evaluator, &id);
-    match catalog.group_of_state(&id, &stored.definition) {
+    let (mut stored, epoch) = read(&evaluator, &id).await;
+    match group_of_state(&catalog, &id, &stored).await {
         Ok(group) => {
             let mut memory = GroupMemory::new(&evaluator.memory);
             evaluator.recall_series(&group, &mut stored.state, &mut memory).await;

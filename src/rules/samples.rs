@@ -11,7 +11,7 @@ use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
 use futures::future::join_all;
 use model::histogram::FloatHistogram;
-use model::labels::METRIC_NAME;
+use model::labels::{Labels, LabelsBuilder, METRIC_NAME};
 use model::sample::{STALE_MARKER_BITS, SampleValue};
 use promql::value::Sample;
 use storage::Histogram;
@@ -142,9 +142,16 @@ fn record_duplicates(writer: &Writer, parts: &[Part]) {
 fn record_replaced<'s>(writer: &Writer, mut replaced: impl Iterator<Item = &'s Sample>) {
     if let Some(first) = replaced.next() {
         let origin = Origin::new(Protocol::Rule, Client::Node, format!("rule {}", first.labels.metric_name()));
-        let example = format!("two rules write {} at one time, and the later one counts", first.labels);
+        let example = format!("two rules write {} at one time, and the later one counts", shown(first));
         writer.refusals().record_samples(&origin, RefusalCause::Replaced, 1 + replaced.count() as u64, &example);
     }
+}
+
+/// A sample's labels for messages, without the destination, which may be a secret URL.
+fn shown(sample: &Sample) -> Labels {
+    let mut labels = LabelsBuilder::from_labels(&sample.labels);
+    labels.remove(NOTIFY_LABEL);
+    labels.build()
 }
 
 fn is_marker(sample: &Sample) -> bool {
@@ -181,7 +188,7 @@ impl WrittenSeries {
 fn histogram(sample: &Sample) -> Option<Result<Histogram, String>> {
     let SampleValue::Histogram(histogram) = &sample.value else { return None };
     let histogram = to_disk(histogram).reduced();
-    let problem = histogram.validate().err().map(|problem| format!("{}: the histogram cannot be stored: {problem}", sample.labels));
+    let problem = histogram.validate().err().map(|problem| format!("{}: the histogram cannot be stored: {problem}", shown(sample)));
     Some(problem.map_or(Ok(histogram), Err))
 }
 

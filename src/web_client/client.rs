@@ -75,11 +75,10 @@ impl WebClient {
         Err(format!("the server answered with status {}{}{words}", response.status().as_u16(), if words.is_empty() { "" } else { ": " }))
     }
 
-    /// Gets the token of `oauth2` now if the next request needs a new one, so that this request does not have to wait for it.
-    pub async fn renew_token(&self) -> Result<(), String> {
-        match &self.credentials.tokens {
-            Some(tokens) => tokens.header().await.map(drop),
-            None => Ok(()),
-        }
+    /// The headers that the configuration adds to requests. It renews the token of `oauth2` if needed, so the next request need not wait.
+    pub async fn credentials(&self) -> Result<HeaderMap, String> {
+        let mut headers = HeaderMap::new();
+        self.credentials.add_to(&mut headers).await?;
+        Ok(headers)
     }
 }

@@ -341,3 +341,23 @@ async fn pages_of_other_sites_change_nothing() -> TestResult {
     cluster.finish()?;
     Ok(())
 }
+
+#[tokio::test]
+async fn readers_see_no_webhook_in_the_labels_of_a_group_or_in_refused_samples() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    let rules = "[{record: r, expr: vector(1)}, {record: r, expr: vector(2)}]";
+    let group = format!("{{name: g, interval: 1s, labels: {{__notify__: 'http://127.0.0.1:1/hunter2'}}, rules: {rules}}}");
+    expect_status(&client.post("/config/v1/rules/n", &[], group).await?, 202);
+    let refused = "/api/v1/status/refused_samples";
+    tern_jepsen::wait::until("the conflict", std::time::Duration::from_secs(60), || async {
+        let text = client.get(refused, &[]).await.map_err(|error| error.to_string())?.text();
+        if text.contains("two rules write") { Ok(()) } else { Err(text) }
+    })
+    .await?;
+    for path in ["/config/v1/rules", "/api/v1/rules", refused] {
+        assert!(!client.get(path, &[]).await?.text().contains("hunter2"), "{path}");
+    }
+    cluster.finish()?;
+    Ok(())
+}

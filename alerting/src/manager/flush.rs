@@ -1,12 +1,13 @@
 //! Flushes, attempts and their outcomes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::alert::Alert;
 use super::documents::Key;
 use super::group::Group;
 use super::hash::{hex, sha256};
+use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
 use super::recipient::{FlushTrigger, PendingNotification, Recipient, recipient, recipients};
 use super::silence::Slots;
@@ -16,6 +17,12 @@ use super::told::{Fingerprints, Intent, NotificationLogEntry, Reason, UnmutedAle
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
+/// No attempt starts while those of its integration hold this much. They keep their alerts in memory, even alerts that were evicted.
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
+/// The memory of an attempt without its alerts and labels.
+const ATTEMPT_BYTES: usize = 8 << 10;
+/// How long such an attempt is postponed.
+const POSTPONED_MS: i64 = 100;
 
 /// The result of a notification attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -195,24 +202,47 @@ impl Manager {
         }
     }
 
+    /// Starts the attempts that are due, the most urgent first.
     fn start_attempts(&mut self, now_ms: i64) -> Vec<Notification> {
-        let mut started = Vec::new();
-        for (id, group) in &mut self.groups {
-            for (name, told) in &mut group.told {
-                let due = told.intent.as_mut().filter(|intent| !intent.in_flight && intent.next_attempt_ms <= now_ms);
-                if let Some(intent) = due {
-                    intent.in_flight = true;
-                    intent.attempts += 1;
-                    started.push((id.clone(), name.clone()));
-                }
+        let mut due = Vec::new();
+        for (id, group) in &self.groups {
+            for (name, told) in &group.told {
+                let intent = told.intent.as_ref().filter(|intent| !intent.in_flight && intent.next_attempt_ms <= now_ms);
+                due.extend(intent.map(|intent| (intent.deadline_ms, id.clone(), (group.route.receiver.clone(), name.clone()))));
             }
         }
-        let made = started.into_iter().filter_map(|(id, name)| self.notification(&id, &name, now_ms));
-        let (empty, notifications): (Vec<_>, Vec<_>) = made.partition(|notification| notification.alerts.is_empty());
-        for notification in empty {
-            self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
+        due.sort();
+        let (mut held, mut notifications) = (self.in_flight_bytes(), Vec::new());
+        for (_, id, integration) in due {
+            let Some(intent) = self.groups.get_mut(&id).and_then(|group| group.told.get_mut(&integration.1)?.intent.as_mut()) else {
+                continue;
+            };
+            let bytes = held.entry(integration.clone()).or_default();
+            if *bytes >= IN_FLIGHT_BYTES_MAX {
+                // Rounded, so that all postponed attempts are due together and keep their order.
+                intent.next_attempt_ms = (now_ms / POSTPONED_MS + 1) * POSTPONED_MS;
+                continue;
+            }
+            intent.in_flight = true;
+            intent.attempts += 1;
+            let Some(notification) = self.notification(&id, &integration.1, now_ms) else { continue };
+            if notification.alerts.is_empty() {
+                self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
+                continue;
+            }
+            *bytes += *notification.held_bytes;
+            self.in_flight.entry(integration).or_default().push(Arc::downgrade(&notification.held_bytes));
+            notifications.push(notification);
         }
         notifications
+    }
+
+    /// The memory of the notifications that still exist, by receiver and integration.
+    fn in_flight_bytes(&mut self) -> BTreeMap<(String, String), usize> {
+        self.in_flight.values_mut().for_each(|sizes| sizes.retain(|size| size.strong_count() > 0));
+        self.in_flight.retain(|_, sizes| !sizes.is_empty());
+        let sum = |sizes: &[Weak<usize>]| sizes.iter().filter_map(Weak::upgrade).map(|bytes| *bytes).sum();
+        self.in_flight.iter().map(|(integration, sizes)| (integration.clone(), sum(sizes))).collect()
     }
 
     fn notification(&self, id: &str, name: &str, now_ms: i64) -> Option<Notification> {
@@ -231,7 +261,9 @@ impl Manager {
         if let Some((first, reason)) = alerts.first_mut().zip(fallback_reason.clone()) {
             Arc::make_mut(&mut first.alert).annotations.insert(FALLBACK_REASON.to_owned(), reason);
         }
+        let held_bytes = ATTEMPT_BYTES + 2 * pairs_bytes(&group.labels) + alerts.iter().map(|alert| alert.bytes).sum::<usize>();
         Some(Notification {
+            held_bytes: Arc::new(held_bytes),
             id: NotificationId { group: id.to_owned(), integration: name.to_owned(), key: intent.key.clone() },
             receiver: receiver.name.clone(),
             settings: settings.clone(),

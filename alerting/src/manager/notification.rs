@@ -54,6 +54,8 @@ pub struct Notification {
     /// Why the default text replaces the configured one.
     pub text_fault: Option<String>,
     pub world: TemplateContext,
+    /// The memory that this attempt holds. The manager counts it until the last copy is dropped.
+    pub held_bytes: Arc<usize>,
 }
 
 /// An alert as it was when the notification was decided.

@@ -1,7 +1,7 @@
 //! The manager's state: what it contains, how it is loaded, and what a reload preserves.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::alert::Alert;
 use super::config::Config;
@@ -33,6 +33,8 @@ pub struct Manager {
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
     pub(super) alert_room: Quota<u64>,
     pub(super) silence_room: Quota<String>,
+    /// The `held_bytes` of started notifications, by receiver and integration.
+    pub(super) in_flight: BTreeMap<(String, String), Vec<Weak<usize>>>,
     /// The alerts that a new leader has yet to match against silences, as a stack, and how long flushes wait for them.
     pub(super) unmatched: Vec<u64>,
     pub(super) matching_deadline_ms: i64,
@@ -52,6 +54,7 @@ impl Manager {
             groups: BTreeMap::new(),
             alert_room: Quota::new(ALERTS_BYTES_MAX),
             silence_room: Quota::new(SILENCES_BYTES_MAX),
+            in_flight: BTreeMap::new(),
             unmatched: Vec::new(),
             matching_deadline_ms: now_ms,
             steps: 0,
@@ -249,9 +252,10 @@ impl Manager {
         for index in &record.routes {
             let node = &self.current.tree.nodes()[*index];
             let id = group_id(&RouteName::of(node), &node.group_labels(&record.alert.labels));
-            let has_alerts =
-                |group: &Group| group.members.iter().chain(&group.former).any(|member| self.current.alerts.contains_key(member));
-            if self.groups.get(&id).is_some_and(|group| !has_alerts(group)) {
+            let Some(group) = self.groups.get_mut(&id) else { continue };
+            // So the next eviction finds a remaining alert at once. The next flush forgets this one.
+            group.former.extend(group.members.take(&fingerprint));
+            if !group.members.iter().chain(&group.former).any(|member| self.current.alerts.contains_key(member)) {
                 self.groups.remove(&id);
                 self.changed.insert(Key::Group(id));
             }
@@ -274,6 +278,7 @@ impl Manager {
             });
             group.node = Some(*index);
             group.members.insert(fingerprint);
+            group.former.remove(&fingerprint);
             // If the clock was set back, a notification is delayed by at most one interval.
             group.due_ms = group.due_ms.min(group.flush_after(now_ms));
             if node.resolved_at_once {

@@ -15,6 +15,8 @@ use crate::fields::{Fields, UnknownFields, duration_ms};
 /// Limit on the total bytes that a group's rules inherit from it, and the overhead of each label.
 const COMMON_BYTES_MAX: usize = 16 << 20;
 const LABEL_BYTES: usize = 256;
+/// Every error has copies of its group's and rule's names. Beyond about so many bytes of them, only a rule's first error is reported.
+const PROBLEMS_BYTES_MAX: usize = 1 << 20;
 /// Keys that are valid at some level of a rule file: fields, and the usual label and annotations.
 const KNOWN_KEYS: &str =
     "interval query_offset limit rules alert record expr for keep_firing_for labels annotations severity summary description runbook_url";
@@ -101,6 +103,11 @@ impl Reader<'_> {
         self.left_out.push(LeftOut { part, problem: error.into() });
     }
 
+    /// How many more errors are reported, if each has a copy of names of this size.
+    fn problems_max(&self, name_bytes: usize) -> usize {
+        (PROBLEMS_BYTES_MAX / (size_of::<LeftOut>() + name_bytes)).saturating_sub(self.left_out.len()).max(1)
+    }
+
     fn finish(&mut self, fields: Fields<'_>) -> Result<(), YamlError> {
         let mut unknown = UnknownFields::new(is_known_key);
         fields.finish_leaving_out(&mut unknown)?;
@@ -146,10 +153,9 @@ impl Reader<'_> {
         if name.is_empty() {
             self.leave_out(Part::Group(String::new()), node.error("Groupname must not be empty"));
         }
-        for (label, (position, _)) in &labels {
-            if !self.is_label_name(label) {
-                self.leave_out(Part::Group(name.clone()), YamlError::new(*position, format!("invalid label name: {label}")));
-            }
+        let invalid = labels.iter().filter(|(label, _)| !self.is_label_name(label)).take(self.problems_max(name.len()));
+        for (label, (position, _)) in invalid.collect::<Vec<_>>() {
+            self.leave_out(Part::Group(name.clone()), YamlError::new(*position, format!("invalid label name: {label}")));
         }
         // Every rule gets a copy of the group's labels, and every error a copy of its name.
         let common_bytes: usize = labels.iter().map(|(label, (_, text))| LABEL_BYTES + label.len() + text.len()).sum();
@@ -164,6 +170,9 @@ impl Reader<'_> {
                 self.rules.push(rule.position);
                 definitions.extend(definition);
             }
+            let problems_max = self.problems_max(name.len() + rule_name.len());
+            causes.truncate(problems_max);
+            unknown.errors.truncate(problems_max);
             let part = Part::Rule { group: name.clone(), name: rule_name.clone() };
             let place = RuleLocation { group: name.clone(), number: index + 1, name: rule_name };
             let problem = |error: YamlError| Problem { position: error.position, rule: Some(place.clone()), cause: error.message };

@@ -1,5 +1,6 @@
 //! Groups and rules ready to be evaluated.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use promql::ast::Expr;
@@ -53,15 +54,19 @@ pub struct Rule {
     pub(super) link: String,
 }
 
+/// By name and text. Rules share what they inherit from their group, because a template takes a hundred times its text.
+type ParsedTemplates = HashMap<(String, String), Result<Template, String>>;
+
 impl Group {
     /// Builds a group from a validated definition. An error means that it was validated with other options.
     pub fn new(file: &str, definition: &GroupDefinition, defaults: &GroupDefaults) -> Result<Group, String> {
+        let mut parsed = ParsedTemplates::new();
         let rule = |rule: &RuleDefinition| {
             let mut rule = rule.clone();
             let inherited = definition.labels.iter().filter(|(name, _)| !rule.labels.contains_key(*name));
             let inherited: Vec<(String, String)> = inherited.map(|(name, text)| (name.clone(), text.clone())).collect();
             rule.labels.extend(inherited);
-            Rule::new(rule, defaults.parser)
+            Rule::sharing(rule, defaults.parser, &mut parsed)
         };
         Ok(Group {
             file: file.into(),
@@ -82,15 +87,19 @@ impl Group {
 impl Rule {
     /// Reads the expression and the templates of a rule.
     pub fn new(definition: RuleDefinition, parser: ParserOptions) -> Result<Rule, String> {
+        Rule::sharing(definition, parser, &mut ParsedTemplates::new())
+    }
+
+    fn sharing(definition: RuleDefinition, parser: ParserOptions, parsed: &mut ParsedTemplates) -> Result<Rule, String> {
         let expr = parse(&definition.expr, parser).map_err(|errors| format!("could not parse expression: {errors}"))?;
-        let read = |(name, text): (&String, &String)| {
-            let template = templates::parse(name, text).map_err(|error| error.to_string())?;
-            Ok((Arc::from(name.as_str()), template))
+        let mut read = |(name, text): (&String, &String)| {
+            let parse = || templates::parse(name, text).map_err(|error| error.to_string());
+            Ok((Arc::from(name.as_str()), parsed.entry((name.clone(), text.clone())).or_insert_with(parse).clone()?))
         };
         let (labels, annotations) = match &definition.kind {
             RuleKind::Record => (Vec::new(), Vec::new()),
             RuleKind::Alert { annotations, .. } => (
-                definition.labels.iter().map(read).collect::<Result<_, String>>()?,
+                definition.labels.iter().map(&mut read).collect::<Result<_, String>>()?,
                 annotations.iter().map(read).collect::<Result<_, String>>()?,
             ),
         };

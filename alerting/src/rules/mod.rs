@@ -52,4 +52,4 @@ pub use problem::{Problem, RuleLocation};
 pub use slots::{Due, Slots};
 pub use state::{Alert, AlertState, GroupState, RuleState};
 pub use step::{OutgoingAlert, Reserve, Slot, Step, template_samples};
-pub use view::{alert_json, rule_json, rule_json_without_alerts};
+pub use view::{alert_json, rule_json};

@@ -24,17 +24,9 @@ pub fn alert_json(alert: &Alert) -> Value {
     shown
 }
 
-/// A rule as `/api/v1/rules` shows it. `evaluation_seconds` is how long its last evaluation took.
+/// A rule as `/api/v1/rules` shows it, without `alerts`: there may be too many for one value. `evaluation_seconds` is how long its last
+/// evaluation took.
 pub fn rule_json(rule: &Rule, state: &RuleState, evaluation_seconds: f64) -> Value {
-    let mut shown = rule_json_without_alerts(rule, state, evaluation_seconds);
-    if let Some(alerts) = shown.get_mut("alerts") {
-        *alerts = state.alerts.iter().filter(|alert| alert.is_active()).map(alert_json).collect();
-    }
-    shown
-}
-
-/// [`rule_json`] with an empty list of alerts.
-pub fn rule_json_without_alerts(rule: &Rule, state: &RuleState, evaluation_seconds: f64) -> Value {
     let RuleDefinition { name, labels, kind, .. } = &rule.definition;
     let health = match (&state.error, state.evaluated_ms) {
         (Some(_), _) => "err",
@@ -59,7 +51,6 @@ pub fn rule_json_without_alerts(rule: &Rule, state: &RuleState, evaluation_secon
         shown["duration"] = seconds(*for_ms);
         shown["keepFiringFor"] = seconds(*keep_firing_for_ms);
         shown["annotations"] = json!(annotations);
-        shown["alerts"] = json!([]);
     }
     shown
 }

@@ -91,6 +91,10 @@ pub struct Work {
 
 /// A compiled expression costs as much time as this many steps, and a byte of it as a few more.
 const EXPRESSION_STEPS: usize = 500;
+/// Of a compiled expression, and of a text that is searched.
+const BYTES_PER_STEP: usize = 16;
+/// A search with a larger expression costs more steps.
+const USUAL_EXPRESSION_BYTES: usize = 64 << 10;
 /// How many compiled expressions are kept.
 const EXPRESSIONS_MAX: usize = 100;
 
@@ -112,14 +116,21 @@ impl Work {
         Ok(())
     }
 
-    /// The compiled regular expression of a pattern, cached.
-    pub fn expression(&self, pattern: &str) -> Result<SearchRegex, String> {
+    /// The compiled regular expression of a pattern. It charges for one search in `text`.
+    pub fn expression(&self, pattern: &str, text: &str) -> Result<SearchRegex, String> {
+        let expression = self.compiled(pattern)?;
+        self.spend(text.len() / BYTES_PER_STEP * (1 + expression.cost_bytes() / USUAL_EXPRESSION_BYTES))?;
+        Ok(expression)
+    }
+
+    fn compiled(&self, pattern: &str) -> Result<SearchRegex, String> {
         let mut known = self.expressions.borrow_mut();
         if let Some(expression) = known.get(pattern) {
             return Ok(expression.clone());
         }
         self.spend(EXPRESSION_STEPS + 20 * pattern.len())?;
         let expression = SearchRegex::new(pattern).map_err(|error| error.to_string())?;
+        self.spend(expression.cost_bytes() / BYTES_PER_STEP)?;
         if known.len() >= EXPRESSIONS_MAX {
             known.clear();
         }

@@ -176,6 +176,7 @@ impl<'a> Evaluator<'a> {
     }
 
     fn call_template(&self, name: &str, data: Value, out: &mut Output, failure: impl Fn(String) -> TemplateError) -> Outcome<()> {
+        self.work.spend(1 + name.len() / 64).map_err(&failure)?;
         let Some(definition) = self.template.definitions.get(name).or_else(|| self.templates.definitions.get(name)) else {
             return Err(failure(format!("template \"{name}\" not defined")));
         };
@@ -281,6 +282,7 @@ impl<'a> Evaluator<'a> {
             OperandKind::Function(name) => self.call(name, &[]).map_err(|why| failure(scope, operand.place, why))?,
             OperandKind::Pipeline(inner) => self.level(scope, operand.place, |scope| self.pipeline(scope, inner, dot))?,
         };
+        self.work.spend(fields.len() / 4).map_err(|why| failure(scope, operand.place, why))?;
         for name in fields {
             value = self.field(&value, name, &[]).map_err(|why| failure(scope, operand.place, why))?;
         }

@@ -10,6 +10,8 @@ use super::value::Value;
 const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Limit on the nesting of blocks and parentheses.
 const NESTING_MAX: usize = 50;
+/// How many variables may be in scope. Each use of one searches them all.
+const VARIABLES_MAX: usize = 500;
 
 /// The result of parsing a text.
 pub struct Parsed {
@@ -236,6 +238,9 @@ impl<'t> Parser<'t> {
         }
         if !assigns {
             self.variables.extend(variables.iter().cloned());
+        }
+        if self.variables.len() > VARIABLES_MAX {
+            return Err((place, format!("more than {VARIABLES_MAX} variables; assign to existing ones with =")));
         }
         Ok(Pipeline { place, variables, assigns, commands })
     }

@@ -222,3 +222,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn notifications_wait_as_intents_while_their_receiver_is_behind() {
+    let mut world = World::new(
+        "route: {receiver: slow, group_by: [i], routes: [{receiver: other, matchers: [i=real]}]}
+receivers: [{name: slow, webhook_configs: [{url: '${sink}/a'}]}, {name: other, webhook_configs: [{url: '${sink}/b'}]}]",
+    );
+    let large = (0..600).map(|number| alert(&[("i", &format!("{number}{}", "x".repeat(60_000)))], NEAR_MS));
+    assert_eq!(post(&mut world, Sender::RULES, large.chain([alert(&[("i", "real")], NEAR_MS)])), [""; 0]);
+    let started = world.manager.tick(START_MS + 30_000);
+    assert!(started.len() < 400 && started.iter().any(|notification| notification.receiver == "other"));
+    assert!(world.manager.tick(START_MS + 31_000).is_empty());
+    let waiting = 601 - started.len();
+    drop(started);
+    assert_eq!(world.manager.tick(world.manager.next_wakeup()).len(), waiting);
+}

@@ -424,3 +424,14 @@ fn secrets_in_files_are_read_for_each_notification() {
     assert_eq!(body(&sent)["routing_key"], "/run/key-content");
     assert!(is_retried(&outcome(&fires, &[])), "the file may come back");
 }
+
+#[test]
+fn a_service_cannot_fill_the_store_through_its_responses() {
+    let (notification, long) = (notification("slack_configs", "{api_url: 'http://slack.test/'}", false), "x".repeat(100_000));
+    for is_ok in [true, false] {
+        let body = json!({"ok": is_ok, "ts": long, "channel": long, "error": long}).to_string().into_bytes();
+        let headers = [("content-type".to_owned(), "application/json".to_owned())].into();
+        let outcome = step(&notification, &[ReceiverResponse::Http(HttpResponse { status: 200, headers, body })], &no_file);
+        assert!(matches!(outcome, Step::End(_)) && format!("{outcome:?}").len() < 3000);
+    }
+}

@@ -52,3 +52,10 @@ fn long_labels_of_a_group_are_not_copied_for_thousands_of_rules() {
     let group = format!("{{name: g, labels: {{a: {}}}, rules: [{}]}}", "a".repeat(100_000), "{record: r, expr: m},".repeat(1000));
     assert!(read_group(&group, &ReadOptions::default()).is_err_and(|problems| problems[0].cause.contains("split the group")));
 }
+
+#[test]
+fn a_long_name_is_not_copied_for_hundreds_of_errors() {
+    let labels: Vec<String> = (0..500).map(|number| format!("l{number}: '{{{{'")).collect();
+    let group = format!("{{name: g, rules: [{{alert: {}, expr: m, labels: {{{}}}}}]}}", "a".repeat(100_000), labels.join(", "));
+    assert!(read_group(&group, &ReadOptions::default()).is_err_and(|problems| problems.len() <= 10));
+}

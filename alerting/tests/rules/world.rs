@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use alerting::rules::testing::{Evaluate, MemoryDatabase};
 use alerting::rules::{
-    Group, GroupDefaults, GroupState, OutgoingAlert, ReadOptions, Slot, Texts, alert_json, read_file, rule_json, template_samples,
+    Group, GroupDefaults, GroupState, OutgoingAlert, ReadOptions, Rule, RuleState, Slot, Texts, alert_json, read_file, rule_json,
+    template_samples,
 };
 use model::labels::Labels;
 use model::sample::SampleValue;
@@ -93,7 +94,7 @@ impl World {
                 let alerts = rules.flat_map(|(_, state)| &state.alerts).filter(|alert| alert.is_active());
                 json!({"status": "success", "data": {"alerts": alerts.map(alert_json).collect::<Vec<_>>()}})
             }
-            "/api/v1/rules" => json!({"rules": rules.map(|(rule, state)| rule_json(rule, state, 0.0)).collect::<Vec<_>>()}),
+            "/api/v1/rules" => json!({"rules": rules.map(|(rule, state)| rule_with_alerts(rule, state)).collect::<Vec<_>>()}),
             _ => panic!("no such call: {path}"),
         }
     }
@@ -105,4 +106,12 @@ impl World {
         let texts = |labels: &Labels| labels.iter().map(|label| (label.name.to_string(), label.value.to_string())).collect();
         samples.iter().map(|sample| (texts(&sample.labels), sample.value.float().unwrap())).collect()
     }
+}
+
+fn rule_with_alerts(rule: &Rule, state: &RuleState) -> serde_json::Value {
+    let mut shown = rule_json(rule, state, 0.0);
+    if rule.definition.is_alert() {
+        shown["alerts"] = state.alerts.iter().filter(|alert| alert.is_active()).map(alert_json).collect();
+    }
+    shown
 }

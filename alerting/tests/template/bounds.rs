@@ -31,6 +31,20 @@ fn arguments_are_charged() {
 }
 
 #[test]
+fn calls_patterns_and_variables_are_bounded() {
+    let call = |level| format!("{{{{ template \"{level}\" }}}}");
+    let doubling = (0..22).map(|level| format!("{{{{ define \"{level}\" }}}}{}{{{{ end }}}}", call(level + 1).repeat(2)));
+    let cases = [
+        (doubling.collect::<String>() + "{{ define \"22\" }}{{ end }}" + &call(0), "steps"),
+        (r"{{ range 30 }}{{ match (print `\pL{50}` .) `` }}{{ end }}".to_owned(), "steps"),
+        ("{{ $a := 1 }}".repeat(600), "variables"),
+    ];
+    for (text, why) in cases {
+        assert!(expand_rule(&text).is_err_and(|error| error.contains(why)), "{text:.60}");
+    }
+}
+
+#[test]
 fn deep_nesting_fits_the_stack() {
     let parentheses = |depth| format!("{{{{ {}1{} }}}}", "(".repeat(depth), ")".repeat(depth));
     assert_eq!(expand_rule(&parentheses(49)).unwrap(), "1");

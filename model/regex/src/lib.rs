@@ -42,6 +42,7 @@ pub struct AnchoredRegex {
     pattern: String,
     compiled: meta::Regex,
     compiled_bytes: usize,
+    parse_steps: usize,
     /// The names of groups with their numbers, from the left. Several groups may share a name.
     names: Arc<[(String, usize)]>,
 }
@@ -65,7 +66,13 @@ impl AnchoredRegex {
         let parsed = syntax::parse(pattern)?;
         let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
         let compiled = compile(&anchored, captures, pattern.len())?;
-        Ok(Self { pattern: pattern.to_owned(), compiled_bytes: compiled.memory_usage(), compiled, names: parsed.names.into() })
+        Ok(Self {
+            pattern: pattern.to_owned(),
+            compiled_bytes: compiled.memory_usage(),
+            parse_steps: parsed.steps,
+            compiled,
+            names: parsed.names.into(),
+        })
     }
 
     /// The expression as a tree, without the anchors around it: the index looks for literals in it.
@@ -81,6 +88,13 @@ impl AnchoredRegex {
     /// The approximate memory of the compiled pattern and of a search with it.
     pub fn memory_bytes(&self) -> usize {
         self.pattern.len() + search_bytes(&self.compiled)
+    }
+
+    /// What to charge a request for this pattern: its memory, the time to parse it as the bytes that compile in that time, and a quarter of
+    /// what its two lazy DFAs may keep. Those stay small without repetitions.
+    pub fn cost_bytes(&self) -> usize {
+        let may_grow = self.pattern.len() > ".*".len() && self.pattern.contains(['*', '+', '?', '{']);
+        self.memory_bytes() + self.parse_steps + if may_grow { dfa_bytes(self.pattern.len()) / 2 } else { 0 }
     }
 
     /// About the longest that [`Self::is_match`] can take for `value`, if every byte visits every state. It cannot be interrupted, so
@@ -119,8 +133,12 @@ impl RegexError {
     }
 }
 
+fn dfa_bytes(pattern_bytes: usize) -> usize {
+    (DFA_BYTES + DFA_BYTES_PER_PATTERN_BYTE * pattern_bytes).min(DFA_BYTES_MAX)
+}
+
 fn compile(tree: &Hir, captures: WhichCaptures, pattern_bytes: usize) -> Result<meta::Regex, RegexError> {
-    let dfa_bytes = (DFA_BYTES + DFA_BYTES_PER_PATTERN_BYTE * pattern_bytes).min(DFA_BYTES_MAX);
+    let dfa_bytes = dfa_bytes(pattern_bytes);
     let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX)).hybrid_cache_capacity(dfa_bytes).which_captures(captures);
     let compiled = meta::Builder::new().configure(limits).build_from_hir(tree).ok();
     compiled.filter(|compiled| search_bytes(compiled) <= SEARCH_BYTES_MAX).ok_or_else(RegexError::too_large)

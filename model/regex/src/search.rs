@@ -11,13 +11,23 @@ use super::{RegexError, compile, syntax, template};
 #[derive(Clone)]
 pub struct SearchRegex {
     compiled: meta::Regex,
+    parse_steps: usize,
     names: Arc<[(String, usize)]>,
 }
 
 impl SearchRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
         let parsed = syntax::parse_plain(pattern)?;
-        Ok(Self { compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?, names: parsed.names.into() })
+        Ok(Self {
+            compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?,
+            parse_steps: parsed.steps,
+            names: parsed.names.into(),
+        })
+    }
+
+    /// The size of the compiled expression, and the time to parse it as the bytes that compile in that time.
+    pub fn cost_bytes(&self) -> usize {
+        self.compiled.memory_usage() + self.parse_steps
     }
 
     /// Whether a part of `text` matches.

@@ -57,7 +57,7 @@ fn episode_json(episode: &Episode) -> Value {
     };
     json!({
         "fingerprint": format!("{:016x}", episode.alert),
-        "labels": episode.labels,
+        "labels": serde_json::from_str::<Value>(&episode.labels).unwrap_or_default(),
         "startsAt": rfc3339(episode.began_ms),
         "endsAt": episode.ended_ms.map(rfc3339),
         "notifications": episode.notifications.iter().map(notification).collect::<Vec<_>>(),

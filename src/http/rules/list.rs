@@ -1,9 +1,10 @@
 //! `/api/v1/rules`, `/api/v1/alerts`, `/api/v1/alertmanagers`: Prometheus' rule endpoints.
 
 use std::collections::BTreeSet;
+use std::io::{self, Write};
 use std::sync::Arc;
 
-use alerting::rules::{Alert, Rule, RuleState, alert_json, rule_json, rule_json_without_alerts};
+use alerting::rules::{Alert, Rule, RuleState, alert_json, rule_json};
 use axum::extract::State;
 use axum::response::Response;
 use model::matcher::Matcher;
@@ -16,7 +17,7 @@ use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{Remarks, small, success};
+use crate::http::prometheus::envelope::{Remarks, small, success, write_array};
 use crate::http::request;
 use crate::query::admission::Admitted;
 use crate::rules::GroupView;
@@ -31,11 +32,12 @@ pub async fn rules(State(app): State<Arc<App>>, read: Read, params: Params) -> R
     let filter = Filter::read(&params, selectors)?;
     let page = Page::read(&params)?;
     let (groups, next_token) = page.cut(shown::groups(&app).await?, &filter, &read.admitted)?;
-    let values = groups.iter().map(|(_, rules)| rules.len() * VALUES_A_RULE).sum();
+    let values = groups.iter().map(|(view, rules)| (rules.len() + active_alerts(std::slice::from_ref(view)).count()) * VALUES_A_RULE).sum();
     success(read, Remarks::default(), values, move |out| {
         out.write_all(b"{\"groups\":[")?;
         for (index, (view, rules)) in groups.iter().enumerate() {
-            write!(out, "{}{}", if index > 0 { "," } else { "" }, group_json(view, rules, filter.excludes_alerts))?;
+            out.write_all(if index > 0 { b"," } else { b"" })?;
+            write_group(out, view, rules, filter.excludes_alerts)?;
         }
         out.write_all(b"]")?;
         if let Some(token) = &next_token {
@@ -46,27 +48,41 @@ pub async fn rules(State(app): State<Arc<App>>, read: Read, params: Params) -> R
     .await
 }
 
-/// `rules` holds the indexes of the rules to include.
-fn group_json(view: &GroupView, rules: &[usize], excludes_alerts: bool) -> Value {
-    let group = &view.group.group;
-    let (unevaluated, json_of) = (RuleState::default(), if excludes_alerts { rule_json_without_alerts } else { rule_json });
-    let rule = |index: &usize| {
-        let state = view.stored.state.rules.get(*index).unwrap_or(&unevaluated);
-        let seconds = view.stored.rule_seconds.get(*index).copied().unwrap_or_default();
-        // Cannot fail: `rules` are positions in this list.
-        let mut shown = json_of(&group.rules[*index], state, seconds);
-        shown::hide_address_in(&mut shown);
-        shown
-    };
-    json!({
+/// Writes one alert at a time. `rules` holds the indexes of the rules to include.
+fn write_group(out: &mut dyn Write, view: &GroupView, rules: &[usize], excludes_alerts: bool) -> io::Result<()> {
+    let (group, unevaluated) = (&view.group.group, RuleState::default());
+    let fields = json!({
         "name": &*group.name,
         "file": &*group.file,
         "interval": group.interval_ms as f64 / 1000.0,
         "limit": group.limit,
-        "rules": rules.iter().map(rule).collect::<Vec<_>>(),
         "evaluationTime": view.stored.seconds,
         "lastEvaluation": view.stored.state.done_ms.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), rfc3339),
-    })
+    });
+    write!(out, "{},\"rules\":[", unclosed(&fields))?;
+    for (number, index) in rules.iter().enumerate() {
+        // Cannot fail: `rules` are positions in this list.
+        let (rule, state) = (&group.rules[*index], view.stored.state.rules.get(*index).unwrap_or(&unevaluated));
+        let fields = shown::without_address(rule_json(rule, state, view.stored.rule_seconds.get(*index).copied().unwrap_or_default()));
+        write!(out, "{}{}", if number > 0 { "," } else { "" }, unclosed(&fields))?;
+        if rule.definition.is_alert() {
+            out.write_all(b",\"alerts\":")?;
+            write_alerts(out, state.alerts.iter().filter(|alert| !excludes_alerts && alert.is_active()))?;
+        }
+        out.write_all(b"}")?;
+    }
+    out.write_all(b"]}")
+}
+
+/// The text of an object without its closing brace, so that more members can follow.
+fn unclosed(object: &Value) -> String {
+    let mut text = object.to_string();
+    text.pop();
+    text
+}
+
+fn write_alerts<'a>(out: &mut dyn Write, alerts: impl Iterator<Item = &'a Alert>) -> io::Result<()> {
+    write_array(out, alerts.map(alert_json).map(shown::without_address))
 }
 
 /// Which rules are asked for.
@@ -189,13 +205,9 @@ fn group_limit(text: &str) -> Result<usize, Failure> {
 pub async fn alerts(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {
     let groups = shown::groups(&app).await?;
     success(read, Remarks::default(), active_alerts(&groups).count() * VALUES_A_RULE, move |out| {
-        out.write_all(b"{\"alerts\":[")?;
-        for (index, alert) in active_alerts(&groups).enumerate() {
-            let mut alert = alert_json(alert);
-            shown::hide_address_in(&mut alert);
-            write!(out, "{}{alert}", if index > 0 { "," } else { "" })?;
-        }
-        out.write_all(b"]}")
+        out.write_all(b"{\"alerts\":")?;
+        write_alerts(out, active_alerts(&groups))?;
+        out.write_all(b"}")
     })
     .await
 }

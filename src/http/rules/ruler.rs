@@ -47,6 +47,7 @@ async fn namespaces(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<BTree
             continue;
         }
         let mut definition = view.group.definition.clone();
+        shown::hide_address(&mut definition.labels);
         definition.rules.iter_mut().for_each(|rule| shown::hide_address(&mut rule.labels));
         namespaces.entry(id.namespace.clone()).or_default().push(definition);
     }

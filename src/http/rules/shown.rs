@@ -33,14 +33,12 @@ pub fn hide_address(labels: &mut BTreeMap<String, String>) {
 }
 
 /// The same for the `labels` of a rule or an alert in JSON.
-pub fn hide_address_in(shown: &mut Value) {
+pub fn without_address(mut shown: Value) -> Value {
     let label = shown.get_mut("labels").and_then(|labels| labels.get_mut(NOTIFY_LABEL));
     if let Some(label) = label
         && let Some(address) = label.as_str()
     {
         *label = shown_address(address).into();
     }
-    if let Some(Value::Array(alerts)) = shown.get_mut("alerts") {
-        alerts.iter_mut().for_each(hide_address_in);
-    }
+    shown
 }

@@ -178,6 +178,7 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]
     let (alerts, left_out) =
         notified_alerts(alerts.iter().map(|shown| (shown.fingerprint, &shown.record.alert, shown.record.bytes, true)).collect());
     let notification = Notification {
+        held_bytes: Default::default(),
         id: NotificationId { group: String::new(), integration: String::new(), key: String::new() },
         receiver: node.receiver.clone(),
         settings: Settings::Webhook(Box::default()),

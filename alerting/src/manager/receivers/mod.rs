@@ -30,14 +30,33 @@ use super::flush::Outcome;
 use super::notification::Notification;
 use crate::template;
 
-use self::exchange::{IDEMPOTENCY_HEADER, ReceiverResponse, Step};
+use self::exchange::{IDEMPOTENCY_HEADER, ReceiverResponse, Step, cut_bytes};
 use self::texts::{ReadFile, TEMPLATE_FAILED, Texts};
+
+/// Limits on the cause of a failure, and on an id that a service gives to a message.
+const OUTCOME_BYTES_MAX: usize = 2 << 10;
+const ID_BYTES_MAX: usize = 128;
 
 /// The next step of a notification, given the responses to the previous steps.
 ///
 /// A message about thousands of alerts may be too large. It is then rendered for half of them, or a quarter, and reports how many are
 /// omitted. [`Step::DefaultText`] is returned at most once: never for a notification that already uses the default text.
 pub fn step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Step {
+    // Outcomes are logged and stored, and they quote the service.
+    let cut = |cause: String| cut_bytes(&cause, OUTCOME_BYTES_MAX);
+    match step_with_any_text(notification, answers, read_file) {
+        Step::End(Outcome::Done { mut memory }) => {
+            memory.retain(|_, id| id.len() <= ID_BYTES_MAX);
+            Step::End(Outcome::Done { memory })
+        }
+        Step::End(Outcome::Retry { cause, after_ms }) => Step::End(Outcome::Retry { cause: cut(cause), after_ms }),
+        Step::End(Outcome::Refused { cause }) => Step::End(Outcome::Refused { cause: cut(cause) }),
+        Step::DefaultText(fault) => Step::DefaultText(cut(fault)),
+        request => request,
+    }
+}
+
+fn step_with_any_text(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Step {
     let Some(fault) = &notification.text_fault else {
         return match step_that_fits(notification, answers, read_file) {
             Step::End(Outcome::Refused { cause }) if cause.starts_with(TEMPLATE_FAILED) => Step::DefaultText(cause),

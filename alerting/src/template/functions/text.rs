@@ -47,16 +47,14 @@ pub fn title(text: &str, rest: Rest) -> String {
 pub fn matches(call: &Call<'_>) -> Result<Value, String> {
     let [pattern, value] = call.exactly()?;
     let value = text(value)?;
-    call.work.spend(value.len() / 16)?;
-    Ok(call.work.expression(text(pattern)?)?.is_match(value).into())
+    Ok(call.work.expression(text(pattern)?, value)?.is_match(value).into())
 }
 
 /// `reReplaceAll "from:(.*)" "to:$1" TEXT`
 pub fn replace_all(call: &Call<'_>) -> Result<Value, String> {
     let [pattern, template, value] = call.exactly()?;
     let value = text(value)?;
-    call.work.spend(value.len() / 16)?;
-    let replaced = call.work.expression(text(pattern)?)?.replace_all(value, text(template)?, call.work.limits().output_bytes_max);
+    let replaced = call.work.expression(text(pattern)?, value)?.replace_all(value, text(template)?, call.work.limits().output_bytes_max);
     Ok(replaced.ok_or_else(|| call.work.too_long())?.into())
 }
 

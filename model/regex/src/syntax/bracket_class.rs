@@ -22,6 +22,8 @@ impl Parser<'_> {
                 Some(named) => class.union(&named),
                 None => self.class_range(start, &mut class)?,
             }
+            // A union sorts all ranges again.
+            self.spend(class.ranges().len())?;
         }
         self.next();
         Ok(class::complement_if(class, complement))
@@ -37,6 +39,9 @@ impl Parser<'_> {
             let class = class::posix(&named[..end]).ok_or_else(|| refused("invalid character class range", written))?;
             self.position += written.len();
             return Ok(Some(self.folded(class)));
+        }
+        if self.rest().starts_with("[:") {
+            self.spend(self.rest().len() / 4)?;
         }
         if !self.accept('\\') {
             return Ok(None);

@@ -17,14 +17,17 @@ const HEIGHT_MAX: usize = 2 * NESTING_MAX + 1;
 /// Limit on the character ranges in all named classes of a pattern. The three bytes of `\pL` expand to about 700 ranges.
 const CLASS_RANGES_MAX: usize = 1 << 20;
 
-/// Limit on the characters in all classes of a case-insensitive pattern. Each is visited, and a range can have a million.
-const FOLDED_CHARACTERS_MAX: usize = 16 << 20;
+/// Limit on the work that the length of a pattern does not bound, in steps of about ten nanoseconds. Case folding visits each character of
+/// a class, and a range can have a million.
+const STEPS_MAX: usize = 16 << 20;
 
 /// A pattern that was read.
 pub(super) struct Parsed {
     pub(super) hir: Hir,
     /// The names of groups with their numbers, from the left.
     pub(super) names: Vec<(String, usize)>,
+    /// See [`STEPS_MAX`].
+    pub(super) steps: usize,
 }
 
 /// Reads `pattern`; the dot matches newlines unless the pattern switches that off.
@@ -41,16 +44,13 @@ fn parse_with(pattern: &str, flags: Flags) -> Result<Parsed, RegexError> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(RegexError::too_large());
     }
-    let mut parser =
-        Parser { pattern, position: 0, flags, groups: 0, names: Vec::new(), nesting: 0, class_ranges: 0, folded_characters: Cell::new(0) };
+    let mut parser = Parser { pattern, position: 0, flags, groups: 0, names: Vec::new(), nesting: 0, class_ranges: 0, steps: Cell::new(0) };
     let piece = parser.alternation()?;
-    if parser.folded_characters.get() > FOLDED_CHARACTERS_MAX {
-        return Err(RegexError::too_large());
-    }
+    parser.spend(0)?;
     if !parser.rest().is_empty() {
         return Err(refused("unexpected )", pattern));
     }
-    Ok(Parsed { hir: piece.hir, names: parser.names })
+    Ok(Parsed { hir: piece.hir, names: parser.names, steps: parser.steps.get() })
 }
 
 #[derive(Clone, Copy)]
@@ -108,7 +108,7 @@ struct Parser<'a> {
     names: Vec<(String, usize)>,
     nesting: usize,
     class_ranges: usize,
-    folded_characters: Cell<usize>,
+    steps: Cell<usize>,
 }
 
 impl<'a> Parser<'a> {
@@ -170,9 +170,11 @@ impl<'a> Parser<'a> {
     }
 
     fn counted_repeat(&mut self) -> Result<Option<Repeat>, RegexError> {
-        let Some((inside, _)) = self.rest()[1..].split_once('}') else {
+        let rest = &self.rest()[1..];
+        let (inside, behind) = rest.split_at(rest.bytes().take_while(|byte| matches!(byte, b'0'..=b'9' | b',')).count());
+        if !behind.starts_with('}') {
             return Ok(None);
-        };
+        }
         let (first, second) = inside.split_once(',').map_or((inside, None), |(first, second)| (first, Some(second)));
         let Some(min) = repeat_count(first) else {
             return Ok(None);
@@ -232,9 +234,14 @@ impl<'a> Parser<'a> {
         Hir::class(Class::Unicode(self.folded(class::of(&[(character, character)]))))
     }
 
+    fn spend(&self, steps: usize) -> Result<(), RegexError> {
+        self.steps.update(|count| count + steps);
+        if self.steps.get() > STEPS_MAX { Err(RegexError::too_large()) } else { Ok(()) }
+    }
+
     fn folded(&self, mut class: ClassUnicode) -> ClassUnicode {
-        if self.flags.fold_case && self.folded_characters.get() <= FOLDED_CHARACTERS_MAX {
-            self.folded_characters.update(|count| count + class.iter().map(|range| range.len()).sum::<usize>());
+        if self.flags.fold_case && self.steps.get() <= STEPS_MAX {
+            self.steps.update(|count| count + class.iter().map(|range| range.len()).sum::<usize>());
             class.case_fold_simple();
         }
         class
