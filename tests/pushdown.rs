@@ -71,3 +71,18 @@ fn samples_at(at: i64, sample: i64) -> Value {
     });
     json!(counters.chain(buckets).collect::<Vec<_>>())
 }
+
+#[tokio::test]
+async fn an_export_with_several_selectors_has_each_series_once_on_every_node() -> TestResult {
+    let cluster = Cluster::start(TERN, 4).await?;
+    let lines: String = (0..100).map(|number| format!("a{{n=\"{number}\"}} 1\nb{{n=\"{number}\"}} 1\n")).collect();
+    expect_status(&cluster.client(1).post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    for (selectors, series) in [(["a", "{n=~'1.'}"], 110), (["a{n=~'1.'}", "a{n=~'.1'}"], 18)] {
+        for node in 1..=4 {
+            let answer = cluster.client(node).get("/api/v1/export", &selectors.map(|selector| ("match[]", selector))).await?;
+            assert_eq!(answer.text().lines().count(), series, "{selectors:?} on node {node}");
+        }
+    }
+    cluster.finish()?;
+    Ok(())
+}

@@ -28,7 +28,6 @@ use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
 use crate::http::transport::read_budget::{REQUEST_BYTES, ReadBudget};
 use crate::query::admission::{Admission, Admitted};
-use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
 
 /// Parameters up to this size parse in a fraction of a millisecond, unless they contain regular expressions.
@@ -37,8 +36,6 @@ const QUICK_BYTES_MAX: usize = 4 << 10;
 const PARAMETER_BYTES: usize = 128;
 /// Enough for the headers of thousands of writes.
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
-/// How often a queued request checks for clients that hold a slot without reading their response.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A query that has been queued this long gets one attempt ahead of the queue.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
 /// The attempt is cancelled after this time. The query then waits for its turn and starts again.
@@ -173,23 +170,23 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     let body = Received::read(body, lane.body_bytes_max(), app.settings.web.read_timeout, held).await?;
     let is_quick = matches!(lane, Lane::Query | Lane::Metadata) && read_if_quick(app, &mut parts, &body)?;
     let call = Call { parts, body, next, delivery: delivery.clone(), lane, is_in_place: is_quick && lane == Lane::Query };
-    let mut turn = pin!(enter(app, admission, &delivery.client));
+    let mut turn = pin!(admission.enter_evicting(&delivery.client, || app.read_budget.give_up_stalled_writer(admission.name())));
     let attempt = async {
         tokio::time::sleep(ATTEMPT_AFTER).await;
         app.lanes.query_attempt.enter(&delivery.client).await
     };
     let attempt = tokio::select! {
         biased;
-        admitted = &mut turn => return call.run(admitted?).await,
+        admitted = &mut turn => return call.run(app, admitted?).await,
         Ok(attempt) = attempt, if is_quick => attempt,
     };
     // A query's cost is not known in advance. A short attempt lets a cheap query overtake expensive ones of the same client.
     let mut first = call.clone();
     first.delivery.deadline = Instant::now() + ATTEMPT_DELIVERY_TIME;
-    if let Ok(response) = tokio::time::timeout(ATTEMPT_TIME, Box::pin(first.run(attempt))).await {
+    if let Ok(response) = tokio::time::timeout(ATTEMPT_TIME, Box::pin(first.run(app, attempt))).await {
         return response;
     }
-    Box::pin(call.run(turn.await?)).await
+    Box::pin(call.run(app, turn.await?)).await
 }
 
 /// The memory that a request uses before its body is read.
@@ -207,17 +204,6 @@ async fn write(delivery: &Delivery, request: Request, next: Next) -> Response {
     deliver(Delivery { encoding: Encoding::Identity, ..delivery.clone() }, response, ()).await
 }
 
-/// Waits for a slot. Meanwhile it evicts clients that hold a slot without reading their response.
-async fn enter(app: &App, admission: &Admission, client: &Client) -> Result<Admitted, QueryFailure> {
-    let mut entering = pin!(admission.enter(client));
-    loop {
-        match tokio::time::timeout(LOOK_INTERVAL, &mut entering).await {
-            Ok(admitted) => return admitted,
-            Err(_) => app.read_budget.give_up_stalled_writer(admission.name()),
-        }
-    }
-}
-
 /// Parses the parameters of a small request for its handler, and returns whether the query will parse quickly too. Regular expressions are
 /// slow to compile, unless the query is cached.
 fn read_if_quick(app: &App, parts: &mut Parts, body: &Received) -> Result<bool, Failure> {
@@ -226,11 +212,15 @@ fn read_if_quick(app: &App, parts: &mut Parts, body: &Received) -> Result<bool, 
         return Ok(false);
     }
     let params = Params::of_request(parts, body)?;
+    parts.extensions.insert(params);
+    Ok(!has_new_pattern(app, parts))
+}
+
+fn has_new_pattern(app: &App, parts: &Parts) -> bool {
     let is_known = |name, value| matches!(name, "query" | "expr") && app.queries.has_parsed(value);
     let may_compile = |value: &str| value.contains('~') || value.contains("label_replace");
-    let has_pattern = params.iter().any(|(name, value)| name.contains("pattern") || (may_compile(value) && !is_known(name, value)));
-    parts.extensions.insert(params);
-    Ok(!has_pattern)
+    let mut params = parts.extensions.get::<Params>().into_iter().flat_map(Params::iter);
+    params.any(|(name, value)| name.contains("pattern") || (may_compile(value) && !is_known(name, value)))
 }
 
 /// A fully received request and its handler.
@@ -245,8 +235,10 @@ struct Call {
 }
 
 impl Call {
-    async fn run(self, admitted: Admitted) -> Result<Response, Failure> {
+    async fn run(self, app: &App, admitted: Admitted) -> Result<Response, Failure> {
         let Call { mut parts, body, next, delivery, lane, is_in_place } = self;
+        // The query may have left the cache while it was queued.
+        let is_in_place = is_in_place && !has_new_pattern(app, &parts);
         parts.extensions.insert(Read { admitted: admitted.clone(), delivery: delivery.clone() });
         parts.extensions.insert(body.clone());
         let answer = async move {

@@ -18,6 +18,8 @@ const FORM_BYTES_MAX: usize = 10 << 20;
 
 /// Limit on the number of fields; no legitimate request has more.
 const FIELDS_MAX: usize = 10_000;
+/// Limit on a field that is not PromQL. Errors quote it, at up to ten times its size.
+const FIELD_BYTES_MAX: usize = 512 << 10;
 
 /// The merged parameters, form fields first. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +46,12 @@ impl Params {
         if fields > FIELDS_MAX {
             return Err(Failure::bad_data(format!("more than {FIELDS_MAX} parameters")));
         }
-        Ok(Params::read(&[form, query]))
+        let params = Params::read(&[form, query]);
+        let is_promql = |name: &str| matches!(name, "query" | "expr") || name.starts_with("match") || name.starts_with("extra_filters");
+        if let Some((name, _)) = params.iter().find(|(name, value)| name.len() + value.len() > FIELD_BYTES_MAX && !is_promql(name)) {
+            return Err(Failure::bad_data(format!("the parameter {name:.100} is longer than {FIELD_BYTES_MAX} bytes")));
+        }
+        Ok(params)
     }
 
     /// Parses the fields of `a=1&b=%20`. Invalid UTF-8 is replaced, and then matches nothing.

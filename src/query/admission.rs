@@ -5,12 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use promql::source::SourceError;
+use tokio::sync::Mutex;
 
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::query::failure::QueryFailure;
 
 /// Queue length per slot.
 const WAITING_FACTOR: usize = 500;
+/// How often a slot is taken from a stalled client while reads are queued.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Limits the number of concurrent reads and their duration. Slots are shared fairly among clients; see [`FairSemaphore`].
 pub struct Admission {
@@ -18,6 +21,8 @@ pub struct Admission {
     timeout: Duration,
     /// The queue's name for error messages: `queries (query.concurrency)`.
     name: &'static str,
+    /// When the next eviction is due. One queued read holds the lock: if each had a timer, thousands would keep the async workers busy.
+    next_eviction: Mutex<Instant>,
 }
 
 /// An admitted read. Its slot is released when the last clone is dropped, so every task that works for the read keeps one.
@@ -31,12 +36,14 @@ pub struct Admitted {
 
 impl Admission {
     pub fn new(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
-        Admission { places: FairSemaphore::new(concurrency, concurrency * WAITING_FACTOR), timeout, name }
+        let places = FairSemaphore::new(concurrency, concurrency * WAITING_FACTOR);
+        Admission { places, timeout, name, next_eviction: Mutex::new(Instant::now()) }
     }
 
     /// Slots for short attempts at reads that are queued in an [`Admission`] of this `concurrency`. A client's newest read goes first.
     pub fn for_attempts(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
-        Admission { places: FairSemaphore::newest_first(concurrency.div_ceil(4), concurrency * WAITING_FACTOR), timeout, name }
+        let places = FairSemaphore::newest_first(concurrency.div_ceil(4), concurrency * WAITING_FACTOR);
+        Admission { places, ..Admission::new(name, concurrency, timeout) }
     }
 
     pub fn name(&self) -> &'static str {
@@ -50,6 +57,23 @@ impl Admission {
             Ok(Ok(place)) => Ok(Admitted { place: Arc::new(place), began, waited: began.elapsed(), timeout: self.timeout }),
             Ok(Err(_)) => Err(QueryFailure::Unavailable(format!("too many {} are waiting; try again", self.name))),
             Err(_) => Err(QueryFailure::Timeout("query timed out in query queue".to_string())),
+        }
+    }
+
+    /// Like [`Self::enter`]. Meanwhile one of the queued reads calls its `evict` at intervals, which may free a slot.
+    pub async fn enter_evicting(&self, client: &Client, evict: impl Fn()) -> Result<Admitted, QueryFailure> {
+        let evicting = async {
+            let mut next = self.next_eviction.lock().await;
+            loop {
+                tokio::time::sleep_until((*next).into()).await;
+                *next = Instant::now() + EVICTION_INTERVAL;
+                evict();
+            }
+        };
+        tokio::select! {
+            biased;
+            admitted = self.enter(client) => admitted,
+            never = evicting => never,
         }
     }
 }
@@ -143,6 +167,23 @@ mod tests {
         let third = admission.enter(&Client::Node).await.expect("free again");
         assert!(third.deadline_within(Some(Duration::ZERO)) < third.deadline());
         assert_eq!(third.deadline_within(Some(Duration::MAX)), third.deadline());
+    }
+
+    #[tokio::test]
+    async fn one_queued_read_evicts_for_all_and_the_next_takes_over() {
+        let admission = Admission::new("queries", 1, Duration::from_secs(60));
+        let stalled = std::cell::RefCell::new(admission.enter(&Client::Node).await.ok());
+        let calls = std::cell::RefCell::new(Vec::new());
+        let read = async |number: usize| {
+            let evict = || {
+                calls.borrow_mut().push(number);
+                stalled.borrow_mut().take_if(|_| calls.borrow().len() % 2 == 0);
+            };
+            let admitted = admission.enter_evicting(&Client::Node, evict).await;
+            stalled.replace(admitted.ok());
+        };
+        futures::future::join_all((0..3).map(read)).await;
+        assert_eq!(*calls.borrow(), [0, 0, 1, 1, 2, 2]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Runs very short work inline, where switching to a blocking thread and back would cost more than the work.
 //!
-//! Work counts as quick if it was quick the last time. Inline it gets a short deadline, and is restarted on a blocking thread if it needs
-//! longer.
+//! Work counts as quick if it succeeded quickly the last time. Inline it gets a short deadline, and is restarted on a blocking thread if it
+//! needs longer.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +52,7 @@ impl InlineExecution {
         let begun = Instant::now();
         if may && self.was_quick(hash) && !self.pause.is_on(begun) {
             let answer = work(deadline.min(begun + IN_PLACE_MAX));
-            self.learn(hash, begun.elapsed());
+            self.learn(hash, answer.is_ok() && begun.elapsed() <= QUICK);
             self.pause.record(begun, Instant::now());
             let is_cut_short = matches!(answer, Err(QueryFailure::Timeout(_))) && Instant::now() < deadline;
             if !is_cut_short {
@@ -64,7 +64,7 @@ impl InlineExecution {
             (work(deadline), begun.elapsed())
         });
         let (answer, took) = job.await.map_err(|error| QueryFailure::Internal(format!("evaluate: {error}")))?;
-        self.learn(hash, took);
+        self.learn(hash, answer.is_ok() && took <= QUICK);
         answer
     }
 
@@ -72,8 +72,8 @@ impl InlineExecution {
         hash != 0 && self.place(hash).load(Ordering::Relaxed) == hash
     }
 
-    fn learn(&self, hash: u64, took: Duration) {
-        match took <= QUICK {
+    fn learn(&self, hash: u64, is_quick: bool) {
+        match is_quick {
             true => self.place(hash).store(hash, Ordering::Relaxed),
             // An entry of other work is left unchanged.
             false => drop(self.place(hash).compare_exchange(hash, 0, Ordering::Relaxed, Ordering::Relaxed)),
@@ -136,5 +136,12 @@ mod tests {
         let answer: Result<(), _> =
             inline.run(inline.hash("a"), true, Instant::now(), |_| Err(QueryFailure::Timeout("late".to_owned()))).await;
         assert_eq!(answer, Err(QueryFailure::Timeout("late".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn failing_at_once_is_not_being_quick() {
+        let inline = InlineExecution::default();
+        let failed = inline.run(inline.hash("a"), true, Instant::now(), |_| Err::<(), _>(QueryFailure::Timeout("late".to_owned()))).await;
+        assert!(failed.is_err() && !inline.was_quick(inline.hash("a")));
     }
 }

@@ -4,11 +4,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use model::matcher::Matcher;
 use parking_lot::Mutex;
 use promql::ast::Expr;
 
 /// The cache is cleared when it exceeds this size.
-const BYTES_MAX: usize = 16 << 20;
+const BYTES_MAX: usize = 32 << 20;
 /// A generous estimate of a tree's memory per byte of query text.
 const BYTES_A_LETTER: usize = 64;
 
@@ -35,6 +36,8 @@ impl ParsedQueries {
             return Ok(Arc::clone(tree));
         }
         let tree = Arc::new(parse()?);
+        // A cached query may run on an async worker, so nothing is left to compute at first use.
+        tree.selectors().iter().for_each(|selector| Matcher::analyze(&selector.matchers));
         let bytes = bytes_of(text, &tree);
         if bytes <= BYTES_MAX {
             let mut known = self.known.lock();
@@ -49,11 +52,10 @@ impl ParsedQueries {
     }
 }
 
-/// A regular expression is compiled twice, for PromQL and for storage, to about the same size.
 fn bytes_of(text: &str, tree: &Expr) -> usize {
     let selectors = tree.selectors();
     let patterns = selectors.iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());
-    text.len() * BYTES_A_LETTER + 2 * patterns.map(|pattern| pattern.memory_bytes()).sum::<usize>()
+    text.len() * BYTES_A_LETTER + patterns.map(|pattern| pattern.cost_bytes()).sum::<usize>()
 }
 
 #[cfg(test)]

@@ -104,7 +104,7 @@ impl PatternBudget {
                     .ok()
                     .and_then(|pattern| AnchoredRegex::new(&pattern).or_else(|_| AnchoredRegex::for_matching(&pattern)).ok());
                 // Rejecting a pattern can take as long as compiling the largest one.
-                let bytes = pattern.map_or(REFUSED_BYTES, |pattern| pattern.memory_bytes());
+                let bytes = pattern.map_or(REFUSED_BYTES, |pattern| pattern.cost_bytes());
                 self.known.insert(literal.to_owned(), bytes);
                 bytes
             }
@@ -168,5 +168,13 @@ mod tests {
         assert!(nested(r#""a", "b", "c", ".{1000}""#).is_err());
         assert!(nested(r#""a", ("b"), "c", ((".{1000}"))"#).is_err());
         assert!(nested(r#""a", ".{1000}", ".{1000}", "(.*)""#).is_ok());
+    }
+
+    #[test]
+    fn parsing_and_search_caches_are_charged() {
+        let query = |pattern: &str, count| format!("m{{{}}}", format!("a=~`{pattern}`,").repeat(count));
+        assert!(PatternBudget::default().take(&query(r"(?i)[\x00-\x{10FFFF}]", 50)).is_err());
+        assert!(PatternBudget::default().take(&query("[ab]*a", 2000)).is_err());
+        assert!(PatternBudget::default().take(&query("api-.*", 500)).is_ok());
     }
 }

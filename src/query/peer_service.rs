@@ -139,7 +139,7 @@ impl Query for PeerService {
         let (selected, cancel) = self.open(request.selection).await?;
         let metrics = Arc::clone(&self.metrics);
         if request.by_labels {
-            return Ok(stream_blocking(cancel, move |sender| send_by_labels(selected, metrics, sender)));
+            return Ok(stream_blocking(cancel, move |sender| send_by_labels(selected, &request.selectors, metrics, sender)));
         }
         Ok(stream_blocking(cancel, move |sender| send_samples(selected, metrics, sender)))
     }
@@ -228,7 +228,7 @@ impl Query for PeerService {
         }
         let hashes: Vec<SeriesHash> = packed.iter().map(|bytes| SeriesHash::from_le_bytes(*bytes)).collect();
         let mut ids: Vec<SeriesId> = Vec::with_capacity(hashes.len());
-        self.series_limits.look_up(&replica, self.node()?.shard_map().shard_count(), &hashes, &mut ids);
+        self.series_limits.look_up(self.node()?, &replica, self.node()?.shard_map().shard_count(), &hashes, &mut ids);
         let ids: Bytes = ids.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<u8>>().into();
         Ok(Response::new(wire::LookupAnswer { ids }))
     }
@@ -298,11 +298,16 @@ fn send_samples(
 /// As `send_samples`, in the order of the labels.
 fn send_by_labels(
     selected: Selected,
+    selectors: &[wire::MatcherSet],
     metrics: Arc<SelfMetrics>,
     sender: &mpsc::Sender<Result<wire::SamplesFrame, Status>>,
 ) -> Result<(), Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let mut cursor = OrderedCursor::open(&replica, &[matchers], (start_ms, end_ms), &deadline, metrics).map_err(status)?;
+    let selectors = match selectors {
+        [] => vec![matchers],
+        sets => sets.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<_, _>>().map_err(status)?,
+    };
+    let mut cursor = OrderedCursor::open(&replica, &selectors, (start_ms, end_ms), &deadline, metrics).map_err(status)?;
     let mut encoder = Encoder::new();
     let mut frame = wire::SamplesFrame::default();
     let mut frame_bytes = 0;

@@ -179,6 +179,14 @@ impl CacheLookup {
         self.cached.is_some()
     }
 
+    /// Whether the cached part and `output` together are copied in a fraction of a millisecond.
+    pub fn is_small_with(&self, output: &QueryOutput) -> bool {
+        const SMALL_BYTES: usize = 512 << 10;
+        let Value::Matrix(series) = &output.value else { return true };
+        let mut sizes = self.cached.iter().map(|(result, _)| result.bytes).chain(series.iter().map(bytes_of));
+        sizes.try_fold(SMALL_BYTES, usize::checked_sub).is_some()
+    }
+
     /// The steps that still have to be evaluated; `None` if all are cached.
     pub fn missing_steps(&self) -> Option<Times> {
         let (start_ms, end_ms) = self.times;

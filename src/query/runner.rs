@@ -8,6 +8,7 @@ use model::matcher::Matcher;
 use promql::ParserOptions;
 use promql::ast::Expr;
 use promql::engine::{Engine, EngineOptions, QueryOptions, QueryOutput, StatsDetail};
+use promql::function_signatures::Function;
 use promql::subplan::QueryText;
 use promql::value::Value;
 use raft::Node;
@@ -31,6 +32,7 @@ use crate::query::tracking::history::QueryHistory;
 use crate::query::tracking::name_use::NameUse;
 pub use crate::query::tracking::times::Times;
 use crate::self_metrics::SelfMetrics;
+use crate::system::blocking::spawn_blocking;
 
 /// A slow query's text is logged up to this length.
 const LOGGED_BYTES_MAX: usize = 16 << 10;
@@ -91,7 +93,7 @@ pub struct Runner {
     names: NameUse,
     parsed: ParsedQueries,
     inline: InlineExecution,
-    cache: ResultsCache,
+    cache: Arc<ResultsCache>,
     settings: QuerySettings,
     /// The age of the oldest data that queries can return.
     retention: Duration,
@@ -125,7 +127,7 @@ impl Runner {
             names: NameUse::default(),
             parsed: ParsedQueries::default(),
             inline: InlineExecution::default(),
-            cache: ResultsCache::new(settings.results_cache_bytes, settings.results_cache_after),
+            cache: Arc::new(ResultsCache::new(settings.results_cache_bytes, settings.results_cache_after)),
             node,
             peers,
             settings,
@@ -230,10 +232,23 @@ impl Runner {
         let evaluated = start.elapsed() - barrier;
         self.metrics.query.evaluate.observe(evaluated);
         let output = match lookup {
-            Some(lookup) => self.cache.complete(lookup, output?, evaluated),
+            Some(lookup) => self.complete(&work, lookup, output?, evaluated).await?,
             None => output?,
         };
         Ok(QueryResult { output, warnings, waited: work.admitted.waited, barrier, evaluated })
+    }
+
+    /// Calls [`ResultsCache::complete`], which copies the result: a large one on a blocking thread.
+    async fn complete(&self, work: &Work, lookup: CacheLookup, output: QueryOutput, took: Duration) -> Result<QueryOutput, QueryFailure> {
+        if lookup.is_small_with(&output) {
+            return Ok(self.cache.complete(lookup, output, took));
+        }
+        let (cache, admitted) = (Arc::clone(&self.cache), work.admitted.clone());
+        let job = spawn_blocking(move || {
+            let _admitted = admitted;
+            cache.complete(lookup, output, took)
+        });
+        job.await.map_err(|error| QueryFailure::Internal(format!("cache a result: {error}")))
     }
 
     /// Looks up the results cache. Queries with enforced matchers, `no_cache` or `count_first_value` bypass it.
@@ -266,8 +281,7 @@ impl Runner {
         source.progress = Arc::clone(&work.progress);
         let engine = Arc::clone(&self.engine);
         let name = self.inline.hash((&query.text, times.lengths_ms()));
-        // One match of `label_replace` can take seconds, and cannot be interrupted.
-        let may_be_inline = source.replicas.are_all_local() && !query.text.contains("label_replace");
+        let may_be_inline = source.replicas.are_all_local() && stops_at_deadline(&query.expression);
         let (deadline, work) = (work.deadline.at, Arc::clone(work));
         let attempt = move |until| {
             source.deadline.at = until;
@@ -352,6 +366,18 @@ impl Runner {
             Err(failure) => tracing::warn!(query = text, ?took, %failure, "slow query"),
         }
     }
+}
+
+/// Deadlines are checked between series. But one series of a subquery can have millions of steps, and one match of `label_replace` can take
+/// seconds.
+fn stops_at_deadline(expression: &Expr) -> bool {
+    let mut stops = true;
+    expression.walk(&mut |part| match part {
+        Expr::Subquery(_) => stops = false,
+        Expr::Call(call) => stops &= call.function != Function::LabelReplace,
+        _ => {}
+    });
+    stops
 }
 
 fn timed_out() -> QueryFailure {

@@ -3,14 +3,19 @@
 //! It is opened in two stages. The read barrier is asynchronous and is passed once ([`Runner::whole_series`]); selecting and reading block,
 //! and happen on the thread that writes the response ([`WholeSeries::select`]).
 
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Duration;
 
 use formats::stored_series::StoredSeries;
+use futures::FutureExt;
 use model::matcher::Matcher;
 use promql::source::SourceError;
+use proto::query::MatcherSet;
 use storage::labels::ShardId;
 
 use crate::config::Consistency;
+use crate::fairness::{FairSemaphore, Permit};
 use crate::query::admission::{Admitted, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
@@ -19,15 +24,22 @@ use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::RemoteCursor;
 use crate::query::shards::source::ClusterSource;
 
-/// Limit on selectors for a remote shard: each buffers about a megabyte of samples.
+/// Limit on selectors for a remote shard: every series that arrives is matched against them.
 const REMOTE_SELECTORS_MAX: usize = 100;
+/// Reads that hold more memory take turns: two at a time, and one more for another client.
+const LARGE_BYTES: usize = 48 << 20;
+static LARGE_READS: LazyLock<Arc<FairSemaphore<u64>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
+/// How often such a read checks for its turn and its deadline.
+const TURN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A read of whole series, with the replicas that it reads.
 pub struct WholeSeries {
     source: ClusterSource,
     pub warnings: Vec<String>,
     /// Keeps the slot until the read ends.
-    _admitted: Admitted,
+    admitted: Admitted,
+    /// See [`LARGE_BYTES`].
+    turn: OnceLock<Permit<u64>>,
 }
 
 impl Runner {
@@ -35,11 +47,30 @@ impl Runner {
     pub async fn whole_series(&self, consistency: Consistency, admitted: Admitted) -> Result<WholeSeries, QueryFailure> {
         let deadline = admitted.deadline();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
-        Ok(WholeSeries { source: self.source(replicas, consistency, QueryDeadline::at(deadline)), warnings, _admitted: admitted })
+        Ok(WholeSeries {
+            source: self.source(replicas, consistency, QueryDeadline::at(deadline)),
+            warnings,
+            admitted,
+            turn: OnceLock::new(),
+        })
     }
 }
 
 impl WholeSeries {
+    /// Reports how much memory the read holds by now. A large read blocks until it is its turn, and keeps that until it is dropped.
+    pub fn hold(&self, bytes: usize, deadline: &QueryDeadline) -> Result<(), QueryFailure> {
+        let mut turn = pin!(LARGE_READS.acquire(self.admitted.queue_id()));
+        while bytes > LARGE_BYTES && self.turn.get().is_none() {
+            deadline.check("waiting for other large reads of whole series")?;
+            match turn.as_mut().now_or_never() {
+                Some(Ok(turn)) => drop(self.turn.set(turn)),
+                Some(Err(_)) => return Err(QueryFailure::Unavailable("too many large reads are waiting; try again".to_owned())),
+                None => std::thread::sleep(TURN_INTERVAL),
+            }
+        }
+        Ok(())
+    }
+
     /// The series of any of the selectors that have samples between the two times, which are inclusive. Blocks.
     pub fn select(
         &self,
@@ -50,19 +81,15 @@ impl WholeSeries {
     ) -> Result<SeriesStream, QueryFailure> {
         let source = &self.source;
         let start_ms = start_ms.max(source.oldest_ms);
-        let mut cursors = Vec::new();
+        let (mut cursors, mut bytes) = (Vec::new(), 0);
         if start_ms <= end_ms {
             for shard in 0..source.replicas.shards() {
                 match source.replicas.local(shard) {
                     Some(replica) => {
-                        let metrics = Arc::clone(&source.metrics);
-                        cursors.push(Cursor::Local(Box::new(OrderedCursor::open(
-                            replica,
-                            selectors,
-                            (start_ms, end_ms),
-                            deadline,
-                            metrics,
-                        )?)));
+                        let cursor = OrderedCursor::open(replica, selectors, (start_ms, end_ms), deadline, Arc::clone(&source.metrics))?;
+                        bytes += cursor.label_bytes();
+                        self.hold(bytes, deadline)?;
+                        cursors.push(Cursor::Local(Box::new(cursor)));
                     }
                     None => cursors.extend(self.remote(shard, selectors, start_ms, end_ms)?),
                 }
@@ -71,33 +98,41 @@ impl WholeSeries {
         Ok(SeriesStream::over(cursors, deadline.clone())?)
     }
 
-    /// One cursor per selector, because a request to a peer has one selector.
-    fn remote(&self, shard: ShardId, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Vec<Cursor>, QueryFailure> {
+    /// `None` without selectors.
+    fn remote(&self, shard: ShardId, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Option<Cursor>, QueryFailure> {
         if selectors.len() > REMOTE_SELECTORS_MAX {
             return Err(QueryFailure::BadQuery(format!(
                 "more than {REMOTE_SELECTORS_MAX} different selectors; ask for them one after the other"
             )));
         }
-        let source = &self.source;
-        let cursor = |selector: &Vec<Matcher>| {
-            let selection = source.selection(shard, matchers_to_wire(selector), start_ms, end_ms);
-            Cursor::Remote(RemoteCursor::open_by_labels(&source.peers, &source.runtime, selection))
-        };
-        Ok(selectors.iter().map(cursor).collect())
+        let (source, Some((first, others))) = (&self.source, selectors.split_first()) else { return Ok(None) };
+        // A peer of 0.1.0 knows only the selection. So that gets the matchers with which all selectors begin, and its series are filtered.
+        let common = (0..first.len()).take_while(|at| others.iter().all(|other| other.get(*at) == first.get(*at))).count();
+        let selection = source.selection(shard, matchers_to_wire(&first[..common]), start_ms, end_ms);
+        let several = if others.is_empty() { &[] } else { selectors };
+        let sets = several.iter().map(|selector| MatcherSet { matchers: matchers_to_wire(selector) }).collect();
+        Ok(Some(Cursor::Remote(RemoteCursor::open_by_labels(&source.peers, &source.runtime, selection, sets), several.to_vec())))
     }
 }
 
 /// The selected series of one shard, by labels.
 enum Cursor {
     Local(Box<OrderedCursor>),
-    Remote(RemoteCursor),
+    /// With the selectors to filter by, if there are several.
+    Remote(RemoteCursor, Vec<Vec<Matcher>>),
 }
 
 impl Cursor {
     fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
         match self {
             Cursor::Local(cursor) => cursor.next(),
-            Cursor::Remote(cursor) => cursor.next_stored(),
+            Cursor::Remote(cursor, selectors) => loop {
+                let Some(series) = cursor.next_stored()? else { return Ok(None) };
+                let passes = |matcher: &Matcher| matcher.matches(series.labels.get(&matcher.name));
+                if selectors.is_empty() || selectors.iter().any(|selector| selector.iter().all(passes)) {
+                    return Ok(Some(series));
+                }
+            },
         }
     }
 }
@@ -125,10 +160,6 @@ impl SeriesStream {
         self.deadline.check("reading whole series (bulk_read.timeout)")?;
         let Some(first) = self.position_of_first() else { return Ok(None) };
         self.heads.swap(0, first);
-        // The same series through other selectors.
-        while let Some(other) = (1..self.heads.len()).find(|&other| self.heads[other].0.labels == self.heads[0].0.labels) {
-            self.advance(other)?;
-        }
         self.advance(0).map(Some)
     }
 
@@ -138,7 +169,7 @@ impl SeriesStream {
     }
 
     /// The next series with its pieces joined. Fails if it takes more than `bytes_max`.
-    pub fn next_joined(&mut self, bytes_max: usize) -> Result<Option<StoredSeries>, QueryFailure> {
+    pub fn next_joined(&mut self, read: &WholeSeries, bytes_max: usize) -> Result<Option<StoredSeries>, QueryFailure> {
         let Some(mut series) = self.next()? else { return Ok(None) };
         while self.continues(&series) {
             if series.bytes() > bytes_max {
@@ -147,6 +178,7 @@ impl SeriesStream {
                     "{labels} takes more than {bytes_max} bytes in this range; ask for a shorter one"
                 )));
             }
+            read.hold(series.bytes(), &self.deadline)?;
             let mut piece = self.advance(0)?;
             series.timestamps.append(&mut piece.timestamps);
             series.values.append(&mut piece.values);

@@ -119,7 +119,7 @@ struct Taken {
 impl Taken {
     fn add(&mut self, matcher: &Matcher) -> Result<(), RequestError> {
         self.matchers += 1;
-        self.pattern_bytes += matcher.regex().map_or(0, |pattern| pattern.memory_bytes());
+        self.pattern_bytes += matcher.regex().map_or(0, |pattern| pattern.cost_bytes());
         match (self.matchers > MATCHERS_MAX, self.pattern_bytes > PATTERN_BYTES_MAX) {
             (true, _) => Err(RequestError::TooManyMatchers),
             (_, true) => Err(RequestError::PatternsTooLarge),

@@ -76,6 +76,11 @@ impl SamplesAnswer {
         self.pack(false)
     }
 
+    /// The size of the compressed response so far.
+    pub fn packed_bytes(&self) -> usize {
+        self.packed_bytes
+    }
+
     /// The whole response in pieces.
     pub fn finish(mut self) -> Result<Vec<Bytes>, AnswerTooLarge> {
         self.pack(true)?;

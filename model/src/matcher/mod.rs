@@ -18,6 +18,9 @@ pub use deadline::RegexDeadline;
 use pattern::Pattern;
 pub use pattern::Shape;
 
+/// A selector with more patterns is slow even if they all stand for literal values.
+const FEW_PATTERNS: usize = 32;
+
 /// How a label's value is compared. Alertmanager sorts matchers with equal names and values in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MatchOp {
@@ -131,6 +134,17 @@ impl Matcher {
         self.pattern.as_ref().is_some_and(|pattern| matches!(pattern.shape(), Shape::Prefixes(_) | Shape::Opaque))
     }
 
+    /// Whether there are so many patterns that [`Self::without_patterns`] should join them first.
+    pub fn has_many_patterns(matchers: &[Self]) -> bool {
+        matchers.iter().filter(|matcher| matcher.pattern.is_some()).count() > FEW_PATTERNS
+    }
+
+    /// Each matcher, and whether it needs a deadline.
+    fn slow_ones(matchers: &[Self]) -> impl Iterator<Item = (&Self, bool)> {
+        let has_many = Self::has_many_patterns(matchers);
+        matchers.iter().map(move |matcher| (matcher, matcher.runs_pattern() || (has_many && matcher.pattern.is_some())))
+    }
+
     /// Calls `select` with matchers whose regular expressions stop running at `deadline`, or when `is_canceled` is set. `None` if one has
     /// stopped: what was selected is then incomplete.
     pub fn until<R>(
@@ -140,14 +154,14 @@ impl Matcher {
         select: impl FnOnce(&[Vec<Self>]) -> R,
     ) -> Option<R> {
         let deadline = RegexDeadline::new(deadline, Some(Arc::clone(is_canceled)));
-        let limited = |matchers: &&[Self]| matchers.iter().map(|matcher| matcher.with_deadline(&deadline)).collect();
+        let limited = |matchers: &&[Self]| Self::with_deadline(matchers, &deadline);
         let selected = select(&selectors.iter().map(limited).collect::<Vec<_>>());
         (!deadline.is_missed()).then_some(selected)
     }
 
-    /// This matcher, with a regular expression that stops running at `deadline`.
-    pub fn with_deadline(&self, deadline: &Arc<RegexDeadline>) -> Self {
-        Self { deadline: self.runs_pattern().then(|| Arc::clone(deadline)), ..self.clone() }
+    /// These matchers, with regular expressions that stop running at `deadline`.
+    pub fn with_deadline(matchers: &[Self], deadline: &Arc<RegexDeadline>) -> Vec<Self> {
+        Self::slow_ones(matchers).map(|(it, is_slow)| Self { deadline: is_slow.then(|| Arc::clone(deadline)), ..it.clone() }).collect()
     }
 
     /// Whether a value was skipped because of the deadline.
@@ -162,8 +176,8 @@ impl Matcher {
     pub fn without_patterns(matchers: &[Self], values_of: impl Fn(&str) -> Vec<Arc<str>>) -> Vec<Self> {
         let mut plain = Vec::new();
         let mut by_name: BTreeMap<&str, Vec<&Self>> = BTreeMap::new();
-        for matcher in matchers {
-            match matcher.runs_pattern() {
+        for (matcher, is_slow) in Self::slow_ones(matchers) {
+            match is_slow {
                 true => by_name.entry(&matcher.name).or_default().push(matcher),
                 false => plain.push(matcher.clone()),
             }
@@ -292,5 +306,12 @@ mod tests {
         assert!(re("(?i)ab").matches("Ab"));
         assert!(Matcher::new(MatchOp::NotRegex, "l", "a").unwrap().matches(""));
         assert!(Matcher::new(MatchOp::Regex, "l", "(").is_err());
+    }
+
+    #[test]
+    fn many_literal_patterns_become_one() {
+        let many: Vec<_> = (0..40).map(|number| Matcher::new(MatchOp::NotRegex, "a", format!("x|{number}")).unwrap()).collect();
+        let joined = Matcher::without_patterns(&many, |_| ["x", "39", "40"].map(Arc::from).to_vec());
+        assert_eq!((joined.len(), joined[0].shape().into_owned()), (1, Shape::Literals(vec![String::new(), "40".to_owned()])));
     }
 }

@@ -18,7 +18,7 @@ pub fn parse(text: &str) -> Result<Vec<Matcher>, String> {
     let (mut matchers, mut pattern_bytes) = (Vec::new(), 0);
     while !rest.is_empty() {
         let (found, tail) = one(rest)?;
-        pattern_bytes += found.regex().map_or(0, |pattern| pattern.memory_bytes());
+        pattern_bytes += found.regex().map_or(0, |pattern| pattern.cost_bytes());
         if pattern_bytes > patterns::BYTES_MAX {
             return Err("the regular expressions take too much memory; use fewer or simpler ones".to_string());
         }

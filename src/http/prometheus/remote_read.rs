@@ -70,17 +70,17 @@ pub async fn read(
 async fn samples(read: Read, series: WholeSeries, selections: Selections) -> Result<Response, PlainFailure> {
     let cancel = Cancel::default();
     let deadline = cancel.deadline(read.admitted.deadline());
-    let job = spawn_blocking(move || collect_samples(&series, &selections, &deadline));
-    let joined = job.await.map_err(|error| PlainFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let job = spawn_blocking(move || (collect_samples(&series, &selections, &deadline), series));
+    let (joined, series) = job.await.map_err(|error| PlainFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let pieces = joined?.finish().map_err(PlainFailure::bad_request)?;
     let length: usize = pieces.iter().map(|piece| piece.len()).sum();
     let mut head = [(header::CONTENT_TYPE, "application/x-protobuf"), (header::CONTENT_ENCODING, "snappy")].into_response();
     head.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
-    let Read { admitted, mut delivery } = read;
+    let mut delivery = read.delivery;
     // It is compressed already.
     delivery.encoding = Encoding::Identity;
     let written = answer::respond(delivery, head, move |out| {
-        let _held = admitted;
+        let _held = series;
         // Each piece is freed as soon as it is written.
         pieces.into_iter().try_for_each(|piece| Ok(out.write_all(&piece)?))
     });
@@ -95,8 +95,9 @@ fn collect_samples(series: &WholeSeries, selections: &Selections, deadline: &Que
     for query in &selections.queries {
         answer.begin_query().map_err(too_large)?;
         let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms, deadline)?;
-        while let Some(series) = selected.next_joined(settings.answer_bytes)? {
-            answer.add(&series, &settings.external_labels).map_err(too_large)?;
+        while let Some(joined) = selected.next_joined(series, settings.answer_bytes)? {
+            answer.add(&joined, &settings.external_labels).map_err(too_large)?;
+            series.hold(answer.packed_bytes(), deadline)?;
         }
     }
     Ok(answer)

@@ -37,8 +37,6 @@ struct State {
     shares: Shares,
     answers: HashMap<u64, Unsent>,
     last_id: u64,
-    /// The time of the last check for stalled writers, by slot pool. Thousands of queued requests trigger that check.
-    looked: HashMap<&'static str, Instant>,
 }
 
 /// A response that is being sent.
@@ -77,7 +75,7 @@ pub struct HeldBytes {
 
 impl ReadBudget {
     pub fn new(bytes_max: usize) -> Arc<ReadBudget> {
-        let state = State { shares: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0, looked: HashMap::new() };
+        let state = State { shares: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0 };
         Arc::new(ReadBudget { state: Mutex::new(state), room: Condvar::new() })
     }
 
@@ -125,12 +123,7 @@ impl ReadBudget {
 
     /// Frees a slot in the pool `places` by dropping a stalled response that is still being written, if there is one.
     pub fn give_up_stalled_writer(&self, places: &'static str) {
-        let mut state = self.state.lock();
-        if state.looked.get(places).is_some_and(|looked| looked.elapsed() < LOOK_INTERVAL / 10) {
-            return;
-        }
-        state.looked.insert(places, Instant::now());
-        if state.give_up_stalled(|answer, _| answer.end.is_none() && answer.places == places) {
+        if self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.places == places) {
             self.room.notify_all();
         }
     }
@@ -342,8 +335,8 @@ impl HeldBytes {
 
 impl Drop for HeldBytes {
     fn drop(&mut self) {
+        // Waiting writers find the room at their next look. Otherwise every request would wake them all.
         self.budget.state.lock().shares.remove(&self.client, self.bytes);
-        self.budget.room.notify_all();
     }
 }
 

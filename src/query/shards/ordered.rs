@@ -94,6 +94,11 @@ impl OrderedCursor {
         })
     }
 
+    /// The memory of the series that are still to be read.
+    pub fn label_bytes(&self) -> usize {
+        self.waiting.iter().map(|series| size_of::<Waiting>() + series.labels.iter().map(size_of_val).sum::<usize>()).sum()
+    }
+
     /// The next series that has samples in the range, or the next piece of the last one.
     pub fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
         loop {

@@ -37,15 +37,15 @@ pub struct RemoteCursor {
 impl RemoteCursor {
     /// Sends the request in the background; the first `next` waits for the first frame.
     pub fn open(peers: &Peers, runtime: &Handle, selection: wire::Selection) -> RemoteCursor {
-        RemoteCursor::ask(peers, runtime, selection, false)
+        RemoteCursor::ask(peers, runtime, selection, None)
     }
 
-    /// The same with the series in the order of their labels.
-    pub fn open_by_labels(peers: &Peers, runtime: &Handle, selection: wire::Selection) -> RemoteCursor {
-        RemoteCursor::ask(peers, runtime, selection, true)
+    /// The same with the series of any of `selectors`, in the order of their labels.
+    pub fn open_by_labels(peers: &Peers, runtime: &Handle, selection: wire::Selection, selectors: Vec<wire::MatcherSet>) -> RemoteCursor {
+        RemoteCursor::ask(peers, runtime, selection, Some(selectors))
     }
 
-    fn ask(peers: &Peers, runtime: &Handle, selection: wire::Selection, by_labels: bool) -> RemoteCursor {
+    fn ask(peers: &Peers, runtime: &Handle, selection: wire::Selection, by_labels: Option<Vec<wire::MatcherSet>>) -> RemoteCursor {
         let (sender, frames) = mpsc::channel(FRAMES_WAITING);
         let cursor = RemoteCursor::over(selection.shard, selection.start_ms, frames);
         runtime.spawn(pump(peers.clone(), selection, by_labels, sender));
@@ -123,9 +123,13 @@ impl SeriesCursor for RemoteCursor {
 }
 
 /// Tries the nodes that hold the shard, and forwards the frames of the one that responds.
-async fn pump(peers: Peers, selection: wire::Selection, by_labels: bool, sender: mpsc::Sender<Frame>) {
+async fn pump(peers: Peers, selection: wire::Selection, by_labels: Option<Vec<wire::MatcherSet>>, sender: mpsc::Sender<Frame>) {
     let answer = peers.ask(selection.shard, |mut client| {
-        let request = wire::SamplesRequest { selection: Some(selection.clone()), by_labels };
+        let request = wire::SamplesRequest {
+            selection: Some(selection.clone()),
+            by_labels: by_labels.is_some(),
+            selectors: by_labels.clone().unwrap_or_default(),
+        };
         async move { client.samples(request).await }
     });
     pass_on(answer.await, &sender).await;

@@ -18,13 +18,14 @@ impl ShardState {
     /// The result of `read` for these matchers. `read` may be called twice.
     pub(super) fn read_index<R>(&self, matchers: &[Matcher], read: impl Fn(&Index, &[Matcher]) -> R) -> R {
         Matcher::analyze(matchers);
-        if !matchers.iter().any(Matcher::runs_pattern) {
+        let has_many = Matcher::has_many_patterns(matchers);
+        if !has_many && !matchers.iter().any(Matcher::runs_pattern) {
             return read(&self.series.index(), matchers);
         }
-        {
+        if !has_many {
             let index = self.series.index();
             let deadline = RegexDeadline::new(Instant::now() + LOCKED_TIME_MAX, None);
-            let answer = read(&index, &matchers.iter().map(|matcher| matcher.with_deadline(&deadline)).collect::<Vec<_>>());
+            let answer = read(&index, &Matcher::with_deadline(matchers, &deadline));
             if !deadline.is_missed() {
                 return answer;
             }

@@ -220,8 +220,10 @@ fn label_by_quantile(answer: Column, label: &Arc<str>, quantiles: &[f64], charge
 }
 
 fn note_invalid(quantiles: &[f64], position: PositionRange, notes: &mut Notes) {
+    /// More than a range query has steps. A subquery can have millions.
+    const NOTED_MAX: usize = 12_000;
     let mut last = None;
-    for quantile in quantiles.iter().filter(|quantile| !(0.0..=1.0).contains(*quantile)) {
+    for quantile in quantiles.iter().filter(|quantile| !(0.0..=1.0).contains(*quantile)).take(NOTED_MAX) {
         if last.replace(quantile.to_bits()) != Some(quantile.to_bits()) {
             notes.push(AnnotationKind::InvalidQuantile { quantile: *quantile }, position);
         }
