@@ -184,6 +184,9 @@ ingest:
   # Maximum number of series with samples today (UTC) but none yesterday. Beyond it new series are rejected in the same way. It does not
   # apply on a cluster's first day. 0: no limit.
   new_series_max: 0
+  # Maximum memory for the series of a node and their labels, including those that get no more samples. Beyond it new series are rejected
+  # in the same way, until series expire or are deleted. 0: half of the memory of the machine or container.
+  series_bytes_max: 0
   # Maximum number of series with samples today that match a selector, one selector per line. Example:
   # - '{team="search"} 200000'
   series_max_by_selector: ""
@@ -276,7 +279,7 @@ query:
 
 # ---- Reads of whole series: remote read, federation, export ----
 bulk_read:
-  # Maximum concurrent reads; further ones are queued.
+  # Maximum concurrent reads; further ones are queued. Of those that hold more than 48 MiB, two run at a time, and one more of another client.
   concurrency: 10
   # Maximum duration of a read, including the time spent waiting for a slow client.
   timeout: 1h

@@ -11,6 +11,7 @@
 pub mod number;
 pub mod time_text;
 pub mod sample_text;
+mod json_strings;
 mod staged;
 pub mod decode_error;
 pub mod label_forms;

@@ -21,6 +21,7 @@ use storage::histogram::NORMAL_NAN_BITS;
 use crate::columns::SampleColumns;
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, LabelsVisitor, TextVisitor};
+use crate::json_strings::{STRING_BYTES_MAX, has_long_string};
 use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 
 /// From here on a number is milliseconds: as seconds it would lie past the year 5138.
@@ -38,7 +39,7 @@ pub fn decode(body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(
         [b'{', ..] => {
             body.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).try_for_each(|line| elements.one(line))
         }
-        [b'[', inner @ ..] => match elements.valid_array(body) {
+        [b'[', inner @ ..] => match !has_long_string(body) && elements.valid_array(body) {
             true => Ok(()),
             false => elements.one_by_one(inner),
         },
@@ -87,6 +88,9 @@ impl Elements<'_> {
     fn one(&mut self, text: &[u8]) -> Result<(), DecodeError> {
         let (checkpoint, element) = (self.columns.checkpoint(), self.element);
         self.element += 1;
+        if has_long_string(text) {
+            return self.columns.refuse_malformed(1, || format!("element {element}: a string is longer than {STRING_BYTES_MAX} bytes"));
+        }
         let mut json = serde_json::Deserializer::from_slice(text);
         let read = Element { columns: &mut *self.columns, now_ms: self.now_ms }.deserialize(&mut json).and_then(|()| json.end());
         let Err(error) = read else {

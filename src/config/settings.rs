@@ -115,6 +115,8 @@ pub struct SeriesLimitSettings {
     pub series_max: usize,
     /// Limit on series that are new today (UTC); 0: no limit.
     pub new_series_max: usize,
+    /// Limit on the memory of a node's series; 0: half of its memory.
+    pub series_bytes_max: usize,
     pub by_selector: Vec<BySelector<usize>>,
 }
 
@@ -354,6 +356,7 @@ fn read_ingest(layers: &Layers) -> Result<IngestSettings, ConfigError> {
         series_limits: SeriesLimitSettings {
             series_max: layers.read("ingest.series_max", value::count)?,
             new_series_max: layers.read("ingest.new_series_max", value::count)?,
+            series_bytes_max: layers.read("ingest.series_bytes_max", value::parse_size)?,
             by_selector: layers.read("ingest.series_max_by_selector", |text| by_selector(text, value::count_above_zero))?,
         },
         dedup: DedupSettings {

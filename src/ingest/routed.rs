@@ -282,7 +282,8 @@ impl Routed {
                 UNKNOWN_SERIES => {}
                 NO_ROOM if self.columns.is_exempt_from_limits(series) => {}
                 NO_ROOM => {
-                    let reason = || "new, and the cluster takes no more series now (ingest.series_max, ingest.new_series_max)".to_owned();
+                    let limits = "ingest.series_max, ingest.new_series_max, ingest.series_bytes_max";
+                    let reason = || format!("new, and the cluster takes no more series now ({limits})");
                     self.refuse(RefusalCause::SeriesLimit, series, reason);
                 }
                 _ => {

@@ -110,7 +110,10 @@ impl Router {
         // A request that was decoded again may need more.
         reservation.grow_to(needed(routed.columns()))?;
         routed.resolve(&self.cache, |shard, hashes, ids| {
-            self.node.replica_for_lookups(shard).map(|replica| self.limits.look_up(&replica, topology.shards, hashes, ids)).is_some()
+            self.node
+                .replica_for_lookups(shard)
+                .map(|replica| self.limits.look_up(&self.node, &replica, topology.shards, hashes, ids))
+                .is_some()
         });
         routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
         self.metrics.ingest.route.observe_since(start);

@@ -1,14 +1,16 @@
-//! Limits on the cluster's series: in total, new per day, and by selector. If a sender puts a request id into a label, its new series are
-//! rejected and existing series are unaffected.
+//! Limits on the cluster's series: in total, new per day, by selector, and by memory. If a sender puts a request id into a label, its new
+//! series are rejected and existing series are unaffected.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use raft::Node;
 use storage::labels::{SeriesHash, SeriesId, ShardId};
 use storage::{Shard, UNKNOWN_SERIES};
 
 use crate::clock;
 use crate::config::{BySelector, SeriesLimitSettings};
+use crate::system::process_stats::memory_limit_bytes;
 
 /// The id that marks a new series beyond the limits. No shard has this many series.
 pub const NO_ROOM: SeriesId = UNKNOWN_SERIES - 1;
@@ -17,34 +19,41 @@ pub const NO_ROOM: SeriesId = UNKNOWN_SERIES - 1;
 const LIVES_MS: i64 = 3_600_000;
 
 /// The series limits. Each shard gets an equal share of each, because series are spread evenly.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct SeriesLimits {
     settings: SeriesLimitSettings,
 }
 
 impl SeriesLimits {
-    pub fn new(settings: SeriesLimitSettings) -> SeriesLimits {
+    pub fn new(mut settings: SeriesLimitSettings) -> SeriesLimits {
+        if settings.series_bytes_max == 0 {
+            settings.series_bytes_max = memory_limit_bytes().map_or(usize::MAX, |bytes| bytes as usize / 2);
+        }
         SeriesLimits { settings }
     }
 
     /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`NO_ROOM`] for one
     /// beyond the cluster-wide limits.
-    pub fn look_up(&self, replica: &Shard, shards: u32, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) {
+    pub fn look_up(&self, node: &Node, replica: &Shard, shards: u32, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) {
         replica.lookup(hashes, ids);
-        let SeriesLimitSettings { series_max, new_series_max, .. } = self.settings;
-        if series_max == 0 && new_series_max == 0 || !ids.contains(&UNKNOWN_SERIES) {
+        let SeriesLimitSettings { series_max, new_series_max, series_bytes_max, .. } = self.settings;
+        if !ids.contains(&UNKNOWN_SERIES) {
             return;
         }
         let share = |limit| share_of(limit, shards);
         let now_ms = clock::now_ms();
-        let mut room = usize::MAX;
+        let bytes: usize = (0..shards).filter_map(|shard| node.replica_for_lookups(shard)).map(|local| local.series_bytes()).sum();
+        let mut room = if bytes < series_bytes_max { usize::MAX } else { 0 };
         if series_max > 0 {
-            room = share(series_max).saturating_sub(replica.count(&[], now_ms - LIVES_MS, now_ms) as usize);
+            room = room.min(share(series_max).saturating_sub(replica.count(&[], now_ms - LIVES_MS, now_ms) as usize));
         }
         if new_series_max > 0
             && let Some(newcomers) = replica.newcomers(now_ms)
         {
             room = room.min(share(new_series_max).saturating_sub(newcomers as usize));
+        }
+        if room >= ids.len() {
+            return;
         }
         // A series may occur in a request many times.
         let mut entered = HashSet::new();

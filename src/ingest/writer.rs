@@ -39,6 +39,10 @@ const POOLED_MAX: usize = 64;
 const WAITING_FACTOR: usize = 14;
 /// A request that holds more memory is encoded on a blocking thread: it would take milliseconds.
 const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
+/// How many such requests are committed at once, per core. More would only queue in the log, where a small write cannot overtake them.
+const LARGE_COMMITS_PER_CORE: usize = 2;
+/// A commit that takes longer no longer counts: it waits for a leader or the network, and must not keep samples from the other shards.
+const LARGE_COMMIT_TIME: Duration = Duration::from_millis(250);
 
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
 const TIME_WAIT: Duration = Duration::from_secs(2);
@@ -75,6 +79,8 @@ pub struct Writer {
     parsers: Arc<FairSemaphore<Client>>,
     /// The same for small requests, during a `pause`.
     small_parsers: Arc<FairSemaphore<Client>>,
+    /// See [`LARGE_COMMITS_PER_CORE`].
+    large_commits: Arc<FairSemaphore<Client>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
     parser_runtime: Handle,
     pause: InlinePause,
@@ -91,6 +97,7 @@ impl Writer {
             // Only requests that have a slot wait here.
             parsers: FairSemaphore::new(cores, usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
+            large_commits: FairSemaphore::new(LARGE_COMMITS_PER_CORE * cores, usize::MAX),
             parser_runtime,
             pause: InlinePause::default(),
             refusals,
@@ -188,12 +195,24 @@ impl Writer {
         let encode = move || (writer.router.encode(&mut routed, rules.conflicts), routed, reservation);
         let (batches, mut routed, _reservation) =
             if is_large { self.aside(&self.parsers, origins.client(), encode).await? } else { encode() };
-        let report = self.commit(&routed, batches, rules, deadline).await;
+        let commit = self.commit(&routed, batches, rules, deadline);
+        let report = if is_large { self.in_turn(origins.client(), commit).await? } else { commit.await };
         if report.is_ok() {
             self.router.remember(&mut routed);
         }
         self.keep(routed.into_columns());
         report
+    }
+
+    /// Starts the commit of a large request when it is the client's turn.
+    async fn in_turn<T>(&self, client: &Client, commit: impl Future<Output = T>) -> Result<T, WriteFailure> {
+        let permit = self.large_commits.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
+        let mut commit = Box::pin(commit);
+        if let Ok(report) = tokio::time::timeout(LARGE_COMMIT_TIME, &mut commit).await {
+            return Ok(report);
+        }
+        drop(permit);
+        Ok(commit.await)
     }
 
     /// Runs `job` on a blocking thread once the client has one of `parsers`, which it holds until it ends, even if the client disconnects.

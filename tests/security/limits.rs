@@ -219,3 +219,26 @@ fn kinds(mut bytes: &[u8]) -> Vec<u8> {
     }
     kinds
 }
+
+#[tokio::test]
+async fn series_that_fill_the_memory_are_refused_and_known_ones_are_not() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "4MiB"]).await?;
+    let client = cluster.client(1);
+    let lines = |name: &str| (0..500).map(|number| format!("{name}{{a=\"{number:010000}\"}} 1\n")).collect::<String>();
+    let write = async |name: &str| client.post("/api/v1/import/prometheus", &[], lines(name)).await;
+    expect_status(&write("first").await?, 204);
+    let refused = write("second").await?;
+    assert!(refused.status == 400 && refused.text().contains("ingest.series_bytes_max"), "{:.500}", refused.text());
+    expect_status(&write("first").await?, 204);
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_long_parameter_is_not_quoted() -> TestResult {
+    let cluster = one_node().await?;
+    let answer = cluster.client(1).send_form("POST", "/api/v1/labels", &[("start", &"x".repeat(1 << 20))]).await?;
+    assert!(answer.status == 400 && answer.body.len() < 1000, "{} with {} bytes", answer.status, answer.body.len());
+    cluster.finish()?;
+    Ok(())
+}

@@ -7,6 +7,9 @@ use jiff::tz::TimeZone;
 
 use crate::number::push_integer;
 
+/// Every row pays for the length of the layout.
+const LAYOUT_BYTES_MAX: usize = 128;
+
 /// How a column holds times.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimeForm {
@@ -72,7 +75,7 @@ impl TimeForm {
             "unix_ms" => Some(TimeForm::Milliseconds),
             "unix_ns" => Some(TimeForm::Nanoseconds),
             "rfc3339" => Some(TimeForm::Rfc3339),
-            _ => text.strip_prefix("custom:").filter(|layout| !layout.is_empty()).map(custom),
+            _ => text.strip_prefix("custom:").filter(|layout| (1..=LAYOUT_BYTES_MAX).contains(&layout.len())).map(custom),
         }
     }
 
@@ -217,5 +220,10 @@ mod tests {
         for wrong in ["", "unix", "custom:"] {
             assert_eq!(TimeForm::parse(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_layout_is_short() {
+        assert!(TimeForm::parse(&format!("custom:{}2006", " ".repeat(200))).is_none());
     }
 }

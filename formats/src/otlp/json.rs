@@ -18,6 +18,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use storage::varint;
 
 use crate::decode_error::{DecodeError, excerpt};
+use crate::json_strings::{STRING_BYTES_MAX, has_long_string};
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
@@ -67,6 +68,9 @@ fn as_unicode(body: &[u8]) -> Vec<u8> {
 pub fn to_protobuf_as(message: &'static Message, body: &[u8]) -> Result<Vec<u8>, DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "OTLP request", limit_bytes: u32::MAX as usize });
+    }
+    if has_long_string(body) {
+        return Err(DecodeError::TooLarge { what: "string in an OTLP request", limit_bytes: STRING_BYTES_MAX });
     }
     let refuse = |error: serde_json::Error| DecodeError::OtlpJson { reason: error.to_string() };
     let mut out = Output { bytes: Vec::with_capacity(body.len() / 2), ..Output::default() };

@@ -4,6 +4,7 @@ use scraping::protobuf::{Cursor, LENGTH, VARINT, tag};
 use storage::MetricType;
 
 use crate::decode_error::DecodeError;
+use crate::label_forms::LABEL_VALUE_BYTES_MAX;
 use crate::otlp::json::PROBLEM;
 use crate::otlp::names::NameKind;
 
@@ -51,7 +52,7 @@ impl DataKind {
 /// A metric whose points are not yet decoded.
 pub struct Metric<'a> {
     pub name: &'a str,
-    /// False if the name or the unit is not UTF-8. All three texts end before their first invalid byte.
+    /// False if the name or the unit is not UTF-8, or was cut for its length. All three texts end before their first invalid byte.
     pub is_named: bool,
     pub description: &'a str,
     pub unit: &'a str,
@@ -109,8 +110,9 @@ impl<'a> Metric<'a> {
             data = metric.message()?;
         }
         let text = |bytes: &'a [u8]| bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        let is_named = text(name).len() == name.len() && text(unit).len() == unit.len();
-        let (name, description, unit) = (text(name), text(description), text(unit));
+        let short = |bytes: &'a [u8]| text(&bytes[..bytes.len().min(LABEL_VALUE_BYTES_MAX)]);
+        let is_named = short(name).len() == name.len() && short(unit).len() == unit.len();
+        let (name, description, unit) = (short(name), text(description), short(unit));
         let mut read = Metric { name, is_named, description, unit, kind, data, temporality: 0, is_monotonic: false, problem };
         read.read_aggregation()?;
         Ok(read)

@@ -306,7 +306,8 @@ impl<'a> Translation<'_, 'a> {
         }
         let name = metric.name;
         if !metric.is_named {
-            return Err((RefusalCause::InvalidLabels, format!("the name or unit of the metric that begins with {name:?} is not UTF-8")));
+            let reason = format!("the name or unit of the metric that begins with {:?} is not UTF-8, or too long", format!("{name:.100}"));
+            return Err((RefusalCause::InvalidLabels, reason));
         }
         match metric.temporality {
             _ if !metric.kind.has_temporality() => {}

@@ -193,17 +193,19 @@ fn metadata_text(symbol: &[u8]) -> &str {
 
 /// None when a reference is wrong, the labels are longer than allowed, or the request has no room for more exemplars.
 fn parse_exemplar(body: &[u8], mut message: Cursor, columns: &SampleColumns) -> Result<Option<Exemplar>, DecodeError> {
+    /// Even, so that a list that was cut after one more is invalid.
+    const REFERENCES_MAX: usize = 1024;
     let mut exemplar = Exemplar { timestamp_ms: 0, value: 0.0, labels: Vec::new() };
     let mut references = Vec::new();
     while !message.is_empty() {
         match message.tag()? {
             REFERENCES => {
                 let mut packed = message.message()?;
-                while !packed.is_empty() {
+                while !packed.is_empty() && references.len() <= REFERENCES_MAX {
                     references.push(reference(&mut packed)?);
                 }
             }
-            REFERENCE => references.push(reference(&mut message)?),
+            REFERENCE if references.len() <= REFERENCES_MAX => references.push(reference(&mut message)?),
             EXEMPLAR_VALUE => exemplar.value = f64::from_bits(message.fixed64()?),
             EXEMPLAR_TIMESTAMP => exemplar.timestamp_ms = message.varint()? as i64,
             other => message.skip(other)?,

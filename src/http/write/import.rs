@@ -36,6 +36,7 @@ const CSV_HINT: &str = "send rows, and say what their columns hold: ?format=1:la
 
 /// The largest zstd window, plus the output of one decompression step.
 const DECOMPRESSOR_BYTES: usize = 10 << 20;
+const INLINE_FORMAT_BYTES_MAX: usize = 1 << 10;
 
 /// Decodes a block of lines into columns. The number is the line number of the block's first line.
 type DecodeBlock = Arc<dyn Fn(&[u8], usize, &mut SampleColumns) -> Result<(), DecodeError> + Send + Sync>;
@@ -44,7 +45,7 @@ type DecodeBlock = Arc<dyn Fn(&[u8], usize, &mut SampleColumns) -> Result<(), De
 pub async fn json(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, Response> {
     let labels = extra_labels(&Params::from_query(uri.query().unwrap_or(""))).map_err(refused_early)?;
     let decode = Arc::new(json_lines::decode::decode);
-    let format = Format { decode, labels, quotes: Quotes::MeanNothing, hint: JSON_HINT };
+    let format = Format { decode, labels, quotes: Quotes::MeanNothing, may_be_inline: true, hint: JSON_HINT };
     stream(&app, &headers, body, format).await.map_err(refused_early)
 }
 
@@ -60,7 +61,13 @@ pub async fn csv(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body
     let now_ms = clock::now_ms();
     let decode =
         Arc::new(move |lines: &[u8], first_line: usize, columns: &mut SampleColumns| decode_csv(lines, first_line, &rows, now_ms, columns));
-    let format = Format { decode, labels, quotes: Quotes::HoldLineBreaks, hint: CSV_HINT };
+    let format = Format {
+        decode,
+        labels,
+        quotes: Quotes::HoldLineBreaks,
+        may_be_inline: described.len() <= INLINE_FORMAT_BYTES_MAX,
+        hint: CSV_HINT,
+    };
     stream(&app, &headers, body, format).await.map_err(refused_early)
 }
 
@@ -76,6 +83,8 @@ struct Format {
     decode: DecodeBlock,
     labels: ExtraLabels,
     quotes: Quotes,
+    /// Whether a small block is sure to be decoded quickly. Each row of CSV pays for the columns that `format=` describes.
+    may_be_inline: bool,
     hint: &'static str,
 }
 
@@ -123,7 +132,7 @@ async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Form
 async fn write_block(app: &App, origin: &Arc<Origin>, block: Block, format: &Format) -> Result<WriteReport, NativeFailure> {
     let Block { first_line, bytes } = block;
     let (decode, labels) = (Arc::clone(&format.decode), format.labels.clone());
-    let claimed_bytes = Some(bytes.len());
+    let claimed_bytes = Some(bytes.len()).filter(|_| format.may_be_inline);
     let parse = move |body: Bytes, columns: &mut SampleColumns| {
         decode(&body, first_line, columns)?;
         columns.set_labels(&body, &labels)?;

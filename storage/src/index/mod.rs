@@ -302,6 +302,14 @@ impl Index {
         let days: usize = self.active.values().map(SeriesSet::memory_bytes).sum();
         self.pairs.memory_bytes() + lists + days
     }
+
+    /// An estimate in constant time, which includes what the shard keeps for each series outside of the index.
+    pub fn series_bytes(&self) -> usize {
+        /// Its entries in a list of labels and in a posting.
+        const LABEL_BYTES: usize = 6;
+        const SERIES_BYTES: usize = 64;
+        self.pairs.label_bytes() + self.lists.len() * LABEL_BYTES + self.live() as usize * SERIES_BYTES
+    }
 }
 
 /// Adds series to an index. Postings are complete once it is dropped.

@@ -204,11 +204,18 @@ impl LabelPairs {
 
     /// Bytes of memory, roughly: texts with their counters, tables, sorted values, postings.
     pub fn memory_bytes(&self) -> usize {
-        const TREE_ENTRY_BYTES: usize = 34;
         let postings: usize = self.pairs.iter().map(|pair| pair.posting.memory_bytes()).sum();
         let names: usize = self.names.iter().map(|name| name.series.memory_bytes() + name.pairs.capacity() * 4).sum();
+        self.label_bytes() + postings + names
+    }
+
+    /// The same without the postings, in constant time.
+    pub fn label_bytes(&self) -> usize {
+        const TREE_ENTRY_BYTES: usize = 34;
+        /// Mostly the first node of its tree of values.
+        const NAME_BYTES: usize = 400;
         let per_pair = size_of::<Pair>() + 2 * size_of::<usize>() + TREE_ENTRY_BYTES + 7;
-        self.pairs.len() * per_pair + self.text_bytes + postings + names
+        self.pairs.len() * per_pair + self.names.len() * NAME_BYTES + self.text_bytes
     }
 
     /// The number of a name, which may be new.

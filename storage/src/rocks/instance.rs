@@ -55,6 +55,8 @@ impl Instance {
         options.set_max_write_buffer_number(4);
         // Otherwise a flush hands the disk a whole memtable at once, and the next sync of the log waits behind it.
         options.set_bytes_per_sync(MIB as u64);
+        // Bytes a second (over ten million samples), microseconds between refills, and RocksDB's default fairness. The WAL is not limited.
+        options.set_ratelimiter(192 * MIB as i64, 10_000, 10);
         // Entries are soon purged in bulk; compacting before that would rewrite each several times. `reclaim` compacts when it is worth it.
         options.set_level_zero_file_num_compaction_trigger(LOG_FILES_UNMERGED);
         options.set_level_zero_slowdown_writes_trigger(2 * LOG_FILES_UNMERGED);

@@ -294,6 +294,11 @@ impl Shard {
         self.state().series.index().newcomers(day_of(now_ms))
     }
 
+    /// About the memory of all series and their labels, without samples, in bytes. Takes constant time.
+    pub fn series_bytes(&self) -> usize {
+        self.state().series.index().series_bytes()
+    }
+
     /// Memory of the samples applied since the last freeze, in bytes.
     pub fn head_bytes(&self) -> u64 {
         self.state().head.open_bytes()

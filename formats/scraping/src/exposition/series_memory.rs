@@ -102,10 +102,11 @@ impl<'m, H: Copy> Recall<'m, H> {
     pub fn expected(&mut self, rest: &[u8], context: u64, is_whole: impl Fn(usize) -> bool) -> Option<(H, usize)> {
         let line = *self.memory.lines.get(self.next)?;
         let text = rest.get(..line.length as usize)?;
-        if !is_whole(text.len()) || self.missed_bytes > MISSED_BYTES_MAX {
+        if self.missed_bytes > MISSED_BYTES_MAX {
             return None;
         }
-        if self.hash(text, context) != line.hash {
+        // The hash comes first: `is_whole` skips blanks, which may belong to a line far ahead.
+        if self.hash(text, context) != line.hash || !is_whole(text.len()) {
             self.missed_bytes += text.len();
             return None;
         }
