@@ -178,6 +178,7 @@ fn targets_of_all() -> Routes {
         .route("/api/v1/targets/relabel_steps", get(targets::relabel_steps))
         .route("/api/v1/scrape_pools", get(targets::scrape_pools))
         .route("/api/v1/scrape_pools/config", get(targets::scrape_pool_config))
+        .route("/api/v1/status/config", get(node_status::config))
 }
 
 /// The activity of all users. Requests with enforced matchers are rejected.
@@ -215,7 +216,6 @@ fn status() -> Routes {
         .route("/api/v1/status/account", get(account::account))
         .route("/api/v1/status/buildinfo", get(node_status::build_info))
         .route("/api/v1/status/cluster", get(cluster_nodes::status))
-        .route("/api/v1/status/config", get(node_status::config))
         .route("/api/v1/status/flags", get(node_status::flags))
         .route("/api/v1/status/runtimeinfo", get(node_status::runtime_info))
         .route("/api/v1/status/walreplay", get(node_status::wal_replay))

@@ -1,7 +1,7 @@
 //! Runs very short work inline, where switching to a blocking thread and back would cost more than the work.
 //!
 //! Work counts as quick if it succeeded quickly the last time. Inline it gets a short deadline, and is restarted on a blocking thread if it
-//! needs longer.
+//! fails.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,25 +43,25 @@ impl InlineExecution {
     }
 
     /// Runs `work` inline if `may` is set and work with this hash was quick the last time, otherwise on a blocking thread. `work` receives
-    /// the time at which it must fail with [`QueryFailure::Timeout`].
+    /// the time at which it must fail with [`QueryFailure::Timeout`], and whether it runs inline. There it may fail on purpose.
     pub async fn run<T, F>(&self, hash: u64, may: bool, deadline: Instant, mut work: F) -> Result<T, QueryFailure>
     where
         T: Send + 'static,
-        F: FnMut(Instant) -> Result<T, QueryFailure> + Send + 'static,
+        F: FnMut(Instant, bool) -> Result<T, QueryFailure> + Send + 'static,
     {
         let begun = Instant::now();
         if may && self.was_quick(hash) && !self.pause.is_on(begun) {
-            let answer = work(deadline.min(begun + IN_PLACE_MAX));
+            let answer = work(deadline.min(begun + IN_PLACE_MAX), true);
             self.learn(hash, answer.is_ok() && begun.elapsed() <= QUICK);
             self.pause.record(begun, Instant::now());
-            let is_cut_short = matches!(answer, Err(QueryFailure::Timeout(_))) && Instant::now() < deadline;
+            let is_cut_short = answer.is_err() && Instant::now() < deadline;
             if !is_cut_short {
                 return answer;
             }
         }
         let job = spawn_blocking(move || {
             let begun = Instant::now();
-            (work(deadline), begun.elapsed())
+            (work(deadline, false), begun.elapsed())
         });
         let (answer, took) = job.await.map_err(|error| QueryFailure::Internal(format!("evaluate: {error}")))?;
         self.learn(hash, answer.is_ok() && took <= QUICK);
@@ -93,7 +93,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     async fn thread_of(inline: &InlineExecution, name: &str, may: bool) -> ThreadId {
-        inline.run(inline.hash(name), may, Instant::now() + LONG, |_| Ok(thread::current().id())).await.expect("no failure")
+        inline.run(inline.hash(name), may, Instant::now() + LONG, |_, _| Ok(thread::current().id())).await.expect("no failure")
     }
 
     #[tokio::test]
@@ -109,7 +109,7 @@ mod tests {
     async fn what_was_long_leaves_the_next_time() {
         let (inline, here) = (InlineExecution::default(), thread::current().id());
         thread_of(&inline, "a", true).await;
-        let slow = |_| {
+        let slow = |_, _| {
             thread::sleep(QUICK * 2);
             Ok(thread::current().id())
         };
@@ -122,7 +122,7 @@ mod tests {
         let (inline, here) = (InlineExecution::default(), thread::current().id());
         thread_of(&inline, "a", true).await;
         let deadline = Instant::now() + LONG;
-        let patient = move |until: Instant| match until < deadline {
+        let patient = move |until: Instant, _| match until < deadline {
             true => Err(QueryFailure::Timeout("here".to_owned())),
             false => Ok(thread::current().id()),
         };
@@ -134,14 +134,15 @@ mod tests {
         let inline = InlineExecution::default();
         thread_of(&inline, "a", true).await;
         let answer: Result<(), _> =
-            inline.run(inline.hash("a"), true, Instant::now(), |_| Err(QueryFailure::Timeout("late".to_owned()))).await;
+            inline.run(inline.hash("a"), true, Instant::now(), |_, _| Err(QueryFailure::Timeout("late".to_owned()))).await;
         assert_eq!(answer, Err(QueryFailure::Timeout("late".to_owned())));
     }
 
     #[tokio::test]
     async fn failing_at_once_is_not_being_quick() {
         let inline = InlineExecution::default();
-        let failed = inline.run(inline.hash("a"), true, Instant::now(), |_| Err::<(), _>(QueryFailure::Timeout("late".to_owned()))).await;
+        let failed =
+            inline.run(inline.hash("a"), true, Instant::now(), |_, _| Err::<(), _>(QueryFailure::Timeout("late".to_owned()))).await;
         assert!(failed.is_err() && !inline.was_quick(inline.hash("a")));
     }
 }

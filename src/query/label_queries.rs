@@ -25,6 +25,7 @@ pub use series_list::SeriesList;
 
 /// Below this many strings, duplicates are removed only at the end.
 const UNITED_FROM: usize = 100_000;
+const DAY_MS: i64 = 86_400_000;
 
 /// Selects the series that match any selector, or all series if there is none.
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ impl Runner {
         question: LabelQuery,
         limit: usize,
     ) -> Result<Found<Vec<Arc<str>>>, QueryFailure> {
-        let asked = ("labels", question.clone());
+        let asked = ("labels", question.clone(), limit);
         let answer = move |inquiry: &LabelLookup<'_>| {
             let mut texts = inquiry.unite(|selector, shard| inquiry.labels_of_shard(selector, shard, &question, limit))?;
             texts.truncate(limit);
@@ -100,10 +101,11 @@ impl Runner {
         if scope.selectors.is_empty() {
             scope.selectors.push(Vec::new());
         }
-        let name = self.inline().hash((asked, scope.name()));
+        // The index selects by whole days.
+        let name = self.inline().hash((asked, scope.name(), scope.start_ms / DAY_MS, scope.end_ms / DAY_MS));
         let is_local = source.replicas.are_all_local();
         let admitted = admitted.clone();
-        let work = move |deadline| {
+        let work = move |deadline, _| {
             let _held = &admitted;
             source.deadline.at = deadline;
             Ok(answer(&LabelLookup { source: &source, scope: &scope })?)

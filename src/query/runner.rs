@@ -36,6 +36,8 @@ use crate::system::blocking::spawn_blocking;
 
 /// A slow query's text is logged up to this length.
 const LOGGED_BYTES_MAX: usize = 16 << 10;
+/// The memory of a query on an async worker, and of one series in it. This bounds the work between two checks of its deadline.
+const INLINE_BYTES_MAX: usize = 16 << 20;
 
 /// A query that has been parsed.
 pub struct Query {
@@ -84,6 +86,8 @@ pub type SubqueryStep = Box<dyn Fn() -> Duration + Send + Sync>;
 /// Runs queries; one per node.
 pub struct Runner {
     engine: Arc<Engine>,
+    /// With [`INLINE_BYTES_MAX`].
+    inline_engine: Arc<Engine>,
     parser: ParserOptions,
     subquery_step: SubqueryStep,
     node: Arc<Node>,
@@ -120,6 +124,10 @@ impl Runner {
         let subquery_step = Duration::from_millis(options.subquery_step_ms.unsigned_abs());
         Runner {
             subquery_step: Box::new(move || subquery_step),
+            inline_engine: Arc::new(Engine::new(EngineOptions {
+                memory_bytes_max: INLINE_BYTES_MAX.min(settings.memory_bytes),
+                ..options.clone()
+            })),
             engine: Arc::new(Engine::new(options)),
             parser: parser_options(&settings, features),
             active: Arc::default(),
@@ -279,17 +287,19 @@ impl Runner {
         source.conditions = query.conditions.clone();
         source.client = work.admitted.queue_id();
         source.progress = Arc::clone(&work.progress);
-        let engine = Arc::clone(&self.engine);
+        let (engine, inline_engine) = (Arc::clone(&self.engine), Arc::clone(&self.inline_engine));
         let name = self.inline.hash((&query.text, times.lengths_ms()));
         let may_be_inline = source.replicas.are_all_local() && stops_at_deadline(&query.expression);
         let (deadline, work) = (work.deadline.at, Arc::clone(work));
-        let attempt = move |until| {
+        let attempt = move |until, is_inline| {
+            let engine = if is_inline { &inline_engine } else { &engine };
+            source.series_bytes_max = if is_inline { INLINE_BYTES_MAX } else { usize::MAX };
             source.deadline.at = until;
             let (expression, options) = (&work.query.expression, QueryOptions { deadline: Some(until), ..options.clone() });
             Ok(match times {
                 Times::At(time_ms) => engine.instant(&source, expression, time_ms, &options)?,
                 Times::Range { start_ms, end_ms, step_ms } => {
-                    split::evaluate_range(&engine, &source, expression, (start_ms, end_ms, step_ms), &options)?
+                    split::evaluate_range(engine, &source, expression, (start_ms, end_ms, step_ms), &options)?
                 }
             })
         };

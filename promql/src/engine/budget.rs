@@ -119,6 +119,11 @@ impl Budget {
         if samples < SAMPLES_BETWEEN_CHECKS { Ok(()) } else { self.check_time() }
     }
 
+    /// [`Self::check_work`] for all values of a series. One histogram can be as much work as thousands of floats.
+    pub fn check_column(&self, column: &Column) -> Result<(), QueryError> {
+        if column.histograms.is_empty() { self.check_work(column.floats.len()) } else { self.check_time() }
+    }
+
     /// Reserves the per-step memory of `threads` threads. Fails if there are so many steps that a single series would exceed the limit.
     pub fn hold_steps(&self, steps: usize, threads: usize) -> Result<Charge<'_>, QueryError> {
         if steps / 2 > self.samples_max {

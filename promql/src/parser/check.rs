@@ -1,5 +1,7 @@
 //! The type checker.
 
+use std::collections::HashSet;
+
 use model::labels::METRIC_NAME;
 use model::quote::quote;
 
@@ -9,6 +11,9 @@ use crate::function_signatures::Function;
 use crate::operator::AggregateOp;
 use crate::position::PositionRange;
 use crate::value_type::ValueType;
+
+/// How often one node reports the same kind of error.
+const REPEATED_ERRORS_MAX: usize = 3;
 
 /// All type errors in `expr`, in the order in which Prometheus finds them.
 ///
@@ -123,12 +128,10 @@ impl Checker<'_> {
         let Some(matching) = binary.matching.as_ref().filter(|matching| matching.mode == MatchingMode::On) else {
             return;
         };
-        for label in &matching.labels {
-            for _ in matching.include.iter().filter(|include| *include == label) {
-                let label = quote(label);
-                let message = format!("label {label} must not occur in ON and GROUP clause at once");
-                self.refuse(self.operator_position(binary), message);
-            }
+        let included: HashSet<_> = matching.include.iter().collect();
+        for label in matching.labels.iter().filter(|label| included.contains(label)).take(REPEATED_ERRORS_MAX) {
+            let message = format!("label {} must not occur in ON and GROUP clause at once", quote(label));
+            self.refuse(self.operator_position(binary), message);
         }
     }
 
@@ -232,7 +235,7 @@ impl Checker<'_> {
             return;
         }
         let written = selector.matchers.split_last().map_or(&[][..], |(_, written)| written);
-        for matcher in written.iter().filter(|matcher| &*matcher.name == METRIC_NAME) {
+        for matcher in written.iter().filter(|matcher| &*matcher.name == METRIC_NAME).take(REPEATED_ERRORS_MAX) {
             let (name, value) = (quote(&selector.name), quote(&matcher.value));
             let message = format!("metric name must not be set twice: {name} or {value}");
             self.refuse(selector.position, message);

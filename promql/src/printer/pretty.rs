@@ -3,6 +3,8 @@
 //! A node that fits in [`LINE_BYTES_MAX`] stays on one line; a longer one puts its parts on lines of their own, indented by two spaces.
 //! Every level measures its nodes again, which the bounds of the parser keep cheap.
 
+use std::io::Write;
+
 use crate::ast::{AggregateExpr, BinaryExpr, Call, Expr, ParenExpr, UnaryExpr};
 use crate::printer::{Aggregation, Operator, SubquerySuffix};
 
@@ -26,8 +28,9 @@ struct Layout {
 impl Layout {
     /// The layout at a depth, the indentation of the first line included.
     fn of(&self, expr: &Expr, level: usize) -> String {
-        let line = expr.to_string();
-        if line.len() <= self.line_bytes_max {
+        // Printing stops when the buffer is full, so that a long query is not printed again at every depth.
+        if write!(&mut vec![0; self.line_bytes_max][..], "{expr}").is_ok() {
+            let line = expr.to_string();
             return match expr {
                 // Prometheus forgets the indentation here, and formatted files depend on it.
                 Expr::Subquery(_) => line,
@@ -42,7 +45,7 @@ impl Layout {
             Expr::Paren(paren) => self.parenthesised(paren, level),
             Expr::Subquery(subquery) => self.of(&subquery.expr, level) + &SubquerySuffix(subquery).to_string(),
             Expr::Unary(unary) => self.signed(unary, level),
-            Expr::Number(_) | Expr::String(_) | Expr::Vector(_) | Expr::Matrix(_) => indent(level) + &line,
+            Expr::Number(_) | Expr::String(_) | Expr::Vector(_) | Expr::Matrix(_) => indent(level) + &expr.to_string(),
         }
     }
 

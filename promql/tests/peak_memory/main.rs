@@ -39,6 +39,11 @@ fn source() -> MemorySource {
             FloatHistogram { schema: 8, count: count * 4000.0, positive_spans, positive_buckets: vec![count; 4000], ..Default::default() };
         source.push_sample(&labels("large", 1), time_ms, 0, SampleValue::Histogram(Arc::new(large)));
     }
+    for number in 0..100 {
+        let positive_spans = vec![Span { offset: number * 200, length: 200 }];
+        let moving = FloatHistogram { schema: 8, count: 200.0, positive_spans, positive_buckets: vec![1.0; 200], ..Default::default() };
+        source.push_sample(&labels("moving", 1), number.into(), 0, SampleValue::Histogram(Arc::new(moving)));
+    }
     source.push(&Labels::from_pairs([("__name__", "target_info"), ("job", "j"), ("long", &"i".repeat(60_000))]), 0, 1.0);
     source
 }
@@ -159,5 +164,20 @@ fn short_patterns_with_large_automata() {
             let peak = peak_of(|| AnchoredRegex::new(&pattern).map(|regex| regex.replace(&value, "$1")));
             assert!(peak < 128 << 20, "{count} times {piece}: {} MiB", peak >> 20);
         }
+    }
+}
+
+#[test]
+fn a_sum_of_histograms_with_different_buckets() {
+    check("x", "sum_over_time(moving[5m])", 1, 200);
+}
+
+#[test]
+fn errors_and_formatting_are_linear_in_the_query() {
+    let (names, long) = ("a,".repeat(1000), "a".repeat(30_000));
+    let nested = format!("{}histogram_quantile(1, {long}{long}{long}){}", "(".repeat(100), ")".repeat(100));
+    for query in [format!("x * on({names}) group_left({names}) y"), format!("{long}{{{}}}", "__name__='',".repeat(1000)), nested] {
+        let peak = peak_of(|| parse(&query, ParserOptions::default()).map(|expr| promql::printer::pretty::pretty(&expr)));
+        assert!(peak < PEAK_BYTES_MAX / 2, "{query:.30}: {} MiB", peak >> 20);
     }
 }

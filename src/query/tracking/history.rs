@@ -3,7 +3,7 @@
 //! The list has a fixed length. Equal query texts are stored once and long ones are truncated, so memory is bounded too: 20 000 different
 //! texts of 1 KiB take 20 MiB.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -46,7 +46,8 @@ pub struct QueryHistory {
 #[derive(Default)]
 struct FinishedQueries {
     list: VecDeque<FinishedQuery>,
-    texts: HashSet<Arc<str>>,
+    /// Each with the number of its records.
+    texts: HashMap<Arc<str>, usize>,
 }
 
 impl QueryHistory {
@@ -84,19 +85,16 @@ impl QueryHistory {
 
 impl FinishedQueries {
     fn share(&mut self, text: &str) -> Arc<str> {
-        if let Some(known) = self.texts.get(text) {
-            return Arc::clone(known);
-        }
-        let text: Arc<str> = text.into();
-        self.texts.insert(Arc::clone(&text));
+        let text = self.texts.get_key_value(text).map_or_else(|| text.into(), |(known, _)| Arc::clone(known));
+        *self.texts.entry(Arc::clone(&text)).or_default() += 1;
         text
     }
 
     fn drop_oldest(&mut self) {
         let Some(oldest) = self.list.pop_front() else { return };
-        // Referenced only by this record and the set of texts, so no other record uses it.
-        if Arc::strong_count(&oldest.text) == 2 {
-            self.texts.remove(&oldest.text);
+        match self.texts.get_mut(&oldest.text) {
+            Some(records @ 2..) => *records -= 1,
+            _ => drop(self.texts.remove(&oldest.text)),
         }
     }
 }

@@ -33,7 +33,11 @@ pub fn select(
         return Ok(Vec::new());
     }
     let mut index = GroupIndex::new(GroupLabels::new(&aggregate.grouping));
-    let groups: Vec<usize> = columns.iter().map(|column| index.group_of(&column.labels)).collect();
+    let mut groups = Vec::with_capacity(columns.len());
+    for column in &columns {
+        ticker.tick(aggregate.grouping.labels.len() * column.labels.len())?;
+        groups.push(index.group_of(&column.labels));
+    }
     let mut selection = Selection { aggregate, columns: &columns, groups: &groups, group_count: index.len(), notes };
     if let [parameter] = parameter {
         let chosen = selection.choose(0, *parameter);

@@ -257,8 +257,13 @@ impl SeriesPairs<'_> {
     }
 }
 
-/// For an error message. Stored values are never longer, but those that functions make can be.
+/// For an error message. Stored series never have more or longer labels, but those that a query makes can.
 fn shortened(labels: &Labels) -> Labels {
     const VALUE_BYTES_MAX: usize = 16 << 10;
-    labels.iter().map(|label| Label::new(label.name.clone(), &label.value[..label.value.floor_char_boundary(VALUE_BYTES_MAX)])).collect()
+    const LABELS_MAX: usize = 256;
+    labels
+        .iter()
+        .take(LABELS_MAX)
+        .map(|label| Label::new(label.name.clone(), &label.value[..label.value.floor_char_boundary(VALUE_BYTES_MAX)]))
+        .collect()
 }

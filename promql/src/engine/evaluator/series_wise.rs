@@ -79,7 +79,7 @@ impl Evaluator<'_> {
             Node::SampleTime { selector, time } => self.fold_sample_times(selector, *time, grid, sink, notes),
             Node::Negate(inner) => {
                 let negate = |state: &mut S, column: &mut Column, notes: &mut Notes| {
-                    self.budget.check_work(grid.steps)?;
+                    self.budget.check_column(column)?;
                     negate(column);
                     self.drop_name(column);
                     (sink.push)(state, column, notes)
@@ -91,7 +91,7 @@ impl Evaluator<'_> {
                 let _held = self.budget.hold_numbers(grid.steps, 1)?;
                 let changes_name = operation.return_bool || binary::element::changes_meaning(operation.op);
                 let apply = |state: &mut S, column: &mut Column, notes: &mut Notes| {
-                    self.budget.check_work(grid.steps)?;
+                    self.budget.check_column(column)?;
                     binary::scalars::apply(operation, column, &scalars, notes);
                     if column.is_empty() {
                         return Ok(());
@@ -107,7 +107,7 @@ impl Evaluator<'_> {
                 let _held = self.budget.hold_numbers(grid.steps, call.args.len() - 1)?;
                 let scalars = call.args[1..].iter().map(|arg| self.scalar(&arg.node, grid, notes)).collect::<Result<Vec<_>, _>>()?;
                 let apply = |state: &mut S, column: &mut Column, notes: &mut Notes| {
-                    self.budget.check_work(grid.steps)?;
+                    self.budget.check_column(column)?;
                     elementwise::apply(call.function, column, &scalars);
                     if column.is_empty() {
                         return Ok(());

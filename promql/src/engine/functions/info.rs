@@ -62,6 +62,8 @@ impl InfoQuery {
             // With the empty value where a series has only the other label.
             let values: BTreeSet<&str> = identified.iter().map(|column| column.labels.get(name)).collect();
             if !values.is_empty() {
+                // Escaping may double them, and the pattern is copied twice.
+                budget.check_bytes(6 * values.iter().map(|value| value.len()).sum::<usize>())?;
                 let pattern = values.into_iter().map(regex::escape).collect::<Vec<_>>().join("|");
                 matchers.push(regex_matcher(name, &pattern)?);
             }

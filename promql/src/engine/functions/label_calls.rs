@@ -12,6 +12,8 @@ use super::super::plan::Text;
 
 /// Limit on the length of a value times the size of the pattern. A single match cannot be canceled, and this limits it to seconds.
 const MATCH_WORK_MAX: usize = 1 << 32;
+/// Limit on a new label, which errors and annotations may quote. It is as long as a query can be.
+const LABEL_BYTES_MAX: usize = 1 << 20;
 
 /// The arguments of `label_replace`.
 pub struct LabelReplacement {
@@ -41,7 +43,7 @@ impl LabelReplacement {
             let text = format!("a label of {} bytes is too long for the regular expression in label_replace(); shorten it", source.len());
             return Err(QueryError::execution(text));
         }
-        if let Some(value) = self.pattern.try_replace(source, &self.replacement, |bytes| charge.add_bytes(self.target.len() + bytes))? {
+        if let Some(value) = self.pattern.try_replace(source, &self.replacement, |bytes| reserve(charge, self.target.len() + bytes))? {
             set(column, &self.target, value);
         }
         Ok(())
@@ -71,9 +73,18 @@ impl LabelJoin {
     pub fn apply(&self, column: &mut Column, charge: &mut Charge) -> Result<(), QueryError> {
         let values: Vec<&str> = self.sources.iter().map(|source| column.labels.get(source)).collect();
         let separators = self.separator.len() * values.len().saturating_sub(1);
-        charge.add_bytes(self.target.len() + separators + values.iter().map(|value| value.len()).sum::<usize>())?;
+        reserve(charge, self.target.len() + separators + values.iter().map(|value| value.len()).sum::<usize>())?;
         let value = values.join(&self.separator);
         set(column, &self.target, value);
+        Ok(())
+    }
+}
+
+fn reserve(charge: &mut Charge, bytes: usize) -> Result<(), QueryError> {
+    charge.add_bytes(bytes)?;
+    if bytes > LABEL_BYTES_MAX {
+        Err(QueryError::execution(format!("a label of {bytes} bytes needs too much memory; shorten it")))
+    } else {
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use model::rollup::Thinned;
 use model::sample::SampleValue;
 
 use super::super::budget::Budget;
-use super::super::column::Column;
+use super::super::column::{Column, SAMPLE_BYTES};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::notes::Notes;
@@ -117,7 +117,7 @@ impl<'a> RangeFunction<'a> {
         if series.histograms.times.is_empty() && self.evaluate_fast(series, windows, column, subject, notes)? {
             return Ok(());
         }
-        let mut ticker = self.budget.ticker();
+        let (mut ticker, mut made) = (self.budget.ticker(), self.budget.charge());
         let (mut floats, mut histograms) = (Bounds::default(), Bounds::default());
         for step in 0..self.grid.steps {
             let time_ms = self.grid.time_ms(step);
@@ -145,10 +145,14 @@ impl<'a> RangeFunction<'a> {
             }
             let new = new_floats.len() + series.histogram_size(new_histograms);
             notes.count_window(step, floats.len() + series.histogram_size(histograms), new);
-            ticker.tick(floats.len() + histograms.len())?;
+            ticker.tick(floats.len() + series.histogram_size(histograms))?;
             window.floats = series.floats_view(floats);
             window.histograms = series.histograms_view(histograms);
             let value = self.evaluate_window(&window, step, subject, notes)?;
+            // The sum of histograms with different buckets is larger than any of them.
+            if let Some(SampleValue::Histogram(histogram)) = &value {
+                made.add_bytes(histogram.size_in_samples() * SAMPLE_BYTES)?;
+            }
             column.set(step, value);
         }
         Ok(())

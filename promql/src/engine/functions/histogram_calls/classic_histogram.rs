@@ -94,7 +94,8 @@ pub fn fraction(lower: f64, upper: f64, buckets: &mut Vec<ClassicBucket>) -> f64
 
 /// Sorts by bound and adds up buckets of the same bound. False: the highest bound is not +Inf.
 fn sort_and_join(buckets: &mut Vec<ClassicBucket>) -> bool {
-    buckets.sort_by(|left, right| left.upper.partial_cmp(&right.upper).unwrap_or(std::cmp::Ordering::Equal));
+    // A bound that is NaN comes last, as its label does. Sorting panics without a total order.
+    buckets.sort_by(|left, right| left.upper.partial_cmp(&right.upper).unwrap_or_else(|| left.upper.is_nan().cmp(&right.upper.is_nan())));
     if buckets.last().is_none_or(|highest| highest.upper != f64::INFINITY) {
         return false;
     }
@@ -172,5 +173,12 @@ mod tests {
         let list = [(1.0, 2.0), (3.0, 6.0), (f64::INFINITY, 10.0)];
         assert_eq!(fraction(0.0, 2.0, &mut buckets(&list)), 0.4);
         assert_eq!(fraction(f64::NEG_INFINITY, f64::INFINITY, &mut buckets(&list)), 1.0);
+    }
+
+    #[test]
+    fn bounds_that_are_nan_can_be_sorted() {
+        let upper = |number: u32| if number.is_multiple_of(3) { f64::NAN } else { f64::from(number * 37 % 101) };
+        let mut buckets: Vec<_> = (0..100).map(|number| ClassicBucket { upper: upper(number), count: 1.0 }).collect();
+        assert!(!sort_and_join(&mut buckets) && buckets[..66].is_sorted_by_key(|bucket| bucket.upper));
     }
 }
