@@ -22,7 +22,7 @@ use super::keys::{CONFIG, HISTORY};
 use super::leadership::{Leadership, Queue};
 use super::listings::{LISTINGS_MAX, Listings, is_listing};
 use super::metrics::{ClusterGauges, ManagerMetrics};
-use super::reading::read_on_blocking_thread;
+use super::reading::{READERS, read_on_blocking_thread};
 use super::sender::Sender;
 use super::state::{ManagerContext, stored};
 use crate::clock;
@@ -144,7 +144,7 @@ impl AlertManager {
                     Leader::Here(leadership) => post_here(&leadership, move || alerts.to_vec()).await,
                     Leader::There(mut client) => {
                         let request = move || wire::PostAlertsRequest { alerts: alerts.iter().cloned().map(to_wire).collect() };
-                        let request = read_on_blocking_thread(false, request).await.map_err(Status::internal)?;
+                        let request = read_on_blocking_thread(None, request).await.map_err(Status::internal)?;
                         client.post_alerts(request).await.map(|reply| reply.into_inner())
                     }
                 }
@@ -240,7 +240,8 @@ impl AlertManager {
 
     async fn read_here(&self, leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
         let wire::ApiCall { path, query, .. } = call;
-        let parameters = read_on_blocking_thread(!query.is_empty(), move || Parameters::parse(&query)).await.map_err(Status::internal)?;
+        let queue = (!query.is_empty()).then_some(READERS);
+        let parameters = read_on_blocking_thread(queue, move || Parameters::parse(&query)).await.map_err(Status::internal)?;
         let place = if is_listing(&path) { Arc::clone(&self.0.listers).acquire_owned().await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
         let read = move || {
@@ -248,7 +249,7 @@ impl AlertManager {
             let _place = place;
             api::read(&snapshot, &server, &path, &parameters, now_ms)
         };
-        read_on_blocking_thread(false, read).await.map_err(Status::internal)
+        read_on_blocking_thread(None, read).await.map_err(Status::internal)
     }
 
     fn describe(&self) -> Server {
@@ -312,7 +313,7 @@ impl AlertManager {
     pub async fn history(&self, query: HistoryQuery) -> Result<Result<Vec<Episode>, String>, String> {
         let kv = self.read_store().await?;
         let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &query);
-        read_on_blocking_thread(true, read).await
+        read_on_blocking_thread(Some(READERS), read).await
     }
 
     pub fn write_metrics(&self, page: &mut Page) {
@@ -333,11 +334,12 @@ async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<St
     let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
     // Silences contain regular expressions, and parsing a large list of alerts takes many times its size in memory.
-    let is_heavy = path == "/silences" || body.len() > SMALL_BYTES;
+    let is_silence = path == "/silences";
+    let queue = (is_silence || body.len() > SMALL_BYTES).then(|| format!("{is_silence} {sender}"));
     let _turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };
     let sender = AlertSender::client(&sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
-    let mut change = match read_on_blocking_thread(is_heavy, read).await.map_err(Status::internal)? {
+    let mut change = match read_on_blocking_thread(queue.as_deref(), read).await.map_err(Status::internal)? {
         Ok(change) => change,
         Err(refusal) => return Ok(refusal),
     };
@@ -351,7 +353,7 @@ async fn post_here(
     leadership: &Leadership,
     alerts: impl FnOnce() -> Vec<PostedAlert> + Send + 'static,
 ) -> Result<wire::PostAlertsReply, Status> {
-    let mut alerts = read_on_blocking_thread(false, alerts).await.map_err(Status::internal)?;
+    let mut alerts = read_on_blocking_thread(None, alerts).await.map_err(Status::internal)?;
     let mut begun = None;
     let post = leadership.work_in_parts(Queue::Rules, move |state, now_ms| {
         let (batch, refusals) = begun.get_or_insert_with(|| state.batch_of_rules(std::mem::take(&mut alerts), now_ms));

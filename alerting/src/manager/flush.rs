@@ -11,14 +11,16 @@ use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
 use super::recipient::{FlushTrigger, PendingNotification, Recipient, recipient, recipients};
 use super::silence::Slots;
-use super::state::{Manager, RESOLVED_KEPT_MS, UPKEEP_MS, View};
+use super::state::{Manager, RESOLVED_KEPT_MS, SendQueue, UPKEEP_MS, View};
 use super::told::{Fingerprints, Intent, NotificationLogEntry, Reason, UnmutedAlerts};
 
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
-/// No attempt starts while those of its integration hold this much. They keep their alerts in memory, even alerts that were evicted.
+/// No attempt starts while those of its queue hold this much. They keep their alerts in memory, even alerts that were evicted.
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
+/// Attempts with alerts up to this size do not wait for larger ones.
+const SMALL_BYTES: usize = 32 << 10;
 /// The memory of an attempt without its alerts and labels.
 const ATTEMPT_BYTES: usize = 8 << 10;
 /// How long such an attempt is postponed.
@@ -208,16 +210,20 @@ impl Manager {
         for (id, group) in &self.groups {
             for (name, told) in &group.told {
                 let intent = told.intent.as_ref().filter(|intent| !intent.in_flight && intent.next_attempt_ms <= now_ms);
-                due.extend(intent.map(|intent| (intent.deadline_ms, id.clone(), (group.route.receiver.clone(), name.clone()))));
+                let Some(intent) = intent else { continue };
+                let records = intent.firing.0.iter().chain(&intent.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
+                let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
+                let queue = SendQueue { receiver: group.route.receiver.clone(), integration: name.clone(), is_large };
+                due.push((intent.deadline_ms, id.clone(), queue));
             }
         }
         due.sort();
         let (mut held, mut notifications) = (self.in_flight_bytes(), Vec::new());
-        for (_, id, integration) in due {
-            let Some(intent) = self.groups.get_mut(&id).and_then(|group| group.told.get_mut(&integration.1)?.intent.as_mut()) else {
+        for (_, id, queue) in due {
+            let Some(intent) = self.groups.get_mut(&id).and_then(|group| group.told.get_mut(&queue.integration)?.intent.as_mut()) else {
                 continue;
             };
-            let bytes = held.entry(integration.clone()).or_default();
+            let bytes = held.entry(queue.clone()).or_default();
             if *bytes >= IN_FLIGHT_BYTES_MAX {
                 // Rounded, so that all postponed attempts are due together and keep their order.
                 intent.next_attempt_ms = (now_ms / POSTPONED_MS + 1) * POSTPONED_MS;
@@ -225,24 +231,24 @@ impl Manager {
             }
             intent.in_flight = true;
             intent.attempts += 1;
-            let Some(notification) = self.notification(&id, &integration.1, now_ms) else { continue };
+            let Some(notification) = self.notification(&id, &queue.integration, now_ms) else { continue };
             if notification.alerts.is_empty() {
                 self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
                 continue;
             }
             *bytes += *notification.held_bytes;
-            self.in_flight.entry(integration).or_default().push(Arc::downgrade(&notification.held_bytes));
+            self.in_flight.entry(queue).or_default().push(Arc::downgrade(&notification.held_bytes));
             notifications.push(notification);
         }
         notifications
     }
 
-    /// The memory of the notifications that still exist, by receiver and integration.
-    fn in_flight_bytes(&mut self) -> BTreeMap<(String, String), usize> {
+    /// The memory of the notifications that still exist.
+    fn in_flight_bytes(&mut self) -> BTreeMap<SendQueue, usize> {
         self.in_flight.values_mut().for_each(|sizes| sizes.retain(|size| size.strong_count() > 0));
         self.in_flight.retain(|_, sizes| !sizes.is_empty());
         let sum = |sizes: &[Weak<usize>]| sizes.iter().filter_map(Weak::upgrade).map(|bytes| *bytes).sum();
-        self.in_flight.iter().map(|(integration, sizes)| (integration.clone(), sum(sizes))).collect()
+        self.in_flight.iter().map(|(queue, sizes)| (queue.clone(), sum(sizes))).collect()
     }
 
     fn notification(&self, id: &str, name: &str, now_ms: i64) -> Option<Notification> {

@@ -33,8 +33,8 @@ pub struct Manager {
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
     pub(super) alert_room: Quota<u64>,
     pub(super) silence_room: Quota<String>,
-    /// The `held_bytes` of started notifications, by receiver and integration.
-    pub(super) in_flight: BTreeMap<(String, String), Vec<Weak<usize>>>,
+    /// The `held_bytes` of started notifications.
+    pub(super) in_flight: BTreeMap<SendQueue, Vec<Weak<usize>>>,
     /// The alerts that a new leader has yet to match against silences, as a stack, and how long flushes wait for them.
     pub(super) unmatched: Vec<u64>,
     pub(super) matching_deadline_ms: i64,
@@ -384,6 +384,14 @@ impl Manager {
         }
         view
     }
+}
+
+/// The attempts that share a limit on their memory.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SendQueue {
+    pub receiver: String,
+    pub integration: String,
+    pub is_large: bool,
 }
 
 /// What a flush sees of a group.

@@ -233,7 +233,8 @@ receivers: [{name: slow, webhook_configs: [{url: '${sink}/a'}]}, {name: other, w
     assert_eq!(post(&mut world, Sender::RULES, large.chain([alert(&[("i", "real")], NEAR_MS)])), [""; 0]);
     let started = world.manager.tick(START_MS + 30_000);
     assert!(started.len() < 400 && started.iter().any(|notification| notification.receiver == "other"));
-    assert!(world.manager.tick(START_MS + 31_000).is_empty());
+    post(&mut world, Sender::RULES, [alert(&[("i", "small")], NEAR_MS)]);
+    assert_eq!(world.manager.tick(START_MS + 31_000).len(), 1, "only the small one");
     let waiting = 601 - started.len();
     drop(started);
     assert_eq!(world.manager.tick(world.manager.next_wakeup()).len(), waiting);

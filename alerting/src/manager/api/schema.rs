@@ -50,6 +50,11 @@ fn with_whole_characters(body: &[u8]) -> Vec<u8> {
     body
 }
 
+/// The beginning of a text, for an error.
+pub fn quoted(text: &str) -> String {
+    format!("{:?}", &text[..text.floor_char_boundary(1000)])
+}
+
 fn wrong_type(name: &str, cause: &str) -> Reply {
     Reply::malformed(400, 400, format!("parsing {name} body from \"\" failed, because {cause}"))
 }
@@ -120,7 +125,7 @@ impl<'a> Object<'a> {
     pub fn time(&self, member: &str) -> Result<Option<i64>, Reply> {
         let Some(text) = self.text(member)? else { return Ok(None) };
         let time_ms =
-            parse_time(text).ok_or_else(|| wrong_type(self.name, &format!("{}{member}: {text:?} is no date-time", self.place)))?;
+            parse_time(text).ok_or_else(|| wrong_type(self.name, &format!("{}{member}: {} is no date-time", self.place, quoted(text))))?;
         Ok((time_ms > ZERO_MS).then_some(time_ms))
     }
 
@@ -137,7 +142,7 @@ impl<'a> Object<'a> {
         if text.is_empty() || text.starts_with('/') || text.contains(':') {
             return Ok(text);
         }
-        Err(Reply::malformed(422, FORM, format!("{}{member} in body must be of type uri: {text:?}", self.place)))
+        Err(Reply::malformed(422, FORM, format!("{}{member} in body must be of type uri: {}", self.place, quoted(text))))
     }
 
     /// The objects of a list that has at least one.

@@ -79,7 +79,8 @@ pub fn read(body: &[u8], sender: Sender) -> Result<Silence, Reply> {
         let (name, value, is_regex) = (matcher.required_text("name")?, matcher.required_text("value")?, matcher.required_flag("isRegex")?);
         let operator = MatchOp::new(matcher.flag("isEqual")?.unwrap_or(true), is_regex);
         let refuse = |error: String| {
-            Reply::refusal(400, format!("invalid silence: invalid label matcher: invalid regular expression {value:?}: {error}"))
+            let value = super::schema::quoted(value);
+            Reply::refusal(400, format!("invalid silence: invalid label matcher: invalid regular expression {value}: {error}"))
         };
         matchers.push(patterns.compile(if is_regex { value } else { "" }, || AlertMatcher::new(name, operator, value)).map_err(refuse)?);
     }
