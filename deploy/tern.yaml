@@ -143,7 +143,8 @@ storage:
   # Memory for RocksDB's blocks and indexes, shared by all shards.
   block_cache: 256MiB
   # Samples waiting in memory, one shard: from this size (with millions of series, up to four times as much), or this age, they are sealed to disk and
-  # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end.
+  # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end. If seals fall behind, large
+  # writes wait from twice this size, and all writes from three times.
   head_bytes: 256MiB
   head_age: 15m
   # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays. At most a sixteenth of the disk.
@@ -279,7 +280,7 @@ query:
 
 # ---- Reads of whole series: remote read, federation, export ----
 bulk_read:
-  # Maximum concurrent reads; further ones are queued. Of those that hold more than 48 MiB, two run at a time, and one more of another client.
+  # Maximum concurrent reads; further ones are queued. Of those that hold more than 48 MiB, each client runs two at a time.
   concurrency: 10
   # Maximum duration of a read, including the time spent waiting for a slow client.
   timeout: 1h

@@ -133,12 +133,10 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
     }
     match shard_of(group.id).and_then(|shard| context.common.engine.shard(shard)) {
         Some(shard) => {
-            // With millions of series the first samples alone take more than `seal_bytes`. A seal for each scrape would be most of all work.
-            let bytes = (shard.head_bytes_min() / 4 * 5).clamp(settings.seal_bytes, 4 * settings.seal_bytes);
             let has_paused = history.grown.0.elapsed() >= settings.quiet_time;
             let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;
             let is_full = shard.head_samples() >= samples_max(settings, shard.series_count());
-            is_full || shard.head_bytes() >= bytes || is_backfill && has_paused
+            is_full || shard.head_bytes() >= settings.seal_bytes_of(&shard) || is_backfill && has_paused
         }
         // The image is the whole store. Small writes must not write a large one again and again.
         None => {

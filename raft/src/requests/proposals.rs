@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -19,6 +20,7 @@ use crate::groups::open_groups::OpenGroups;
 use crate::groups::proposer::{Proposal, Rejected};
 use crate::identity;
 use crate::meta::MetaCommand;
+use crate::rate_limited_log::RateLimitedLog;
 use crate::requests::forward::Forwarder;
 use crate::requests::leaders::Leaders;
 use crate::space::Space;
@@ -26,6 +28,11 @@ use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Sha
 
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
+/// A head that waits for its seal may grow by its limit once more, or by this much. Small batches may add the same again.
+const HEAD_EXCESS_BYTES_MIN: u64 = 64 << 20;
+const SMALL_BATCH_BYTES: usize = 64 << 10;
+/// The pause before a batch for such a head is tried again.
+const SEAL_WAIT: Duration = Duration::from_millis(200);
 
 /// Routes proposals to leaders and retries them.
 pub struct Proposals {
@@ -35,6 +42,7 @@ pub struct Proposals {
     forwarder: Forwarder,
     budget: Semaphore,
     batch_ids: BatchIds,
+    seal_warnings: RateLimitedLog,
     closing: CancellationToken,
 }
 
@@ -44,7 +52,7 @@ impl Proposals {
         let forwarder = Forwarder::new(Arc::clone(&common.peers));
         let budget = Semaphore::new(common.settings.in_flight_bytes_max / BUDGET_UNIT_BYTES);
         let batch_ids = BatchIds { start: AtomicU64::new(start), sequences: Mutex::default() };
-        Self { common, open_groups, leaders, forwarder, budget, batch_ids, closing }
+        Self { common, open_groups, leaders, forwarder, budget, batch_ids, seal_warnings: RateLimitedLog::default(), closing }
     }
 
     /// Proposes on this node, without looking elsewhere.
@@ -54,10 +62,27 @@ impl Proposals {
             META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| false).map_err(|error| error.to_string()),
             _ => BatchReader::parse(&proposal.payload).map(|batch| grows(&batch)).map_err(|error| error.to_string()),
         };
-        if grows.map_err(Rejected::Refused)? && self.common.space.get() != Space::Ample {
+        let grows = grows.map_err(Rejected::Refused)?;
+        if grows && self.common.space.get() != Space::Ample {
             return Err(Rejected::DiskFull);
         }
+        if grows && self.is_seal_behind(group, proposal.payload.len()) {
+            if self.seal_warnings.is_due() {
+                tracing::warn!(group, "samples arrive faster than they are sealed to disk; writes wait, and may be answered with 503");
+            }
+            tokio::time::sleep(SEAL_WAIT).await;
+            return Err(Rejected::Unknown);
+        }
         self.open_groups.propose(group, proposal).await
+    }
+
+    /// Whether the head has outgrown its limit so far that a batch of this size must wait. Large batches wait first.
+    fn is_seal_behind(&self, group: GroupId, batch_bytes: usize) -> bool {
+        let shard = shard_of(group).and_then(|shard| self.common.engine.shard(shard));
+        shard.filter(|shard| shard.head_bytes() > self.common.settings.seal_bytes).is_some_and(|shard| {
+            let limit = self.common.settings.seal_bytes_of(&shard);
+            shard.head_bytes() > limit + limit.max(HEAD_EXCESS_BYTES_MIN) * if batch_bytes > SMALL_BATCH_BYTES { 1 } else { 2 }
+        })
     }
 
     /// Proposes on the group's leader, retrying until the deadline or until the quorum counts as lost.

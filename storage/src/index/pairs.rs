@@ -224,6 +224,7 @@ impl LabelPairs {
             return id;
         }
         let id = self.names.len() as NameId;
+        self.text_bytes += text.len();
         self.names.push(Name { text: text.into(), values: BTreeMap::new(), pairs: Vec::new(), series: SeriesSet::default() });
         let (names, hasher) = (&self.names, &self.hasher);
         let rehash = |id: &NameId| hasher.hash_one(&*names[*id as usize].text);

@@ -25,7 +25,7 @@ use crate::rocks::{Caching, Rocks, Scan};
 use crate::shard::reader::merge;
 use crate::shard::state::{ShardState, bucket_last};
 use crate::state_db::keys::{ChunkKind, ChunkPlace, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, buckets_of_day, day_of_bucket};
-use crate::state_db::sorted_table::{SortedTable, TableList};
+use crate::state_db::sorted_table::{SortedTable, TableList, WantedTimes};
 use crate::state_db::table_writer::TableWriter;
 use crate::tombstones::Tombstones;
 
@@ -353,7 +353,8 @@ impl<'a> TableCursor<'a> {
             if let Some((_, chunk)) = self.scan.item()? {
                 match self.kind {
                     ChunkKind::Floats => {
-                        self.table.decode(rocks, chunk, *range.start(), *range.end(), &mut samples.timestamps, &mut samples.values)?;
+                        let wanted = WantedTimes::Range(*range.start(), *range.end());
+                        self.table.decode(rocks, chunk, wanted, &mut samples.timestamps, &mut samples.values)?;
                     }
                     ChunkKind::Histograms => {
                         let from = samples.histograms.rows.len();

@@ -22,6 +22,9 @@ use crate::shard::state::ShardState;
 
 /// How far from a sample of an HA pair its neighbours are looked for, in milliseconds.
 pub(super) const HA_REACH_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
+/// The neighbours of many samples are read at once, so that a backfill reads little twice: up to a gap of ten minutes, and for two hours.
+const READ_GAP_MS: u64 = 600_000;
+const READ_SPAN_MS: i64 = 7_200_000;
 
 /// Filters the samples of one batch.
 pub(super) struct Filter<'a> {
@@ -47,7 +50,7 @@ impl<'a> Filter<'a> {
         let mut kept = vec![true; self.columns.len()];
         for at in self.by_series(|_| true) {
             self.neighbours.clear();
-            self.add_stored(self.columns.targets[at], self.columns.timestamps[at]..=i64::MAX)?;
+            self.add_stored(self.columns.targets[at], self.columns.timestamps[at]..=i64::MAX, 1)?;
             kept[at] = self.neighbours.is_empty();
         }
         Ok(kept)
@@ -60,15 +63,17 @@ impl<'a> Filter<'a> {
         let mut kept = vec![true; targets.len()];
         for samples in self.by_series(|at| replica_of[at] != 0).chunk_by(|left, right| targets[*left] == targets[*right]) {
             let (series, last_ms) = (targets[samples[0]], timestamps[samples[samples.len() - 1]]);
-            let mut loaded_ms = 0;
+            // Neighbours are known for intervals up to `loaded_ms`, and for samples up to `loaded_until_ms`.
+            let (mut loaded_ms, mut loaded_until_ms, mut searched_ms) = (0, i64::MIN, i64::MIN);
             self.neighbours.clear();
-            for &at in samples {
+            for (number, &at) in samples.iter().enumerate() {
                 let (time_ms, replica) = (timestamps[at], replica_of[at]);
                 let senders = tracker.senders(series, time_ms);
                 if senders.is_new() {
-                    self.add_stored(series, time_ms..=time_ms.saturating_add(INTERVAL_MS_MAX.into()))?;
+                    let batch_ms = if loaded_ms > 0 { last_ms.saturating_add(2 * loaded_ms) } else { time_ms };
+                    let until_ms = batch_ms.max(time_ms.saturating_add(INTERVAL_MS_MAX.into()));
                     // Later samples exist: this is an import from the second server, long after that of the first.
-                    if self.neighbours.range(time_ms..).next().is_some() {
+                    if self.has_later(series, time_ms..=until_ms, &mut searched_ms)? {
                         senders.assume_peer();
                     }
                 }
@@ -81,9 +86,14 @@ impl<'a> Filter<'a> {
                     interval_ms => interval_ms,
                 };
                 if interval_ms > loaded_ms {
-                    // For many samples at once, so that a backfill reads each series once.
                     loaded_ms = if samples.len() > 2 { (2 * interval_ms).min(INTERVAL_MS_MAX.into()) } else { interval_ms };
-                    self.add_stored(series, time_ms.saturating_sub(takeover_ms(loaded_ms))..=last_ms.saturating_add(2 * loaded_ms))?;
+                    loaded_until_ms = i64::MIN;
+                }
+                if time_ms > loaded_until_ms {
+                    loaded_until_ms = end_of_run(time_ms, samples[number..].iter().map(|at| timestamps[*at]));
+                    self.neighbours = self.neighbours.split_off(&time_ms.saturating_sub(INTERVAL_MS_MAX.into()));
+                    let from_ms = time_ms.saturating_sub(takeover_ms(loaded_ms));
+                    self.add_stored(series, from_ms..=loaded_until_ms.saturating_add(2 * loaded_ms), usize::MAX)?;
                 }
                 // Within a gap both neighbours are there, and the sample only has to fit between them.
                 let fills_gap = self.neighbours.range(time_ms..=time_ms.saturating_add(2 * interval_ms)).next().is_some();
@@ -118,15 +128,43 @@ impl<'a> Filter<'a> {
         order
     }
 
-    fn add_stored(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>) -> Result<()> {
+    /// Whether the range has a sample. `searched_ms` is where the last search without a result has ended.
+    fn has_later(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>, searched_ms: &mut i64) -> Result<bool> {
+        let (start_ms, end_ms) = (*range_ms.start(), self.state.head.time_max(series).min(*range_ms.end()));
+        let is_found = |neighbours: &BTreeMap<i64, bool>| neighbours.range(start_ms..).next().is_some();
+        while !is_found(&self.neighbours) && start_ms <= end_ms && *searched_ms < end_ms {
+            let from_ms = start_ms.max(*searched_ms);
+            let until_ms = end_ms.min(from_ms.saturating_add(READ_SPAN_MS));
+            self.add_stored(series, from_ms..=until_ms, 1)?;
+            if !is_found(&self.neighbours) {
+                *searched_ms = until_ms;
+            }
+        }
+        Ok(is_found(&self.neighbours))
+    }
+
+    /// Adds the first `count` stored samples of the range to the neighbours.
+    fn add_stored(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>, count: usize) -> Result<()> {
         if self.state.head.time_max(series) < *range_ms.start() {
             return Ok(());
         }
         self.reader.read(series, *range_ms.start(), *range_ms.end(), &mut self.timestamps, &mut self.values)?;
         let is_stale = self.values.iter().map(|value| value.to_bits() == STALE_MARKER_BITS);
-        self.neighbours.extend(self.timestamps.iter().copied().zip(is_stale));
+        self.neighbours.extend(self.timestamps.iter().copied().zip(is_stale).take(count));
         Ok(())
     }
+}
+
+/// The last of the sorted `times` whose neighbours are read together with those of `first_ms`.
+fn end_of_run(first_ms: i64, times: impl Iterator<Item = i64>) -> i64 {
+    let mut last_ms = first_ms;
+    for time_ms in times {
+        if time_ms.abs_diff(last_ms) > READ_GAP_MS || time_ms > first_ms.saturating_add(READ_SPAN_MS) {
+            break;
+        }
+        last_ms = time_ms;
+    }
+    last_ms
 }
 
 /// Samples at most this far apart count as one scrape. Those of one server are never this close; with two servers, some always are.

@@ -294,9 +294,9 @@ impl Shard {
         self.state().series.index().newcomers(day_of(now_ms))
     }
 
-    /// About the memory of all series and their labels, without samples, in bytes. Takes constant time.
+    /// About the memory of all series and their labels, without samples, in bytes. Takes no lock.
     pub fn series_bytes(&self) -> usize {
-        self.state().series.index().series_bytes()
+        self.state().series.bytes()
     }
 
     /// Memory of the samples applied since the last freeze, in bytes.

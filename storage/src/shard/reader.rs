@@ -21,7 +21,7 @@ use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
 use crate::shard::window::{Entries, Window};
 use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry};
-use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList};
+use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList, WantedTimes};
 use crate::tombstones::Veil;
 
 /// The memory of a sample in the columns.
@@ -193,8 +193,8 @@ impl Reader {
         self.state.noting(read)
     }
 
-    /// As [`Self::read`], but only the samples at the `wanted` times, which are sorted, are sure to be there and right. Other histograms
-    /// are not decoded: each can take milliseconds.
+    /// As [`Self::read`] without the head, and only the samples at the `wanted` times, which are sorted, are sure to be there and right.
+    /// Other chunks are not decoded: two hours can have millions of samples.
     pub(super) fn read_at(
         &mut self,
         series: SeriesId,
@@ -204,9 +204,9 @@ impl Reader {
         values: &mut Vec<f64>,
     ) -> Result<()> {
         self.wanted_times = Some(wanted);
-        let read = self.read(series, start_ms, end_ms, timestamps, values);
+        let read = self.read_beside(series, &HeadSamples::default(), (start_ms, end_ms), timestamps, values);
         self.wanted_times = None;
-        read
+        self.state.noting(read)
     }
 
     fn merge_all(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
@@ -262,9 +262,8 @@ impl Reader {
 
     /// Decodes the head's histograms; `values` are those that came from the head.
     fn take_from_head(&mut self, values: &mut [f64]) -> Result<()> {
-        for (time_ms, value) in self.head.timestamps.iter().zip(values) {
-            let is_wanted = || self.wanted_times.as_ref().is_none_or(|wanted| wanted.binary_search(time_ms).is_ok());
-            if let Some(place) = histogram::place_of_mark(*value).filter(|_| is_wanted()) {
+        for value in values {
+            if let Some(place) = histogram::place_of_mark(*value) {
                 *value = self.found.add(Histogram::decode(&self.head.histograms[place])?)?;
             }
         }
@@ -282,6 +281,7 @@ impl Reader {
         values: &mut Vec<f64>,
     ) -> Result<bool> {
         let state = &self.state;
+        let wanted = self.wanted_times.as_deref().map_or(WantedTimes::Range(start_ms, end_ms), WantedTimes::At);
         let mut metric = None;
         let mut rise = timestamps.is_empty();
         for (table, source) in &mut self.sources {
@@ -290,7 +290,7 @@ impl Reader {
             histograms.clear();
             match source {
                 Source::Memory(chunks) => {
-                    chunks.read(series, start_ms, end_ms, timestamps, values)?;
+                    chunks.read(series, wanted, timestamps, values)?;
                     chunks.read_histograms(series, start_ms..=end_ms, histograms)?;
                 }
                 Source::Disk(floats, more) => {
@@ -300,7 +300,7 @@ impl Reader {
                     let all_parts = (first, ChunkPlace { part: u16::MAX, ..first });
                     let chunks = TableChunks { table, kind: ChunkKind::Floats };
                     let mut outcome = floats.each(rocks, &chunks, all_parts, |_, chunk| {
-                        table.decode(rocks, chunk, start_ms, end_ms, timestamps, values)?;
+                        table.decode(rocks, chunk, wanted, timestamps, values)?;
                         self.found.check_room(timestamps.len())
                     });
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {

@@ -180,16 +180,18 @@ impl Frozen {
         }
         let mut writer = CatalogWriter::new(&state.db.rocks, state.owner);
         let image = state.series.image();
-        let index = state.series.index();
         let mut canonical = Vec::new();
         let key = state.db.hash_key()?;
         // Removed series are written with their labels too; the last record removes these.
         for series in image.count..self.series.count {
+            // Locked for one series at a time: new series wait for the index, and queries wait behind them.
+            let index = state.series.index();
             canonical.clear();
             index.canonical(series, &mut canonical);
             writer.put_definition(&key, series, index.metric(series), &canonical)?;
         }
         writer.end_definitions();
+        let index = state.series.index();
         for &day in days {
             if let Some(active) = index.active(day) {
                 let mut active = active.clone();

@@ -1,6 +1,7 @@
 //! The series of a shard: their index, their numbers by hash, and which of them are on disk.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -13,7 +14,7 @@ use crate::shard::locks::{Held, Rank, Ranked};
 
 /// Series copied at a time while the index is rebuilt; writers of new series wait meanwhile.
 const COPIED_AT_ONCE: u32 = 4096;
-/// The index is rebuilt when one in this many series has been removed.
+/// The index is rebuilt when one in this many series, or of their bytes, has been removed.
 const GONE_SHARE: usize = 8;
 
 /// The series of one shard. Their numbers are assigned here, in log order (ARCHITECTURE.md, decision 2).
@@ -23,6 +24,10 @@ pub(super) struct ShardSeries {
     ids: Ranked<RwLock<SeriesMap>>,
     image: Ranked<Mutex<Arc<SeriesImage>>>,
     exports: Export,
+    /// [`Index::series_bytes`], for writers that must not wait for the index.
+    bytes: AtomicUsize,
+    /// The size of the labels that were removed since the index was built.
+    removed_bytes: AtomicUsize,
 }
 
 /// While a clone exists, the labels of removed series stay in memory, because they may be removed from disk before the export reads them.
@@ -43,6 +48,8 @@ impl ShardSeries {
     pub fn loaded(index: Index, ids: SeriesMap, applied: AppliedState) -> Self {
         let image = SeriesImage { count: index.len(), removed: index.removed().clone(), applied: applied.clone() };
         Self {
+            bytes: index.series_bytes().into(),
+            removed_bytes: AtomicUsize::new(0),
             applied: Ranked::mutex(Rank::Applied, applied),
             index: Ranked::rw_lock(Rank::Index, index),
             ids: Ranked::rw_lock(Rank::Ids, ids),
@@ -72,6 +79,11 @@ impl ShardSeries {
     /// How many series there are.
     pub fn live(&self) -> u32 {
         self.index().live()
+    }
+
+    /// See [`Index::series_bytes`].
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
     }
 
     /// The metric of a series; 0 when there is no such series.
@@ -107,6 +119,7 @@ impl ShardSeries {
         drop(adder);
         if index.len() > before {
             reserve(index.len());
+            self.bytes.store(index.series_bytes(), Ordering::Relaxed);
         }
         u64::from(index.len() - before)
     }
@@ -119,6 +132,7 @@ impl ShardSeries {
         for id in series.to_vec() {
             canonical.clear();
             index.canonical(id, &mut canonical);
+            self.removed_bytes.fetch_add(canonical.len(), Ordering::Relaxed);
             ids.remove(labels::hash(key, &canonical), id);
         }
         index.remove(series);
@@ -163,7 +177,8 @@ impl ShardSeries {
             if fresh.len() == 0 {
                 let mut stale = index.stale().clone();
                 stale.intersect_with(&gone);
-                if stale.is_empty() || stale.len() * GONE_SHARE < index.live() as usize {
+                let is_small = self.removed_bytes.load(Ordering::Relaxed) * GONE_SHARE < self.bytes();
+                if stale.is_empty() || is_small && stale.len() * GONE_SHARE < index.live() as usize {
                     return;
                 }
             }
@@ -177,6 +192,8 @@ impl ShardSeries {
         let end = index.len();
         fresh.copy_series(&index, end, &gone);
         fresh.finish_copy(&mut index, &gone);
+        self.bytes.store(fresh.series_bytes(), Ordering::Relaxed);
+        self.removed_bytes.store(0, Ordering::Relaxed);
         let old = std::mem::replace(&mut *index, fresh);
         drop(index);
         drop(old);

@@ -145,18 +145,9 @@ impl SortedTable {
         Ok(decoded)
     }
 
-    /// Appends the samples of one chunk of this table on disk that lie in `start_ms..=end_ms`.
-    pub fn decode(
-        &self,
-        rocks: &Rocks,
-        chunk: &[u8],
-        start_ms: i64,
-        end_ms: i64,
-        timestamps: &mut Vec<i64>,
-        values: &mut Vec<f64>,
-    ) -> Result<()> {
-        let range = start_ms..=end_ms;
-        decode(self.key.bucket, chunk, |id| self.times(rocks, id), range, timestamps, values)
+    /// Appends the wanted samples of one chunk of this table on disk.
+    pub fn decode(&self, rocks: &Rocks, chunk: &[u8], wanted: WantedTimes, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
+        decode(self.key.bucket, chunk, |id| self.times(rocks, id), wanted, timestamps, values)
     }
 
     /// Appends one series' samples in the range, from memory or from disk.
@@ -169,11 +160,11 @@ impl SortedTable {
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
     ) -> Result<()> {
-        let (start_ms, end_ms) = range.into_inner();
+        let wanted = WantedTimes::Range(*range.start(), *range.end());
         if let Some(chunks) = self.chunks() {
-            return chunks.read(series, start_ms, end_ms, timestamps, values);
+            return chunks.read(series, wanted, timestamps, values);
         }
-        self.scan_one(rocks, ChunkKind::Floats, metric, series, |chunk| self.decode(rocks, chunk, start_ms, end_ms, timestamps, values))
+        self.scan_one(rocks, ChunkKind::Floats, metric, series, |chunk| self.decode(rocks, chunk, wanted, timestamps, values))
     }
 
     /// Appends one series' histograms in the range, from memory or from disk.
@@ -236,27 +227,54 @@ fn times_bytes(times: &Arc<Vec<i64>>) -> u64 {
     (times.capacity() * size_of::<i64>()) as u64 + 48
 }
 
-/// Appends the samples of a chunk that lie in the range; none if it is damaged. `times` returns shared timestamps by number.
+/// Which samples of chunks are decoded.
+#[derive(Clone, Copy)]
+pub(crate) enum WantedTimes<'a> {
+    /// Both ends are inclusive.
+    Range(i64, i64),
+    /// Those at these times, which are sorted, and perhaps others of the same chunks.
+    At(&'a [i64]),
+}
+
+impl WantedTimes<'_> {
+    /// The range to decode of a chunk from `first_ms` to `last_ms`.
+    #[inline]
+    fn of_chunk(self, first_ms: i64, last_ms: i64) -> Option<(i64, i64)> {
+        match self {
+            WantedTimes::Range(start_ms, end_ms) => Some((start_ms, end_ms)),
+            WantedTimes::At(times) => {
+                let inside = times.get(times.partition_point(|time| *time < first_ms)..times.partition_point(|time| *time <= last_ms))?;
+                Some((*inside.first()?, *inside.last()?))
+            }
+        }
+    }
+}
+
+/// Appends the wanted samples of a chunk; none if it is damaged. `times` returns shared timestamps by number.
 #[inline]
 fn decode<T: Deref<Target = Vec<i64>>>(
     bucket: TimeBucket,
     chunk: &[u8],
     times: impl FnOnce(u32) -> Result<T>,
-    range: RangeInclusive<i64>,
+    wanted: WantedTimes,
     timestamps: &mut Vec<i64>,
     values: &mut Vec<f64>,
 ) -> Result<()> {
     let view = ChunkView::parse(chunk, bucket_start(bucket))?;
-    let (start_ms, end_ms) = range.into_inner();
     let from = timestamps.len();
     let decoded = match view.times() {
-        TimesPlace::Inline { .. } => view.decode_range_into(start_ms, end_ms, timestamps, values),
+        TimesPlace::Inline { first_ms, last_ms } => {
+            let Some((start_ms, end_ms)) = wanted.of_chunk(first_ms, last_ms) else { return Ok(()) };
+            view.decode_range_into(start_ms, end_ms, timestamps, values)
+        }
         TimesPlace::Shared(id) => {
             let times = times(id)?;
             if times.len() != view.count() {
                 let detail = format!("bucket {bucket}: {} timestamps for {} values", times.len(), view.count());
                 return Err(StorageError::corrupt("chunk", detail));
             }
+            // Cannot fail: a chunk has at least one sample.
+            let Some((start_ms, end_ms)) = wanted.of_chunk(times[0], times[times.len() - 1]) else { return Ok(()) };
             let positions = positions_of(&times, start_ms, end_ms);
             timestamps.extend_from_slice(&times[positions.clone()]);
             view.decode_values_at(positions, values)
@@ -285,14 +303,14 @@ impl RecentChunks {
         Self { floats, histograms, times, bucket }
     }
 
-    /// Appends the float samples of a series that lie in `start_ms..=end_ms`.
-    pub fn read(&self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
+    /// Appends the wanted float samples of a series.
+    pub fn read(&self, series: SeriesId, wanted: WantedTimes, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         let times = |id: u32| {
             let known = self.times.get(id as usize);
             known.ok_or_else(|| StorageError::corrupt("chunk", format!("there are no timestamps {id}")))
         };
         for chunk in self.floats.of_series(series) {
-            decode(self.bucket, chunk, times, start_ms..=end_ms, timestamps, values)?;
+            decode(self.bucket, chunk, times, wanted, timestamps, values)?;
         }
         Ok(())
     }
