@@ -21,9 +21,6 @@ use crate::http::failure::{Failure, Kind};
 use crate::http::observe::observe;
 use crate::http::other_systems;
 
-/// A redirect needs no account, and its header counts against no budget.
-const REDIRECT_BYTES_MAX: usize = 2 << 10;
-
 /// Routes that are not served yet.
 pub type Routes = Router<Arc<App>>;
 
@@ -111,9 +108,7 @@ async fn answer_options(State(app): State<Arc<App>>, request: Request, next: Nex
 async fn not_found(request: Request) -> Response {
     let path = request.uri().path();
     // From a base URL that ends with a slash. Prometheus redirects too.
-    if let Some(rest) = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix("//api/"))
-        && rest.len() <= REDIRECT_BYTES_MAX
-    {
+    if let Some(rest) = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix("//api/")) {
         return Redirect::permanent(&format!("/api/{rest}")).into_response();
     }
     let advice = other_systems::advice(path).map_or(String::new(), |advice| format!("; {advice}"));

@@ -30,7 +30,9 @@ impl ProcessStats {
 
 /// The memory of the machine, or the lowest limit of this process's cgroups, in bytes.
 pub fn memory_limit_bytes() -> Option<u64> {
-    let machine = kibibytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemTotal:");
+    // SAFETY: the call takes and returns plain numbers. Unlike `/proc/meminfo`, systemd's `ProcSubset=pid` does not hide it.
+    let machine =
+        [libc::_SC_PHYS_PAGES, libc::_SC_PAGESIZE].map(|name| unsafe { libc::sysconf(name) }.max(0) as u64).iter().product::<u64>();
     let files = limit_files(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default());
     let limits = files.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
     limits.chain([machine]).filter(|bytes| *bytes > 0).min()
