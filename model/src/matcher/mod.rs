@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use go_regex::{AnchoredRegex, RegexError};
 
@@ -18,8 +18,9 @@ pub use deadline::RegexDeadline;
 use pattern::Pattern;
 pub use pattern::Shape;
 
-/// A selector with more patterns is slow even if they all stand for literal values.
+/// A selector with more patterns is slow even if they all stand for literal values. So is one with more matchers of any kind.
 const FEW_PATTERNS: usize = 32;
+const FEW_MATCHERS: usize = 256;
 
 /// How a label's value is compared. Alertmanager sorts matchers with equal names and values in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -115,7 +116,8 @@ impl Matcher {
     pub fn accepts(&self, value: &str) -> bool {
         match &self.pattern {
             Some(pattern) => {
-                let is_late = self.deadline.as_ref().is_some_and(|deadline| deadline.is_too_late_for(pattern.regex.match_time_max(value)));
+                let deadline = self.deadline.as_ref().filter(|_| self.runs_pattern());
+                let is_late = deadline.is_some_and(|deadline| deadline.is_too_late_for(pattern.regex.match_time_max(value)));
                 !is_late && pattern.accepts(value)
             }
             None => *self.value == *value,
@@ -134,15 +136,9 @@ impl Matcher {
         self.pattern.as_ref().is_some_and(|pattern| matches!(pattern.shape(), Shape::Prefixes(_) | Shape::Opaque))
     }
 
-    /// Whether there are so many patterns that [`Self::without_patterns`] should join them first.
-    pub fn has_many_patterns(matchers: &[Self]) -> bool {
-        matchers.iter().filter(|matcher| matcher.pattern.is_some()).count() > FEW_PATTERNS
-    }
-
-    /// Each matcher, and whether it needs a deadline.
-    fn slow_ones(matchers: &[Self]) -> impl Iterator<Item = (&Self, bool)> {
-        let has_many = Self::has_many_patterns(matchers);
-        matchers.iter().map(move |matcher| (matcher, matcher.runs_pattern() || (has_many && matcher.pattern.is_some())))
+    /// Whether there are so many that [`Self::without_patterns`] should join them first.
+    pub fn are_many(matchers: &[Self]) -> bool {
+        matchers.len() > FEW_MATCHERS || matchers.iter().filter(|matcher| matcher.pattern.is_some()).count() > FEW_PATTERNS
     }
 
     /// Calls `select` with matchers whose regular expressions stop running at `deadline`, or when `is_canceled` is set. `None` if one has
@@ -161,7 +157,12 @@ impl Matcher {
 
     /// These matchers, with regular expressions that stop running at `deadline`.
     pub fn with_deadline(matchers: &[Self], deadline: &Arc<RegexDeadline>) -> Vec<Self> {
-        Self::slow_ones(matchers).map(|(it, is_slow)| Self { deadline: is_slow.then(|| Arc::clone(deadline)), ..it.clone() }).collect()
+        matchers.iter().map(|matcher| Self { deadline: Some(Arc::clone(deadline)), ..matcher.clone() }).collect()
+    }
+
+    /// Whether the deadline has passed. It then counts as missed, so the caller may stop with any result.
+    pub fn is_overdue(&self) -> bool {
+        self.deadline.as_ref().is_some_and(|deadline| deadline.is_too_late_for(Duration::ZERO))
     }
 
     /// Whether a value was skipped because of the deadline.
@@ -176,22 +177,23 @@ impl Matcher {
     pub fn without_patterns(matchers: &[Self], values_of: impl Fn(&str) -> Vec<Arc<str>>) -> Vec<Self> {
         let mut plain = Vec::new();
         let mut by_name: BTreeMap<&str, Vec<&Self>> = BTreeMap::new();
-        for (matcher, is_slow) in Self::slow_ones(matchers) {
-            match is_slow {
+        let are_many = Self::are_many(matchers);
+        for matcher in matchers {
+            match are_many || matcher.runs_pattern() {
                 true => by_name.entry(&matcher.name).or_default().push(matcher),
                 false => plain.push(matcher.clone()),
             }
         }
         for (name, group) in by_name {
-            let values = values_of(name);
-            let tried = values.iter().map(|value| &**value).chain([""]).take_while(|_| !group[0].has_missed_deadline());
+            let values = if group[0].is_overdue() { Vec::new() } else { values_of(name) };
+            let tried = values.iter().map(|value| &**value).chain([""]).take_while(|_| !group[0].is_overdue());
             let passing = tried.filter(|value| group.iter().all(|it| it.matches(value)));
             let mut literals: Vec<String> = passing.map(str::to_owned).collect();
             literals.sort_unstable();
             // Only the shape is looked at, never the regular expression.
-            let pattern =
-                group[0].pattern.as_ref().map(|it| Arc::new(Pattern { regex: it.regex.clone(), shape: Shape::Literals(literals).into() }));
-            plain.push(Self { op: MatchOp::Regex, pattern, deadline: None, ..group[0].clone() });
+            let regex = AnchoredRegex::for_matching("").ok();
+            let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: Shape::Literals(literals).into() }));
+            plain.push(Self { op: MatchOp::Regex, pattern, ..group[0].clone() });
         }
         plain
     }
@@ -313,5 +315,13 @@ mod tests {
         let many: Vec<_> = (0..40).map(|number| Matcher::new(MatchOp::NotRegex, "a", format!("x|{number}")).unwrap()).collect();
         let joined = Matcher::without_patterns(&many, |_| ["x", "39", "40"].map(Arc::from).to_vec());
         assert_eq!((joined.len(), joined[0].shape().into_owned()), (1, Shape::Literals(vec![String::new(), "40".to_owned()])));
+    }
+
+    #[test]
+    fn many_plain_matchers_become_one_and_keep_their_deadline() {
+        let many: Vec<_> = (0..300).map(|number| Matcher::new(MatchOp::NotEqual, "a", number.to_string()).unwrap()).collect();
+        let joined = Matcher::without_patterns(&many, |_| ["299", "300"].map(Arc::from).to_vec());
+        assert!(joined.len() == 1 && joined[0].matches("300") && joined[0].matches("") && !joined[0].matches("299"));
+        assert_eq!(Matcher::until(&[&many], Instant::now(), &Arc::default(), |selectors| selectors[0][0].is_overdue()), None);
     }
 }

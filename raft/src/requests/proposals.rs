@@ -67,13 +67,17 @@ impl Proposals {
             return Err(Rejected::DiskFull);
         }
         if grows && self.is_seal_behind(group, proposal.payload.len()) {
-            if self.seal_warnings.is_due() {
-                tracing::warn!(group, "samples arrive faster than they are sealed to disk; writes wait, and may be answered with 503");
-            }
-            tokio::time::sleep(SEAL_WAIT).await;
+            self.wait_for_seal(group).await;
             return Err(Rejected::Unknown);
         }
         self.open_groups.propose(group, proposal).await
+    }
+
+    async fn wait_for_seal(&self, group: GroupId) {
+        if self.seal_warnings.is_due() {
+            tracing::warn!(group, "samples arrive faster than they are sealed to disk; writes wait, and may be answered with 503");
+        }
+        tokio::time::sleep(SEAL_WAIT).await;
     }
 
     /// Whether the head has outgrown its limit so far that a batch of this size must wait. Large batches wait first.
@@ -94,6 +98,10 @@ impl Proposals {
     }
 
     async fn propose_until(&self, group: GroupId, payload: Bytes, deadline: Instant) -> Result<Applied, WriteError> {
+        // A large batch waits for a local seal before it takes from the budget, which all groups share.
+        while payload.len() > SMALL_BATCH_BYTES && self.is_seal_behind(group, payload.len()) {
+            tokio::time::timeout_at(deadline, self.wait_for_seal(group)).await.map_err(|_| WriteError::Overloaded)?;
+        }
         let units = payload.len().div_ceil(BUDGET_UNIT_BYTES).max(1);
         let units = u32::try_from(units).map_err(|_| WriteError::Overloaded)?;
         let budget = tokio::time::timeout_at(deadline, self.budget.acquire_many(units)).await;

@@ -27,8 +27,11 @@ impl Index {
         selected
     }
 
-    /// The series that pass all matchers, whenever they were active.
+    /// The series that pass all matchers, whenever they were active. None once the matchers' deadline has passed.
     pub fn matching(&self, matchers: &[Matcher]) -> SeriesSet {
+        if matchers.first().is_some_and(Matcher::is_overdue) {
+            return SeriesSet::default();
+        }
         let (equal, others): (Vec<&Matcher>, Vec<_>) =
             matchers.iter().partition(|matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty());
         let Some(postings) = self.postings(&equal) else { return SeriesSet::default() };

@@ -18,11 +18,11 @@ impl ShardState {
     /// The result of `read` for these matchers. `read` may be called twice.
     pub(super) fn read_index<R>(&self, matchers: &[Matcher], read: impl Fn(&Index, &[Matcher]) -> R) -> R {
         Matcher::analyze(matchers);
-        let has_many = Matcher::has_many_patterns(matchers);
+        let has_many = Matcher::are_many(matchers);
         if !has_many && !matchers.iter().any(Matcher::runs_pattern) {
             return read(&self.series.index(), matchers);
         }
-        if !has_many {
+        if !has_many && !matchers[0].is_overdue() {
             let index = self.series.index();
             let deadline = RegexDeadline::new(Instant::now() + LOCKED_TIME_MAX, None);
             let answer = read(&index, &Matcher::with_deadline(matchers, &deadline));

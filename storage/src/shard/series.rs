@@ -14,6 +14,8 @@ use crate::shard::locks::{Held, Rank, Ranked};
 
 /// Series copied at a time while the index is rebuilt; writers of new series wait meanwhile.
 const COPIED_AT_ONCE: u32 = 4096;
+/// Labels that are added to the index at a time; queries and lookups wait meanwhile.
+const DEFINED_AT_ONCE_BYTES: usize = 256 << 10;
 /// The index is rebuilt when one in this many series, or of their bytes, has been removed.
 const GONE_SHARE: usize = 8;
 
@@ -81,9 +83,10 @@ impl ShardSeries {
         self.index().live()
     }
 
-    /// See [`Index::series_bytes`].
+    /// See [`Index::series_bytes`]. Removed series count as freed at once, up to the share at which the index is rebuilt.
     pub fn bytes(&self) -> usize {
-        self.bytes.load(Ordering::Relaxed)
+        let bytes = self.bytes.load(Ordering::Relaxed);
+        bytes - self.removed_bytes.load(Ordering::Relaxed).min(bytes / GONE_SHARE)
     }
 
     /// The metric of a series; 0 when there is no such series.
@@ -98,11 +101,17 @@ impl ShardSeries {
 
     /// Fills `numbers` with the numbers of these series, creating the new ones, and returns how many were new. `reserve` is called with the
     /// total number of series before a new one can be looked up.
-    pub fn define(&self, definitions: &[&[u8]], key: &HashKey, numbers: &mut Vec<SeriesId>, reserve: impl FnOnce(u32)) -> u64 {
+    pub fn define(&self, definitions: &[&[u8]], key: &HashKey, numbers: &mut Vec<SeriesId>, reserve: impl Fn(u32)) -> u64 {
         numbers.clear();
-        if definitions.is_empty() {
-            return 0;
-        }
+        let mut bytes = 0;
+        let parts = definitions.split_inclusive(|canonical| {
+            bytes = bytes % DEFINED_AT_ONCE_BYTES + canonical.len();
+            bytes >= DEFINED_AT_ONCE_BYTES
+        });
+        parts.map(|part| self.define_part(part, key, numbers, &reserve)).sum()
+    }
+
+    fn define_part(&self, definitions: &[&[u8]], key: &HashKey, numbers: &mut Vec<SeriesId>, reserve: impl Fn(u32)) -> u64 {
         let mut index = self.index.write();
         let mut ids = self.ids.write();
         let before = index.len();
@@ -177,7 +186,7 @@ impl ShardSeries {
             if fresh.len() == 0 {
                 let mut stale = index.stale().clone();
                 stale.intersect_with(&gone);
-                let is_small = self.removed_bytes.load(Ordering::Relaxed) * GONE_SHARE < self.bytes();
+                let is_small = self.removed_bytes.load(Ordering::Relaxed) * GONE_SHARE < self.bytes.load(Ordering::Relaxed);
                 if stale.is_empty() || is_small && stale.len() * GONE_SHARE < index.live() as usize {
                     return;
                 }
