@@ -113,7 +113,7 @@ pub fn decompress_counted<E: From<DecodeError>>(
 pub fn claimed_bytes(content_encoding: &str, raw: &[u8]) -> Option<usize> {
     match Encoding::from_header(content_encoding).ok()? {
         Encoding::Identity => Some(raw.len()),
-        Encoding::Snappy => snap::raw::decompress_len(raw).ok(),
+        Encoding::Snappy => snap::raw::decompress_len(raw).ok().filter(|_| !raw.starts_with(SNAPPY_FRAME)),
         Encoding::SnappyFramed | Encoding::Gzip | Encoding::Deflate | Encoding::Zstd => None,
     }
 }
@@ -356,5 +356,10 @@ mod tests {
         framed.write_all(b"hello").unwrap();
         let error = decompress("snappy", Bytes::from(framed.into_inner().unwrap()), MAX).unwrap_err();
         assert!(error.to_string().contains("block format"), "{error}");
+    }
+
+    #[test]
+    fn the_head_of_a_snappy_frame_is_no_size() {
+        assert_eq!(claimed_bytes("snappy", SNAPPY_FRAME), None);
     }
 }

@@ -175,6 +175,6 @@ mod tests {
         let query = |pattern: &str, count| format!("m{{{}}}", format!("a=~`{pattern}`,").repeat(count));
         assert!(PatternBudget::default().take(&query(r"(?i)[\x00-\x{10FFFF}]", 50)).is_err());
         assert!(PatternBudget::default().take(&query("[ab]*a", 2000)).is_err());
-        assert!(PatternBudget::default().take(&query("api-.*", 500)).is_ok());
+        assert!(PatternBudget::default().take(&query("api-.*", 2000)).is_ok());
     }
 }

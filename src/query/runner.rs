@@ -378,13 +378,13 @@ impl Runner {
     }
 }
 
-/// Deadlines are checked between series. But one series of a subquery can have millions of steps, and one match of `label_replace` can take
-/// seconds.
+/// Deadlines are checked between series. But one series of a subquery can have millions of steps, and one match of `label_replace` or a sort
+/// by long labels can take seconds.
 fn stops_at_deadline(expression: &Expr) -> bool {
     let mut stops = true;
     expression.walk(&mut |part| match part {
         Expr::Subquery(_) => stops = false,
-        Expr::Call(call) => stops &= call.function != Function::LabelReplace,
+        Expr::Call(call) => stops &= !matches!(call.function, Function::LabelReplace | Function::SortByLabel | Function::SortByLabelDesc),
         _ => {}
     });
     stops

@@ -91,9 +91,10 @@ impl AnchoredRegex {
     }
 
     /// What to charge a request for this pattern: its memory, the time to parse it as the bytes that compile in that time, and a quarter of
-    /// what its two lazy DFAs may keep. Those stay small without repetitions.
+    /// what its two lazy DFAs may keep. Those stay small without repetitions, and for literals around `.*`.
     pub fn cost_bytes(&self) -> usize {
-        let may_grow = self.pattern.len() > ".*".len() && self.pattern.contains(['*', '+', '?', '{']);
+        let literals = self.pattern.replace(".*", "").replace(".+", "");
+        let may_grow = self.pattern.contains(['*', '+', '?', '{']) && literals.contains(['*', '+', '?', '{', '.', '[', '|', '\\']);
         self.memory_bytes() + self.parse_steps + if may_grow { dfa_bytes(self.pattern.len()) / 2 } else { 0 }
     }
 

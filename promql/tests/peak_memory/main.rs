@@ -177,7 +177,7 @@ fn errors_and_formatting_are_linear_in_the_query() {
     let (names, long) = ("a,".repeat(1000), "a".repeat(30_000));
     let nested = format!("{}histogram_quantile(1, {long}{long}{long}){}", "(".repeat(100), ")".repeat(100));
     for query in [format!("x * on({names}) group_left({names}) y"), format!("{long}{{{}}}", "__name__='',".repeat(1000)), nested] {
-        let peak = peak_of(|| parse(&query, ParserOptions::default()).map(|expr| promql::printer::pretty::pretty(&expr)));
+        let peak = peak_of(|| parse(&query, ParserOptions::default()).map(|expr| promql::pretty(&expr)));
         assert!(peak < PEAK_BYTES_MAX / 2, "{query:.30}: {} MiB", peak >> 20);
     }
 }

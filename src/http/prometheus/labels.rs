@@ -97,8 +97,9 @@ pub async fn series(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
     envelope::success(read, remarks, values, move |out| write_series(out, &series)).await
 }
 
-/// Each distinct label is serialized once and copied for the other series that have it.
+/// Each distinct label is serialized once and copied for the other series that have it, up to some megabytes of them.
 fn write_series(out: &mut dyn Write, series: &SeriesList) -> io::Result<()> {
+    const TEXTS_BYTES_MAX: usize = 8 << 20;
     let (mut texts, mut text_of) = (Vec::new(), vec![0..0; series.labels().len()]);
     let mut json = JsonWriter::new(out);
     json.list(series.iter(), |json, labels| {
@@ -111,6 +112,9 @@ fn write_series(out: &mut dyn Write, series: &SeriesList) -> io::Result<()> {
                 *text = start..texts.len();
             }
             json.raw(&texts[text.clone()]);
+            if text.start > TEXTS_BYTES_MAX {
+                texts.truncate(std::mem::take(text).start);
+            }
             Ok(())
         })
     })?;

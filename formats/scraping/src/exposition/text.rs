@@ -239,8 +239,11 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     /// skipped.
     fn exemplars(&mut self) {
         let end = memchr(b'\n', &self.body[self.at..]).map_or(self.body.len(), |length| self.at + length);
+        let (body, start) = (self.body, self.at);
+        // Validated once for all exemplars.
+        let rest = check_entry(&body[start..end]).ok().and_then(|rest| std::str::from_utf8(rest).ok()).unwrap_or_default();
         while !self.is_line_end() {
-            match self.exemplar(end) {
+            match self.exemplar(start, rest) {
                 Ok(exemplar) if self.attached.exemplars.len() < EXEMPLARS_MAX => self.attached.exemplars.push(exemplar),
                 _ => {
                     self.feed.skip_exemplar();
@@ -258,8 +261,8 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         milliseconds.ok_or_else(|| Problem::BadTime(excerpt(word)))
     }
 
-    /// `# {trace_id="a"} 0.67 1395066363.2`, on a line that ends at `end`.
-    fn exemplar(&mut self, end: usize) -> Result<ExposedExemplar, Problem> {
+    /// `# {trace_id="a"} 0.67 1395066363.2`, within `rest`, which is its line from `start` on.
+    fn exemplar(&mut self, start: usize, rest: &str) -> Result<ExposedExemplar, Problem> {
         if self.body[self.at] != b'#' {
             return Err(Problem::Trailing);
         }
@@ -267,7 +270,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         if self.body.get(self.at) != Some(&b'{') {
             return Err(Problem::BadExemplar);
         }
-        let text = std::str::from_utf8(check_entry(&self.body[self.at + 1..end])?).map_err(|_| Problem::NotUtf8)?;
+        let text = rest.get(self.at + 1 - start..).ok_or(Problem::NotUtf8)?;
         let (labels, length) = series_text::exemplar_labels(text)?;
         self.at += 1 + length;
         let value = self.value()?;
