@@ -52,18 +52,24 @@ fn what_holds_much_is_refused() {
 /// Each would take gigabytes.
 #[test]
 fn what_has_an_entry_for_each_step_is_refused() {
-    let doubled = |inner: String, _| format!(r#"label_join({inner}, "x", "", "x", "x")"#);
     for query in [
         r#"max_over_time(count_values("v", vector(time()))[1d:1s])"#,
         "max_over_time(vector(time() ^ time() ^ time() ^ time() ^ time() ^ time() ^ time())[1000000s:1s])",
         "max_over_time((vector(1) + time() + time() + time() + time() + time() + time())[1000000s:1s])",
         "max_over_time(rate(a[5m])[50000s:1ms])",
         "sum_over_time(histogram_quantile(time(), vector(1))[50000s:1ms])",
-        &(0..36).fold(r#"label_replace(vector(1), "x", "a", "", "")"#.to_owned(), doubled),
     ] {
         let error = run(90_000_000, query).expect_err(query);
         assert_eq!(error.to_string(), "query processing would take too much memory in query execution", "{query}");
     }
+}
+
+#[test]
+fn a_label_that_doubles_ends_at_the_budget_or_at_one_mebibyte() {
+    let doubled = |inner: String, _| format!(r#"label_join({inner}, "x", "", "x", "x")"#);
+    let query = (0..36).fold(r#"label_replace(vector(1), "x", "a", "", "")"#.to_owned(), doubled);
+    assert!(matches!(run(500_000, &query), Err(QueryError::TooMuchMemory(_))));
+    assert!(run(90_000_000, &query).is_err_and(|error| error.to_string().starts_with("a label of 1048577 bytes")));
 }
 
 #[test]
@@ -76,8 +82,8 @@ fn what_is_read_series_by_series_holds_little() {
 #[test]
 fn info_begins_no_match_that_may_outlast_the_query() {
     let doubled = |inner: String, _| format!(r#"label_join({inner}, "__name__", "", "__name__", "__name__")"#);
-    let query = format!(r#"info({}, {{__name__=~`\d\w{{1000}}`}})"#, (0..24).fold(r#"a{n="1"}"#.to_owned(), doubled));
+    let query = format!(r#"info({}, {{__name__=~`\d\w{{1000}}`}})"#, (0..19).fold(r#"a{n="1"}"#.to_owned(), doubled));
     let expr = parse(&query, ParserOptions { experimental_functions: true, ..ParserOptions::default() }).unwrap();
-    let engine = Engine::new(EngineOptions { memory_bytes_max: 1 << 30, ..EngineOptions::default() });
+    let engine = Engine::new(EngineOptions { timeout: std::time::Duration::from_secs(3), ..EngineOptions::default() });
     assert!(matches!(engine.instant(&source(), &expr, 0, &QueryOptions::default()), Err(QueryError::Timeout(_))));
 }
