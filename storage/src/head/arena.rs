@@ -27,7 +27,7 @@ impl Chain {
 /// Blocks of many chains.
 #[derive(Default)]
 pub(super) struct Arena {
-    segments: Vec<Box<[Block]>>,
+    segments: Vec<Box<[Block; SEGMENT_BLOCKS]>>,
     used: usize,
     /// Blocks below `used` that belong to no chain.
     free: Vec<u32>,
@@ -89,8 +89,8 @@ impl Arena {
     /// Prefetches the block that the next sample goes to.
     #[inline]
     pub fn prefetch(&self, chain: &Chain) {
-        if chain.count > 0 {
-            self.block(chain.last).prefetch();
+        if let Some(segment) = self.segments.get(chain.last as usize / SEGMENT_BLOCKS) {
+            segment[chain.last as usize % SEGMENT_BLOCKS].prefetch();
         }
     }
 
@@ -217,10 +217,11 @@ impl Arena {
     }
 
     /// A block without samples.
+    #[cold]
     fn allocate(&mut self, exponent: u8) -> u32 {
         let number = self.free.pop().unwrap_or_else(|| {
             if self.used == self.segments.len() * SEGMENT_BLOCKS {
-                self.segments.push(vec![Block::new(0); SEGMENT_BLOCKS].into_boxed_slice());
+                self.segments.push(Box::new([Block::new(0); SEGMENT_BLOCKS]));
             }
             self.used += 1;
             (self.used - 1) as u32

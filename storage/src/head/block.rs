@@ -98,6 +98,34 @@ impl Block {
     /// Appends a sample that is later than all others. False when the block is full.
     #[inline(always)]
     pub fn push(&mut self, timestamp_ms: i64, bits: u64) -> bool {
+        self.push_regular(timestamp_ms, bits) || self.push_any(timestamp_ms, bits)
+    }
+
+    /// Does the same for a decimal with the distance and the exponent of the sample before; otherwise returns false. The width of a change
+    /// cannot be predicted, so nothing branches on it.
+    #[inline(always)]
+    fn push_regular(&mut self, timestamp_ms: i64, bits: u64) -> bool {
+        let Some(length_ms) = self.length_ms.checked_add(self.distance_ms) else { return false };
+        if !(2..u8::MAX).contains(&self.count) || timestamp_ms != self.first_ms.wrapping_add(i64::from(length_ms)) {
+            return false;
+        }
+        let Some(mantissa) = decimal::mantissa(f64::from_bits(bits), decimal::power(self.exponent)) else { return false };
+        let change = zigzag(mantissa.wrapping_sub(self.mantissa));
+        let width = (u64::BITS - change.leading_zeros()).div_ceil(8) as usize;
+        let code = std::hint::select_unpredictable(width < OTHER, change, change << 8 | width as u64);
+        let (from, kinds) = (usize::from(self.used), CODE_BYTES - 1 - usize::from(self.count) / 4);
+        let end = from + width + usize::from(width >= OTHER);
+        let Some(word) = self.bytes[from..].first_chunk_mut().filter(|_| width < 8 && end <= kinds) else { return false };
+        // Unused bytes are zero. The word may reach into the kinds.
+        *word = (u64::from_le_bytes(*word) | code).to_le_bytes();
+        self.bytes[kinds] |= (width.min(OTHER) as u8) << (2 * (self.count % 4));
+        (self.mantissa, self.length_ms, self.used, self.ends_raw) = (mantissa, length_ms, end as u8, false);
+        self.count += 1;
+        true
+    }
+
+    #[inline(never)]
+    fn push_any(&mut self, timestamp_ms: i64, bits: u64) -> bool {
         if self.count == 0 {
             self.first_ms = timestamp_ms;
         }
@@ -154,7 +182,7 @@ impl Block {
         is_there
     }
 
-    /// Writes a sample's kind and this many bytes of its code. False when the block is full.
+    /// Writes a sample's kind and this many bytes of its code, whose other bytes are zero. False when the block is full.
     #[inline]
     fn put<const N: usize>(&mut self, kind: usize, code: [u8; N], length: usize) -> bool {
         let from = usize::from(self.used);
@@ -167,9 +195,7 @@ impl Block {
         } else {
             self.bytes[from..from + length].copy_from_slice(&code[..length]);
         }
-        // A code before it may have reached into a byte that is used for the first time.
-        let others = if slot == 0 { 0 } else { self.bytes[kinds] };
-        self.bytes[kinds] = others | (kind as u8) << (2 * slot);
+        self.bytes[kinds] |= (kind as u8) << (2 * slot);
         self.used += length as u8;
         self.count += 1;
         true

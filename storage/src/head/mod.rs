@@ -32,9 +32,6 @@ use crate::tombstones::{Tombstones, Veil};
 pub(crate) use block::BLOCK_BYTES;
 use stripe::{AppendContext, AppendOutcome, FrozenStripe, Lateness, STRIPE_SERIES, Stripe};
 
-/// How many samples ahead memory is prefetched: appending them takes about as long as a cache miss.
-const PREFETCHED: usize = 12;
-
 /// Samples of one series, oldest generation first; of equal times the last is the newest.
 #[derive(Default)]
 pub(crate) struct HeadSamples {
@@ -387,18 +384,14 @@ fn append_run(
     context: &mut AppendContext<'_>,
     tally: &mut Tally,
 ) -> bool {
-    let from = *next;
-    columns.targets[from..].iter().take(PREFETCHED).for_each(|target| stripe.prefetch(target.wrapping_sub(series.start)));
-    let rest = columns.targets[from..].iter().zip(&columns.timestamps[from..]).zip(&columns.values[from..]);
-    for (at, ((&target, &timestamp_ms), value)) in rest.enumerate() {
-        if !series.contains(&target) {
-            return true;
-        }
-        if let Some(coming) = columns.targets.get(from + at + PREFETCHED) {
-            stripe.prefetch(coming.wrapping_sub(series.start));
-        }
-        let bits = value.to_bits();
-        context.position = from + at;
+    stripe.prefetch(&columns.targets[*next..], series.start);
+    loop {
+        let appended = model::vectorized!(stripe.append_in_order(columns, *next, &series, today.clone()));
+        tally.accepted += appended as u64;
+        *next += appended;
+        let Some(&target) = columns.targets.get(*next).filter(|target| series.contains(target)) else { return true };
+        let (timestamp_ms, bits) = (columns.timestamps[*next], columns.values[*next].to_bits());
+        context.position = *next;
         let outcome = stripe.append(target - series.start, timestamp_ms, bits, policy, today, context);
         if outcome == AppendOutcome::Unknown {
             return false;
@@ -428,7 +421,6 @@ fn append_run(
             AppendOutcome::Unknown => {}
         }
     }
-    true
 }
 
 impl FrozenHead {

@@ -12,12 +12,15 @@ use std::sync::Arc;
 use super::arena::{Arena, Chain};
 use super::out_of_order::OutOfOrder;
 use super::{HeadExtent, HeadSamples};
-use crate::batch::ConflictPolicy;
+use crate::batch::{Columns, ConflictPolicy};
 use crate::histogram;
 use crate::index::{DAY_MS, day_of};
 
 /// Series in a stripe.
 pub(crate) const STRIPE_SERIES: u32 = 4096;
+
+/// How many samples ahead memory is prefetched: appending them takes about as long as a cache miss.
+const PREFETCHED: usize = 16;
 
 /// What a histogram takes beside its encoded form, roughly.
 const HISTOGRAM_ENTRY_BYTES: usize = 64;
@@ -125,12 +128,36 @@ impl Stripe {
         self.unmarked.insert(place);
     }
 
-    /// Prefetches what appending to a series needs, if it is in this stripe.
+    /// Prefetches the blocks for the next samples. `first` is the first series of the stripe; those of other stripes are ignored.
     #[inline]
-    pub fn prefetch(&self, place: u32) {
-        if let Some(entry) = self.entries.get(place as usize) {
-            self.open.arena.prefetch(&entry.chain);
+    pub fn prefetch(&self, targets: &[u32], first: u32) {
+        let entries = targets.iter().take(PREFETCHED).filter_map(|target| self.entries.get(target.wrapping_sub(first) as usize));
+        entries.for_each(|entry| self.open.arena.prefetch(&entry.chain));
+    }
+
+    /// Appends samples from `from` on while they need no decision: floats of `series`, in order, whose series already has a sample of
+    /// `today`. Returns their number.
+    #[inline(always)]
+    pub fn append_in_order(&mut self, columns: &Columns, from: usize, series: &Range<u32>, today: Range<i64>) -> usize {
+        let (entries, arena) = (&mut self.entries[..series.len()], &mut self.open.arena);
+        let (targets, first) = (&columns.targets[from..], series.start);
+        let has_unmarked = !self.unmarked.is_empty();
+        let mut count = 0;
+        for ((target, &timestamp_ms), value) in targets.iter().zip(&columns.timestamps[from..]).zip(&columns.values[from..]) {
+            let coming = |ahead: usize| entries.get(targets.get(count + ahead)?.wrapping_sub(first) as usize);
+            coming(3 * PREFETCHED).inspect(|entry| model::simd::prefetch(*entry));
+            coming(PREFETCHED).inspect(|entry| arena.prefetch(&entry.chain));
+            let Some(entry) = entries.get_mut(target.wrapping_sub(first) as usize) else { break };
+            let is_in_order = (today.start..timestamp_ms).contains(&entry.time_max) && timestamp_ms < today.end;
+            if !is_in_order || has_unmarked || histogram::is_marker(value.to_bits()) {
+                break;
+            }
+            entry.time_max = timestamp_ms;
+            arena.push(&mut entry.chain, timestamp_ms, value.to_bits());
+            count += 1;
         }
+        self.open.samples += count as u64;
+        count
     }
 
     /// Applies one sample. `today` caches the last day seen. A day in which the series was not yet known to be active is added to the
