@@ -73,6 +73,8 @@ pub(super) struct Recall<'m, H> {
     memory: &'m mut SeriesMemory<H>,
     /// The line of the last body that is expected now.
     next: usize,
+    /// The new body: so many lines from the start of the last one, then `read`.
+    unchanged: usize,
     read: Vec<Line<H>>,
     by_hash: Option<HashTable<u32>>,
     /// Bytes that [`Recall::expected`] has hashed in vain.
@@ -87,8 +89,7 @@ const LOOK_AHEAD: usize = 4;
 
 impl<'m, H: Copy> Recall<'m, H> {
     pub fn new(memory: &'m mut SeriesMemory<H>) -> Self {
-        let read = Vec::with_capacity(memory.lines.len());
-        Recall { memory, next: 0, read, by_hash: None, missed_bytes: 0 }
+        Recall { memory, next: 0, unchanged: 0, read: Vec::new(), by_hash: None, missed_bytes: 0 }
     }
 
     /// The hash of a series text. `context` distinguishes equal texts that mean different series under another `TYPE`.
@@ -110,8 +111,7 @@ impl<'m, H: Copy> Recall<'m, H> {
             self.missed_bytes += text.len();
             return None;
         }
-        self.next += 1;
-        self.read.push(line);
+        self.record(self.next);
         Some((line.handle, text.len()))
     }
 
@@ -120,10 +120,19 @@ impl<'m, H: Copy> Recall<'m, H> {
         let is_it = |line: &Line<H>| line.hash == hash && line.length as usize == length;
         let near = self.memory.lines.iter().skip(self.next).take(LOOK_AHEAD).position(is_it).map(|ahead| self.next + ahead);
         let place = near.or_else(|| self.find_far(hash, length))?;
-        let line = self.memory.lines[place];
+        self.record(place);
+        Some(self.memory.lines[place].handle)
+    }
+
+    /// Adds a line of the last body to the new one.
+    #[inline]
+    fn record(&mut self, place: usize) {
         self.next = place + 1;
-        self.read.push(line);
-        Some(line.handle)
+        if place == self.unchanged && self.read.is_empty() {
+            self.unchanged += 1;
+        } else {
+            self.read.push(self.memory.lines[place]);
+        }
     }
 
     #[cold]
@@ -152,7 +161,9 @@ impl<'m, H: Copy> Recall<'m, H> {
 
     /// Completes the body, which becomes the previous one. Returns whether its metadata is unchanged.
     pub fn finish(self, metadata_hash: u64) -> bool {
-        self.memory.lines = self.read;
+        let lines = &mut self.memory.lines;
+        lines.splice(self.unchanged.., self.read);
+        lines.shrink_to(lines.len() + lines.len() / 4);
         std::mem::replace(&mut self.memory.metadata_hash, metadata_hash) == metadata_hash
     }
 }

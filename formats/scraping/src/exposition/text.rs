@@ -161,7 +161,14 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
                 }
             }
         };
-        let value = self.value()?;
+        self.at = skip_blanks(self.body, self.at);
+        let value = match number::parse_plain_decimal(&self.body[self.at..]) {
+            Some((value, length)) => {
+                self.at += length;
+                value
+            }
+            None => self.value()?,
+        };
         self.times_and_exemplars()?;
         self.feed.sample(handle, &self.attached.float(value))
     }
@@ -198,7 +205,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     }
 
     /// Reads the rest of the line into `attached`, without the line break.
-    #[inline]
+    #[inline(always)]
     fn times_and_exemplars(&mut self) -> Result<(), Problem> {
         (self.attached.timestamp_ms, self.attached.start_ms) = (None, None);
         self.attached.exemplars.clear();
