@@ -18,7 +18,6 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use storage::varint;
 
 use crate::decode_error::{DecodeError, excerpt};
-use crate::json_strings::{STRING_BYTES_MAX, has_long_string};
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
@@ -69,8 +68,9 @@ pub fn to_protobuf_as(message: &'static Message, body: &[u8]) -> Result<Vec<u8>,
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "OTLP request", limit_bytes: u32::MAX as usize });
     }
-    if has_long_string(body) {
-        return Err(DecodeError::TooLarge { what: "string in an OTLP request", limit_bytes: STRING_BYTES_MAX });
+    if body.trim_ascii_start().starts_with(b"\"") {
+        // serde would quote all of it.
+        return Err(DecodeError::OtlpJson { reason: format!("expected an object, got the string {}", excerpt(body)) });
     }
     let refuse = |error: serde_json::Error| DecodeError::OtlpJson { reason: error.to_string() };
     let mut out = Output { bytes: Vec::with_capacity(body.len() / 2), ..Output::default() };
@@ -350,7 +350,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        let wrong = |this: &Self| E::invalid_value(serde::de::Unexpected::Str(text), this);
+        let wrong = |this: &Self| E::invalid_value(serde::de::Unexpected::Str(&excerpt(text.as_bytes())), this);
         match self.field.kind {
             Kind::Text => self.bytes(text.as_bytes()),
             // Only exemplars have ids. Protobuf's own JSON printers write them in base64; what is neither is left out.
@@ -367,7 +367,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
                 Some(number) => self.varint(number as u64),
                 None => Err(wrong(&self)),
             },
-            Kind::Bool | Kind::Message(_) => Err(E::invalid_type(serde::de::Unexpected::Str(text), &self)),
+            Kind::Bool | Kind::Message(_) => Err(E::invalid_type(serde::de::Unexpected::Str(&excerpt(text.as_bytes())), &self)),
             Kind::Int64 | Kind::Uint64 | Kind::Uint32 | Kind::Sint32 | Kind::Fixed64 | Kind::Sfixed64 => match text.parse() {
                 Ok(number) => self.integer(number),
                 Err(_) => Err(wrong(&self)),
