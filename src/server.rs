@@ -1,7 +1,7 @@
 //! Starts and stops one node.
 //!
-//! Start: settings → logging → HTTP answers "not ready" → disk → Raft → HTTP serves everything. Raft and HTTP run on separate tokio
-//! runtimes, so that parsing never delays a heartbeat.
+//! Start: settings → logging → HTTP answers "not ready" → disk → Raft → HTTP serves everything. Raft, HTTP and scraping run on separate
+//! tokio runtimes, so that parsing never delays a heartbeat, nor a scrape a request.
 //!
 //! Shutdown, on SIGTERM or SIGINT: not ready → running requests finish → leaderships are transferred → groups stop.
 
@@ -14,7 +14,7 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use raft::{Bootstrap, Node, NodeConfig, RateLimitedLog};
 use storage::LogDb;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -63,8 +63,11 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     let files = OpenFiles::raise();
     settings.web.connections = files.for_web(settings.web.connections);
     let raft_runtime = raft_runtime(settings.raft.threads)?;
-    let http_runtime = http_runtime(settings.web.threads)?;
-    http_runtime.block_on(serve(layers, settings, files, raft_runtime.handle()))?;
+    let http_runtime = service_runtime("tern-http", settings.web.threads)?;
+    // Every further worker is woken in vain most of the time, and large responses are parsed on blocking threads.
+    let scrape_runtime = service_runtime("tern-scrape", settings.web.threads.div_ceil(2))?;
+    http_runtime.block_on(serve(layers, settings, files, raft_runtime.handle(), scrape_runtime.handle()))?;
+    scrape_runtime.shutdown_background();
     // Blocking queries that nobody waits for any more must not hold up the exit.
     http_runtime.shutdown_timeout(Duration::from_secs(1));
     raft_runtime.shutdown_timeout(Duration::from_secs(1));
@@ -75,13 +78,13 @@ fn raft_runtime(threads: usize) -> anyhow::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(threads).thread_name("tern-raft").enable_all().build().context("start the raft threads")
 }
 
-/// Its blocking threads evaluate queries and build lists, and can outnumber the cores. They have a lower priority than the threads for
+/// Its blocking threads evaluate queries, build lists or parse, and can outnumber the cores. They have a lower priority than the threads for
 /// heartbeats, health checks and writes.
-fn http_runtime(threads: usize) -> anyhow::Result<Runtime> {
+fn service_runtime(name: &'static str, threads: usize) -> anyhow::Result<Runtime> {
     const BLOCKING: &str = "tern-blocking";
     // Tokio starts its workers first.
     let started = AtomicUsize::new(0);
-    let name = move || if started.fetch_add(1, Ordering::Relaxed) < threads { "tern-http" } else { BLOCKING }.to_string();
+    let name = move || if started.fetch_add(1, Ordering::Relaxed) < threads { name } else { BLOCKING }.to_string();
     let begin = || {
         if std::thread::current().name() == Some(BLOCKING) {
             priority::lower_this_thread();
@@ -90,10 +93,10 @@ fn http_runtime(threads: usize) -> anyhow::Result<Runtime> {
         }
     };
     let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name_fn(name).on_thread_start(begin).enable_all().build();
-    runtime.context("start the http threads")
+    runtime.context("start the worker threads")
 }
 
-async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtime: &tokio::runtime::Handle) -> anyhow::Result<()> {
+async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtime: &Handle, scrape_runtime: &Handle) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     // From now on SIGHUP no longer ends the process.
     let mut hangup = signal(SignalKind::hangup()).context("listen for signals")?;
@@ -132,7 +135,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let evaluating = tokio::spawn(Arc::clone(&app.rules).run(rule_sources(&app.settings), stop.clone()));
     let telling = tokio::spawn(Arc::clone(&app.notifier).run(stop.clone()));
     let forwarding = tokio::spawn(Arc::clone(&app.forwarder).run(stop.clone()));
-    let scraping = tokio::spawn(Arc::clone(&app.scraper).run(stop.clone()));
+    let scraping = scrape_runtime.spawn(Arc::clone(&app.scraper).run(stop.clone()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::tell_file_problems(Arc::clone(&app))));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_node_facts(Arc::clone(&app))));
     tracing::info!(node = app.node.id(), "tern serves");
@@ -179,19 +182,13 @@ fn external_labels(scraper: &Scraper) -> crate::rules::ConfiguredLabels {
 }
 
 /// Opens the disk and joins the cluster.
-async fn start(
-    layers: Layers,
-    settings: Settings,
-    files: OpenFiles,
-    trust: &Trust,
-    raft_runtime: &tokio::runtime::Handle,
-) -> anyhow::Result<Arc<App>> {
+async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Trust, raft_runtime: &Handle) -> anyhow::Result<Arc<App>> {
     let (engine, log_db) = disk::open(&settings, files, trust.node.as_ref()).await?;
     let metrics = Arc::new(SelfMetrics::default());
     let series_limits = Arc::new(SeriesLimits::new(settings.ingest.series_limits.clone()));
     let peer_service = PeerService::new(&settings.query, Arc::clone(&series_limits), Arc::clone(&metrics));
     let config = node_config(&settings, files, trust, &log_db).await?;
-    let alerting_service = AlertingService::new(tokio::runtime::Handle::current());
+    let alerting_service = AlertingService::new(Handle::current());
     let (scrape_service, refusals) = (ScrapeService::default(), RefusalLog::new(Arc::clone(&metrics)));
     let routes = tonic::service::Routes::new(peer_service.clone().into_server())
         .add_service(alerting_service.clone().into_server())

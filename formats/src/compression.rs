@@ -109,6 +109,19 @@ pub fn decompress_counted<E: From<DecodeError>>(
     Ok(decompress(content_encoding, raw, decompressed_bytes_max)?)
 }
 
+/// Decompresses one gzip member in one step, into a buffer of the size that its trailer declares. `None` if that or `raw` exceeds
+/// `bytes_max`, and for any other input, which [`gunzip_counted`] then reads or rejects.
+pub fn gunzip_small(raw: &[u8], bytes_max: usize) -> Option<Bytes> {
+    let declared = u32::from_le_bytes(*raw.last_chunk()?) as usize;
+    if declared.max(raw.len()) > bytes_max {
+        return None;
+    }
+    let (mut body, mut stream) = (ReusedBuffer::of_length(declared), flate2::Decompress::new_gzip(15));
+    let status = stream.decompress(raw, &mut body.buffer[..declared], flate2::FlushDecompress::Finish).ok()?;
+    let is_whole = status == flate2::Status::StreamEnd && (stream.total_in(), stream.total_out()) == (raw.len() as u64, declared as u64);
+    is_whole.then(|| Bytes::from_owner(body))
+}
+
 /// The decompressed size that a body declares, if any.
 pub fn claimed_bytes(content_encoding: &str, raw: &[u8]) -> Option<usize> {
     match Encoding::from_header(content_encoding).ok()? {
@@ -361,5 +374,19 @@ mod tests {
     #[test]
     fn the_head_of_a_snappy_frame_is_no_size() {
         assert_eq!(claimed_bytes("snappy", SNAPPY_FRAME), None);
+    }
+
+    #[test]
+    fn only_one_whole_member_of_gzip_is_read_in_one_step() {
+        let (text, mut member) = (b"up 1\n".repeat(20_000), Vec::new());
+        flate2::read::GzEncoder::new(&text[..], flate2::Compression::fast()).read_to_end(&mut member).unwrap();
+        assert_eq!(gunzip_small(&member, text.len()).unwrap(), text);
+        assert_eq!(gunzip_small(&member, text.len() - 1), None);
+        assert_eq!(gunzip_small(&member.repeat(2), 1 << 20), None);
+        for at in member.len() - 8..member.len() {
+            let mut damaged = member.clone();
+            damaged[at] ^= 1;
+            assert_eq!(gunzip_small(&damaged, 1 << 20), None);
+        }
     }
 }

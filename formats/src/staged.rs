@@ -11,22 +11,8 @@ pub enum KeyForm {
     Text = 2,
     /// In the arena: length-prefixed names and values in the sender's order.
     Pairs = 3,
-    /// The same in [`KeptLabels::own`].
+    /// The same in [`KeptLabels`](crate::columns::KeptLabels), where `key_start` is the index of the series.
     Kept = 4,
-    /// The same, and [`KeptLabels::common`] belong to them.
-    KeptWithCommon = 5,
-}
-
-/// The labels of series that a sender in this process writes repeatedly, shared instead of copied into each request. Names and values are
-/// length-prefixed.
-#[derive(Clone, Debug, Default)]
-pub struct KeptLabels {
-    /// The labels that many series share.
-    pub common: Vec<u8>,
-    /// The labels of each series, concatenated.
-    pub own: Vec<u8>,
-    /// A random number that represents `common` when keys are hashed.
-    pub seed: u64,
 }
 
 /// One series of the request. Its samples end where those of the next series begin.

@@ -1,7 +1,7 @@
 //! The routing of one decoded request: assigns each series a shard and an id, and appends each sample to its shard's batch. It makes three tight
 //! passes over the whole request, so that the CPU cache misses of consecutive series overlap:
 //!
-//! 1. *cache*: hash each series' raw label bytes, look it up;
+//! 1. *cache*: hash each series' raw label bytes, look it up; a scraped series has a reference instead;
 //! 2. *resolve*, for cache misses only: sort and validate the labels, compute the canonical hash and the shard, and look up the ids in bulk
 //!    in the local replica. New series are sent with their labels;
 //! 3. *append*: samples into one [`ShardEncoder`] per shard, each batch encoded once.
@@ -185,13 +185,17 @@ impl Routed {
         let mut keys = [0; FETCHED_AT_ONCE];
         for first in (0..count).step_by(FETCHED_AT_ONCE) {
             let keys = &mut keys[..FETCHED_AT_ONCE.min(count - first)];
-            for (series, key) in (first..).zip(keys.iter_mut()) {
+            for (series, key) in (first..).zip(keys.iter_mut()).filter(|(series, _)| self.columns.reference(*series).is_none()) {
                 let seed = secret ^ self.columns.key_seed(series);
                 *key = xxhash_rust::xxh3::xxh3_128_with_seed(self.columns.key(&self.body, series), seed);
                 view.prefetch(*key);
             }
             for (series, &key) in (first..).zip(keys.iter()) {
-                let location = view.get(key).unwrap_or_else(|| {
+                let cached = match self.columns.reference(series) {
+                    Some(reference) => view.get_reference(reference),
+                    None => view.get(key),
+                };
+                let location = cached.unwrap_or_else(|| {
                     self.resolved.series.push(series as u32);
                     self.resolved.keys.push(key);
                     REFUSED
@@ -275,7 +279,7 @@ impl Routed {
 
     /// Records the ids that a replica returned, in the order of `part.hashes`.
     pub fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
-        let mut learnt = Vec::with_capacity(ids.len());
+        let (view, mut learnt) = (cache.view(), Vec::new());
         for (&at, &series_id) in part.at.iter().zip(ids) {
             let series = self.resolved.series[at] as usize;
             match series_id {
@@ -289,7 +293,10 @@ impl Routed {
                 _ => {
                     let location = SeriesLocation { shard: part.shard, series: series_id };
                     self.locations[series] = location;
-                    learnt.push((self.resolved.keys[at], location));
+                    match self.columns.reference(series) {
+                        Some(reference) => view.set_reference(reference, location),
+                        None => learnt.push((self.resolved.keys[at], location)),
+                    }
                 }
             }
         }

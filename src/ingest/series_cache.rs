@@ -8,6 +8,8 @@
 //! word. A reader that sees a slot half-written finds a key that does not match, which is a miss. Slots sit four to a cache line, and a key
 //! may be in one of two lines, so a lookup costs one memory access or two, and in a loop over a request's series those accesses overlap.
 //! The table grows with the number of active series ([`SeriesCache::make_room`]); when it is full, a new entry evicts another.
+//!
+//! Scraped series are not in the table. Each has a *reference* in its scrape cache: its location, and the generation of this cache.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -38,7 +40,7 @@ struct ShortKey {
 
 #[derive(Default)]
 struct Slot {
-    /// From the lowest bit: the series id plus one, the shard, the key's low part. 0: empty.
+    /// Packed with the key's low part. 0: empty.
     location: AtomicU64,
     key: AtomicU64,
 }
@@ -53,6 +55,8 @@ struct Line {
 struct Table {
     lines: Box<[Line]>,
     used: AtomicUsize,
+    /// Changes when the cache is cleared. It may wrap: an outdated id is reported by its shard, and never names another series.
+    generation: u16,
 }
 
 /// Shared by all requests of a node.
@@ -68,7 +72,7 @@ pub struct SeriesCacheView(arc_swap::Guard<Arc<Table>>);
 impl SeriesCache {
     pub fn new(entries_max: usize) -> SeriesCache {
         let slots_max = entries_max.next_power_of_two().max(SLOTS_A_LINE);
-        SeriesCache { table: ArcSwap::from_pointee(Table::new(slots_max.min(SLOTS_AT_FIRST))), growing: Mutex::new(()), slots_max }
+        SeriesCache { table: ArcSwap::from_pointee(Table::new(slots_max.min(SLOTS_AT_FIRST), 0)), growing: Mutex::new(()), slots_max }
     }
 
     pub fn view(&self) -> SeriesCacheView {
@@ -102,13 +106,13 @@ impl SeriesCache {
     /// Forgets all series ids.
     pub fn clear(&self) {
         let _growing = self.growing.lock();
-        self.table.store(Arc::new(Table::new(self.slots_max.min(SLOTS_AT_FIRST))));
+        self.table.store(Arc::new(Table::new(self.slots_max.min(SLOTS_AT_FIRST), self.table.load().generation.wrapping_add(1))));
     }
 
     /// An insert that races with growing may be lost; it is a cache, the next request finds the series again.
     fn grow(&self) {
         let old = self.table.load();
-        let new = Table::new((old.slots() * 2).min(self.slots_max));
+        let new = Table::new((old.slots() * 2).min(self.slots_max), old.generation);
         for (key, location) in old.lines.iter().flat_map(|line| &line.slots).filter_map(Slot::read) {
             new.insert(key, location);
         }
@@ -117,6 +121,17 @@ impl SeriesCache {
 }
 
 impl SeriesCacheView {
+    /// The location that was set since the cache was last cleared.
+    #[inline]
+    pub fn get_reference(&self, reference: &AtomicU64) -> Option<SeriesLocation> {
+        let (generation, location) = unpack(reference.load(Ordering::Relaxed))?;
+        (generation == self.0.generation).then_some(location)
+    }
+
+    pub fn set_reference(&self, reference: &AtomicU64, location: SeriesLocation) {
+        reference.store(pack(self.0.generation, location), Ordering::Relaxed);
+    }
+
     /// Prefetches the cache lines of a key, so that a later lookup does not wait for memory.
     #[inline]
     pub fn prefetch(&self, key: u128) {
@@ -146,9 +161,9 @@ impl ShortKey {
 }
 
 impl Table {
-    fn new(slots: usize) -> Table {
+    fn new(slots: usize, generation: u16) -> Table {
         let lines = std::iter::repeat_with(Line::default).take(slots / SLOTS_A_LINE).collect();
-        Table { lines, used: AtomicUsize::new(0) }
+        Table { lines, used: AtomicUsize::new(0), generation }
     }
 
     fn slots(&self) -> usize {
@@ -194,17 +209,25 @@ impl Slot {
     #[inline]
     fn read(&self) -> Option<(ShortKey, SeriesLocation)> {
         let word = self.location.load(Ordering::Relaxed);
-        let key = ShortKey { low: (word >> 48) as u16, high: self.key.load(Ordering::Relaxed) ^ mix(word) };
-        let location = SeriesLocation { shard: (word >> 32) as u32 & 0xffff, series: (word as u32).wrapping_sub(1) };
-        (word != 0).then_some((key, location))
+        unpack(word).map(|(low, location)| (ShortKey { low, high: self.key.load(Ordering::Relaxed) ^ mix(word) }, location))
     }
 
     fn write(&self, key: ShortKey, location: SeriesLocation) {
-        // Never 0, because `SeriesId::MAX` is not a valid id.
-        let word = u64::from(key.low) << 48 | u64::from(location.shard & 0xffff) << 32 | u64::from(location.series.wrapping_add(1));
+        let word = pack(key.low, location);
         self.location.store(word, Ordering::Relaxed);
         self.key.store(key.high ^ mix(word), Ordering::Relaxed);
     }
+}
+
+/// From the lowest bit: the series id plus one, the shard, the tag. Never 0, because `SeriesId::MAX` is not a valid id.
+fn pack(tag: u16, location: SeriesLocation) -> u64 {
+    u64::from(tag) << 48 | u64::from(location.shard & 0xffff) << 32 | u64::from(location.series.wrapping_add(1))
+}
+
+#[inline]
+fn unpack(word: u64) -> Option<(u16, SeriesLocation)> {
+    let location = SeriesLocation { shard: (word >> 32) as u32 & 0xffff, series: (word as u32).wrapping_sub(1) };
+    (word != 0).then_some(((word >> 48) as u16, location))
 }
 
 #[inline]

@@ -72,7 +72,8 @@ impl Scraper {
         let budget = FairBudget::new(settings.bytes_in_flight_max, "scraping.bytes_in_flight_max");
         let outbox = Arc::new(Outbox::new(writer, Arc::clone(&budget), Arc::clone(&metrics)));
         let reachability = Arc::new(Reachability::new(Arc::clone(&node), budget));
-        let context = Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics });
+        let context =
+            Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause: Default::default() });
         Arc::new(Scraper {
             publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,

@@ -1,6 +1,6 @@
 //! Bounds the time that async workers lose to work that was expected to be quick and was not.
 //!
-//! Small writes and queries run inline, because a switch of threads costs more than they do. But neither the size of a request nor its last
+//! Small writes, scrapes and queries run inline, because a switch of threads costs more than they do. But neither the size of a request nor its last
 //! run bounds its work, and a client can choose both. So after a slow one, all of its kind go to blocking threads for a while.
 
 use std::time::{Duration, Instant};

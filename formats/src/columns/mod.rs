@@ -14,10 +14,12 @@
 //! - `timestamps.len() == values.len()`;
 //! - every key range lies inside the body or the arena, as its form says.
 
+mod kept;
 mod presumption;
 mod refusals;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use storage::{Exemplar, Histogram, Metadata, histogram};
 
@@ -25,8 +27,9 @@ use crate::decode_error::DecodeError;
 use crate::label_forms::{self, LabelProblem};
 use crate::request_limits::side_bytes_max;
 pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_ENTRIES_MAX, arena_bytes_max};
-pub use crate::staged::{KeptLabels, KeyForm, RefusalCause, RefusedSeries, Staged};
+pub use crate::staged::{KeyForm, RefusalCause, RefusedSeries, Staged};
 use crate::staged::{StagedHistogram, StagedSeries};
+pub use kept::KeptLabels;
 pub use presumption::KeyCheck;
 pub(crate) use presumption::Presumption;
 pub use refusals::describe_labels;
@@ -158,7 +161,7 @@ impl SampleColumns {
 
     /// Bytes of the labels that a sender keeps for this request, perhaps for this one alone.
     pub fn kept_bytes(&self) -> usize {
-        self.kept.iter().map(|kept| kept.own.len() + kept.common.len()).sum()
+        self.kept.iter().map(|kept| kept.bytes()).sum()
     }
 
     pub fn series_count(&self) -> usize {
@@ -180,7 +183,7 @@ impl SampleColumns {
         start..end
     }
 
-    /// The label bytes of one series. `body` must be the slice that was parsed.
+    /// The label bytes of one series; none for one that has a [`Self::reference`]. `body` must be the slice that was parsed.
     #[inline]
     pub fn key<'a>(&'a self, body: &'a [u8], series: usize) -> &'a [u8] {
         let entry = &self.series[series];
@@ -188,16 +191,21 @@ impl SampleColumns {
         match entry.form {
             KeyForm::Protobuf | KeyForm::Text => &body[range],
             KeyForm::Pairs => &self.arena[range],
-            KeyForm::Kept | KeyForm::KeptWithCommon => &self.kept[usize::from(entry.keeper)].own[range],
+            KeyForm::Kept => &[],
         }
     }
 
     /// The seed for a key's hash. Equal bytes in different forms, or with a label removed, are different series.
     #[inline]
     pub fn key_seed(&self, series: usize) -> u64 {
+        self.series[series].form as u64 | u64::from(self.left_out.is_some()) << 8
+    }
+
+    /// Where the writer notes the location of a series of [`KeptLabels`]; 0 at first. Other series are found by their keys.
+    #[inline]
+    pub fn reference(&self, series: usize) -> Option<&AtomicU64> {
         let entry = &self.series[series];
-        let seed = entry.form as u64 | u64::from(self.left_out.is_some()) << 8;
-        if entry.form == KeyForm::KeptWithCommon { seed ^ self.kept[usize::from(entry.keeper)].seed } else { seed }
+        (entry.form == KeyForm::Kept).then(|| self.kept[usize::from(entry.keeper)].reference(entry.key_start))
     }
 
     /// For each series, the value of the label that [`Self::leave_out`] has named; empty where it has none.
@@ -235,10 +243,10 @@ impl SampleColumns {
         match self.series[series].form {
             KeyForm::Protobuf => label_forms::protobuf_labels(key, out),
             KeyForm::Text => label_forms::text_labels(key, out),
-            KeyForm::Pairs | KeyForm::Kept => label_forms::pair_labels(key, out),
-            KeyForm::KeptWithCommon => {
-                label_forms::pair_labels(key, out)?;
-                label_forms::pair_labels(&self.kept[usize::from(self.series[series].keeper)].common, out)
+            KeyForm::Pairs => label_forms::pair_labels(key, out),
+            KeyForm::Kept => {
+                let StagedSeries { keeper, key_start, .. } = self.series[series];
+                self.kept[usize::from(keeper)].labels(key_start).into_iter().try_for_each(|labels| label_forms::pair_labels(labels, out))
             }
         }
     }
@@ -283,16 +291,17 @@ impl SampleColumns {
         Ok(())
     }
 
-    /// Opens a series whose own labels are at the range `own` of the kept labels; `form` says whether the common labels are included.
-    #[inline]
-    pub fn begin_kept_series(&mut self, form: KeyForm, kept: &Arc<KeptLabels>, own: std::ops::Range<u32>) -> Result<(), DecodeError> {
+    /// Opens the series with this index in `kept`.
+    #[inline(always)]
+    pub fn begin_kept_series(&mut self, kept: &Arc<KeptLabels>, series: u32) -> Result<(), DecodeError> {
         self.check_series_count()?;
         if self.kept.last().is_none_or(|last| !Arc::ptr_eq(last, kept)) {
             self.kept.push(Arc::clone(kept));
         }
         let keeper = u16::try_from(self.kept.len() - 1).map_err(|_| DecodeError::TooManySeries(SERIES_MAX))?;
-        self.spelled_kept_bytes += own.len() + if form == KeyForm::KeptWithCommon { kept.common.len() } else { 0 };
-        self.series.push(StagedSeries { key_start: own.start, key_end: own.end, first_sample: self.timestamps.len() as u32, form, keeper });
+        let ([own, common], first_sample) = (kept.labels(series), self.timestamps.len() as u32);
+        self.spelled_kept_bytes += own.len() + common.len();
+        self.series.push(StagedSeries { key_start: series, key_end: series, first_sample, form: KeyForm::Kept, keeper });
         Ok(())
     }
 
@@ -456,7 +465,7 @@ impl SampleColumns {
         self.series.extend(other.series.iter().map(|one| {
             let first_sample = one.first_sample + samples;
             match one.form {
-                KeyForm::Kept | KeyForm::KeptWithCommon => StagedSeries { first_sample, keeper: one.keeper + keeper, ..*one },
+                KeyForm::Kept => StagedSeries { first_sample, keeper: one.keeper + keeper, ..*one },
                 _ => StagedSeries { key_start: one.key_start + arena, key_end: one.key_end + arena, first_sample, ..*one },
             }
         }));

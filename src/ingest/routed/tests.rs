@@ -1,9 +1,11 @@
 //! Tests of routing: what reaches the shards of a request, and what is rejected.
 
+use std::sync::Arc;
+
 use model::matcher::Matcher;
 
 use super::*;
-use formats::columns::KeyForm;
+use formats::columns::{KeptLabels, KeyForm};
 use formats::remote_write::v1;
 use storage::Exemplar;
 use storage::batch::{BatchReader, Columns as BatchColumns};
@@ -263,4 +265,29 @@ fn speed() {
             bytes as f64 / SERIES as f64
         );
     }
+}
+
+#[test]
+fn references_of_scraped_series_outlive_a_compaction_but_not_a_cleared_cache() {
+    let mut kept = KeptLabels::new([("job", "j")].into_iter());
+    kept.add([("__name__", "a")].into_iter(), true);
+    kept.add([("__name__", "a")].into_iter(), false);
+    let (cache, with_job) = (SeriesCache::new(1024), hash_of(&[("__name__", "a"), ("job", "j")]));
+    let ids = |kept: &Arc<KeptLabels>, first_id: SeriesId| {
+        let mut columns = SampleColumns::new();
+        (0..2).for_each(|series| columns.begin_kept_series(kept, series).expect("few"));
+        let mut routed = Routed::new(columns, Bytes::new(), TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
+        routed.resolve(&cache, |_, hashes, ids| {
+            ids.extend(hashes.iter().map(|hash| first_id + u32::from(*hash != with_job)));
+            true
+        });
+        routed.locations.iter().map(|location| location.series).collect::<Vec<_>>()
+    };
+    let (mut swapped, kept) = (kept.without_series(), Arc::new(kept));
+    assert_eq!([ids(&kept, 0), ids(&kept, 10)], [[0, 1], [0, 1]]);
+    assert_eq!([1, 0].map(|series| swapped.add_from(&kept, series)), [0, 1]);
+    let swapped = Arc::new(swapped);
+    assert_eq!(ids(&swapped, 20), [1, 0]);
+    cache.clear();
+    assert_eq!([ids(&swapped, 30), ids(&swapped, 40)], [[31, 30], [31, 30]]);
 }

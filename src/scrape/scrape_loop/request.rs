@@ -16,8 +16,8 @@ use crate::fairness::{Lease, NoRoom};
 use crate::web_client::WebClient;
 use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
 
-/// See [`RawResponse::is_small`].
-const SMALL_BYTES: usize = 8 << 10;
+/// See [`Job::unpack_if_small`].
+const SMALL_BYTES: usize = 512 << 10;
 /// How much of an error response is read for the message, and the fraction of the timeout that this may take.
 const QUOTED_BYTES: usize = 8 << 10;
 const QUOTING_SHARE: u32 = 10;
@@ -40,11 +40,6 @@ pub struct RawResponse {
 }
 
 impl RawResponse {
-    /// Whether it is quick to parse. The size of a compressed body is not known in advance.
-    pub fn is_small(&self) -> bool {
-        !self.is_gzip && self.body.len() <= SMALL_BYTES
-    }
-
     /// See [`is_private`].
     pub fn is_private(&self) -> bool {
         self.is_private
@@ -114,6 +109,17 @@ impl Job {
             Err(ReadFailure::NoRoom(error)) => Err(ScrapeError::NoRoom(error)),
             Err(ReadFailure::Broken(cause)) => Err(Failure::Request(cause).into()),
         }
+    }
+
+    /// Returns whether the body is small enough to be parsed inline. If so, it is decompressed and accounted in `held`.
+    pub fn unpack_if_small(&self, response: &mut RawResponse, held: &mut Lease) -> bool {
+        if response.is_gzip
+            && let Some(body) = compression::gunzip_small(&response.body, self.unpacked_max().min(SMALL_BYTES))
+            && held.grow(body.len()).is_ok()
+        {
+            (response.body, response.is_gzip) = (body, false);
+        }
+        !response.is_gzip && response.body.len() <= SMALL_BYTES
     }
 
     /// Decompresses the body and accounts it in `held`. Slow for large bodies.

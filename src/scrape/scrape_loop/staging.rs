@@ -72,9 +72,6 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
         exemplars.entry(*series).or_default().push(exemplar);
     }
     let mut take_exemplars = |series: u32, columns: &mut SampleColumns| {
-        if exemplars.is_empty() {
-            return;
-        }
         for exemplar in exemplars.remove(&series).into_iter().flatten() {
             columns.push_exemplar(&exemplar.stored(0));
         }
@@ -90,7 +87,9 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
                 columns.exempt_from_limits();
             }
             columns.push_sample(time_ms, value);
-            take_exemplars(series, columns);
+            if !batch.exemplars.is_empty() {
+                take_exemplars(series, columns);
+            }
         }
     }
     for (series, time_ms, histogram) in &batch.histograms {

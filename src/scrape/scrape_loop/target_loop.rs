@@ -24,6 +24,7 @@ use crate::fairness::{Client, Lease, NoRoom, Share};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::blocking::spawn_blocking;
+use crate::system::inline_pause::InlinePause;
 use formats::columns::SampleColumns;
 
 /// Metadata is written again after this many scrapes, in case a shard had no room for it.
@@ -40,6 +41,8 @@ const EARLY_MS_MAX: i64 = 1000;
 
 /// A scrape costs time in proportion to the cache too, for example for stale markers. Up to this size that is negligible.
 const SMALL_CACHE_BYTES: usize = 256 << 10;
+/// Enough for some thousand cached series.
+const QUICK_PARSE: Duration = Duration::from_millis(2);
 
 /// What all loops of a node share.
 pub struct LoopContext {
@@ -47,6 +50,7 @@ pub struct LoopContext {
     pub reachability: Arc<Reachability>,
     pub contact: Contact,
     pub metrics: Arc<ScrapeMetrics>,
+    pub inline_pause: InlinePause,
 }
 
 /// What a loop should do. A closed channel means that the target has moved or the node is stopping: the loop ends without stale markers.
@@ -102,12 +106,19 @@ struct ScrapeCache {
     scrapes_since: u32,
     /// See [`staging::keep_new_exemplars`].
     exemplars: HashSet<u64>,
+    /// Whether the last scrape had samples, and was parsed within [`QUICK_PARSE`].
+    was_quick: bool,
 }
 
 impl ScrapeCache {
     fn new(Assignment { job, target, .. }: &Assignment) -> ScrapeCache {
         let (state, keys) = (ScrapeState::new(rand::random()), SeriesKeys::new(&target.labels));
-        ScrapeCache { state, keys, job: Arc::clone(job), metadata_sent: 0, scrapes_since: 0, exemplars: HashSet::new() }
+        ScrapeCache { state, keys, job: Arc::clone(job), metadata_sent: 0, scrapes_since: 0, exemplars: HashSet::new(), was_quick: false }
+    }
+
+    /// A series that must be relabelled costs many times more than a cached one.
+    fn expects_quick_parse(&self, job: &Arc<Job>, has_response: bool) -> bool {
+        self.state.heap_bytes() <= SMALL_CACHE_BYTES && (!has_response || self.was_quick && Arc::ptr_eq(&self.job, job))
     }
 }
 
@@ -316,17 +327,24 @@ impl TargetLoop {
         }
     }
 
-    /// Parses large responses, and those that follow one, on a blocking thread. An error is internal to this node.
+    /// Parses inline what is expected to be quick, and anything else on a blocking thread, where it delays no other target. An error is
+    /// internal to this node.
     async fn parse_off_thread_if_large(
         self: &Arc<Self>,
         assignment: &Arc<Assignment>,
         time_ms: i64,
         began: Instant,
-        answer: Result<RawResponse, ScrapeError>,
-        held: Lease,
+        mut answer: Result<RawResponse, ScrapeError>,
+        mut held: Lease,
     ) -> Result<ParsedScrape, String> {
-        if answer.as_ref().ok().is_none_or(RawResponse::is_small) && self.cache.lock().state.heap_bytes() <= SMALL_CACHE_BYTES {
-            return self.parse(assignment, time_ms, began, answer, held);
+        let (pause, start) = (&self.context.inline_pause, Instant::now());
+        let is_inline = self.cache.lock().expects_quick_parse(&assignment.job, answer.is_ok())
+            && !pause.is_on(start)
+            && answer.as_mut().ok().is_none_or(|response| assignment.job.unpack_if_small(response, &mut held));
+        if is_inline {
+            let parsed = self.parse(assignment, time_ms, began, answer, held);
+            pause.record(start, Instant::now());
+            return parsed;
         }
         let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));
         let reading = spawn_blocking(move || target_loop.parse(&assignment, time_ms, began, answer, held));
@@ -342,7 +360,7 @@ impl TargetLoop {
         answer: Result<RawResponse, ScrapeError>,
         mut held: Lease,
     ) -> Result<ParsedScrape, String> {
-        let Assignment { job, target, .. } = assignment;
+        let (Assignment { job, target, .. }, start) = (assignment, Instant::now());
         let is_private = answer.as_ref().is_ok_and(RawResponse::is_private);
         let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
         let unpacked = answer.and_then(|packed| job.unpack(packed, &mut held));
@@ -354,7 +372,7 @@ impl TargetLoop {
             Err(ScrapeError::NoRoom(refusal)) => Err(Failure::Refused(too_large(refusal))),
         };
         let mut cache = self.cache.lock();
-        let ScrapeCache { state, keys, job: known_job, metadata_sent, scrapes_since, exemplars } = &mut *cache;
+        let ScrapeCache { state, keys, job: known_job, metadata_sent, scrapes_since, exemplars, was_quick } = &mut *cache;
         if !Arc::ptr_eq(known_job, job) {
             state.rules_changed();
             *known_job = Arc::clone(job);
@@ -372,6 +390,7 @@ impl TargetLoop {
             // The failure is shown instead, until a scrape succeeds.
             self.origin.forget_refusal();
         }
+        *was_quick = report.failure.is_none() && report.scraped > 0 && start.elapsed() <= QUICK_PARSE;
         *scrapes_since += 1;
         let is_metadata_current = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
         let metadata = if is_metadata_current { &[][..] } else { state.metadata() };
