@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::columns::SampleColumns;
 use crate::otlp::json::to_protobuf;
-use crate::otlp::replicas::StartTimes;
+use crate::otlp::replicas::{Period, StartTimes};
 use crate::otlp::tests::{at, attributes, gauge, lines, request, settings, shown};
 use crate::otlp::translate::decode;
 
@@ -112,4 +112,27 @@ fn replicas_are_reported_and_restarts_and_retries_are_not() {
     // A process, its successor, a late retry of the first, and the successor again.
     assert_eq!([(1, 10), (1, 20), (25, 30), (1, 20), (25, 40)].map(is_reported), [false; 5]);
     assert_eq!([(45, 46), (25, 50)].map(is_reported), [false, true]);
+}
+
+#[test]
+fn any_number_of_resources_that_take_turns_is_reported() {
+    for (resources, start_ns) in [(2, 5), (3, 0), (20, 0), (1000, 0)] {
+        let start_times = StartTimes::default();
+        let is_reported = (10..100).any(|end_ns| start_times.shows_replicas(1, end_ns % resources, Period { start_ns, end_ns }));
+        assert_eq!(is_reported, resources < 1000, "{resources}");
+    }
+}
+
+#[test]
+fn series_that_are_mixed_some_milliseconds_apart_are_named() {
+    let late = |name| gauge(name, &json!([{"timeUnixNano": "1007000000", "asInt": 2}]));
+    let of = |name: &str, metric| request(&json!({"service.instance.id": "i", "db": name}), &json!([metric]))["resourceMetrics"][0].clone();
+    let histogram = json!({"name": "q", "histogram": {"aggregationTemporality": 2, "dataPoints": [{"timeUnixNano": at(1), "count": 0}]}});
+    for (parts, warning) in [
+        ([of("a", gauge("m", &json!([point(1, &json!([]))]))), of("b", late("m"))], "two resources"),
+        ([of("a", histogram), of("a", late("q.count"))], "rename one"),
+    ] {
+        let got = lines(&settings(), &json!({"resourceMetrics": parts}));
+        assert!(got.iter().any(|line| line.starts_with("refused 0") && line.contains(warning)), "{got:?}");
+    }
 }

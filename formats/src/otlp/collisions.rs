@@ -17,6 +17,9 @@ use crate::decode_error::DecodeError;
 /// An SDK reads the clock for each metric, so the points of one collection are up to this far apart.
 const COLLECTION_MS: u64 = 1000;
 
+const TWO_RESOURCES: &str = "two resources write this series at one time; give each its own service.instance.id, \
+    or list an attribute in which they differ in otlp.promote_resource_attributes";
+
 fn each<'a>(mut message: Cursor<'a>, field: u32, mut visit: impl FnMut(Cursor<'a>) -> Result<(), DecodeError>) -> Result<(), DecodeError> {
     while !message.is_empty() {
         match message.tag()? {
@@ -61,7 +64,8 @@ impl Origin<'_> {
 
 /// What to do with a point.
 pub enum PointAction {
-    Stage,
+    /// Perhaps with a warning.
+    Stage(Option<&'static str>),
     /// Its values are added to the samples from this position on. With a warning.
     AddTo(usize, &'static str),
     /// With the reason.
@@ -76,6 +80,8 @@ pub struct StagedPoints<'a> {
     added: HashSet<(u64, i64, u64)>,
     /// Resource, scope with metric, and time of the point that began the last collection of each series.
     collections: HashMap<u64, (u64, u64, i64)>,
+    /// By resource and name without a suffix: whether the first such metric was a classic histogram or summary.
+    stems: HashMap<u64, bool>,
 }
 
 struct First<'a> {
@@ -88,12 +94,12 @@ struct First<'a> {
 impl<'a> StagedPoints<'a> {
     /// `series` is the hash of name and labels.
     pub fn admit(&mut self, series: u64, timestamp_ms: i64, origin: Origin<'a>) -> Result<PointAction, DecodeError> {
-        let timestamp_ms = self.collection_time(series, timestamp_ms, &origin);
+        let (timestamp_ms, is_shared) = self.collection_time(series, timestamp_ms, &origin);
         let slot = match self.first.entry((series, timestamp_ms)) {
             Entry::Occupied(first) => first.into_mut(),
             Entry::Vacant(free) => {
                 free.insert(First { origin, attributes_hash: None, is_added_to: false });
-                return Ok(PointAction::Stage);
+                return Ok(PointAction::Stage(is_shared.then_some(TWO_RESOURCES)));
             }
         };
         let (first, own_hash) = (slot.origin, origin.attributes_hash()?);
@@ -103,12 +109,9 @@ impl<'a> StagedPoints<'a> {
         let is_copy = first.resource == origin.resource && !has_other_scope && first.point.rest() == origin.point.rest();
         Ok(if is_copy && !slot.is_added_to {
             // Sent twice: the store counts it as a duplicate.
-            PointAction::Stage
+            PointAction::Stage(None)
         } else if first.resource != origin.resource {
-            PointAction::Refuse(
-                "two resources write this series at one time; give each its own service.instance.id, \
-                 or list an attribute in which they differ in otlp.promote_resource_attributes",
-            )
+            PointAction::Refuse(TWO_RESOURCES)
         } else if first.metric != origin.metric && !has_other_scope {
             PointAction::Refuse("two metrics write this series at one time; rename one of them")
         } else if first_hash == own_hash || self.added.contains(&(series, timestamp_ms, own_hash)) {
@@ -131,14 +134,21 @@ impl<'a> StagedPoints<'a> {
         })
     }
 
-    /// The time of another scope's or metric's point of the same series and collection, if there is one; else the point's own.
-    fn collection_time(&mut self, series: u64, timestamp_ms: i64, origin: &Origin) -> i64 {
+    /// The time of another scope's or metric's point of the same series and collection, if there is one; else the point's own. And
+    /// whether another resource has a point of it in that collection.
+    fn collection_time(&mut self, series: u64, timestamp_ms: i64, origin: &Origin) -> (i64, bool) {
         let own = (origin.resource, origin.scope ^ origin.name, timestamp_ms);
         let first = self.collections.entry(series).or_insert(own);
-        let is_same_collection = first.0 == origin.resource && first.1 != own.1 && first.2.abs_diff(timestamp_ms) < COLLECTION_MS;
-        if !is_same_collection {
+        let (is_near, is_other_resource) = (first.2.abs_diff(timestamp_ms) < COLLECTION_MS, first.0 != origin.resource);
+        if !is_near || is_other_resource || first.1 == own.1 {
             *first = own;
         }
-        first.2
+        (first.2, is_near && is_other_resource)
+    }
+
+    /// Notes a metric. Returns whether a classic histogram or summary of its resource and another metric now share a name such as `a_count`.
+    pub fn shares_suffix(&mut self, resource: u64, name: &str, has_suffixes: bool) -> bool {
+        let stem = if has_suffixes { Some(name) } else { ["_count", "_sum"].iter().find_map(|suffix| name.strip_suffix(suffix)) };
+        stem.is_some_and(|stem| *self.stems.entry(resource ^ xxh3_64(stem.as_bytes())).or_insert(has_suffixes) != has_suffixes)
     }
 }

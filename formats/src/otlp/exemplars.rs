@@ -20,35 +20,41 @@ const CHARACTERS_MAX: usize = 128;
 /// A trace id has sixteen bytes, a span id eight.
 const ID_BYTES_MAX: usize = 16;
 
-/// The exemplars under a field of a point, decoded lazily.
-pub struct Exemplars<'a> {
-    point: Cursor<'a>,
-    field: Option<u32>,
-    /// For those without a time of their own.
-    timestamp_ms: i64,
-    /// Decoded but not yet returned.
-    next: Option<Exemplar>,
-    /// How many were skipped so far: they have no value, or cannot be read.
+/// An SDK keeps one for each bucket or core.
+const EXEMPLARS_MAX: usize = 1024;
+
+/// The exemplars of a point. OTLP gives them in no order.
+#[derive(Default)]
+pub struct Exemplars {
+    /// The greatest value first.
+    left: Vec<Exemplar>,
+    /// How many were skipped: they have no value, cannot be read, or are too many.
     pub refused: usize,
 }
 
-impl<'a> Exemplars<'a> {
-    pub fn of(point: Cursor<'a>, field: Option<u32>, timestamp_ms: i64) -> Exemplars<'a> {
-        Exemplars { point, field, timestamp_ms, next: None, refused: 0 }
+impl Exemplars {
+    /// Those under a field. `timestamp_ms` is for those without a time of their own.
+    pub fn of(mut point: Cursor, field: Option<u32>, timestamp_ms: i64) -> Result<Exemplars, DecodeError> {
+        let mut all = Exemplars::default();
+        while field.is_some() && !point.is_empty() {
+            match point.tag()? {
+                other if Some(other) != field => point.skip(other)?,
+                _ => match read(point.message()?, timestamp_ms) {
+                    Ok(Some(exemplar)) if all.left.len() < EXEMPLARS_MAX => all.left.push(exemplar),
+                    _ => all.refused += 1,
+                },
+            }
+        }
+        all.left.sort_by(|left, right| right.value.total_cmp(&left.value));
+        Ok(all)
     }
 
-    /// The next one, unless its value is above the bound.
-    pub fn next_up_to(&mut self, bound: Option<f64>) -> Result<Option<Exemplar>, DecodeError> {
-        while self.next.is_none() && self.field.is_some() && !self.point.is_empty() {
-            let found = self.point.tag()?;
-            if Some(found) != self.field {
-                self.point.skip(found)?;
-                continue;
-            }
-            self.next = read(self.point.message()?, self.timestamp_ms).ok().flatten();
-            self.refused += usize::from(self.next.is_none());
-        }
-        Ok(self.next.take_if(|exemplar| bound.is_none_or(|bound| exemplar.value <= bound)))
+    /// Takes those whose values are not above the bound, in the order of time, which the storage needs.
+    pub fn take_up_to(&mut self, bound: Option<f64>) -> Vec<Exemplar> {
+        let above = bound.map_or(0, |bound| self.left.partition_point(|exemplar| exemplar.value.total_cmp(&bound).is_gt()));
+        let mut taken: Vec<Exemplar> = self.left.drain(above..).rev().collect();
+        taken.sort_by_key(|exemplar| exemplar.timestamp_ms);
+        taken
     }
 }
 

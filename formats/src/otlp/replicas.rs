@@ -2,14 +2,14 @@
 //!
 //! Their counters alternate in the series, so `rate` sees a reset at every other sample, although nothing is rejected. A cumulative point
 //! carries the start time of its process, which only increases across restarts. If it decreases while time advances, an older process is
-//! still writing alongside a newer one. Gauges have no start time; for them it is the sign that a resource returns after another one.
+//! still writing alongside a newer one. Where start times are missing or equal, the sign is that a resource returns after others.
 //!
 //! Each node tracks only what it receives, so replicas that always reach different nodes are not detected.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Limit on tracked series, 41 bytes each. At the limit all are forgotten; two requests suffice to detect replicas again.
+/// Limit on tracked series, 49 bytes each. At the limit all are forgotten; two requests suffice to detect replicas again.
 const SERIES_MAX: usize = 100_000;
 
 /// The time over which a cumulative point has counted, in nanoseconds since 1970.
@@ -20,23 +20,37 @@ pub struct Period {
     pub end_ns: u64,
 }
 
-/// By the hash of a series: the period of its last point, and the hashes of its last two resources, the newer first. One per node.
+/// Who wrote each series, by its hash. One per node.
 #[derive(Debug, Default)]
-pub struct StartTimes(Mutex<HashMap<u64, (Period, [u64; 2])>>);
+pub struct StartTimes(Mutex<HashMap<u64, Writers>>);
+
+#[derive(Debug)]
+struct Writers {
+    /// The period and the hash of the resource of the last point.
+    period: Period,
+    resource: u64,
+    /// The resource whose return is awaited. It is replaced ever more rarely, so a cycle of any length is found (Brent, 1980).
+    earlier: u64,
+    changes: u8,
+}
 
 impl StartTimes {
     /// Records a point, and returns whether another process wrote the previous one.
     pub(super) fn shows_replicas(&self, series: u64, resource: u64, period: Period) -> bool {
-        let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if periods.len() >= SERIES_MAX {
-            periods.clear();
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.len() >= SERIES_MAX {
+            all.clear();
         }
-        let (last, resources) = periods.entry(series).or_insert((period, [resource; 2]));
-        let (last, [newer, older]) = (std::mem::replace(last, period), *resources);
-        if resource != newer {
-            *resources = [resource, newer];
+        let writers = all.entry(series).or_insert(Writers { period, resource, earlier: resource, changes: 0 });
+        let (last, last_resource) = (std::mem::replace(&mut writers.period, period), std::mem::replace(&mut writers.resource, resource));
+        let has_returned = resource != last_resource && resource == writers.earlier;
+        if resource != last_resource {
+            writers.changes = writers.changes.wrapping_add(1);
+            if writers.changes.is_power_of_two() {
+                writers.earlier = last_resource;
+            }
         }
-        let is_older_process = if period.start_ns == 0 { resource != newer && resource == older } else { period.start_ns < last.start_ns };
-        is_older_process && period.end_ns > last.end_ns
+        let is_other_process = if [0, last.start_ns].contains(&period.start_ns) { has_returned } else { period.start_ns < last.start_ns };
+        is_other_process && period.end_ns > last.end_ns
     }
 }

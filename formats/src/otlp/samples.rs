@@ -106,7 +106,7 @@ impl<'c> SampleWriter<'c> {
             }
             Values::Summary(point) => self.summary(name, labels, point)?,
         }
-        self.exemplars(&mut exemplars, None)?;
+        self.exemplars(&mut exemplars, None);
         self.columns.exemplars_refused += exemplars.refused;
         Ok(())
     }
@@ -128,7 +128,7 @@ impl<'c> SampleWriter<'c> {
         for (&bound, &count) in point.bounds.iter().zip(&point.counts) {
             cumulative = cumulative.wrapping_add(count);
             self.sample(name, "_bucket", labels, Some(("le", bound)), moment, cumulative as f64)?;
-            self.exemplars(exemplars, Some(bound))?;
+            self.exemplars(exemplars, Some(bound));
         }
         self.sample(name, "_bucket", labels, Some(("le", f64::INFINITY)), moment, count as f64)
     }
@@ -144,14 +144,13 @@ impl<'c> SampleWriter<'c> {
 
     /// Attaches the next exemplars, up to `bound` or all, to the last series. A point that is added to an earlier one has no series of its
     /// own.
-    fn exemplars(&mut self, exemplars: &mut Exemplars, bound: Option<f64>) -> Result<(), DecodeError> {
-        while let Some(exemplar) = exemplars.next_up_to(bound)? {
+    fn exemplars(&mut self, exemplars: &mut Exemplars, bound: Option<f64>) {
+        for exemplar in exemplars.take_up_to(bound) {
             match self.adding_to {
                 Some(_) => self.columns.exemplars_refused += 1,
                 None => self.columns.push_exemplar(&exemplar),
             }
         }
-        Ok(())
     }
 
     fn sample(

@@ -478,3 +478,15 @@ proptest! {
         let _ = decode(&body, &settings(), LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut SampleColumns::new());
     }
 }
+
+#[test]
+fn exemplars_in_any_order_go_to_their_buckets_and_a_long_string_costs_only_its_point() {
+    let exemplars = [(50.0, 1), (0.5, 3), (0.7, 2)].map(|(value, second)| json!({"asDouble": value, "timeUnixNano": at(second)}));
+    let good = json!({"timeUnixNano": at(4), "count": 3, "bucketCounts": [2, 1], "explicitBounds": [1], "exemplars": exemplars});
+    let points = json!([{"count": "x".repeat(2 << 20)}, good]);
+    let json = request(&json!({}), &json!([{"name": "h", "histogram": {"aggregationTemporality": 2, "dataPoints": points}}]));
+    let (body, mut columns) = (to_protobuf(json.to_string().as_bytes()).unwrap(), SampleColumns::new());
+    decode(&body, &settings(), Duration::ZERO, 0..=i64::MAX, &Default::default(), &mut columns).unwrap();
+    let staged: Vec<_> = columns.exemplars.iter().map(|(series, exemplar)| (*series, exemplar.value)).collect();
+    assert_eq!((staged, columns.refused.len()), (vec![(1, 0.7), (1, 0.5), (2, 50.0)], 1));
+}

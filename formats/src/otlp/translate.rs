@@ -117,7 +117,7 @@ struct Translation<'t, 'a> {
     start_times_left: [usize; 2],
     /// A description of the first series that two processes write.
     first_of_replicas: Option<String>,
-    /// A description of the first series whose points were added up.
+    /// A description of the first series whose points were added up or mixed.
     first_added: Option<String>,
     /// Between two samples of `target_info`.
     interval_ms: i64,
@@ -277,6 +277,12 @@ impl<'a> Translation<'_, 'a> {
             help: metric.description.to_string(),
             unit: unit_name(metric.unit),
         });
+        let has_suffixes =
+            metric.kind == DataKind::Summary || metric.kind == DataKind::Histogram && !self.settings.convert_histograms_to_nhcb;
+        if self.staged.shares_suffix(source.hash, &name, has_suffixes) {
+            let cure = "the _count or _sum of a histogram or summary has the name of another metric; rename one of them";
+            self.first_added.get_or_insert_with(|| format!("{name}: {cure}"));
+        }
         let context = Context { source, scope, metric: &metric, name: &name, name_hash: xxh3_64(metric.name.as_bytes()) };
         let mut data = metric.data;
         while !data.is_empty() {
@@ -359,7 +365,11 @@ impl<'a> Translation<'_, 'a> {
         };
         // A classic histogram or summary has no series in common with a number of the same name.
         let adding_to = match self.staged.admit(series ^ u64::from(values.own_label().is_some()), timestamp_ms, origin)? {
-            PointAction::Stage => None,
+            PointAction::Stage(None) => None,
+            PointAction::Stage(Some(warning)) => {
+                self.first_of_replicas.get_or_insert_with(|| format!("{}: {warning}", labels.series_text(name)));
+                None
+            }
             PointAction::AddTo(position, warning) => {
                 self.first_added.get_or_insert_with(|| format!("{}: {warning}", labels.series_text(name)));
                 Some(position)
@@ -377,7 +387,8 @@ impl<'a> Translation<'_, 'a> {
             *left -= 1;
             let period = points::period(point)?;
             let period = if is_cumulative { period } else { Period { start_ns: 0, ..period } };
-            if self.start_times.shows_replicas(series, source.hash, period) && self.first_of_replicas.is_none() {
+            let resource = if source.resource.instance.is_some() { 0 } else { source.hash };
+            if self.start_times.shows_replicas(series, resource, period) && self.first_of_replicas.is_none() {
                 self.first_of_replicas = Some(format!(
                     "{}: two processes write this series, so its rates are wrong; give each its own service.instance.id, \
                      as in OTEL_RESOURCE_ATTRIBUTES=service.instance.id=$HOSTNAME",
@@ -385,7 +396,7 @@ impl<'a> Translation<'_, 'a> {
                 ));
             }
         }
-        let exemplars = Exemplars::of(point, metric.kind.exemplars(), timestamp_ms);
+        let exemplars = Exemplars::of(point, metric.kind.exemplars(), timestamp_ms)?;
         Ok(self.writer.point(name, &labels, &values, exemplars, adding_to)?)
     }
 
