@@ -71,6 +71,7 @@ impl Address {
         let (user, server) = authority.rsplit_once('@').map_or((None, authority), |(user, server)| (Some(user), server));
         let (host, port) = server.rsplit_once(':').filter(|(_, port)| !port.contains(']')).unwrap_or((server, ""));
         let written_port = (!port.is_empty()).then(|| port.parse()).transpose().map_err(|_| "the port is no number up to 65535")?;
+        let host = if host.is_empty() && written_port.is_some() { "localhost" } else { host };
         let (host, zone) = read_host(host).ok_or("the host is neither a name nor an IP address (IPv6 stands in brackets)")?;
         let unescaped = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let user = user.map(|user| user.split_once(':').unwrap_or((user, "")));
@@ -135,6 +136,7 @@ mod tests {
             ("https://[FE80::1%25eth0]", "[fe80::1] eth0 443 /"),
             ("http://Web.1:80?a='b c'#d", "web.1:80 - 80 /?a='b%20c'"),
             ("HTTP://u:p@q@bücher.test/a/../b//c", "xn--bcher-kva.test - 80 /a/../b//c"),
+            ("http://:9100/metrics", "localhost:9100 - 9100 /metrics"),
             ("http://2852039166:/", "169.254.169.254 - 80 /"),
         ] {
             assert_eq!(shown(&Address::parse_http(text).expect(text)), expected);

@@ -31,6 +31,8 @@ const HEAD_START: Duration = Duration::from_millis(300);
 const ADDRESSES_MAX: usize = 16;
 /// The most headers in one response.
 const HEADERS_MAX: usize = 1000;
+/// Their size over HTTP/2: what hyper allows over HTTP/1.
+const HEADER_BYTES_MAX: u32 = 400 << 10;
 
 /// The allowed destinations and the connection timeouts. The caller sets the timeout for a response.
 #[derive(Clone, Copy, Debug)]
@@ -237,7 +239,8 @@ async fn speak_http1(stream: impl Stream + 'static) -> hyper::Result<Sender> {
 }
 
 async fn speak_http2(stream: impl Stream + 'static) -> hyper::Result<Sender> {
-    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    let (sender, connection) = builder.max_header_list_size(HEADER_BYTES_MAX).handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     Ok(Sender::Http2(sender))
 }

@@ -59,7 +59,7 @@ fn destinations(configured: &Origin, server: Option<IpAddr>, next: &Origin) -> D
 fn redirect(request: &mut Request, status: u16, next: Address) {
     let (from, to) = (&request.address.origin, &next.origin);
     let is_other_host = from.host != to.host;
-    let is_upgrade = (from.port(), to.port()) == (80, 443) && to.is_tls();
+    let is_upgrade = !from.is_tls() && to.is_tls();
     let is_other_server = is_other_host || (from.port() != to.port() && !is_upgrade) || (from.is_tls() && !to.is_tls());
     let loses_body = status == 303 || (status < 303 && request.method == Method::POST);
     let stays_behind = |name: &HeaderName, value: &HeaderValue| {
@@ -129,7 +129,7 @@ mod tests {
             request.headers.insert(name, header_value("secret").expect("a value"));
         }
         for (status, next, expected) in [
-            (307, "https://a/", (Method::POST, 2, true)),
+            (307, "https://a:8443/", (Method::POST, 2, true)),
             (307, "https://a:1/", (Method::POST, 1, false)),
             (302, "https://b/", (Method::GET, 0, false)),
         ] {
