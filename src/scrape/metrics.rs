@@ -25,7 +25,6 @@ pub struct ScrapeMetrics {
     over_target_limit: Counter,
     duplicates: Counter,
     out_of_bounds: Counter,
-    out_of_order: Counter,
     exemplars_refused: Counter,
     /// The actual time between scrapes, by configured interval.
     intervals: Mutex<BTreeMap<Duration, DurationHistogram>>,
@@ -54,7 +53,6 @@ impl ScrapeMetrics {
         self.scrapes.add(1);
         self.duplicates.add(report.duplicates as u64);
         self.out_of_bounds.add(report.out_of_bounds as u64);
-        self.out_of_order.add(report.out_of_order as u64);
         self.exemplars_refused.add(report.exemplars_refused as u64);
         let Some(failure) = &report.failure else { return };
         self.scrapes_failed.add(1);
@@ -133,7 +131,7 @@ impl ScrapeMetrics {
                 &self.duplicates,
             ),
             ("prometheus_target_scrapes_sample_out_of_bounds_total", "Samples left out for a time far ahead.", &self.out_of_bounds),
-            ("prometheus_target_scrapes_sample_out_of_order_total", "Samples left out, because newer ones were there.", &self.out_of_order),
+            ("prometheus_target_scrapes_sample_out_of_order_total", "Always 0: Tern stores such samples.", &Counter::default()),
             ("prometheus_target_scrapes_exemplar_out_of_order_total", "Exemplars left out.", &self.exemplars_refused),
         ];
         counters.into_iter().for_each(|(name, help, counter)| page.counter(name, help, counter.get()));

@@ -87,8 +87,7 @@ fn whole_scrape(answers: &[String]) {
     let target = targets_of(&job, &[group]).active.remove(0);
     let (mut state, mut batch, mut series) = (ScrapeState::new(1), Batch::default(), 0u32);
     measure("whole scrape (labels joined, duplicates, stale markers)", 1000, |round| {
-        let scrape =
-            Scrape { job: &job, target: &target, time_ms: round as i64, duration: Duration::ZERO, out_of_order_window: Duration::ZERO };
+        let scrape = Scrape { job: &job, target: &target, time_ms: round as i64, duration: Duration::ZERO };
         let answer = ScrapeResponse { format: Format::Text, body: answers[round % 4].as_bytes(), reserve: &mut |_| Ok(()) };
         let mut store = |_: &MutableLabels| {
             series += 1;

@@ -90,7 +90,7 @@ fn scrape(job: &ScrapeConfig, target_label: &str, format: Format, body: &[u8]) {
     let labels = [("long", target_label)].into_iter().collect();
     let target =
         targets_of(job, &[TargetGroup { labels, targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() }]).active.remove(0);
-    let scrape = Scrape { job, target: &target, time_ms: 0, duration: Duration::ZERO, out_of_order_window: Duration::MAX };
+    let scrape = Scrape { job, target: &target, time_ms: 0, duration: Duration::ZERO };
     let (mut left, mut stored) = (2 * MIB, String::new());
     let reserve = &mut |bytes| left.checked_sub(bytes).map(|rest| left = rest).ok_or_else(String::new);
     let store = &mut |labels: &MutableLabels| labels.iter().for_each(|(_, value)| stored.push_str(value));

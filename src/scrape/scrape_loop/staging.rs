@@ -71,9 +71,9 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
     for (series, exemplar) in &batch.exemplars {
         exemplars.entry(*series).or_default().push(exemplar);
     }
-    let mut take_exemplars = |series: u32, columns: &mut SampleColumns| {
+    let mut take_exemplars = |series: u32, time_ms: i64, columns: &mut SampleColumns| {
         for exemplar in exemplars.remove(&series).into_iter().flatten() {
-            columns.push_exemplar(&exemplar.stored(0));
+            columns.push_exemplar(&exemplar.stored(time_ms));
         }
     };
     let (exposed, own) = batch.floats.split_at(batch.floats.len() - batch.own_floats);
@@ -88,7 +88,7 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
             }
             columns.push_sample(time_ms, value);
             if !batch.exemplars.is_empty() {
-                take_exemplars(series, columns);
+                take_exemplars(series, time_ms, columns);
             }
         }
     }
@@ -96,7 +96,7 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
         let columns = writes.next();
         keys.begin(*series, columns)?;
         columns.push_histogram(*time_ms, histogram);
-        take_exemplars(*series, columns);
+        take_exemplars(*series, *time_ms, columns);
     }
     families.iter().for_each(|family| writes.next().push_metadata(family.clone()));
     Ok(writes.finish())

@@ -377,8 +377,7 @@ impl TargetLoop {
             state.rules_changed();
             *known_job = Arc::clone(job);
         }
-        // The storage accepts out-of-order samples within the whole retention.
-        let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed(), out_of_order_window: Duration::MAX };
+        let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed() };
         let mut batch = Batch::default();
         let mut report = state.apply(&scrape, answer, &mut |labels: &MutableLabels| keys.add(&target.labels, labels), &mut batch);
         let has_secret = |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| String::from_utf8_lossy(body).contains(secret));

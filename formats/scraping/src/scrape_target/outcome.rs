@@ -13,6 +13,7 @@ pub struct Batch<S> {
     /// The number of trailing `floats` that the scraper generated, such as `up`.
     pub own_floats: usize,
     pub histograms: Vec<(S, i64, Histogram)>,
+    /// One without a timestamp has that of its sample.
     pub exemplars: Vec<(S, ExposedExemplar)>,
     /// Series to mark stale, and whether they were histograms. A marker is written only if the series has no newer sample.
     pub stale: Vec<(S, bool)>,
@@ -119,8 +120,6 @@ pub struct Report {
     pub duplicates: usize,
     /// Samples dropped because their timestamp is more than 10 minutes ahead.
     pub out_of_bounds: usize,
-    /// Samples dropped because their timestamp is before that of the series' last sample.
-    pub out_of_order: usize,
     /// Exemplars dropped because they have more than 128 characters or lack a required timestamp.
     pub exemplars_refused: usize,
 }

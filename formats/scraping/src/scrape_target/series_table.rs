@@ -136,11 +136,6 @@ impl<S: Copy> SeriesTable<S> {
         }
     }
 
-    /// One more than the greatest index.
-    pub fn places(&self) -> usize {
-        self.series.len()
-    }
-
     /// Series that are known.
     pub fn len(&self) -> usize {
         self.by_hash.len()

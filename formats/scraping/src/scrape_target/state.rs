@@ -62,8 +62,6 @@ pub struct Scrape<'a> {
     pub time_ms: i64,
     /// From the scheduled start until now.
     pub duration: Duration,
-    /// How far behind a series' newest sample the store accepts others.
-    pub out_of_order_window: Duration,
 }
 
 /// A response with status 200.
@@ -83,8 +81,6 @@ pub struct ScrapeState<S> {
     own_series: Vec<S>,
     /// Counts the scrapes, from 1.
     scrape: u32,
-    /// The newest exposed timestamp of each series, by index; empty if the target exposes none.
-    exposed_times: Vec<i64>,
     metadata: Vec<Metadata>,
     metadata_version: u64,
 }
@@ -97,7 +93,6 @@ impl<S: Copy> ScrapeState<S> {
             series: SeriesTable::new(),
             own_series: Vec::new(),
             scrape: 0,
-            exposed_times: Vec::new(),
             metadata: Vec::new(),
             metadata_version: 0,
         }
@@ -131,7 +126,7 @@ impl<S: Copy> ScrapeState<S> {
 
     /// Bytes on the heap, excluding metadata.
     pub fn heap_bytes(&self) -> usize {
-        self.texts.heap_bytes() + self.series.heap_bytes() + self.own_series.capacity() * size_of::<S>() + self.exposed_times.capacity() * 8
+        self.texts.heap_bytes() + self.series.heap_bytes() + self.own_series.capacity() * size_of::<S>()
     }
 
     /// Turns a response, or a failure to get one, into the batch to write. Start times are not written, as in Prometheus without
@@ -172,8 +167,6 @@ impl<S: Copy> ScrapeState<S> {
         }
         if report.failure.is_some() && report.malformed == 0 {
             batch.clear_samples();
-            self.exposed_times.truncate(self.series.places());
-            self.exposed_times.shrink_to_fit();
         }
         self.add_own_series(scrape, &report, body_bytes, store, batch);
         report
@@ -201,7 +194,7 @@ impl<S: Copy> ScrapeState<S> {
     ) -> Report {
         let report = Report::default();
         batch.floats.reserve(self.series.len().min(answer.body.len() / SAMPLE_LINE_BYTES) + OWN_SERIES.len());
-        let (series, exposed_times) = (&mut self.series, &mut self.exposed_times);
+        let (series, exposed_times) = (&mut self.series, Vec::new());
         let memory = Memory { reserve: answer.reserve, left: RESERVED_BYTES, refusal: None };
         let mut reading = Reading { scrape, series, exposed_times, store, batch, report, memory, number: self.scrape, metadata: None };
         let read = exposition::read(answer.format, answer.body, scrape.target.histograms, &mut self.texts, &mut reading);
@@ -260,27 +253,12 @@ impl<S: Copy> ScrapeState<S> {
     }
 }
 
-/// The index may have belonged to another series before this one.
-fn newest_time(times: &mut Vec<i64>, place: u32, is_new: bool) -> &mut i64 {
-    let place = place as usize;
-    if times.len() <= place {
-        times.resize(place + 1, i64::MIN);
-    }
-    if is_new {
-        times[place] = i64::MIN;
-    }
-    &mut times[place]
-}
-
-/// Validates an exposed timestamp; `newest` is the newest one so far for this series.
+/// Validates an exposed timestamp; `newest` is that of its series in this body. The storage accepts samples out of order.
 fn accept_time(scrape: &Scrape<'_>, newest: &mut i64, time_ms: i64, is_repeated: bool, report: &mut Report) -> bool {
-    let window = i64::try_from(scrape.out_of_order_window.as_millis()).unwrap_or(i64::MAX);
     let left_out = if time_ms > scrape.time_ms.saturating_add(AHEAD_MAX_MS) {
         &mut report.out_of_bounds
     } else if is_repeated && time_ms == *newest {
         &mut report.duplicates
-    } else if time_ms < newest.saturating_sub(window) {
-        &mut report.out_of_order
     } else {
         *newest = time_ms.max(*newest);
         return true;
@@ -327,7 +305,8 @@ fn histogram_bytes(histogram: &Histogram) -> usize {
 struct Reading<'a, S> {
     scrape: &'a Scrape<'a>,
     series: &'a mut SeriesTable<S>,
-    exposed_times: &'a mut Vec<i64>,
+    /// The newest timestamp of each series in this body, by index; empty if the target exposes none.
+    exposed_times: Vec<i64>,
     store: &'a mut dyn FnMut(&MutableLabels) -> S,
     batch: &'a mut Batch<S>,
     report: Report,
@@ -377,7 +356,8 @@ impl<S: Copy> Sink for Reading<'_, S> {
         self.report.added += usize::from(is_new && (limit == 0 || self.report.after_relabeling as u64 <= limit));
         let is_accepted = if exposed_ms.is_some() {
             self.batch.has_timestamps = true;
-            accept_time(self.scrape, newest_time(self.exposed_times, place, is_new), time_ms, is_repeated, &mut self.report)
+            self.exposed_times.resize(self.exposed_times.len().max(place as usize + 1), i64::MIN);
+            accept_time(self.scrape, &mut self.exposed_times[place as usize], time_ms, is_repeated, &mut self.report)
         } else {
             self.report.duplicates += usize::from(is_repeated);
             !is_repeated
@@ -411,7 +391,7 @@ impl<S: Copy> Sink for Reading<'_, S> {
             }
         }
         if !sample.exemplars.is_empty() {
-            self.exemplars(stored, time_ms, sample)?;
+            self.exemplars(stored, sample)?;
         }
         Ok(())
     }
@@ -455,8 +435,8 @@ impl<S: Copy> Sink for Reading<'_, S> {
 }
 
 impl<S: Copy> Reading<'_, S> {
-    /// Exemplars without a timestamp get the sample's. On a histogram, which can have several, they must have their own.
-    fn exemplars(&mut self, stored: S, time_ms: i64, sample: &ExposedSample<'_>) -> Result<(), String> {
+    /// The exemplars of a histogram, which can have several, must have timestamps.
+    fn exemplars(&mut self, stored: S, sample: &ExposedSample<'_>) -> Result<(), String> {
         for exemplar in sample.exemplars {
             let characters: usize = exemplar.labels.iter().map(|(name, value)| name.chars().count() + value.chars().count()).sum();
             let lacks_time = exemplar.timestamp_ms.is_none() && matches!(sample.value, Value::Histogram(_));
@@ -465,9 +445,7 @@ impl<S: Copy> Reading<'_, S> {
                 continue;
             }
             self.memory.take(2 * (size_of_val(exemplar) + exemplar.labels.bytes()))?;
-            let mut exemplar = exemplar.clone();
-            exemplar.timestamp_ms.get_or_insert(time_ms);
-            self.batch.exemplars.push((stored, exemplar));
+            self.batch.exemplars.push((stored, exemplar.clone()));
         }
         Ok(())
     }

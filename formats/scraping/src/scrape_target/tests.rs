@@ -45,7 +45,7 @@ impl Bench {
         self.now_ms += 15_000;
         let (job, target, time_ms) = (&self.job, &self.target, self.now_ms);
         let duration = Duration::from_millis(250);
-        let scrape = Scrape { job, target, time_ms, duration, out_of_order_window: Duration::ZERO };
+        let scrape = Scrape { job, target, time_ms, duration };
         let mut left = self.bytes_max;
         let reserve = &mut |bytes| left.checked_sub(bytes).map(|rest| left = rest).ok_or_else(|| "no room".to_owned());
         let answer = answer.map(|body| ScrapeResponse { format: Format::Text, body: body.as_bytes(), reserve });
@@ -178,7 +178,8 @@ fn times_of_the_target_count_unless_they_are_impossible() {
     let mut bench = Bench::new("");
     let report = bench.apply(Ok("a 1 1000000\nb 1 999999999999\na 2 1000000\n"));
     assert_eq!((report.out_of_bounds, report.duplicates, bench.batch.floats[0].1), (1, 1, 1_000_000));
-    assert_eq!(bench.apply(Ok("a 1 999999\n")).out_of_order, 1);
+    assert_eq!(bench.apply(Ok("a 0 999999\na 1 1000000\n")).duplicates, 0, "a page may repeat the readings of the last one");
+    assert_eq!(bench.samples().len(), 2);
     bench.apply(Ok(""));
     assert!(bench.ended().is_empty(), "a target that gives times says itself when a series ends");
     let mut bench = Bench::new("honor_timestamps: false");
@@ -279,4 +280,12 @@ fn a_target_keeps_no_more_than_its_share_of_metadata() {
     assert_eq!((report.failure, bench.samples()), (None, vec![("a".to_owned(), 1.0)]));
     assert!(report.left_out.is_some_and(|(_, reason)| reason.contains("shorten the help texts")));
     assert!((1000..1050).contains(&bench.state.metadata().len()), "{}", bench.state.metadata().len());
+}
+
+/// With the time of each scrape it would seem new every time.
+#[test]
+fn an_exemplar_without_a_timestamp_is_passed_on_as_it_is() {
+    let mut bench = Bench::new("");
+    bench.apply(Ok("a 1 # {trace_id=\"t\"} 1\n"));
+    assert_eq!(bench.batch.exemplars[0].1.timestamp_ms, None);
 }
