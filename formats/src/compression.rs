@@ -50,11 +50,12 @@ impl Encoding {
     /// Reads a `Content-Encoding`; several in a row are not supported.
     pub fn from_header(header: &str) -> Result<Self, DecodeError> {
         match header.trim().to_ascii_lowercase().as_str() {
-            "" | "identity" => Ok(Self::Identity),
+            // Some senders name their character set here; InfluxDB and the Pushgateway ignore that.
+            "" | "identity" | "none" | "utf-8" | "utf8" => Ok(Self::Identity),
             "snappy" => Ok(Self::Snappy),
             "x-snappy-framed" => Ok(Self::SnappyFramed),
             "gzip" | "x-gzip" => Ok(Self::Gzip),
-            "deflate" => Ok(Self::Deflate),
+            "deflate" | "zlib" => Ok(Self::Deflate),
             "zstd" => Ok(Self::Zstd),
             _ => Err(DecodeError::UnknownEncoding(header.chars().take(64).collect())),
         }

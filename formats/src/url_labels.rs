@@ -16,7 +16,7 @@ pub enum AddressProblem {
     Path,
     #[error("the value of {0:?} is not base64 of a text (URL alphabet)")]
     Base64(String),
-    #[error("label {0:?} is given twice, or is the metric name")]
+    #[error("label {0:?} has no name, or is the metric name")]
     Name(String),
 }
 
@@ -28,14 +28,15 @@ pub fn extra_label(text: &str) -> Result<(String, String), AddressProblem> {
     }
 }
 
-/// Parses `metrics/job/batch/instance/a`, with each part already percent-decoded.
+/// Parses `metrics/job/batch/instance/a`, with each part already percent-decoded. As in the Pushgateway, the first job counts, and the last
+/// value of any other label.
 pub fn grouping_labels(parts: &[String]) -> Result<Vec<(String, String)>, AddressProblem> {
     let Some(("metrics", rest)) = parts.split_first().map(|(first, rest)| (first.as_str(), rest)) else {
         return Err(AddressProblem::Path);
     };
     let (pairs, odd) = rest.as_chunks::<2>();
     let is_job = pairs.first().is_some_and(|[name, _]| name == "job" || name == "job@base64");
-    if !odd.is_empty() || !is_job || pairs.len() > LABELS_MAX {
+    if odd.iter().any(|last| !last.is_empty()) || !is_job || pairs.len() > LABELS_MAX {
         return Err(AddressProblem::Path);
     }
     let mut labels: Vec<(String, String)> = Vec::new();
@@ -44,13 +45,17 @@ pub fn grouping_labels(parts: &[String]) -> Result<Vec<(String, String)>, Addres
             Some(name) => (name, base64_text(value).ok_or_else(|| AddressProblem::Base64(name.to_string()))?),
             None => (name.as_str(), value.clone()),
         };
-        if name.is_empty() || name == METRIC_NAME || labels.iter().any(|(given, _)| given == name) {
+        if name.is_empty() || name == METRIC_NAME {
             return Err(AddressProblem::Name(name.to_string()));
         }
-        if name == "job" && value.is_empty() {
+        if labels.is_empty() && value.is_empty() {
             return Err(AddressProblem::Path);
         }
-        labels.push((name.to_string(), value));
+        match labels.iter_mut().find(|(given, _)| given == name) {
+            None => labels.push((name.to_string(), value)),
+            Some(_) if name == "job" => {}
+            Some((_, earlier)) => *earlier = value,
+        }
     }
     Ok(labels)
 }
@@ -83,7 +88,8 @@ mod tests {
         }
         assert_eq!(grouping("metrics/job@base64/a+b"), Err(AddressProblem::Base64("job".to_string())));
         assert_eq!(grouping("metrics/job@base64/__8"), Err(AddressProblem::Base64("job".to_string())), "no UTF-8");
-        assert_eq!(grouping("metrics/job/a/job/b"), Err(AddressProblem::Name("job".to_string())));
+        assert_eq!(grouping("metrics/job/a/job/b/x/1/x/2/"), Ok(owned(&[("job", "a"), ("x", "2")])));
+        assert_eq!(grouping("metrics/job/a/instance/"), Ok(owned(&[("job", "a"), ("instance", "")])));
         assert_eq!(grouping("metrics/job/a/__name__/b"), Err(AddressProblem::Name("__name__".to_string())));
     }
 

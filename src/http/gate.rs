@@ -115,6 +115,10 @@ async fn not_found(request: Request) -> Response {
     Failure::new(Kind::NotFound, format!("no such path: {path:.200}{advice}")).into_response()
 }
 
-async fn method_not_allowed() -> Response {
-    (StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n").into_response()
+async fn method_not_allowed(request: Request) -> Response {
+    let text = match request.uri().path() {
+        "/" => "Method Not Allowed; send remote write to /api/v1/write, OTLP to /v1/metrics or InfluxDB lines to /write\n",
+        _ => "Method Not Allowed\n",
+    };
+    (StatusCode::METHOD_NOT_ALLOWED, text).into_response()
 }

@@ -7,8 +7,10 @@
 //! Sources: <https://docs.victoriametrics.com/victoriametrics/cluster-victoriametrics/#url-format>,
 //! <https://grafana.com/docs/mimir/latest/references/http-api/>, <https://cortexmetrics.io/docs/api/>.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use axum::body::HttpBody;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::middleware::Next;
@@ -45,6 +47,20 @@ const READS: [&str; 19] = [
     "/federate",
 ];
 const WRITES: [&str; 2] = [WRITE, "/api/v1/import"];
+/// The other paths that take samples.
+const OTHER_WRITES: [&str; 10] = [
+    "/write",
+    "/api/v2/write",
+    "/influx",
+    "/v1/metrics",
+    "/otlp",
+    "/api/v1/otlp",
+    "/opentelemetry",
+    "/metrics/job",
+    "/metrics/job@base64",
+    "/ingest",
+];
+const IMPORTS: [&str; 3] = ["/api/v1/import", "/api/v1/import/csv", "/api/v1/import/prometheus"];
 /// Paths that Tern shares with Mimir and Cortex. The tenant is checked there too.
 const OWN_WITH_TENANT: [&str; 3] = ["/otlp", "/alertmanager", "/api/v1/rules"];
 
@@ -93,8 +109,12 @@ const ADVICE: [(&[&str], &str); 21] = [
 
 /// Runs before routing. The query string is preserved, including a proxy's `extra_label` and `extra_filters[]`.
 pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
-    let path = request.uri().path();
-    let own = own_path(request.method(), path);
+    let uri = request.uri().clone();
+    let path = &*without_double_slash(request.method(), uri.path());
+    let own = own_path(request.method(), path).or_else(|| (path != uri.path()).then(|| path.to_owned()));
+    if IMPORTS.contains(&own.as_deref().unwrap_or(path)) && stands_for_post(&app, &request) {
+        *request.method_mut() = Method::POST;
+    }
     if own.is_none() && !is_below_any(path, &OWN_WITH_TENANT) {
         return next.run(request).await;
     }
@@ -115,14 +135,37 @@ pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Ne
     next.run(request).await
 }
 
+/// VictoriaMetrics imports with any method: `curl -T` sends PUT, and its own `-pushmetrics.url` GET. A proxy such as Grafana's may take
+/// every GET for a read, so a forwarded one counts only where accounts decide who writes.
+fn stands_for_post(app: &App, request: &Request) -> bool {
+    let is_forwarded = ["x-forwarded-for", "forwarded", "via"].iter().any(|name| request.headers().contains_key(*name));
+    match *request.method() {
+        Method::GET => !request.body().is_end_stream() && (app.accounts.is_some() || !is_forwarded),
+        ref method => method == Method::PUT,
+    }
+}
+
+/// Removes the second slash after a base URL that ends with one, as VictoriaMetrics does; senders take a redirect for success. Only for
+/// writes and the paths of other systems, so that no admin call gets another spelling.
+fn without_double_slash<'a>(method: &Method, path: &'a str) -> Cow<'a, str> {
+    // In a grouping key it is an empty value.
+    let halves = path.split_once("//").filter(|(base, _)| !base.contains("/metrics/") && own_path(method, path).is_none());
+    let is_served = |path: &String| own_path(method, path).is_some() || is_below_any(path, &WRITES) || is_below_any(path, &OTHER_WRITES);
+    halves.map(|(base, rest)| format!("{base}/{rest}")).filter(is_served).map_or(Cow::Borrowed(path), Cow::Owned)
+}
+
 /// A hint on what to use instead of an unknown path.
 pub fn advice(path: &str) -> Option<&'static str> {
     let rest = split_tenant(path).map_or(path, |(_, _, rest)| rest);
     let rest = below(rest, "/prometheus").or_else(|| below(rest, "/api/prom")).unwrap_or(rest);
-    let known = ADVICE.iter().find(|(paths, _)| is_below_any(rest, paths)).map(|(_, advice)| *advice);
     let prefixed = "below this prefix Tern serves only some calls; try the path without it, as listed in /api/v1/openapi.yaml";
     let has_stray_slash = path.contains("//") || path.ends_with('/');
-    known.or(has_stray_slash.then_some("look for a slash too many in the address")).or((rest != path).then_some(prefixed))
+    known_advice(rest).or(has_stray_slash.then_some("look for a slash too many in the address")).or((rest != path).then_some(prefixed))
+}
+
+/// The hint for a path that another system has.
+pub fn known_advice(path: &str) -> Option<&'static str> {
+    ADVICE.iter().find(|(paths, _)| is_below_any(path, paths)).map(|(_, advice)| *advice)
 }
 
 /// Maps another system's path to Tern's.
@@ -142,6 +185,7 @@ pub fn own_path(method: &Method, path: &str) -> Option<String> {
         Some(_) => return None,
         None => match path {
             "/api/v1/push" | "/api/prom/push" | "/prometheus/api/v1/push" => WRITE,
+            "/opentelemetry/api/v1/push" => "/opentelemetry/v1/metrics",
             "/api/v1/push/influx/write" => "/influx/write",
             _ => match (below(path, "/api/prom/rules"), below(path, "/api/prom")) {
                 (Some(rest), _) => return Some(format!("{RULER}{rest}")),

@@ -45,7 +45,7 @@ const CAUSES: [(RefusalCause, &str, &str); 15] = [
     (RefusalCause::TooFarInFuture, "too_far_in_future", "Check the clock of the sender and the unit of its timestamps."),
     (RefusalCause::SeriesLimit, "series_limit", "Drop the label that has too many values (see `tern top`), or raise the limit."),
     (RefusalCause::TooLarge, "too_large", "Send or expose less at a time, or raise the limit that the example names."),
-    (RefusalCause::Denied, "denied", "Give the sender an account with the role write, or change what the example names."),
+    (RefusalCause::Denied, "denied", "Correct the address, tenant or account that the example names. A sender needs the role write."),
     (RefusalCause::Replaced, "replaced", "Unless this corrects a value, tell the points apart by a label, or add them up before sending."),
     (RefusalCause::Expired, "expired", "Keep these series longer (storage.retention_by_selector), or stop sending their past."),
     (RefusalCause::Downsampled, "already_downsampled", "To replace the aggregates, delete the time range first."),

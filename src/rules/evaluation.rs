@@ -173,6 +173,7 @@ impl Evaluator {
         let result = self.query(RuleQuery::of(rule), (time_ms, since), timeout).await;
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
         let result = result.map_err(EvalError::text);
+        let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
         let is_settling = state.is_settling(slot_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
@@ -182,6 +183,11 @@ impl Evaluator {
         }
         if let Some(error) = step.state.error.as_ref().filter(|_| !had_error && is_available) {
             tracing::warn!(group = group.id.name, rule = &*rule.definition.name, %error, "a rule has begun to fail");
+        }
+        if let Some(error) =
+            step.state.error.as_ref().filter(|_| step.has_failed && found > 0 && matches!(rule.definition.kind, RuleKind::Record))
+        {
+            self.samples.record_discarded(&rule.definition.name, found, error);
         }
         outcome.samples += step.samples.len();
         unwritten.add(index, rule, std::mem::take(&mut step.samples));

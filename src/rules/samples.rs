@@ -99,6 +99,13 @@ impl SampleWriter {
         }
     }
 
+    /// Records the result of a recording rule that failed after its query.
+    pub fn record_discarded(&self, rule: &str, samples: usize, error: &str) {
+        let cause = if error.contains("same labelset") { RefusalCause::Conflict } else { RefusalCause::TooLarge };
+        let origin = Origin::new(Protocol::Rule, Client::Node, format!("rule {rule}"));
+        self.writer.refusals().record_samples(&origin, cause, samples as u64, error);
+    }
+
     /// Writes the samples in parts, and records rejected ones under `origins`.
     pub async fn write_alone(&self, samples: Arc<Vec<Sample>>, origins: Origins) -> Written {
         let (mut part, mut refused) = (Part::of(&samples, 0), None);

@@ -364,7 +364,7 @@ async fn odd_requests_lose_nothing_in_silence() -> TestResult {
     // Families of gauges with one metric each.
     let (not_utf8, gauge) = (b"\x09\x0a\x01\xff\x18\x01\x22\x02\x12\x00", b"\x0e\x0a\x06family\x18\x01\x22\x02\x12\x00");
     let (write, import, whole) = ("/api/v1/write", "/api/v1/import/prometheus", Some(("malformed", 0)));
-    let cases: [Case; 8] = [
+    let cases: [Case; 14] = [
         (
             "events",
             "/write",
@@ -376,6 +376,12 @@ async fn odd_requests_lose_nothing_in_silence() -> TestResult {
         ("version_2", write, CONTENT_TYPE_V1, vec![encode_v2(series())], 0, whole),
         ("version_1", write, CONTENT_TYPE_V2, vec![encode_v1(series())], 0, whole),
         ("slash", "/api/v1/write/", CONTENT_TYPE_V1, vec![encode_v1(series())], 0, Some(("denied", 0))),
+        ("two_slashes", "//api/v2/write", "text/plain", vec!["NAME v=1".into()], 1, None),
+        ("path_twice", "/api/v2/write/api/v2/write", "text/plain", vec!["NAME v=1".into()], 0, Some(("denied", 0))),
+        ("OTel", "/", "application/json", vec!["{}".into()], 0, Some(("denied", 0))),
+        ("marked", "/write", "text/plain", vec!["\u{feff}NAME v=1".into()], 1, None),
+        ("no_end", import, "application/openmetrics-text", vec!["NAME 1\n".into()], 1, None),
+        ("by_curl", import, "application/x-www-form-urlencoded", vec!["NAME 1 SECOND.5\n# EOF\n".into()], 1, None),
         ("python", "/api/v1/import", "text/plain", vec![python.into()], 3, Some(("invalid_value", 1))),
         ("after_end", import, "application/openmetrics-text", vec!["NAME 1\n# EOF\nNAME_x 2\n".into()], 1, Some(("malformed", 1))),
         ("family", import, PROTOBUF, vec![[&not_utf8[..], gauge].concat()], 1, Some(("malformed", 1))),
@@ -427,13 +433,18 @@ async fn values_that_collide_in_scrapes_or_rules_are_named() -> TestResult {
     std::fs::write(&file, json!({"global": {"scrape_interval": "1s"}, "scrape_configs": jobs}).to_string())?;
     let cluster = Cluster::start_with(TERN, 1, &["--prometheus-config", &file.path().display().to_string()]).await?;
     let client = cluster.client(1);
-    let rules = [("a", "vector(1)"), ("b", "a"), ("a", "vector(2)")].map(|(name, expr)| json!({"record": name, "expr": expr}));
+    let rules = [("a", "vector(1)"), ("b", "a"), ("a", "vector(2)"), ("c", r#"{__name__=~"a|b"}"#)]
+        .map(|(name, expr)| json!({"record": name, "expr": expr}));
     expect_status(&client.post("/config/v1/rules/a", &[], json!({"name": "a", "interval": "1s", "rules": rules}).to_string()).await?, 202);
     wait::until("all losses to be named", PATIENCE, || async {
         let mut missing = Vec::new();
-        for (sender, quoted) in
-            [("share a series", "shared{"), ("job twice", "stands twice"), ("job names", "a.b"), ("rule a", "two rules")]
-        {
+        for (sender, quoted) in [
+            ("share a series", "shared{"),
+            ("job twice", "stands twice"),
+            ("job names", "a.b"),
+            ("rule a", "two rules"),
+            ("rule c", "same labelset"),
+        ] {
             let refusals = refusals_of(&client, sender).await.map_err(|error| error.to_string())?;
             missing.extend(
                 refusals.values().all(|entry| entry["samples"] == 0 || !entry["example"].to_string().contains(quoted)).then_some(sender),

@@ -121,3 +121,21 @@ async fn a_push_gateways_path_labels_what_is_pushed() -> TestResult {
     cluster.finish()?;
     Ok(())
 }
+
+#[tokio::test]
+async fn imports_take_the_methods_that_victoriametrics_takes() -> TestResult {
+    let cluster = Shared::join().await?;
+    let (client, path, at) = (cluster.client(1), "/api/v1/import/prometheus", recent_second());
+    for (method, header, status) in [
+        ("PUT", ("content-encoding", "UTF-8"), 204),
+        ("GET", ("accept", "*/*"), 204),
+        ("GET", ("x-forwarded-for", "192.0.2.1"), 405),
+        ("GET", ("sec-fetch-site", "cross-site"), 403),
+    ] {
+        let body = format!("# TYPE other summary\nby_method{{quantile=\"95\",header=\"{}\"}} 1 {at}000\n", header.0);
+        expect_status(&client.send(method, path, &[header], body).await?, status);
+    }
+    expect_status(&client.send("GET", path, &[], "").await?, 405);
+    assert_eq!(client.number("count(by_method{quantile=\"95\"})", at as f64).await?, Some(2.0));
+    cluster.finish()
+}

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use model::labels::METRIC_NAME;
 use storage::histogram::ordinary;
 
-use crate::columns::{SampleColumns, arena_bytes_max};
+use crate::columns::{RefusalCause, SampleColumns, arena_bytes_max};
 use crate::csv::time::TimeForm;
 use crate::decode_error::{DecodeError, excerpt};
 use crate::sample_text::parse_sample_text;
@@ -122,6 +122,11 @@ pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, c
             Err(reason) => row.refuse(metric_count, reason, columns)?,
             Ok(_) if is_damaged && row.text.contains(char::REPLACEMENT_CHARACTER) => row.refuse(metric_count, "invalid UTF-8", columns)?,
             Ok(_) if matches!(fields.as_slice(), [only] if only.trim().is_empty()) => {}
+            Ok(_) if line == 1 && !after.is_empty() && row.is_header(format) => {
+                columns.refuse(RefusalCause::Warning, 0, || {
+                    format!("line 1 is skipped as a header: {}", excerpt(row.text.trim_end().as_bytes()))
+                });
+            }
             Ok(_) => match row.time_ms(format, now_ms) {
                 Ok(timestamp_ms) => row.stage(format, timestamp_ms, arena_max, columns)?,
                 Err(reason) => row.refuse(metric_count, &reason, columns)?,
@@ -142,6 +147,18 @@ struct Row<'a> {
 impl Row<'_> {
     fn refuse(&self, samples: usize, reason: &str, columns: &mut SampleColumns) -> Result<(), DecodeError> {
         columns.refuse_malformed(samples, || format!("line {}: {reason}: {}", self.line, excerpt(self.text.trim_end().as_bytes())))
+    }
+
+    /// Whether it has words in place of all values and of the time.
+    fn is_header(&self, format: &RowFormat) -> bool {
+        format.columns.iter().all(|(position, column)| {
+            let text = self.fields.get(*position).map_or("", |field| field.trim());
+            match column {
+                Column::Metric(_) => !text.is_empty() && parse_sample_text(text).is_none(),
+                Column::Time(form) => form.read(text).is_none(),
+                Column::Label(_) => true,
+            }
+        })
     }
 
     /// Fails when a column is missing, or the time cannot be read.
@@ -254,7 +271,8 @@ mod tests {
         let mut columns = SampleColumns::new();
         decode(b"host,a,b\np,1,n/a\n\xff,2,2\nq,3\n\"r\"r,4,4\ns,5,6", 1, &format, NOW, &mut columns).expect("few rows");
         assert_eq!(columns.values, [1.0, 5.0, 6.0]);
-        assert_eq!(columns.refused.iter().map(|refused| refused.samples).sum::<usize>(), 9);
+        assert_eq!(columns.refused.iter().map(|refused| refused.samples).sum::<usize>(), 7);
+        assert_eq!(columns.refused[0].reason, "line 1 is skipped as a header: host,a,b");
     }
 
     #[test]

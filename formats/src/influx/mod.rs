@@ -79,7 +79,9 @@ impl<'a> Staging<'a> {
     /// Returns the times of all well-formed points, as they were sent.
     fn run(mut self, options: Options) -> Result<Vec<PointTime>, DecodeError> {
         let is_utf8 = std::str::from_utf8(self.body).is_ok();
-        let mut reader = Reader { body: self.body, is_utf8, at: 0, line: Line::default(), first_text: None };
+        // PowerShell and .NET begin with a byte order mark.
+        let at = self.body.len() - self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(self.body).len();
+        let mut reader = Reader { body: self.body, is_utf8, at, line: Line::default(), first_text: None };
         loop {
             reader.skip_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
             match reader.peek() {

@@ -19,7 +19,7 @@ impl Precision {
     pub fn parse(text: &str) -> Option<Precision> {
         Some(match text {
             "" => Precision::BySize,
-            "n" | "ns" => Precision::Nanoseconds,
+            "n" | "ns" | "rfc3339" => Precision::Nanoseconds,
             "u" | "us" | "µ" | "µs" => Precision::Microseconds,
             "ms" => Precision::Milliseconds,
             "s" => Precision::Seconds,

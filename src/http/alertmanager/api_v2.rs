@@ -12,6 +12,7 @@ use serde_json::json;
 use crate::fairness::Client;
 use crate::http::App;
 use crate::http::failure::add_retry_after;
+use crate::http::other_systems;
 use crate::http::transport::body::Received;
 
 /// `GET /api/v2/…`
@@ -38,6 +39,10 @@ pub async fn write(
 }
 
 async fn answer(app: &App, call: ApiCall) -> Response {
+    // InfluxDB has the same prefix.
+    if let Some(advice) = other_systems::known_advice(&format!("/api/v2{:.100}", call.path)) {
+        return refusal(StatusCode::NOT_FOUND, advice);
+    }
     match app.alertmanager.call(call).await {
         Ok(answer) => response(answer),
         Err(cause) => {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::HttpBody;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
@@ -15,6 +16,9 @@ use crate::http::transport::client::PeerAddress;
 use crate::http::{App, other_systems};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusals::RefusalCause;
+
+/// A write path is recognised after a wrong prefix of fewer segments.
+const PREFIX_SEGMENTS_MAX: usize = 8;
 
 /// Marks the response to a request that has passed the gate.
 #[derive(Clone)]
@@ -42,21 +46,36 @@ pub async fn track(State(app): State<Arc<App>>, mut request: Request, next: Next
 /// Middleware around all routes: records the writes that do not pass the gate, as for lack of an account or for another tenant.
 pub async fn track_denied(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    let protocol = match method.is_safe() {
-        true => None,
-        // Also at a wrong address.
-        false if request.headers().contains_key("x-prometheus-remote-write-version") => Some(Protocol::RemoteWrite),
-        false => protocol_of(other_systems::own_path(method, path).as_deref().unwrap_or(path).trim_end_matches('/')),
-    };
+    if method.is_safe() && request.body().is_end_stream() {
+        return next.run(request).await;
+    }
+    let routed = protocol_of(other_systems::own_path(method, path).as_deref().unwrap_or(path));
+    let protocol = routed.or_else(|| intended_protocol(path, request.headers()));
     let (Some(protocol), Some(peer)) = (protocol, request.extensions().get::<PeerAddress>()) else { return next.run(request).await };
     let address = peer.client(request.headers(), &app.settings.web.trusted_proxies);
     let origin = Origin::new(protocol, Client::Remote { address, account: None }, user_agent(request.headers()));
     let response = next.run(request).await;
-    if !is_final(response.status()) || response.extensions().get::<Admitted>().is_some() {
+    // Another route may have a name in its path that looks like a write.
+    let is_write = routed.is_some() || protocol == Protocol::RemoteWrite || matches!(response.status().as_u16(), 401 | 403..=405);
+    if !is_write || !is_final(response.status()) || response.extensions().get::<Admitted>().is_some() {
         return response;
     }
     // Anybody can cause these. The record keeps few entries of this cause, so that strangers do not push out those of real senders.
     record(&app, &origin, RefusalCause::Denied, response).await
+}
+
+/// The protocol of a request that seems to send samples to a wrong address.
+fn intended_protocol(path: &str, headers: &HeaderMap) -> Option<Protocol> {
+    let (path, agent) = (path.trim_end_matches('/'), headers.get(header::USER_AGENT).map_or(&[][..], |agent| agent.as_bytes()));
+    if headers.contains_key("x-prometheus-remote-write-version") {
+        return Some(Protocol::RemoteWrite);
+    }
+    if agent.starts_with(b"OTel") || agent.starts_with(b"OpenTelemetry") {
+        let is_other_signal = ["logs", "trace", "profiles"].iter().any(|signal| path.contains(signal));
+        return (!is_other_signal).then_some(Protocol::Otlp);
+    }
+    let path = path.strip_suffix("_lp").unwrap_or(path);
+    path.match_indices('/').take(PREFIX_SEGMENTS_MAX).find_map(|(at, _)| protocol_of(&path[at..]))
 }
 
 /// The protocol of each route that takes samples.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::Response;
+use scraping::exposition::Format;
 use scraping::exposition::protocol::format_of_answer;
-use scraping::exposition::{Format, ScrapeProtocol};
 
 use crate::clock;
 use crate::http::App;
@@ -20,7 +20,8 @@ use crate::ingest::text_import;
 
 const HINT: &str = "send lines of the Prometheus text format: http_requests{service=\"auth\"} 1 1700000000000";
 
-/// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics or protobuf by its content type.
+/// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics or protobuf by its content type. Without a known one, a body that
+/// ends with `# EOF` is OpenMetrics.
 pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, NativeFailure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
     write_text(&app, &headers, body, &params, ExtraLabels::new()).await
@@ -39,8 +40,9 @@ pub async fn write_text(
         None => clock::now_ms(),
     };
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let format = format_of_answer(content_type, Some(ScrapeProtocol::PrometheusText0_0_4)).unwrap_or(Format::Text);
+    let declared = format_of_answer(content_type, None).ok();
     let written = write(app, content_encoding(headers), body, LAST_WINS, move |body, columns| {
+        let format = declared.unwrap_or(if body.trim_ascii_end().ends_with(b"\n# EOF") { Format::OpenMetrics } else { Format::Text });
         text_import::decode(format, &body, now_ms, columns)?;
         columns.set_labels(&body, &labels)?;
         Ok(body)

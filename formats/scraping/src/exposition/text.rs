@@ -31,7 +31,7 @@ pub struct Text<'b, 'f, S: Sink> {
     is_openmetrics: bool,
     options: HistogramOptions,
     feed: Feed<'f, S>,
-    /// Set by the last `TYPE` line, whatever names follow.
+    /// Set by the last `TYPE` line.
     context: Context,
     histograms: Collector,
     /// Lines with metadata.
@@ -91,7 +91,9 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             }
         }
         self.end_histogram()?;
-        if self.is_openmetrics && !has_end { Err(Problem::NoEnd) } else { Ok(()) }
+        // The Pushgateway and VictoriaMetrics ask for no `# EOF`.
+        let is_whole = has_end || !S::IS_SCRAPE && self.body.last().is_none_or(|last| *last == b'\n');
+        if self.is_openmetrics && !is_whole { Err(Problem::NoEnd) } else { Ok(()) }
     }
 
     /// Steps over the line that begins at `start`, if the sink wants that.
@@ -122,7 +124,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         self.comments_hash = self.comments_hash.rotate_left(7) ^ xxh3_64(line);
         if keyword == Keyword::Type {
             self.end_histogram()?;
-            if self.options.classic_to_custom_buckets {
+            if self.options.classic_to_custom_buckets || !S::IS_SCRAPE {
                 self.histograms.family = comments::family(rest);
             }
             self.context = match comments::metric_type(rest) {
@@ -140,7 +142,10 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             return self.convertible_sample();
         }
         let rest = &self.body[self.at..];
-        let expected = self.feed.recall.expected(rest, self.context as u64, |end| series_text::can_end(rest, end));
+        // Prometheus applies a `TYPE` to whatever names follow; the Pushgateway only to its family.
+        let is_of_family = S::IS_SCRAPE || rest.starts_with(b"{") || rest.starts_with(self.histograms.family.as_bytes());
+        let context = if is_of_family { self.context } else { Context::Plain };
+        let expected = self.feed.recall.expected(rest, context as u64, |end| series_text::can_end(rest, end));
         let handle = match expected {
             Some((handle, length)) => {
                 self.at += length;
@@ -148,7 +153,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             }
             None => {
                 let text = self.series_text()?;
-                let (is_openmetrics, context) = (self.is_openmetrics, self.context);
+                let is_openmetrics = self.is_openmetrics;
                 let is_composite = self.stands_before_composite();
                 let taken = match S::SEES_TEXTS {
                     true => self.feed.see_text(text, !is_composite && series_text::is_plain(text, context))?,
