@@ -13,6 +13,7 @@ use formats::columns::SampleColumns;
 use parking_lot::Mutex;
 use storage::batch::ConflictPolicy;
 use tokio::sync::oneshot;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::staging::{WRITE_WEIGHT, weight};
 use crate::clock::Unconfirmed;
@@ -79,6 +80,8 @@ type Kept = (Lease, Option<oneshot::Sender<()>>);
 struct Batch {
     scrapes: Vec<PendingScrape>,
     weight: usize,
+    /// Ends the timer of this batch when it is taken. Otherwise that would cut the next batch short, which would start another timer.
+    _timer: Option<DropGuard>,
 }
 
 impl PendingScrape {
@@ -164,9 +167,12 @@ impl Outbox {
             let scrapes = std::mem::take(&mut *batch).scrapes;
             tokio::spawn(async move { outbox.deliver_together(scrapes).await });
         } else if batch.scrapes.len() == 1 {
+            let taken = CancellationToken::new();
+            batch._timer = Some(taken.clone().drop_guard());
             tokio::spawn(async move {
-                tokio::time::sleep(pause).await;
-                outbox.flush().await;
+                if tokio::time::timeout(pause, taken.cancelled()).await.is_err() {
+                    outbox.flush().await;
+                }
             });
         }
     }
