@@ -51,6 +51,8 @@ use crate::types::{Applied, GroupId, LogLine, META_GROUP, NodeId, Proposed, Shar
 /// Streams that peers have reset and this node has not accepted yet. Peers reset many while this node hangs; with h2's default of 20 it
 /// would close their connections when it resumes.
 const RESET_STREAMS_MAX: usize = 10_000;
+/// The largest HTTP/2 frame that peers may send. Each costs them a system call, and the default of 16 KiB is a fraction of an entry.
+const FRAME_BYTES: u32 = 128 << 10;
 
 /// A running node.
 pub struct Node {
@@ -126,6 +128,7 @@ impl Node {
             .layer(gate)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(2 * WINDOW_BYTES)
+            .max_frame_size(FRAME_BYTES)
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
             .http2_max_pending_accept_reset_streams(Some(RESET_STREAMS_MAX))
