@@ -7,9 +7,10 @@ use model::{kahan, vectorized};
 use super::super::budget::Ticker;
 use super::super::column::{ABSENT, Column, SAMPLE_BYTES, is_absent};
 use super::super::error::QueryError;
-use super::super::functions::{HistogramMean, HistogramSum, Mean, quantile_of};
+use super::super::functions::{HistogramMean, HistogramSum, quantile_of};
 use super::super::notes::Notes;
 use super::histogram_total::HistogramTotal;
+use super::means::{Means, add_to_sums};
 use crate::annotations::AnnotationKind;
 use crate::operator::AggregateOp;
 use crate::position::PositionRange;
@@ -31,7 +32,7 @@ pub struct Accumulator {
 pub(super) enum Floats {
     /// Sum (absent before the first value) and compensation.
     Sum(Vec<f64>, Vec<f64>),
-    Mean(Vec<Option<Mean>>),
+    Mean(Means),
     /// The count of floats and histograms; 0 means absent.
     Count(Vec<f64>),
     Group(Vec<f64>),
@@ -87,7 +88,7 @@ impl Accumulator {
     pub fn new(op: AggregateOp, steps: usize) -> Accumulator {
         let floats = match op {
             AggregateOp::Sum => Floats::Sum(vec![ABSENT; steps], vec![0.0; steps]),
-            AggregateOp::Avg => Floats::Mean(vec![None; steps]),
+            AggregateOp::Avg => Floats::Mean(Means::new(steps)),
             AggregateOp::Count => Floats::Count(vec![0.0; steps]),
             AggregateOp::Min => Floats::Min(vec![ABSENT; steps]),
             AggregateOp::Max => Floats::Max(vec![ABSENT; steps]),
@@ -104,7 +105,7 @@ impl Accumulator {
             Floats::Sum(values, _) | Floats::Count(values) | Floats::Group(values) | Floats::Min(values) | Floats::Max(values) => {
                 values.len()
             }
-            Floats::Mean(means) => means.len(),
+            Floats::Mean(means) => means.steps(),
             Floats::Variance(spreads) => spreads.len(),
             Floats::Values(lists) => lists.len() + self.values_held,
         }
@@ -114,7 +115,7 @@ impl Accumulator {
     pub fn bytes(&self) -> usize {
         let floats = match &self.floats {
             Floats::Sum(sums, _) => sums.len() * 2 * size_of::<f64>(),
-            Floats::Mean(means) => means.len() * size_of::<Option<Mean>>(),
+            Floats::Mean(means) => means.steps() * Means::STEP_BYTES,
             Floats::Variance(spreads) => spreads.len() * size_of::<RunningVariance>(),
             Floats::Values(lists) => lists.len() * size_of::<Vec<f64>>() + self.values_held * size_of::<f64>(),
             Floats::Count(_) | Floats::Group(_) | Floats::Min(_) | Floats::Max(_) => self.values() * size_of::<f64>(),
@@ -131,10 +132,7 @@ impl Accumulator {
         let present = column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value));
         match &mut self.floats {
             Floats::Sum(sums, compensations) => vectorized!(add_to_sums(&column.floats, sums, compensations)),
-            Floats::Mean(means) => present.for_each(|(step, value)| match &mut means[step] {
-                Some(mean) => mean.add(*value),
-                empty => *empty = Some(Mean::new(*value)),
-            }),
+            Floats::Mean(means) => means.add(&column.floats),
             Floats::Count(counts) => present.for_each(|(step, _)| counts[step] += 1.0),
             Floats::Group(groups) => present.for_each(|(step, _)| groups[step] = 1.0),
             Floats::Min(values) => present.for_each(|(step, value)| merge_extreme(&mut values[step], *value, |new, old| new < old)),
@@ -186,15 +184,7 @@ impl Accumulator {
                     }
                 }
             }
-            (Floats::Mean(means), Floats::Mean(others)) => {
-                for (mean, other) in means.iter_mut().zip(others) {
-                    match (mean, other) {
-                        (Some(mean), Some(other)) => mean.merge(other),
-                        (empty @ None, other) => *empty = other,
-                        (Some(_), None) => {}
-                    }
-                }
-            }
+            (Floats::Mean(means), Floats::Mean(others)) => means.merge(others.iter()),
             (Floats::Count(counts), Floats::Count(others)) => counts.iter_mut().zip(others).for_each(|(count, other)| *count += other),
             (Floats::Group(groups), Floats::Group(others)) => {
                 groups.iter_mut().zip(others).filter(|(_, other)| !is_absent(*other)).for_each(|(group, other)| *group = other);
@@ -239,7 +229,7 @@ impl Accumulator {
                 let total = |(sum, compensation): (f64, f64)| if is_absent(sum) { ABSENT } else { sum + compensation };
                 sums.into_iter().zip(compensations).map(total).collect()
             }
-            Floats::Mean(means) => means.into_iter().map(|mean| mean.map_or(ABSENT, |mean| mean.value())).collect(),
+            Floats::Mean(means) => means.iter().map(|mean| mean.map_or(ABSENT, |mean| mean.value())).collect(),
             Floats::Count(counts) => counts.into_iter().map(|count| if count == 0.0 { ABSENT } else { count }).collect(),
             Floats::Group(values) | Floats::Min(values) | Floats::Max(values) => values,
             Floats::Variance(spreads) => spreads.into_iter().map(|spread| spread.value(site.op)).collect(),
@@ -273,16 +263,6 @@ impl RunningVariance {
         }
         let variance = self.squares / self.count;
         if op == AggregateOp::Stddev { variance.sqrt() } else { variance }
-    }
-}
-
-/// Adds every step and then chooses, so that the loop has no branch.
-#[inline(always)]
-fn add_to_sums(values: &[f64], sums: &mut [f64], compensations: &mut [f64]) {
-    for ((&value, sum), compensation) in values.iter().zip(sums).zip(compensations) {
-        let added = kahan::add(value, *sum, *compensation);
-        let only = if is_absent(value) { *sum } else { value };
-        (*sum, *compensation) = std::hint::select_unpredictable(is_absent(value) | is_absent(*sum), (only, *compensation), added);
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod grouping;
 mod histogram_total;
+mod means;
 mod accumulator;
 pub mod partial;
 pub mod groups;

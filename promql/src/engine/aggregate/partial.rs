@@ -6,6 +6,7 @@ use super::super::functions::{HistogramMean, HistogramSum, Mean};
 use super::super::wire::{Malformed, Reader, Wire, Writer, put_floats, take_floats};
 use super::accumulator::{Accumulator, Floats, RunningVariance};
 use super::histogram_total::HistogramTotal;
+use super::means::Means;
 use crate::operator::AggregateOp;
 
 /// Whether the aggregates of two lists of series can be merged into the aggregate of both.
@@ -52,7 +53,7 @@ impl Accumulator {
                 *sums = take_floats(steps, from)?;
                 *compensations = take_floats(steps, from)?;
             }
-            Floats::Mean(means) => *means = take_means(steps, from)?,
+            Floats::Mean(means) => means.merge(take_means(steps, from)?.into_iter()),
             Floats::Count(values) | Floats::Group(values) | Floats::Min(values) | Floats::Max(values) => {
                 *values = take_floats(steps, from)?;
             }
@@ -87,7 +88,7 @@ impl Accumulator {
 }
 
 /// The parts of all means, one list each; where there is no mean, its sum is absent.
-fn put_means(means: &[Option<Mean>], out: &mut Writer) {
+fn put_means(means: &Means, out: &mut Writer) {
     let parts: Vec<_> = means.iter().map(|mean| mean.map_or((ABSENT, 0.0, 0.0, false), Mean::parts)).collect();
     put_floats(&parts.iter().map(|part| part.0).collect::<Vec<_>>(), out);
     put_floats(&parts.iter().map(|part| part.1).collect::<Vec<_>>(), out);

@@ -179,7 +179,7 @@ impl<'a> RangeFunction<'a> {
         let (times, values) = (series.floats.times.as_slice(), series.floats.values.as_slice());
         windows.find(times, self.ranges());
         if let Some(kind) = rate_kind_of(self.call.function) {
-            windows.find_reaches(self.ranges());
+            windows.find_reaches(times, self.ranges());
             rate_over_windows(values, kind, windows, self.call.source.range_ms(), column);
             notes.count_windows(windows.samples(), windows.read());
             return Ok(true);

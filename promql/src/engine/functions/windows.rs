@@ -6,10 +6,15 @@
 use super::extrapolation::Reach;
 use super::window::{Bounds, EvenSearch};
 
+/// Comparing so many timestamps takes as long as finding a window.
+const COMPARED_PER_WINDOW: usize = 48;
+
 /// The windows at the times of the series seen last. One belongs to one function on one grid.
 #[derive(Debug, Default)]
 pub struct Windows {
     times: Vec<i64>,
+    /// False if they were too many to compare.
+    has_times: bool,
     bounds: Vec<Bounds>,
     samples: Vec<u64>,
     read: Vec<u64>,
@@ -29,11 +34,10 @@ pub struct Reaches {
 impl Windows {
     /// Finds the windows among `times`. `ranges` gives the exclusive start and inclusive end of each step's window.
     pub fn find(&mut self, times: &[i64], ranges: impl Iterator<Item = (i64, i64)>) {
-        if self.times == times && !self.bounds.is_empty() {
+        if self.has_times && self.times == times {
             return;
         }
         self.times.clear();
-        self.times.extend_from_slice(times);
         self.bounds.clear();
         self.samples.clear();
         self.read.clear();
@@ -43,6 +47,10 @@ impl Windows {
             let to = to.first_after(times, until_ms);
             Bounds { from: from.first_after(times, after_ms).min(to), to }
         }));
+        self.has_times = times.len() <= COMPARED_PER_WINDOW * self.bounds.len();
+        if self.has_times {
+            self.times.extend_from_slice(times);
+        }
         self.samples.extend(self.bounds.iter().map(|bounds| bounds.len() as u64));
         let mut known = 0;
         self.read
@@ -64,8 +72,8 @@ impl Windows {
         &self.read
     }
 
-    /// Computes the extrapolation, unless it is cached. `ranges` as for [`Windows::find`].
-    pub fn find_reaches(&mut self, ranges: impl Iterator<Item = (i64, i64)>) {
+    /// Computes the extrapolation, unless it is cached. Arguments as for [`Windows::find`].
+    pub fn find_reaches(&mut self, times: &[i64], ranges: impl Iterator<Item = (i64, i64)>) {
         if !self.reaches.sampled.is_empty() {
             return;
         }
@@ -74,7 +82,7 @@ impl Windows {
         for (window, range) in self.bounds.iter().zip(ranges) {
             let reach = match window.len() {
                 0 | 1 => Reach { sampled: 0.0, to_start: 0.0, to_end: 0.0 },
-                samples => Reach::new((self.times[window.from], self.times[window.to - 1]), samples, range),
+                samples => Reach::new((times[window.from], times[window.to - 1]), samples, range),
             };
             self.reaches.sampled.push(reach.sampled);
             self.reaches.to_start.push(reach.to_start);
