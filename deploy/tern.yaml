@@ -140,7 +140,7 @@ storage:
   # dropped without an error. Stored samples and their aggregates are deleted by UTC day, so some stay up to a day longer. Example:
   # - '{env="dev"} 2d'
   retention_by_selector: ""
-  # Memory for RocksDB's blocks and indexes, shared by all shards.
+  # Memory for RocksDB's blocks and indexes (one half) and the chunks that queries have read (the other), shared by all shards.
   block_cache: 256MiB
   # Samples waiting in memory, one shard: from this size (with millions of series, up to four times as much), or this age, they are sealed to disk and
   # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end. If seals fall behind, large
@@ -395,7 +395,7 @@ web:
   search_limit: 10000
   # Maximum concurrent listeners on /api/v1/notifications/live; further ones get 204.
   notification_subscribers: 16
-  # Threads that serve HTTP; 0: one per core.
+  # Threads that serve HTTP; 0: one per core. Half as many more scrape targets.
   threads: 0
   # On SIGTERM, leaderships are transferred and running requests get this long to finish.
   shutdown_timeout: 10s

@@ -76,7 +76,7 @@ fn read(shard: &Shard, applied: &AtomicI64, first_series: u32) -> u64 {
     let (mut timestamps, mut values, mut reads) = (Vec::new(), Vec::new(), 0);
     let mut kept = shard.reader();
     loop {
-        let mut fresh = shard.reader();
+        let mut fresh = shard.reader().cached();
         for series in (first_series..SERIES).step_by(17) {
             let known = applied.load(Ordering::Acquire);
             let (id, first) = (number(shard, series), if series % 3 == 2 { 10 } else { 0 });
@@ -157,7 +157,7 @@ fn watch(shard: &Shard, is_done: &AtomicBool) -> f64 {
     loop {
         let is_last = is_done.load(Ordering::Acquire);
         let _ = shard.stats();
-        for reader in [&mut kept, &mut shard.reader()] {
+        for reader in [&mut kept, &mut shard.reader().cached()] {
             reader.read(0, i64::MIN, i64::MAX, &mut timestamps, &mut values).unwrap();
             if let Some(&value) = values.first() {
                 assert!(value >= newest, "{value} after {newest}");

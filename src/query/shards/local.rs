@@ -52,7 +52,7 @@ impl LocalCursor {
     ) -> Result<LocalCursor, SourceError> {
         let resolution = resolution_for(hints);
         let series = select_until(matchers, deadline, |matchers| shard.select(matchers, start_ms, end_ms))?.map_err(read_failed)?;
-        let reader = shard.reader().with_rollups(resolution).at_most(SERIES_BYTES_MAX);
+        let reader = shard.reader().cached().with_rollups(resolution).at_most(SERIES_BYTES_MAX);
         Ok(LocalCursor {
             shard,
             reader,
@@ -171,7 +171,7 @@ impl SeriesCursor for LocalCursor {
         let end = std::mem::replace(&mut self.left.end, middle);
         Some(Box::new(LocalCursor {
             shard: Arc::clone(&self.shard),
-            reader: self.shard.reader().with_rollups(self.resolution).at_most(SERIES_BYTES_MAX),
+            reader: self.shard.reader().cached().with_rollups(self.resolution).at_most(SERIES_BYTES_MAX),
             label_names: self.label_names.clone(),
             labels_before: Labels::empty(),
             selected: Arc::clone(&self.selected),

@@ -12,7 +12,6 @@ pub mod changes;
 pub mod seal_numbers;
 pub mod state;
 mod matching;
-mod window;
 mod rolled_samples;
 pub mod reader;
 pub mod late;

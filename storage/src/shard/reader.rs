@@ -19,9 +19,9 @@ use crate::rocks::Rocks;
 use crate::rollup::Resolution;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
-use crate::shard::window::{Entries, Window};
-use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry};
+use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry, bucket_start};
 use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList, WantedTimes};
+use crate::state_db::window::{Entries, StretchCache, Window};
 use crate::tombstones::Veil;
 
 /// The memory of a sample in the columns.
@@ -71,6 +71,7 @@ impl Found {
 pub struct Reader {
     state: Arc<ShardState>,
     skips_damage: bool,
+    is_cached: bool,
     tables: Arc<TableList>,
     /// The range that `sources` was made for.
     range: Option<(i64, i64)>,
@@ -100,6 +101,7 @@ impl Reader {
         Self {
             state,
             skips_damage,
+            is_cached: false,
             tables,
             range: None,
             sources: Vec::new(),
@@ -145,6 +147,12 @@ impl Reader {
     /// Makes `read` fail before a series takes much more memory than this. Samples that do not change take next to nothing on disk.
     pub fn at_most(mut self, bytes: usize) -> Self {
         self.set_bytes_max(bytes);
+        self
+    }
+
+    /// Caches the chunks that are read from disk. For queries, which dashboards repeat; not for what checks or copies the disk.
+    pub fn cached(mut self) -> Self {
+        self.is_cached = true;
         self
     }
 
@@ -282,7 +290,8 @@ impl Reader {
     ) -> Result<bool> {
         let state = &self.state;
         let wanted = self.wanted_times.as_deref().map_or(WantedTimes::Range(start_ms, end_ms), WantedTimes::At);
-        let mut metric = None;
+        let (cache, mut metric) = (self.is_cached.then_some(&state.db.chunk_cache), None);
+        let sealed_end_ms = self.sources.last().map_or(i64::MIN, |(table, _)| bucket_start(table.key.last_bucket().saturating_add(1)));
         let mut rise = timestamps.is_empty();
         for (table, source) in &mut self.sources {
             let from = timestamps.len();
@@ -298,13 +307,13 @@ impl Reader {
                     let rocks = &state.db.rocks;
                     let first = ChunkPlace { metric, series, part: 0 };
                     let all_parts = (first, ChunkPlace { part: u16::MAX, ..first });
-                    let chunks = TableChunks { table, kind: ChunkKind::Floats };
+                    let chunks = TableChunks { table, cache, kind: ChunkKind::Floats };
                     let mut outcome = floats.each(rocks, &chunks, all_parts, |_, chunk| {
                         table.decode(rocks, chunk, wanted, timestamps, values)?;
                         self.found.check_room(timestamps.len())
                     });
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
-                        let chunks = TableChunks { table, kind: ChunkKind::Histograms };
+                        let chunks = TableChunks { table, cache, kind: ChunkKind::Histograms };
                         outcome =
                             more.each(rocks, &chunks, all_parts, |_, chunk| table.add_histograms(chunk, start_ms..=end_ms, histograms));
                     }
@@ -321,8 +330,6 @@ impl Reader {
                         }
                         let _ = state.noting::<()>(Err(error));
                         // Read the series on its own, so that a damaged block affects only the series that have chunks in it.
-                        floats.forget();
-                        more.iter_mut().for_each(Window::forget);
                         let range = start_ms..=end_ms;
                         skip_damage(table.read_one(rocks, metric, series, range.clone(), timestamps, values))?;
                         skip_damage(table.read_one_histograms(rocks, metric, series, range, histograms))?;
@@ -334,6 +341,9 @@ impl Reader {
             }
             rise &= histograms.rows.is_empty() && rises(&timestamps[from.saturating_sub(1)..timestamps.len().min(from + 1)]);
             self.found.check_room(timestamps.len())?;
+            if from == 0 {
+                reserve_until(end_ms.min(sealed_end_ms), timestamps, values);
+            }
             if !histograms.rows.is_empty() {
                 self.found.append(histograms, timestamps, values)?;
             }
@@ -374,6 +384,17 @@ fn leave_out_covered(rolled: &RolledSamples, timestamps: &mut Vec<i64>, values: 
     }
 }
 
+/// Makes room for samples at the same distance up to this time. Otherwise the columns would be copied several times as they grow.
+fn reserve_until(end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
+    const SAMPLES_MAX: i64 = 1 << 17;
+    if let [first_ms, .., last_ms] = timestamps[..] {
+        let distance_ms = (last_ms.saturating_sub(first_ms) / (timestamps.len() - 1) as i64).max(1);
+        let more = (end_ms.saturating_sub(last_ms) / distance_ms).clamp(0, SAMPLES_MAX) as usize;
+        timestamps.reserve(more + more / 16);
+        values.reserve(more + more / 16);
+    }
+}
+
 /// What was read before the damage stays.
 fn skip_damage(read: Result<()>) -> Result<()> {
     read.or_else(|error| if error.is_damage() { Ok(()) } else { Err(error) })
@@ -406,6 +427,7 @@ pub(crate) fn merge(timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
 /// The chunks of one kind in a table.
 struct TableChunks<'a> {
     table: &'a SortedTable,
+    cache: Option<&'a StretchCache<ChunkPlace>>,
     kind: ChunkKind,
 }
 
@@ -422,6 +444,10 @@ impl Entries for TableChunks<'_> {
 
     fn end(&self) -> Vec<u8> {
         self.table.key.chunks_end(self.kind)
+    }
+
+    fn cache(&self) -> Option<(&StretchCache<ChunkPlace>, u64)> {
+        Some((self.cache?, 2 * self.table.number + u64::from(self.kind == ChunkKind::Histograms)))
     }
 
     fn place(&self, key: &[u8]) -> Result<Option<ChunkPlace>> {

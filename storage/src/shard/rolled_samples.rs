@@ -12,9 +12,9 @@ use crate::index::{DAY_MS, day_of};
 use crate::labels::SeriesId;
 use crate::rollup::{self, Resolution};
 use crate::shard::state::ShardState;
-use crate::shard::window::{Entries, Window};
 use crate::state_db::keys::FAMILY_ROLLUPS;
 use crate::state_db::rollups::{RolledDays, RollupKind, RollupMonth, RollupPlace, base_of, month_of, place_of};
+use crate::state_db::window::{Entries, Window};
 use crate::tombstones::Veil;
 
 const WIDTH_MAX_MS: i64 = Resolution::Hour.width_ms();

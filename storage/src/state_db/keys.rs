@@ -212,7 +212,7 @@ impl ChunkKind {
 }
 
 /// A chunk's position among those of its kind in its table; it sorts like the keys on disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ChunkPlace {
     pub metric: MetricId,
     pub series: SeriesId,

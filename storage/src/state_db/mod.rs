@@ -1,6 +1,7 @@
 //! What all shards of a node share: the *state* instance, limits, and metadata.
 
 pub mod keys;
+pub mod window;
 pub mod catalog;
 pub mod rolled_series;
 pub mod rollups;
@@ -18,10 +19,11 @@ use crate::index::DAY_MS;
 use crate::labels::HashKey;
 use crate::rocks::memory_disk::MemoryDisk;
 use crate::rocks::{Rocks, StateTuning};
-use crate::state_db::keys::{FAMILY_META, FAMILY_ROLLUPS, FAMILY_SERIES, TimeBucket};
+use crate::state_db::keys::{ChunkPlace, FAMILY_META, FAMILY_ROLLUPS, FAMILY_SERIES, TimeBucket};
 use crate::state_db::rollups::RollupRetention;
 use crate::state_db::sorted_table::TableMemory;
 use crate::state_db::table_writer::SortedFiles;
+use crate::state_db::window::StretchCache;
 
 const FACT_HASH_KEY: &[u8] = b"hash key";
 const FACT_EXPIRED: &[u8] = b"expired";
@@ -36,7 +38,7 @@ pub struct EngineOptions {
     pub retention_ms: i64,
     /// How long rollups are kept, in milliseconds. By default there are none, and old samples are just dropped.
     pub rollups: RollupRetention,
-    /// Uncompressed RocksDB blocks kept in memory, in bytes. Default 128 MiB.
+    /// Uncompressed RocksDB blocks, and the chunks that queries have taken from them, kept in memory: half each, in bytes. Default 128 MiB.
     pub block_cache_bytes: usize,
     /// Encoded chunks of recent seals, and decoded timestamps of older ones, kept in memory by all shards together, in bytes.
     /// Default 512 MiB.
@@ -82,6 +84,7 @@ pub(crate) struct StateDb {
     pub options: EngineOptions,
     pub files: SortedFiles,
     pub table_memory: TableMemory,
+    pub chunk_cache: StretchCache<ChunkPlace>,
     pub damages: Damages,
     /// None in memory.
     pub directory: Option<PathBuf>,
@@ -99,7 +102,7 @@ impl StateDb {
     /// Opens the *state* instance in `directory`.
     pub fn open(directory: &Path, options: EngineOptions) -> Result<Self> {
         damage::refuse_noted(directory)?;
-        let tuning = StateTuning { block_cache_bytes: options.block_cache_bytes, open_files_max: options.open_files_max };
+        let tuning = StateTuning { block_cache_bytes: options.block_cache_bytes / 2, open_files_max: options.open_files_max };
         let rocks = Rocks::open_state(&directory.join("rocks"), &tuning)?;
         let ingest = directory.join("ingest");
         recreate(&ingest)?;
@@ -121,6 +124,7 @@ impl StateDb {
         let generation = read_fact(&rocks, FACT_GENERATION)?.map_or(0, u32::from_le_bytes);
         Ok(Self {
             rocks,
+            chunk_cache: StretchCache::new(options.block_cache_bytes / 2),
             options,
             files: SortedFiles::new(ingest),
             table_memory: TableMemory::default(),

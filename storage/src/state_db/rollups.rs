@@ -80,7 +80,7 @@ pub(crate) enum RollupKind {
 }
 
 /// A record's position within its month.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RollupPlace {
     pub metric: MetricId,
     pub series: SeriesId,

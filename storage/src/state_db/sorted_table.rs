@@ -29,6 +29,8 @@ pub(crate) type TableMemory = Arc<AtomicU64>;
 pub(crate) struct SortedTable {
     /// The table's identity.
     pub key: TableKey,
+    /// Unique in this process, unlike the key, which a table may get again. For caches.
+    pub number: u64,
     /// Its size on disk, roughly.
     pub bytes: u64,
     memory: TableMemory,
@@ -86,7 +88,9 @@ impl SortedTable {
     }
 
     fn new(key: TableKey, bytes: u64, memory: TableMemory, recent: Option<Arc<RecentChunks>>, has_histograms: OnceLock<bool>) -> Self {
-        Self { key, bytes, memory, recent: RwLock::new(recent), times: Mutex::default(), has_histograms, cleaned: 0 }
+        static MADE: AtomicU64 = AtomicU64::new(0);
+        let number = MADE.fetch_add(1, Ordering::Relaxed);
+        Self { key, number, bytes, memory, recent: RwLock::new(recent), times: Mutex::default(), has_histograms, cleaned: 0 }
     }
 
     /// The table, known to hold nothing that tombstones up to this number hide.

@@ -374,7 +374,7 @@ impl World {
     pub fn check(&self, series: u8, start: i64, end: i64) {
         let id = self.id(series);
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-        let mut reader = self.shard().reader();
+        let mut reader = self.shard().reader().cached();
         reader.read(id, start, end, &mut timestamps, &mut values).unwrap();
         let found = found(&mut reader, timestamps, values);
         let samples = self.model.get(&series).cloned().unwrap_or_default();
@@ -384,7 +384,7 @@ impl World {
 
     pub fn check_all(&self) {
         let shard = self.shard();
-        let mut reader = shard.reader();
+        let mut reader = shard.reader().cached();
         let matcher = Matcher::new(MatchOp::Regex, "job", "job.*").unwrap();
         let selected = shard.select(&[matcher], i64::MIN, i64::MAX).unwrap();
         assert_eq!(selected.len(), self.days.values().filter(|days| !days.is_empty()).count());
