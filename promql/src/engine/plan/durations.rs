@@ -43,7 +43,7 @@ impl EvaluationTimes {
         if seconds.abs() > SECONDS_MAX {
             return Err(problem(expr.position, "duration is out of range"));
         }
-        Ok((seconds * 1000.0) as i64)
+        Ok((seconds * 1000.0).round() as i64)
     }
 
     fn seconds(&self, expr: &DurationExpr) -> Result<f64, QueryError> {
