@@ -31,7 +31,7 @@ pub struct ExemplarScope {
 }
 
 /// The exemplars of one series, in the order of time.
-pub type SeriesExemplars = (Labels, Vec<Exemplar>);
+pub type SeriesExemplars = (Labels, Vec<Arc<Exemplar>>);
 
 /// The entries of each metric, latest first. Their texts are shared with the local replicas.
 pub type MetadataByMetric = BTreeMap<String, Vec<Arc<Metadata>>>;
@@ -118,17 +118,17 @@ fn series_from_wire(series: wire::SeriesExemplars) -> SeriesExemplars {
         let pairs = exemplar.labels.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone()));
         Exemplar { timestamp_ms: exemplar.timestamp_ms, value: exemplar.value, labels: pairs.collect() }
     };
-    (labels_from_canonical(&series.labels), series.exemplars.into_iter().map(exemplar).collect())
+    (labels_from_canonical(&series.labels), series.exemplars.into_iter().map(exemplar).map(Arc::new).collect())
 }
 
 /// Converts for a response to a peer; `labels` are the canonical bytes of the series.
-pub fn series_to_wire(labels: Vec<u8>, exemplars: Vec<Exemplar>) -> wire::SeriesExemplars {
+pub fn series_to_wire(labels: Vec<u8>, exemplars: Vec<Arc<Exemplar>>) -> wire::SeriesExemplars {
     let exemplar = |exemplar: Exemplar| wire::Exemplar {
         timestamp_ms: exemplar.timestamp_ms,
         value: exemplar.value,
         labels: exemplar.labels.into_iter().flat_map(|(name, value)| [name, value]).collect(),
     };
-    wire::SeriesExemplars { labels: labels.into(), exemplars: exemplars.into_iter().map(exemplar).collect() }
+    wire::SeriesExemplars { labels: labels.into(), exemplars: exemplars.into_iter().map(Arc::unwrap_or_clone).map(exemplar).collect() }
 }
 
 fn metadata_of_shard(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
@@ -169,8 +169,8 @@ mod tests {
         let exemplar = Exemplar { timestamp_ms: -5, value: 2.5, labels: vec![("trace_id".into(), "a".into())] };
         let mut canonical = Vec::new();
         storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut canonical).expect("valid");
-        let series = series_from_wire(series_to_wire(canonical, vec![exemplar.clone()]));
-        assert_eq!(series, (Labels::from_pairs([("__name__", "up")]), vec![exemplar]));
+        let series = series_from_wire(series_to_wire(canonical, vec![exemplar.clone().into()]));
+        assert_eq!(series, (Labels::from_pairs([("__name__", "up")]), vec![exemplar.into()]));
         let entry = Metadata { metric: "up".into(), metric_type: MetricType::StateSet, help: "h".into(), unit: "u".into() };
         assert_eq!(metadata_from_wire(metadata_to_wire(entry.clone().into())), entry);
     }

@@ -1,15 +1,16 @@
 //! `/api/v1/query_exemplars`, `/api/v1/metadata`.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use formats::number::{push_timestamp, value_text};
+use formats::number::{push_timestamp, push_value};
 use formats::time_text::{EARLIEST_MS, LATEST_MS};
 use model::labels::METRIC_NAME;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use storage::{Exemplar, Metadata, MetricType};
 
 use crate::clock;
@@ -19,6 +20,7 @@ use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, Remarks};
+use crate::http::prometheus::json_writer::JsonWriter;
 use crate::http::request;
 use crate::query::exemplars::{ExemplarScope, MetadataByMetric, SeriesExemplars};
 use crate::query::label_queries::{LabelQuery, Scope};
@@ -51,20 +53,32 @@ pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderM
     let remarks = Remarks { warnings: found.warnings, infos: Vec::new() };
     let series = found.answer;
     let values = series.iter().map(|(labels, exemplars)| labels.len() + exemplars.len() * 4).sum();
-    envelope::success(read, remarks, values, move |out| envelope::write_array(out, series.iter().map(series_json))).await
+    envelope::success(read, remarks, values, move |out| {
+        let mut json = JsonWriter::new(out);
+        json.list(&series, write_series)?;
+        json.finish()
+    })
+    .await
 }
 
-fn series_json((labels, exemplars): &SeriesExemplars) -> Value {
-    let labels: Map<String, Value> = labels.iter().map(|label| (label.name.to_string(), label.value.to_string().into())).collect();
-    json!({"seriesLabels": labels, "exemplars": exemplars.iter().map(exemplar_json).collect::<Vec<_>>()})
+fn write_series(json: &mut JsonWriter<'_>, (labels, exemplars): &SeriesExemplars) -> io::Result<()> {
+    json.raw(b"{\"seriesLabels\":");
+    json.labels(labels)?;
+    json.raw(b",\"exemplars\":");
+    json.list(exemplars, |json, exemplar| write_exemplar(json, exemplar))?;
+    json.raw(b"}");
+    Ok(())
 }
 
-fn exemplar_json(exemplar: &Exemplar) -> Value {
-    let labels: Map<String, Value> = exemplar.labels.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
-    let mut time = Vec::new();
-    push_timestamp(&mut time, exemplar.timestamp_ms);
-    let time: Value = serde_json::from_slice(&time).unwrap_or(Value::Null);
-    json!({"labels": labels, "value": value_text(exemplar.value), "timestamp": time})
+fn write_exemplar(json: &mut JsonWriter<'_>, exemplar: &Exemplar) -> io::Result<()> {
+    json.raw(b"{\"labels\":");
+    json.object(&exemplar.labels, |json, (name, value)| json.pair(name, value))?;
+    json.raw(b",\"value\":\"");
+    push_value(&mut json.buffer, exemplar.value);
+    json.raw(b"\",\"timestamp\":");
+    push_timestamp(&mut json.buffer, exemplar.timestamp_ms);
+    json.raw(b"}");
+    Ok(())
 }
 
 /// `GET /api/v1/metadata`. Unlike in Prometheus, an OpenMetrics family is also listed under the name of its series, where Grafana looks for
@@ -144,9 +158,12 @@ mod tests {
     fn an_exemplar_is_printed_as_upstream_does() {
         let exemplar =
             Exemplar { timestamp_ms: 1_600_096_945_479, value: 6.0, labels: vec![("traceID".into(), "EpTxMJ40fUus7aGY".into())] };
-        let series = (Labels::from_pairs([("__name__", "test_exemplar_metric_total"), ("job", "prometheus")]), vec![exemplar]);
+        let series = (Labels::from_pairs([("__name__", "test_exemplar_metric_total"), ("job", "prometheus")]), vec![exemplar.into()]);
+        let mut text = Vec::new();
+        let mut json = JsonWriter::new(&mut text);
+        write_series(&mut json, &series).and_then(|()| json.finish()).expect("memory");
         assert_eq!(
-            series_json(&series),
+            serde_json::from_slice::<Value>(&text).expect("JSON"),
             json!({
                 "seriesLabels": {"__name__": "test_exemplar_metric_total", "job": "prometheus"},
                 "exemplars": [{"labels": {"traceID": "EpTxMJ40fUus7aGY"}, "value": "6", "timestamp": 1600096945.479}],

@@ -7,6 +7,7 @@
 //! ever added, so it stays valid when older ones are evicted.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use crate::batch::records;
 use crate::encoding::varint::{self, Cursor};
@@ -29,7 +30,8 @@ pub(crate) enum ExemplarFate {
 /// A bounded ring of exemplars, indexed by series.
 #[derive(Debug, Default)]
 pub(crate) struct ExemplarRing {
-    entries: VecDeque<(SeriesId, Exemplar)>,
+    /// Shared with the responses that list them.
+    entries: VecDeque<(SeriesId, Arc<Exemplar>)>,
     /// The place of the first entry.
     first: u64,
     by_series: BTreeMap<SeriesId, VecDeque<u64>>,
@@ -47,7 +49,7 @@ impl ExemplarRing {
             }
         }
         places.push_back(self.first + self.entries.len() as u64);
-        self.entries.push_back((series, exemplar.clone()));
+        self.entries.push_back((series, Arc::new(exemplar.clone())));
         while self.entries.len() > most {
             self.drop_oldest();
         }
@@ -89,7 +91,7 @@ impl ExemplarRing {
     }
 
     /// A series' exemplars in a range of times, oldest first.
-    pub fn of_series(&self, series: SeriesId, start_ms: i64, end_ms: i64) -> impl Iterator<Item = &Exemplar> {
+    pub fn of_series(&self, series: SeriesId, start_ms: i64, end_ms: i64) -> impl Iterator<Item = &Arc<Exemplar>> {
         let places = self.by_series.get(&series).into_iter().flatten();
         let all = places.map(|place| &self.entries[(place - self.first) as usize].1);
         all.filter(move |exemplar| (start_ms..=end_ms).contains(&exemplar.timestamp_ms))
@@ -115,7 +117,7 @@ impl ExemplarRing {
         let mut ring = Self::default();
         for _ in 0..count {
             let series = cursor.count(SeriesId::MAX as usize)? as SeriesId;
-            ring.entries.push_back((series, records::read_exemplar_body(cursor)?));
+            ring.entries.push_back((series, Arc::new(records::read_exemplar_body(cursor)?)));
         }
         ring.number_places();
         Ok(ring)
@@ -183,7 +185,7 @@ mod tests {
                 prop_assert_eq!(ring.len(), plain.0.len());
                 for series in 0..4 {
                     let of_plain: Vec<_> = plain.0.iter().filter(|entry| entry.0 == series).map(|entry| &entry.1).collect();
-                    prop_assert_eq!(ring.of_series(series, 0, 20).collect::<Vec<_>>(), of_plain);
+                    prop_assert_eq!(ring.of_series(series, 0, 20).map(Arc::as_ref).collect::<Vec<_>>(), of_plain);
                 }
             }
         }

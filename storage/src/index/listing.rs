@@ -12,14 +12,11 @@ use super::pairs::{NameId, PairId};
 use crate::series_set::SeriesSet;
 
 impl Index {
-    /// Names of the labels that the selected series have, sorted.
+    /// Names of the labels that the selected series have, in no order.
     pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
         let scope = self.scope(matchers, start_ms, end_ms);
         let names = self.pairs.names().iter();
-        let mut found: Vec<Arc<str>> =
-            names.filter(|name| scope.as_ref().is_none_or(|scope| name.series.intersects(scope))).map(|name| name.text.clone()).collect();
-        found.sort_unstable();
-        found
+        names.filter(|name| scope.as_ref().is_none_or(|scope| name.series.intersects(scope))).map(|name| name.text.clone()).collect()
     }
 
     /// The first `limit` values of one label that the selected series have, sorted.

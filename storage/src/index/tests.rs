@@ -98,7 +98,7 @@ proptest! {
         let mut names: Vec<String> = expected.iter().flat_map(|labels| labels.keys().cloned()).collect();
         names.sort_unstable();
         names.dedup();
-        prop_assert_eq!(texts(&index.label_names(&matchers, start, end)), names);
+        prop_assert_eq!(texts(&sorted(index.label_names(&matchers, start, end))), names);
         let mut values: Vec<String> = expected.iter().filter_map(|labels| labels.get("a").cloned()).collect();
         values.sort_unstable();
         values.dedup();
@@ -244,7 +244,7 @@ fn expired_series_are_not_listed() {
     index.mark_active(2, one_series(2));
     assert!(index.forget_days_before(2) && !index.forget_days_before(2));
     let ever = (0, 100 * DAY_MS);
-    assert_eq!(texts(&index.label_names(&[], ever.0, ever.1)), ["__name__", "both", "young"]);
+    assert_eq!(texts(&sorted(index.label_names(&[], ever.0, ever.1))), ["__name__", "both", "young"]);
     assert_eq!(index.select(&[Matcher::equal("__name__", "m")], ever.0, ever.1), [1, 2]);
     assert!(index.label_values("old", &[], ever.0, ever.1, usize::MAX).is_empty());
     assert_eq!((index.count(&[], ever.0, ever.1), index.count(&[], i64::MIN, i64::MAX)), (2, 2));
@@ -303,4 +303,9 @@ fn a_million_series_are_listed_in_no_time() {
         let first = index.label_values("__name__", matchers, start, end, 10).len();
         println!("{what}: {names} names {took_names:?}, {pods} pods {took_pods:?}, {first} first metrics {:?}", begin.elapsed());
     }
+}
+
+fn sorted<T: Ord>(mut list: Vec<T>) -> Vec<T> {
+    list.sort();
+    list
 }

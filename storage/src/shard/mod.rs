@@ -211,7 +211,10 @@ impl Shard {
 
     /// Names of labels of the series that pass all matchers (of all series without any), sorted.
     pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
-        self.state().read_index(matchers, |index, matchers| index.label_names(matchers, start_ms, end_ms))
+        let mut names = self.state().read_index(matchers, |index, matchers| index.label_names(matchers, start_ms, end_ms));
+        // Outside the lock, for which new series wait.
+        names.sort_unstable();
+        names
     }
 
     /// The first `limit` values of a label of the series that pass all matchers (of all series without any), sorted.
@@ -264,7 +267,7 @@ impl Shard {
 
     /// Exemplars in `start_ms..=end_ms` of the series that pass all matchers of any selector, each with its labels; the oldest
     /// first.
-    pub fn exemplars(&self, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Vec<(Labels, Vec<Exemplar>)> {
+    pub fn exemplars(&self, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Vec<(Labels, Vec<Arc<Exemplar>>)> {
         let state = self.state();
         let mut selected = SeriesSet::default();
         selectors.iter().for_each(|matchers| selected.unite_with(&state.read_index(matchers, |index, matchers| index.matching(matchers))));
@@ -272,7 +275,7 @@ impl Shard {
         let index = state.series.index();
         let series = known.exemplars.series().filter(|series| selected.contains(*series));
         let found = series.filter_map(|series| {
-            let exemplars: Vec<Exemplar> = known.exemplars.of_series(series, start_ms, end_ms).cloned().collect();
+            let exemplars: Vec<Arc<Exemplar>> = known.exemplars.of_series(series, start_ms, end_ms).cloned().collect();
             (!exemplars.is_empty()).then_some((index.labels(series)?, exemplars))
         });
         found.collect()

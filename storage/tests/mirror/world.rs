@@ -411,7 +411,10 @@ impl World {
         ];
         let mut found: BTreeMap<u8, Vec<Exemplar>> = BTreeMap::new();
         for (labels, exemplars) in shard.exemplars(&jobs, i64::MIN, i64::MAX) {
-            found.insert(labels.get("job").strip_prefix("job").unwrap().parse().unwrap(), exemplars);
+            found.insert(
+                labels.get("job").strip_prefix("job").unwrap().parse().unwrap(),
+                exemplars.iter().map(|it| Exemplar::clone(it)).collect(),
+            );
         }
         let mut expected: BTreeMap<u8, Vec<Exemplar>> = BTreeMap::new();
         self.exemplars.iter().for_each(|(series, exemplar)| expected.entry(*series).or_default().push(exemplar.clone()));
