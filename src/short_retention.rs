@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use raft::{Node, Space};
 use serde::{Deserialize, Serialize};
+use storage::index::DAY_MS;
 use storage::{Deletion, Engine};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,6 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// A deletion that failed on some shard is repeated on all of them, and each repetition is work for every node.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(600);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-const DAY_MS: i64 = 86_400_000;
 /// The delay before an expired day is deleted. By then all nodes drop its new samples (`ingest::router`), and those accepted earlier are
 /// written.
 const MARGIN_MS: i64 = 60_000;

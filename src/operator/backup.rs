@@ -25,6 +25,7 @@ use http_body_util::BodyExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
+use storage::index::DAY_MS;
 
 use crate::admin_client::{ApiRequest, ClusterClient};
 use crate::clock;
@@ -32,7 +33,6 @@ use crate::operator::backup_place::{BackupLocation, OpenLocation};
 use crate::operator::manifest::{self, Entry, Manifest, SAMPLES};
 use crate::operator::without_majority::place_without_majority;
 
-const DAY_MS: i64 = 86_400_000;
 /// Samples of this age have usually arrived, so their number changes only by a deletion.
 const ARRIVED_MS: i64 = 600_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -20,13 +20,13 @@ use hyper::StatusCode;
 use model::labels::Labels;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use storage::index::DAY_MS;
 
 use crate::admin_client::{ApiRequest, ClusterClient, Refused};
 use crate::clock;
 use crate::operator::backup::date;
 use crate::operator::part::{Part, ResolvedPart};
 
-const DAY_MS: i64 = 86_400_000;
 /// A day counts as complete this long after its end, to allow for late samples.
 const LATE_MS: i64 = 3_600_000;
 /// Samples of a line that VictoriaMetrics exports: longer lines are refused.

@@ -9,6 +9,7 @@ use model::matcher::{MatchOp, Matcher};
 use promql::source::SourceError;
 use proto::query as wire;
 use storage::Shard;
+use storage::index::DAY_MS;
 use tonic::Status;
 
 use crate::config::Consistency;
@@ -25,7 +26,6 @@ pub use series_list::SeriesList;
 
 /// Below this many strings, duplicates are removed only at the end.
 const UNITED_FROM: usize = 100_000;
-const DAY_MS: i64 = 86_400_000;
 
 /// Selects the series that match any selector, or all series if there is none.
 #[derive(Clone, Debug)]

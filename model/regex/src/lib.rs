@@ -90,8 +90,8 @@ impl AnchoredRegex {
         self.pattern.len() + search_bytes(&self.compiled)
     }
 
-    /// What to charge a request for this pattern: its memory, the time to parse it as the bytes that compile in that time, and a quarter of
-    /// what its two lazy DFAs may keep. Those stay small without repetitions, and for literals around `.*`.
+    /// What to charge a request for this pattern: its memory, a byte for each step of parsing it, and a quarter of the memory to which
+    /// its two lazy DFAs may grow. Those stay small without repetitions, and for literals around `.*`.
     pub fn cost_bytes(&self) -> usize {
         let literals = self.pattern.replace(".*", "").replace(".+", "");
         let may_grow = self.pattern.contains(['*', '+', '?', '{']) && literals.contains(['*', '+', '?', '{', '.', '[', '|', '\\']);

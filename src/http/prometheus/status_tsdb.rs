@@ -10,6 +10,7 @@ use axum::response::Response;
 use formats::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 use serde_json::{Value, json};
 use storage::TableInfo;
+use storage::index::DAY_MS;
 
 use crate::config::Consistency;
 use crate::http::App;
@@ -25,7 +26,6 @@ use crate::query::top_series::HeadTotals;
 /// The length of each list.
 const TOP_DEFAULT: usize = 10;
 const TOP_MAX: usize = 10_000;
-const DAY_MS: i64 = 86_400_000;
 
 /// `GET /api/v1/status/tsdb`. Accepts Prometheus' `limit`, and VictoriaMetrics' `topN`, `date`, `match[]` and `focusLabel`.
 pub async fn tsdb(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
