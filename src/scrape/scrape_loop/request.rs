@@ -30,6 +30,7 @@ pub struct Job {
 }
 
 /// A response with status 200, possibly still compressed.
+#[derive(Clone)]
 pub struct RawResponse {
     format: Format,
     is_gzip: bool,
@@ -47,7 +48,7 @@ impl RawResponse {
 }
 
 /// Why a scrape has no body to parse.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum ScrapeError {
     /// The target or the network has failed.
     Failed(Failure),

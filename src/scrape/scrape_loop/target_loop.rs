@@ -41,7 +41,7 @@ const EARLY_MS_MAX: i64 = 1000;
 
 /// A scrape costs time in proportion to the cache too, for example for stale markers. Up to this size that is negligible.
 const SMALL_CACHE_BYTES: usize = 256 << 10;
-/// Enough for some thousand cached series.
+/// How long an inline parse may take: enough for some thousand cached series.
 const QUICK_PARSE: Duration = Duration::from_millis(2);
 
 /// What all loops of a node share.
@@ -327,7 +327,7 @@ impl TargetLoop {
         }
     }
 
-    /// Parses inline what is expected to be quick, and anything else on a blocking thread, where it delays no other target. An error is
+    /// Parses inline what is quick, and anything else on a blocking thread, where it delays no other target. An error is
     /// internal to this node.
     async fn parse_off_thread_if_large(
         self: &Arc<Self>,
@@ -342,28 +342,30 @@ impl TargetLoop {
             && !pause.is_on(start)
             && answer.as_mut().ok().is_none_or(|response| assignment.job.unpack_if_small(response, &mut held));
         if is_inline {
-            let parsed = self.parse(assignment, time_ms, began, answer, held);
+            let parsed = self.parse(assignment, (time_ms, began), answer.clone(), &mut held, QUICK_PARSE);
             pause.record(start, Instant::now());
-            return parsed;
+            if let Some(parsed) = parsed? {
+                return Ok(parsed);
+            }
         }
         let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));
-        let reading = spawn_blocking(move || target_loop.parse(&assignment, time_ms, began, answer, held));
-        reading.await.map_err(|error| error.to_string())?
+        let reading = spawn_blocking(move || target_loop.parse(&assignment, (time_ms, began), answer, &mut held, Duration::MAX));
+        reading.await.map_err(|error| error.to_string())??.ok_or_else(|| "a parse without a time limit was given up".to_owned())
     }
 
-    /// Parses the response and stages its samples.
+    /// Parses the response and stages its samples, which take `held` with them. `None` if that takes longer than `time_max`.
     fn parse(
         &self,
         assignment: &Assignment,
-        time_ms: i64,
-        began: Instant,
+        (time_ms, began): (i64, Instant),
         answer: Result<RawResponse, ScrapeError>,
-        mut held: Lease,
-    ) -> Result<ParsedScrape, String> {
+        held: &mut Lease,
+        time_max: Duration,
+    ) -> Result<Option<ParsedScrape>, String> {
         let (Assignment { job, target, .. }, start) = (assignment, Instant::now());
         let is_private = answer.as_ref().is_ok_and(RawResponse::is_private);
         let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
-        let unpacked = answer.and_then(|packed| job.unpack(packed, &mut held));
+        let unpacked = answer.and_then(|packed| job.unpack(packed, held));
         let mut no_room = if let Err(ScrapeError::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
         let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(no_room.insert(refusal)));
         let answer = match &unpacked {
@@ -379,7 +381,8 @@ impl TargetLoop {
         }
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed() };
         let mut batch = Batch::default();
-        let mut report = state.apply(&scrape, answer, &mut |labels: &MutableLabels| keys.add(&target.labels, labels), &mut batch);
+        let store = &mut |labels: &MutableLabels| keys.add(&target.labels, labels);
+        let Some(mut report) = state.try_apply(&scrape, answer, store, &mut batch, &|| start.elapsed() > time_max) else { return Ok(None) };
         let has_secret = |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| String::from_utf8_lossy(body).contains(secret));
         if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
             report.failure = report.failure.map(Failure::without_quotes);
@@ -393,16 +396,19 @@ impl TargetLoop {
         *scrapes_since += 1;
         let is_metadata_current = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
         let metadata = if is_metadata_current { &[][..] } else { state.metadata() };
-        staging::keep_new_exemplars(&mut batch, exemplars);
+        if report.failure.is_none() || report.malformed > 0 {
+            staging::keep_new_exemplars(&mut batch, exemplars);
+        }
         let samples = staging::samples(&batch, keys, metadata).map_err(|error| error.to_string())?;
         let markers = staging::stale_markers(&batch, keys).map_err(|error| error.to_string())?;
         if !is_metadata_current {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
+        let held = std::mem::replace(held, self.share.lease());
         let pending =
             PendingScrape { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };
-        Ok(ParsedScrape { report, pending, no_room })
+        Ok(Some(ParsedScrape { report, pending, no_room }))
     }
 
     /// Waits two intervals and a tenth for a target that has disappeared, as Prometheus does. Then it writes stale markers at the time of

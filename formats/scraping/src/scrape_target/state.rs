@@ -138,6 +138,19 @@ impl<S: Copy> ScrapeState<S> {
         store: &mut dyn FnMut(&MutableLabels) -> S,
         batch: &mut Batch<S>,
     ) -> Report {
+        self.try_apply(scrape, answer, store, batch, &|| false).unwrap_or_default()
+    }
+
+    /// Like [`Self::apply`], but asks `is_late` before each new series and every few hundred samples. If so it gives up and returns `None`;
+    /// then the same response must be applied again, with the result that it would have had.
+    pub fn try_apply(
+        &mut self,
+        scrape: &Scrape<'_>,
+        answer: Result<ScrapeResponse<'_>, Failure>,
+        store: &mut dyn FnMut(&MutableLabels) -> S,
+        batch: &mut Batch<S>,
+        is_late: &dyn Fn() -> bool,
+    ) -> Option<Report> {
         batch.clear();
         batch.stale_at_ms = scrape.time_ms;
         self.scrape = self.scrape.wrapping_add(1).max(1);
@@ -148,7 +161,7 @@ impl<S: Copy> ScrapeState<S> {
         };
         let is_empty = matches!(&answer, Ok(answer) if answer.body.is_empty());
         let report = match answer {
-            Ok(answer) => self.read(scrape, answer, store, batch),
+            Ok(answer) => self.read(scrape, answer, store, batch, is_late)?,
             Err(failure) => Report { failure: Some(failure), ..Report::default() },
         };
         let mut end = |series: &ScrapedSeries<S>| {
@@ -169,7 +182,7 @@ impl<S: Copy> ScrapeState<S> {
             batch.clear_samples();
         }
         self.add_own_series(scrape, &report, body_bytes, store, batch);
-        report
+        Some(report)
     }
 
     /// Marks all series of a removed target stale, including the scraper's own. The time should be that of the first scrape that did not
@@ -191,14 +204,18 @@ impl<S: Copy> ScrapeState<S> {
         answer: ScrapeResponse<'_>,
         store: &mut dyn FnMut(&MutableLabels) -> S,
         batch: &mut Batch<S>,
-    ) -> Report {
+        is_late: &dyn Fn() -> bool,
+    ) -> Option<Report> {
         let report = Report::default();
         batch.floats.reserve(self.series.len().min(answer.body.len() / SAMPLE_LINE_BYTES) + OWN_SERIES.len());
         let (series, exposed_times) = (&mut self.series, Vec::new());
-        let memory = Memory { reserve: answer.reserve, left: RESERVED_BYTES, refusal: None };
-        let mut reading = Reading { scrape, series, exposed_times, store, batch, report, memory, number: self.scrape, metadata: None };
+        let budget = Budget { reserve: answer.reserve, left: RESERVED_BYTES, refusal: None, is_late, has_given_up: false };
+        let mut reading = Reading { scrape, series, exposed_times, store, batch, report, budget, number: self.scrape, metadata: None };
         let read = exposition::read(answer.format, answer.body, scrape.target.histograms, &mut self.texts, &mut reading);
-        let Reading { mut report, metadata, memory, .. } = reading;
+        let Reading { mut report, metadata, budget, .. } = reading;
+        if budget.has_given_up {
+            return None;
+        }
         if let Some(metadata) = metadata {
             self.metadata = metadata;
             self.metadata_version += 1;
@@ -216,12 +233,12 @@ impl<S: Copy> ScrapeState<S> {
             // The first malformed line says more than what follows from it.
             let error = if let Some(Failure::Body(first)) = report.failure.take() { first } else { error };
             report.malformed = 0;
-            report.failure = Some(memory.refusal.map_or(Failure::Body(error), Failure::Refused));
+            report.failure = Some(budget.refusal.map_or(Failure::Body(error), Failure::Refused));
         } else if limit > 0 && report.after_relabeling as u64 > limit {
             report.malformed = 0;
             report.failure = Some(Failure::SampleLimit { samples: report.after_relabeling, limit });
         }
-        report
+        Some(report)
     }
 
     fn add_own_series(
@@ -267,18 +284,26 @@ fn accept_time(scrape: &Scrape<'_>, newest: &mut i64, time_ms: i64, is_repeated:
     false
 }
 
-/// The memory budget for parsing one body.
-struct Memory<'a> {
+/// The memory and time for parsing one body.
+struct Budget<'a> {
     reserve: &'a mut dyn FnMut(usize) -> Result<(), String>,
     /// Bytes that were granted and are not used yet.
     left: usize,
     refusal: Option<String>,
+    is_late: &'a dyn Fn() -> bool,
+    has_given_up: bool,
 }
 
-impl Memory<'_> {
+impl Budget<'_> {
+    fn check_time(&mut self) -> Result<(), String> {
+        self.has_given_up |= (self.is_late)();
+        if self.has_given_up { Err(String::new()) } else { Ok(()) }
+    }
+
     #[inline]
     fn take(&mut self, bytes: usize) -> Result<(), String> {
         if bytes > self.left {
+            self.check_time()?;
             let more = bytes.max(RESERVED_BYTES);
             (self.reserve)(more).inspect_err(|refusal| self.refusal = Some(refusal.clone()))?;
             self.left += more;
@@ -310,7 +335,7 @@ struct Reading<'a, S> {
     store: &'a mut dyn FnMut(&MutableLabels) -> S,
     batch: &'a mut Batch<S>,
     report: Report,
-    memory: Memory<'a>,
+    budget: Budget<'a>,
     number: u32,
     metadata: Option<Vec<Metadata>>,
 }
@@ -319,6 +344,7 @@ impl<S: Copy> Sink for Reading<'_, S> {
     type Handle = u32;
 
     fn meet(&mut self, exposed: &MutableLabels) -> Result<u32, String> {
+        self.budget.check_time()?;
         let target = &self.scrape.target.labels;
         let mut labels = match stored_labels(self.scrape.job, target, exposed) {
             Ok(Some(labels)) => labels,
@@ -340,13 +366,13 @@ impl<S: Copy> Sink for Reading<'_, S> {
             let name = format!("exported_{name}");
             labels.put(METRIC_NAME, name);
         }
-        self.series.place(&labels, |labels| self.memory.take(new_series_bytes(labels, target)).map(|()| (self.store)(labels)))
+        self.series.place(&labels, |labels| self.budget.take(new_series_bytes(labels, target)).map(|()| (self.store)(labels)))
     }
 
     fn sample(&mut self, place: u32, sample: &ExposedSample<'_>) -> Result<(), String> {
         self.report.scraped += 1;
-        let Some(series) = self.series.get_mut(place) else { return self.memory.take(DROPPED_BYTES) };
-        self.memory.take(SAMPLE_BYTES)?;
+        let Some(series) = self.series.get_mut(place) else { return self.budget.take(DROPPED_BYTES) };
+        self.budget.take(SAMPLE_BYTES)?;
         self.report.after_relabeling += 1;
         let exposed_ms = sample.timestamp_ms.filter(|_| self.scrape.job.honor_timestamps);
         let time_ms = exposed_ms.unwrap_or(self.scrape.time_ms);
@@ -382,7 +408,7 @@ impl<S: Copy> Sink for Reading<'_, S> {
         match sample.value {
             Value::Float(value) => self.batch.floats.push((stored, time_ms, value)),
             Value::Histogram(histogram) => {
-                self.memory.take(histogram_bytes(histogram))?;
+                self.budget.take(histogram_bytes(histogram))?;
                 let mut histogram = histogram.clone();
                 let job = self.scrape.job;
                 let limit = usize::try_from(job.native_histogram_bucket_limit).unwrap_or(usize::MAX);
@@ -411,7 +437,7 @@ impl<S: Copy> Sink for Reading<'_, S> {
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<(), String> {
-        self.memory.take(bytes)
+        self.budget.take(bytes)
     }
 
     fn metadata(&mut self, families: Option<Vec<Metadata>>) {
@@ -444,7 +470,7 @@ impl<S: Copy> Reading<'_, S> {
                 self.report.exemplars_refused += 1;
                 continue;
             }
-            self.memory.take(2 * (size_of_val(exemplar) + exemplar.labels.bytes()))?;
+            self.budget.take(2 * (size_of_val(exemplar) + exemplar.labels.bytes()))?;
             self.batch.exemplars.push((stored, exemplar.clone()));
         }
         Ok(())

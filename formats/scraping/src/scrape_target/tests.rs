@@ -22,6 +22,8 @@ struct Bench {
     batch: Batch<u32>,
     now_ms: i64,
     bytes_max: usize,
+    /// If set, each body is first given up after so many checks of the time.
+    checks_max: Option<u32>,
 }
 
 impl Bench {
@@ -38,6 +40,7 @@ impl Bench {
             batch: Batch::default(),
             now_ms: 1_000_000,
             bytes_max: usize::MAX,
+            checks_max: None,
         }
     }
 
@@ -54,6 +57,11 @@ impl Bench {
             stored.push(labels.clone());
             stored.len() as u32 - 1
         };
+        if let (Some(checks), Ok(ScrapeResponse { body, .. })) = (self.checks_max.map(std::cell::Cell::new), &answer) {
+            let answer = Ok(ScrapeResponse { format: Format::Text, body, reserve: &mut |_| Ok(()) });
+            let is_late = || checks.replace(checks.get().saturating_sub(1)) == 0;
+            assert!(self.state.try_apply(&scrape, answer, &mut store, &mut self.batch, &is_late).is_none());
+        }
         self.state.apply(&scrape, answer, &mut store, &mut self.batch)
     }
 
@@ -288,4 +296,17 @@ fn an_exemplar_without_a_timestamp_is_passed_on_as_it_is() {
     let mut bench = Bench::new("");
     bench.apply(Ok("a 1 # {trace_id=\"t\"} 1\n"));
     assert_eq!(bench.batch.exemplars[0].1.timestamp_ms, None);
+}
+
+#[test]
+fn a_parse_that_was_given_up_leaves_no_trace() {
+    let page = |from: usize| (from..from + 600).map(|at| format!("# HELP m {from}\nm{{at=\"{at}\"}} {from}\n")).collect::<String>();
+    for checks in [0, 1, 40] {
+        let (mut plain, mut interrupted) = (Bench::new(""), Bench { checks_max: Some(checks), ..Bench::new("") });
+        for body in [page(0), page(50), format!("broken\n{}", page(0)), page(700)] {
+            assert_eq!(interrupted.apply(Ok(&body)), plain.apply(Ok(&body)));
+            assert_eq!((interrupted.samples(), &interrupted.batch.stale), (plain.samples(), &plain.batch.stale));
+            assert_eq!(interrupted.state.metadata(), plain.state.metadata());
+        }
+    }
 }
