@@ -36,7 +36,7 @@ pub fn grouping_labels(parts: &[String]) -> Result<Vec<(String, String)>, Addres
     };
     let (pairs, odd) = rest.as_chunks::<2>();
     let is_job = pairs.first().is_some_and(|[name, _]| name == "job" || name == "job@base64");
-    if odd.iter().any(|last| !last.is_empty()) || !is_job || pairs.len() > LABELS_MAX {
+    if !odd.is_empty() || !is_job || pairs.len() > LABELS_MAX {
         return Err(AddressProblem::Path);
     }
     let mut labels: Vec<(String, String)> = Vec::new();
@@ -88,8 +88,7 @@ mod tests {
         }
         assert_eq!(grouping("metrics/job@base64/a+b"), Err(AddressProblem::Base64("job".to_string())));
         assert_eq!(grouping("metrics/job@base64/__8"), Err(AddressProblem::Base64("job".to_string())), "no UTF-8");
-        assert_eq!(grouping("metrics/job/a/job/b/x/1/x/2/"), Ok(owned(&[("job", "a"), ("x", "2")])));
-        assert_eq!(grouping("metrics/job/a/instance/"), Ok(owned(&[("job", "a"), ("instance", "")])));
+        assert_eq!(grouping("metrics/job/a/job/b/x/1/x/2"), Ok(owned(&[("job", "a"), ("x", "2")])));
         assert_eq!(grouping("metrics/job/a/__name__/b"), Err(AddressProblem::Name("__name__".to_string())));
     }
 

@@ -112,7 +112,7 @@ pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Ne
     let uri = request.uri().clone();
     let path = &*without_double_slash(request.method(), uri.path());
     let own = own_path(request.method(), path).or_else(|| (path != uri.path()).then(|| path.to_owned()));
-    if IMPORTS.contains(&own.as_deref().unwrap_or(path)) && stands_for_post(&app, &request) {
+    if stands_for_post(&app, own.as_deref().unwrap_or(path), &request) {
         *request.method_mut() = Method::POST;
     }
     if own.is_none() && !is_below_any(path, &OWN_WITH_TENANT) {
@@ -137,11 +137,12 @@ pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Ne
 
 /// VictoriaMetrics imports with any method: `curl -T` sends PUT, and its own `-pushmetrics.url` GET. A proxy such as Grafana's may take
 /// every GET for a read, so a forwarded one counts only where accounts decide who writes.
-fn stands_for_post(app: &App, request: &Request) -> bool {
-    let is_forwarded = ["x-forwarded-for", "forwarded", "via"].iter().any(|name| request.headers().contains_key(*name));
+fn stands_for_post(app: &App, path: &str, request: &Request) -> bool {
+    let is_forwarded = || request.headers().keys().any(|name| name.as_str().contains("forwarded") || name == "via" || name == "x-real-ip");
     match *request.method() {
-        Method::GET => !request.body().is_end_stream() && (app.accounts.is_some() || !is_forwarded),
-        ref method => method == Method::PUT,
+        Method::GET => is_below_any(path, &IMPORTS) && !request.body().is_end_stream() && (app.accounts.is_some() || !is_forwarded()),
+        Method::PUT => IMPORTS.contains(&path),
+        _ => false,
     }
 }
 
@@ -150,7 +151,11 @@ fn stands_for_post(app: &App, request: &Request) -> bool {
 fn without_double_slash<'a>(method: &Method, path: &'a str) -> Cow<'a, str> {
     // In a grouping key it is an empty value.
     let halves = path.split_once("//").filter(|(base, _)| !base.contains("/metrics/") && own_path(method, path).is_none());
-    let is_served = |path: &String| own_path(method, path).is_some() || is_below_any(path, &WRITES) || is_below_any(path, &OTHER_WRITES);
+    let is_served = |path: &String| {
+        own_path(method, path).is_some_and(|own| method.is_safe() || !own.starts_with(RULER))
+            || is_below_any(path, &WRITES)
+            || is_below_any(path, &OTHER_WRITES)
+    };
     halves.map(|(base, rest)| format!("{base}/{rest}")).filter(is_served).map_or(Cow::Borrowed(path), Cow::Owned)
 }
 

@@ -54,6 +54,7 @@ async fn other_tenants_and_other_calls_are_refused_in_words() -> TestResult {
         ("GET", "/api/v2/buckets", "", 404, "needs no buckets"),
         ("POST", "//insert/77/influx/write", "", 403, "is not served"),
         ("POST", "/select/0//prometheus/api/v1/write", "", 404, "a slash too many"),
+        ("POST", "//prometheus/config/v1/rules/n", "", 404, "a slash too many"),
         ("POST", "//debug/flush", "", 404, "a slash too many"),
         ("POST", "/api/v1/write/", "", 404, "a slash too many"),
         ("POST", "/v1/metrics/v1/metrics", "", 404, "OTEL_EXPORTER_OTLP_ENDPOINT"),

@@ -364,7 +364,7 @@ async fn odd_requests_lose_nothing_in_silence() -> TestResult {
     // Families of gauges with one metric each.
     let (not_utf8, gauge) = (b"\x09\x0a\x01\xff\x18\x01\x22\x02\x12\x00", b"\x0e\x0a\x06family\x18\x01\x22\x02\x12\x00");
     let (write, import, whole) = ("/api/v1/write", "/api/v1/import/prometheus", Some(("malformed", 0)));
-    let cases: [Case; 14] = [
+    let cases: [Case; 16] = [
         (
             "events",
             "/write",
@@ -382,6 +382,8 @@ async fn odd_requests_lose_nothing_in_silence() -> TestResult {
         ("marked", "/write", "text/plain", vec!["\u{feff}NAME v=1".into()], 1, None),
         ("no_end", import, "application/openmetrics-text", vec!["NAME 1\n".into()], 1, None),
         ("by_curl", import, "application/x-www-form-urlencoded", vec!["NAME 1 SECOND.5\n# EOF\n".into()], 1, None),
+        ("two_pages", import, "application/x-www-form-urlencoded", vec!["NAME 1\n# EOF\nNAME_x 1 SECOND000\n# EOF\n".into()], 2, None),
+        ("first_row", "/api/v1/import/csv?format=1:metric:first_row", "text/csv", vec!["n/a\n2\n".into()], 1, Some(("malformed", 1))),
         ("python", "/api/v1/import", "text/plain", vec![python.into()], 3, Some(("invalid_value", 1))),
         ("after_end", import, "application/openmetrics-text", vec!["NAME 1\n# EOF\nNAME_x 2\n".into()], 1, Some(("malformed", 1))),
         ("family", import, PROTOBUF, vec![[&not_utf8[..], gauge].concat()], 1, Some(("malformed", 1))),

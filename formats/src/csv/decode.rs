@@ -149,16 +149,15 @@ impl Row<'_> {
         columns.refuse_malformed(samples, || format!("line {}: {reason}: {}", self.line, excerpt(self.text.trim_end().as_bytes())))
     }
 
-    /// Whether it has words in place of all values and of the time.
+    /// Whether it has words in place of all values, and either one in place of the time or the name of a column.
     fn is_header(&self, format: &RowFormat) -> bool {
-        format.columns.iter().all(|(position, column)| {
-            let text = self.fields.get(*position).map_or("", |field| field.trim());
-            match column {
-                Column::Metric(_) => !text.is_empty() && parse_sample_text(text).is_none(),
-                Column::Time(form) => form.read(text).is_none(),
-                Column::Label(_) => true,
-            }
-        })
+        let field = |position: usize| self.fields.get(position).map_or("", |field| field.trim());
+        let is_word = |text: &str| text.starts_with(|first: char| first.is_alphabetic() || first == '_');
+        format.metrics().all(|(position, _)| is_word(field(position)) && parse_sample_text(field(position)).is_none())
+            && format.columns.iter().any(|(position, column)| match column {
+                Column::Metric(name) | Column::Label(name) => name.eq_ignore_ascii_case(field(*position)),
+                Column::Time(form) => is_word(field(*position)) && form.read(field(*position)).is_none(),
+            })
     }
 
     /// Fails when a column is missing, or the time cannot be read.

@@ -50,7 +50,7 @@ pub async fn track_denied(State(app): State<Arc<App>>, request: Request, next: N
         return next.run(request).await;
     }
     let routed = protocol_of(other_systems::own_path(method, path).as_deref().unwrap_or(path));
-    let protocol = routed.or_else(|| intended_protocol(path, request.headers()));
+    let protocol = routed.or_else(|| intended_protocol(path, request.headers()).filter(|_| method != "DELETE"));
     let (Some(protocol), Some(peer)) = (protocol, request.extensions().get::<PeerAddress>()) else { return next.run(request).await };
     let address = peer.client(request.headers(), &app.settings.web.trusted_proxies);
     let origin = Origin::new(protocol, Client::Remote { address, account: None }, user_agent(request.headers()));

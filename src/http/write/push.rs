@@ -72,7 +72,7 @@ pub async fn change(
 /// The grouping key from the raw path, in which an encoded slash is part of a value. Labels from `extra_label` are added to the key and
 /// take precedence, the first of each name winning: a proxy uses them to isolate its tenants' groups.
 fn grouping(path: &str, params: &Params) -> Result<Grouping, PlainFailure> {
-    let decoded = path.trim_start_matches('/').split('/').map(|part| percent_decode_str(part).decode_utf8().map(|part| part.into_owned()));
+    let decoded = path.trim_matches('/').split('/').map(|part| percent_decode_str(part).decode_utf8().map(|part| part.into_owned()));
     let parts: Vec<String> = decoded.collect::<Result<_, _>>().map_err(|error| PlainFailure::bad_request(format!("the path: {error}")))?;
     let mut labels = grouping_labels(&parts).map_err(PlainFailure::bad_request)?;
     for (name, _) in &mut labels {

@@ -20,8 +20,7 @@ use crate::ingest::text_import;
 
 const HINT: &str = "send lines of the Prometheus text format: http_requests{service=\"auth\"} 1 1700000000000";
 
-/// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics or protobuf by its content type. Without a known one, a body that
-/// ends with `# EOF` is OpenMetrics.
+/// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics or protobuf by its content type.
 pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, NativeFailure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
     write_text(&app, &headers, body, &params, ExtraLabels::new()).await
@@ -42,11 +41,22 @@ pub async fn write_text(
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let declared = format_of_answer(content_type, None).ok();
     let written = write(app, content_encoding(headers), body, LAST_WINS, move |body, columns| {
-        let format = declared.unwrap_or(if body.trim_ascii_end().ends_with(b"\n# EOF") { Format::OpenMetrics } else { Format::Text });
+        let format = declared.unwrap_or_else(|| guess_format(&body));
         text_import::decode(format, &body, now_ms, columns)?;
         columns.set_labels(&body, &labels)?;
         Ok(body)
     });
     let report = written.await.map_err(|failure| NativeFailure::of_write(failure, HINT))?;
     Ok(log_entries::answer(&report, HINT))
+}
+
+/// For a body without a known content type: OpenMetrics if it ends with a timestamp in seconds and `# EOF`.
+fn guess_format(body: &[u8]) -> Format {
+    let last_line = body.trim_ascii_end().strip_suffix(b"\n# EOF").and_then(|rest| rest.rsplit(|byte| *byte == b'\n').next());
+    let words = last_line.unwrap_or_default().trim_ascii_end().rsplit(|byte| *byte == b' ');
+    let mut numbers = words.map_while(|word| std::str::from_utf8(word).ok()?.parse::<f64>().ok());
+    match (numbers.next(), numbers.next()) {
+        (Some(..1e11), Some(_)) => Format::OpenMetrics,
+        _ => Format::Text,
+    }
 }
