@@ -53,7 +53,11 @@ impl Accumulator {
                 *sums = take_floats(steps, from)?;
                 *compensations = take_floats(steps, from)?;
             }
-            Floats::Mean(means) => means.merge(take_means(steps, from)?.into_iter()),
+            Floats::Mean(means) => {
+                let taken = take_means(steps, from)?;
+                *means = Means::new(steps);
+                means.merge(taken.into_iter());
+            }
             Floats::Count(values) | Floats::Group(values) | Floats::Min(values) | Floats::Max(values) => {
                 *values = take_floats(steps, from)?;
             }
