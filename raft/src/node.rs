@@ -18,7 +18,6 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::service::Routes;
-use tonic::transport::Server;
 use tower::Layer;
 use tower::util::BoxCloneSyncService;
 
@@ -42,17 +41,10 @@ use crate::node_config::{Bootstrap, NodeConfig};
 use crate::runtime;
 use crate::service::{AdminService, RaftService};
 use crate::space::{Room, Space};
-use crate::transport::dial::{KEEPALIVE, WINDOW_BYTES};
 use crate::transport::gate::GateLayer;
 use crate::transport::incoming;
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers, StampCheck};
 use crate::types::{Applied, GroupId, LogLine, META_GROUP, NodeId, Proposed, ShardId, Written, group_of};
-
-/// Streams that peers have reset and this node has not accepted yet. Peers reset many while this node hangs; with h2's default of 20 it
-/// would close their connections when it resumes.
-const RESET_STREAMS_MAX: usize = 10_000;
-/// The largest HTTP/2 frame that peers may send. Each costs them a system call, and the default of 16 KiB is a fraction of an entry.
-const FRAME_BYTES: u32 = 128 << 10;
 
 /// A running node.
 pub struct Node {
@@ -124,15 +116,7 @@ impl Node {
         let listener = tokio::net::TcpListener::bind(config.listen).await.map_err(|e| NodeError::network(listen, e))?;
         let closing = context.closing.clone();
         let connections = incoming::connections(listener, config.tls.clone(), config.settings.incoming_connections_max, closing.clone());
-        let server = Server::builder()
-            .layer(gate)
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(2 * WINDOW_BYTES)
-            .max_frame_size(FRAME_BYTES)
-            .http2_keepalive_interval(Some(KEEPALIVE))
-            .http2_keepalive_timeout(Some(KEEPALIVE))
-            .http2_max_pending_accept_reset_streams(Some(RESET_STREAMS_MAX))
-            .add_routes(routes);
+        let server = incoming::server().layer(gate).add_routes(routes);
         self.spawn(async move {
             tokio::select! {
                 result = server.serve_with_incoming(connections) => {

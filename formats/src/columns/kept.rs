@@ -1,9 +1,14 @@
 //! The series that a scrape loop writes repeatedly. Their labels are shared with each write instead of copied, and each series has a
 //! reference as in Prometheus' scrape cache, so that the writer need not look it up again.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::SampleColumns;
+use crate::decode_error::DecodeError;
 use crate::label_forms::push_pair;
+use crate::request_limits::SERIES_MAX;
+use crate::staged::{KeyForm, StagedSeries};
 
 /// A list of series, identified by their indexes. Names and values are length-prefixed.
 #[derive(Clone, Debug, Default)]
@@ -72,9 +77,37 @@ impl KeptLabels {
         let KeptSeries { end, has_common, .. } = self.series[series as usize];
         [&self.own[start as usize..end as usize], if has_common { &self.common } else { &[] }]
     }
+}
 
+impl SampleColumns {
+    /// Opens the series with this index in `kept`.
+    #[inline(always)]
+    pub fn begin_kept_series(&mut self, kept: &Arc<KeptLabels>, series: u32) -> Result<(), DecodeError> {
+        self.check_series_count()?;
+        if self.kept.last().is_none_or(|last| !Arc::ptr_eq(last, kept)) {
+            self.kept.push(Arc::clone(kept));
+        }
+        let keeper = u16::try_from(self.kept.len() - 1).map_err(|_| DecodeError::TooManySeries(SERIES_MAX))?;
+        let ([own, common], first_sample) = (kept.labels(series), self.timestamps.len() as u32);
+        self.spelled_kept_bytes += own.len() + common.len();
+        self.series.push(StagedSeries { key_start: series, key_end: series, first_sample, form: KeyForm::Kept, keeper });
+        Ok(())
+    }
+
+    /// Where the writer notes the location of a series of [`KeptLabels`]; 0 at first. Other series are found by their keys.
     #[inline]
-    pub(super) fn reference(&self, series: u32) -> &AtomicU64 {
-        &self.series[series as usize].reference
+    pub fn reference(&self, series: usize) -> Option<&AtomicU64> {
+        let entry = &self.series[series];
+        (entry.form == KeyForm::Kept).then(|| &self.kept[usize::from(entry.keeper)].series[entry.key_start as usize].reference)
+    }
+
+    /// The size of the kept labels when expanded for every series, as the writer does for unknown series.
+    pub fn spelled_kept_bytes(&self) -> usize {
+        self.spelled_kept_bytes
+    }
+
+    /// Bytes of the labels that a sender keeps for this request, perhaps for this one alone.
+    pub fn kept_bytes(&self) -> usize {
+        self.kept.iter().map(|kept| kept.bytes()).sum()
     }
 }

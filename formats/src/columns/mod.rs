@@ -19,7 +19,6 @@ mod presumption;
 mod refusals;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use storage::{Exemplar, Histogram, Metadata, histogram};
 
@@ -154,16 +153,6 @@ impl SampleColumns {
         self.side_bytes < side_bytes_max(body_bytes)
     }
 
-    /// The size of the kept labels when expanded for every series, as the writer does for unknown series.
-    pub fn spelled_kept_bytes(&self) -> usize {
-        self.spelled_kept_bytes
-    }
-
-    /// Bytes of the labels that a sender keeps for this request, perhaps for this one alone.
-    pub fn kept_bytes(&self) -> usize {
-        self.kept.iter().map(|kept| kept.bytes()).sum()
-    }
-
     pub fn series_count(&self) -> usize {
         self.series.len()
     }
@@ -199,13 +188,6 @@ impl SampleColumns {
     #[inline]
     pub fn key_seed(&self, series: usize) -> u64 {
         self.series[series].form as u64 | u64::from(self.left_out.is_some()) << 8
-    }
-
-    /// Where the writer notes the location of a series of [`KeptLabels`]; 0 at first. Other series are found by their keys.
-    #[inline]
-    pub fn reference(&self, series: usize) -> Option<&AtomicU64> {
-        let entry = &self.series[series];
-        (entry.form == KeyForm::Kept).then(|| self.kept[usize::from(entry.keeper)].reference(entry.key_start))
     }
 
     /// For each series, the value of the label that [`Self::leave_out`] has named; empty where it has none.
@@ -288,20 +270,6 @@ impl SampleColumns {
         self.check_series_count()?;
         let first_sample = self.timestamps.len() as u32;
         self.series.push(StagedSeries { key_start: key_start as u32, key_end: key_end as u32, first_sample, form, keeper: 0 });
-        Ok(())
-    }
-
-    /// Opens the series with this index in `kept`.
-    #[inline(always)]
-    pub fn begin_kept_series(&mut self, kept: &Arc<KeptLabels>, series: u32) -> Result<(), DecodeError> {
-        self.check_series_count()?;
-        if self.kept.last().is_none_or(|last| !Arc::ptr_eq(last, kept)) {
-            self.kept.push(Arc::clone(kept));
-        }
-        let keeper = u16::try_from(self.kept.len() - 1).map_err(|_| DecodeError::TooManySeries(SERIES_MAX))?;
-        let ([own, common], first_sample) = (kept.labels(series), self.timestamps.len() as u32);
-        self.spelled_kept_bytes += own.len() + common.len();
-        self.series.push(StagedSeries { key_start: series, key_end: series, first_sample, form: KeyForm::Kept, keeper });
         Ok(())
     }
 

@@ -18,11 +18,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
 use crate::rate_limited_log::RateLimitedLog;
+use crate::transport::dial::{KEEPALIVE, WINDOW_BYTES};
 use crate::types::NodeId;
 
+/// Streams that peers have reset and this node has not accepted yet. Peers reset many while this node hangs; with h2's default of 20 it
+/// would close their connections when it resumes.
+const RESET_STREAMS_MAX: usize = 10_000;
+/// The largest HTTP/2 frame that peers may send. Each costs them a system call, and the default of 16 KiB is a fraction of an entry.
+const FRAME_BYTES: u32 = 128 << 10;
 /// TLS handshakes under way at once; see [`Handshakes`].
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,6 +69,17 @@ impl Handshakes {
         self.0.push((address, end.clone()));
         end
     }
+}
+
+/// The server for other nodes, with its HTTP/2 settings.
+pub fn server() -> Server {
+    Server::builder()
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(2 * WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES)
+        .http2_keepalive_interval(Some(KEEPALIVE))
+        .http2_keepalive_timeout(Some(KEEPALIVE))
+        .http2_max_pending_accept_reset_streams(Some(RESET_STREAMS_MAX))
 }
 
 /// The connections of a listener, with `TCP_NODELAY`, at most `connections_max` at a time. Further ones are closed at once.
