@@ -223,6 +223,9 @@ class Cluster:
     def note_refusals(self):
         """A node keeps them in memory, so they are asked for before each kill."""
         for entry in json.loads(eventually(lambda: get(self.balancer, "/api/v1/status/refused_samples")))["data"]["refusals"]:
+            # A request that was stored before its node died is sent again, and Tern warns of the equal points.
+            if entry["cause"] == "warning" and "Unless they were sent again" in entry["example"]:
+                continue
             self.refusals[entry["protocol"], entry["sender"], entry["cause"]] = entry
 
     def kill_until(self, end, recorders):
