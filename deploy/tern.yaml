@@ -395,7 +395,7 @@ web:
   search_limit: 10000
   # Maximum concurrent listeners on /api/v1/notifications/live; further ones get 204.
   notification_subscribers: 16
-  # Threads that serve HTTP; 0: one per core. Half as many more scrape targets.
+  # Threads that serve HTTP; 0: one per core. Scraping has half as many of its own.
   threads: 0
   # On SIGTERM, leaderships are transferred and running requests get this long to finish.
   shutdown_timeout: 10s
