@@ -9,13 +9,11 @@ export CARGO_TARGET_DIR ?= $(CURDIR)/target
 # clang needs half of gcc's time for RocksDB, and with ccache the second time takes a minute. Another compiler would build it anew.
 CCACHE := $(shell command -v ccache >/dev/null && echo 'ccache ')
 ifeq ($(origin CXX),default)
-export CXX := $(CCACHE)clang++
+export CXX := unity-clang++
 endif
 ifeq ($(origin CC),default)
 export CC := $(CCACHE)clang
 endif
-# By version: each checkout has its own deploy/compiler/clang++, and ccache would take every one for another compiler.
-export CCACHE_COMPILERCHECK ?= %compiler% --version
 
 # How we compile while we work, see .config/quick.toml.
 QUICK := --config .config/quick.toml
