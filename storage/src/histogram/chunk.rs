@@ -16,6 +16,7 @@
 //! ```
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::codec::{put_spans, take_spans};
 use super::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span, bucket_count, indexes};
@@ -249,6 +250,26 @@ pub(super) fn times(chunk: &[u8], base_ms: i64) -> Result<Vec<i64>> {
     Ok(open(chunk, base_ms)?.1.times)
 }
 
+/// What is known of a histogram without decoding its buckets.
+#[derive(Clone, Copy)]
+pub(crate) struct Outline {
+    pub sum: f64,
+    /// [`Histogram::encoded`] is at least this long.
+    pub bytes_min: usize,
+}
+
+/// The outline of each sample of a single chunk.
+pub(super) fn outlines(chunk: &[u8], base_ms: i64) -> Result<Vec<Outline>> {
+    let (frame, Opened { times, mut cursor }) = open(chunk, base_ms)?;
+    let (runs, mut sums) = (take_runs(&mut cursor, times.len())?, Vec::new());
+    chunk::take_values(&mut cursor, times.len(), &mut sums)?;
+    if sums.len() != times.len() {
+        return Err(cursor.corrupt("columns of another length"));
+    }
+    let width = |row| runs[runs.partition_point(|run| run.end <= row)].width;
+    Ok(sums.into_iter().enumerate().map(|(row, sum)| Outline { sum, bytes_min: width(row) + 8 * frame.custom_values.len() }).collect())
+}
+
 /// A single chunk with its columns decoded.
 pub(super) struct DecodedChunk {
     frame: Frame,
@@ -316,8 +337,10 @@ struct SameLayout {
     /// The row after its last one.
     end: usize,
     reset_hint: CounterResetHint,
-    positive: Vec<Span>,
-    negative: Vec<Span>,
+    positive: Arc<[Span]>,
+    negative: Arc<[Span]>,
+    /// Spans and buckets together.
+    width: usize,
 }
 
 fn take_runs(cursor: &mut Cursor<'_>, count: usize) -> Result<Vec<SameLayout>> {
@@ -329,14 +352,16 @@ fn take_runs(cursor: &mut Cursor<'_>, count: usize) -> Result<Vec<SameLayout>> {
         if length == 0 || flags & !(HAS_LAYOUT | 3) != 0 {
             return Err(cursor.corrupt("a run of no samples, or of an unknown kind"));
         }
-        let (positive, negative) = if flags & HAS_LAYOUT != 0 {
-            (take_spans(cursor)?, take_spans(cursor)?)
+        let (positive, negative, width) = if flags & HAS_LAYOUT != 0 {
+            let (positive, negative) = (take_spans(cursor)?, take_spans(cursor)?);
+            let width = [&positive, &negative].iter().map(|spans| spans.len() + bucket_count(spans)).sum();
+            (positive.into(), negative.into(), width)
         } else {
             let last = runs.last().ok_or_else(|| cursor.corrupt("the first run has no layout"))?;
-            (last.positive.clone(), last.negative.clone())
+            (last.positive.clone(), last.negative.clone(), last.width)
         };
         left -= length;
-        runs.push(SameLayout { end: count - left, reset_hint: CounterResetHint::from_bits(flags), positive, negative });
+        runs.push(SameLayout { end: count - left, reset_hint: CounterResetHint::from_bits(flags), positive, negative, width });
     }
     Ok(runs)
 }
@@ -407,8 +432,8 @@ impl Decoded {
             zero_threshold: frame.zero_threshold,
             sum: self.sums[row],
             counts,
-            positive_spans: run.positive.clone(),
-            negative_spans: run.negative.clone(),
+            positive_spans: run.positive.to_vec(),
+            negative_spans: run.negative.to_vec(),
             custom_values: frame.custom_values.clone(),
         }
     }
@@ -449,6 +474,10 @@ mod tests {
         assert_eq!(last_ms(&bytes, 1_000).unwrap(), decoded.last().unwrap().0);
         let forms = |samples: &[HistogramSample]| samples.iter().map(|(time, histogram)| (*time, histogram.encoded())).collect::<Vec<_>>();
         assert_eq!(forms(&decoded), forms(samples));
+        for (outline, (_, histogram)) in parts(&bytes).flat_map(|chunk| outlines(chunk.unwrap(), 1_000).unwrap()).zip(samples) {
+            assert_eq!(outline.sum.to_bits(), histogram.sum.to_bits());
+            assert!((bucket_count(&histogram.positive_spans)..=histogram.encoded().len()).contains(&outline.bytes_min));
+        }
         bytes.len()
     }
 

@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::chunk::{self, DecodedChunk, HistogramSample};
+use super::chunk::{self, DecodedChunk, HistogramSample, Outline};
 use crate::chunk::Encoder;
 use crate::error::Result;
 
@@ -65,6 +65,28 @@ impl EncodedSamples {
         let before = self.chunks.len() as u32;
         self.chunks.extend_from_slice(&other.chunks);
         self.rows.extend(rows.iter().map(|row| Row { chunk: before + row.chunk, ..*row }));
+    }
+
+    /// Moves to the columns those samples for which `value_of`, given a time and an outline, has a value.
+    pub fn extract(
+        &mut self,
+        value_of: impl Fn(i64, Outline) -> Option<f64>,
+        timestamps: &mut Vec<i64>,
+        values: &mut Vec<f64>,
+    ) -> Result<()> {
+        for rows in std::mem::take(&mut self.rows).chunk_by(|left, right| left.chunk == right.chunk) {
+            let chunk = &self.chunks[rows[0].chunk as usize];
+            let outlines = chunk::outlines(&chunk.bytes, chunk.base_ms)?;
+            for row in rows {
+                if let Some(value) = value_of(row.time_ms, outlines[row.row as usize]) {
+                    timestamps.push(row.time_ms);
+                    values.push(value);
+                } else {
+                    self.rows.push(*row);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Decodes the samples. If they are in the order of time, each chunk is decoded once, and only chunks that overlap are held together.

@@ -6,8 +6,8 @@
 //! Of an HA pair the first sample of each scrape is stored, from either server. Electing one server, as Mimir does, cannot fill its gaps,
 //! and a wrong clock could silence the pair.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::collections::BTreeSet;
+use std::ops::{RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
 use model::sample::STALE_MARKER_BITS;
@@ -26,13 +26,33 @@ pub(super) const HA_REACH_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
 const READ_GAP_MS: u64 = 600_000;
 const READ_SPAN_MS: i64 = 7_200_000;
 
+/// The times of the current series' samples, stored or kept of this batch.
+#[derive(Default)]
+struct Neighbours {
+    values: BTreeSet<i64>,
+    stale_markers: BTreeSet<i64>,
+}
+
+impl Neighbours {
+    fn of_kind(&mut self, is_stale: bool) -> &mut BTreeSet<i64> {
+        if is_stale { &mut self.stale_markers } else { &mut self.values }
+    }
+
+    fn has_any(&self, range_ms: impl RangeBounds<i64> + Clone) -> bool {
+        self.values.range(range_ms.clone()).chain(self.stale_markers.range(range_ms)).next().is_some()
+    }
+
+    fn forget_before(&mut self, time_ms: i64) {
+        *self = Self { values: self.values.split_off(&time_ms), stale_markers: self.stale_markers.split_off(&time_ms) };
+    }
+}
+
 /// Filters the samples of one batch.
 pub(super) struct Filter<'a> {
     state: &'a ShardState,
     columns: &'a Columns,
     reader: Reader,
-    /// Samples of the current series, stored or kept of this batch: time, and whether it is a stale marker.
-    neighbours: BTreeMap<i64, bool>,
+    neighbours: Neighbours,
     timestamps: Vec<i64>,
     values: Vec<f64>,
 }
@@ -42,6 +62,7 @@ impl<'a> Filter<'a> {
         let (neighbours, timestamps, values) = Default::default();
         // The sum of a stale histogram is the stale marker of floats.
         let reader = Reader::new(Arc::clone(state), false).histograms_as(|histogram| histogram.sum);
+        let reader = reader.outlines_as(Box::new(|_, _, outline| Some(outline.sum)));
         Self { state, columns, reader, neighbours, timestamps, values }
     }
 
@@ -49,9 +70,9 @@ impl<'a> Filter<'a> {
     pub fn only_newest(mut self) -> Result<Vec<bool>> {
         let mut kept = vec![true; self.columns.len()];
         for at in self.by_series(|_| true) {
-            self.neighbours.clear();
-            self.add_stored(self.columns.targets[at], self.columns.timestamps[at]..=i64::MAX, 1)?;
-            kept[at] = self.neighbours.is_empty();
+            self.neighbours = Neighbours::default();
+            self.add_stored(self.columns.targets[at], self.columns.timestamps[at]..=i64::MAX, None)?;
+            kept[at] = !self.neighbours.has_any(..);
         }
         Ok(kept)
     }
@@ -65,7 +86,7 @@ impl<'a> Filter<'a> {
             let (series, last_ms) = (targets[samples[0]], timestamps[samples[samples.len() - 1]]);
             // Neighbours are known for intervals up to `loaded_ms`, and for samples up to `loaded_until_ms`.
             let (mut loaded_ms, mut loaded_until_ms, mut searched_ms) = (0, i64::MIN, i64::MIN);
-            self.neighbours.clear();
+            self.neighbours = Neighbours::default();
             for (number, &at) in samples.iter().enumerate() {
                 let (time_ms, replica) = (timestamps[at], replica_of[at]);
                 let senders = tracker.senders(series, time_ms);
@@ -91,24 +112,23 @@ impl<'a> Filter<'a> {
                 }
                 if time_ms > loaded_until_ms {
                     loaded_until_ms = end_of_run(time_ms, samples[number..].iter().map(|at| timestamps[*at]));
-                    self.neighbours = self.neighbours.split_off(&time_ms.saturating_sub(INTERVAL_MS_MAX.into()));
+                    self.neighbours.forget_before(time_ms.saturating_sub(INTERVAL_MS_MAX.into()));
                     let from_ms = time_ms.saturating_sub(takeover_ms(loaded_ms));
-                    self.add_stored(series, from_ms..=loaded_until_ms.saturating_add(2 * loaded_ms), usize::MAX)?;
+                    self.add_stored(series, from_ms..=loaded_until_ms.saturating_add(2 * loaded_ms), Some(&samples[number..]))?;
                 }
                 // Within a gap both neighbours are there, and the sample only has to fit between them.
-                let fills_gap = self.neighbours.range(time_ms..=time_ms.saturating_add(2 * interval_ms)).next().is_some();
+                let fills_gap = self.neighbours.has_any(time_ms..=time_ms.saturating_add(2 * interval_ms));
                 let before_ms =
                     if senders.is_elected(replica) || fills_gap { same_scrape_ms(interval_ms) } else { takeover_ms(interval_ms) };
-                let mut near =
-                    self.neighbours.range(time_ms.saturating_sub(before_ms)..=time_ms.saturating_add(same_scrape_ms(interval_ms)));
+                let near = time_ms.saturating_sub(before_ms)..=time_ms.saturating_add(same_scrape_ms(interval_ms));
                 // A stale marker does not suppress a sample: one server has lost the target, and the other still has it.
-                kept[at] = near.all(|(near_ms, is_stale)| *is_stale && !is_marker[at] && *near_ms != time_ms);
+                let of_any_kind = if is_marker[at] { near.clone() } else { time_ms..=time_ms };
+                kept[at] = self.neighbours.values.range(near).next().is_none() && !self.neighbours.has_any(of_any_kind);
                 if kept[at] {
-                    let previous = self.neighbours.range(..=time_ms).next_back().filter(|(_, is_stale)| !**is_stale);
-                    let is_apart =
-                        previous.is_none_or(|(previous_ms, _)| time_ms.saturating_sub(*previous_ms) > same_scrape_ms(interval_ms));
+                    let previous = self.neighbours.values.range(..=time_ms).next_back();
+                    let is_apart = previous.is_none_or(|previous_ms| time_ms.saturating_sub(*previous_ms) > same_scrape_ms(interval_ms));
                     assert!(is_apart, "invariant: series {series} keeps two samples of one scrape: {previous:?} and {time_ms}");
-                    self.neighbours.insert(time_ms, is_marker[at]);
+                    self.neighbours.of_kind(is_marker[at]).insert(time_ms);
                     if !is_marker[at] {
                         senders.elect(replica);
                     }
@@ -131,11 +151,11 @@ impl<'a> Filter<'a> {
     /// Whether the range has a sample. `searched_ms` is where the last search without a result has ended.
     fn has_later(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>, searched_ms: &mut i64) -> Result<bool> {
         let (start_ms, end_ms) = (*range_ms.start(), self.state.head.time_max(series).min(*range_ms.end()));
-        let is_found = |neighbours: &BTreeMap<i64, bool>| neighbours.range(start_ms..).next().is_some();
+        let is_found = |neighbours: &Neighbours| neighbours.has_any(start_ms..);
         while !is_found(&self.neighbours) && start_ms <= end_ms && *searched_ms < end_ms {
             let from_ms = start_ms.max(*searched_ms);
             let until_ms = end_ms.min(from_ms.saturating_add(READ_SPAN_MS));
-            self.add_stored(series, from_ms..=until_ms, 1)?;
+            self.add_stored(series, from_ms..=until_ms, None)?;
             if !is_found(&self.neighbours) {
                 *searched_ms = until_ms;
             }
@@ -143,16 +163,34 @@ impl<'a> Filter<'a> {
         Ok(is_found(&self.neighbours))
     }
 
-    /// Adds the first `count` stored samples of the range to the neighbours.
-    fn add_stored(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>, count: usize) -> Result<()> {
+    /// Adds stored samples of the range to the neighbours: those of each kind that are nearest to the batch's samples `around`, which are
+    /// sorted by time, or else only the first. A range can have millions.
+    fn add_stored(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>, around: Option<&[usize]>) -> Result<()> {
         if self.state.head.time_max(series) < *range_ms.start() {
             return Ok(());
         }
         self.reader.read(series, *range_ms.start(), *range_ms.end(), &mut self.timestamps, &mut self.values)?;
-        let is_stale = self.values.iter().map(|value| value.to_bits() == STALE_MARKER_BITS);
-        self.neighbours.extend(self.timestamps.iter().copied().zip(is_stale).take(count));
+        let count = if around.is_some() { usize::MAX } else { 1 };
+        for is_stale in [false, true] {
+            let stored = self.timestamps.iter().zip(&self.values).take(count);
+            let of_kind = stored.filter(|(_, value)| (value.to_bits() == STALE_MARKER_BITS) == is_stale).map(|(time_ms, _)| *time_ms);
+            let around = around.unwrap_or_default().iter().map(|at| self.columns.timestamps[*at]);
+            add_nearest(of_kind, around, self.neighbours.of_kind(is_stale));
+        }
         Ok(())
     }
+}
+
+/// Adds the last of `times` before each of `around`, the first from it on, and the last of all. Both are sorted.
+fn add_nearest(times: impl Iterator<Item = i64>, around: impl Iterator<Item = i64>, nearest: &mut BTreeSet<i64>) {
+    let (mut around, mut previous) = (around.peekable(), None);
+    for time_ms in times {
+        while around.next_if(|around_ms| *around_ms <= time_ms).is_some() {
+            nearest.extend(previous.into_iter().chain([time_ms]));
+        }
+        previous = Some(time_ms);
+    }
+    nearest.extend(previous);
 }
 
 /// The last of the sorted `times` whose neighbours are read together with those of `first_ms`.
@@ -185,4 +223,25 @@ fn stale_markers(columns: &Columns) -> Vec<bool> {
         false => value.to_bits() == STALE_MARKER_BITS,
     };
     columns.values.iter().map(is_stale).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::btree_set;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn only_the_nearest_times_are_kept(times in btree_set(0..99i64, 0..60), around in btree_set(0..99i64, 0..9)) {
+            let mut kept = BTreeSet::new();
+            add_nearest(times.iter().copied(), around.iter().copied(), &mut kept);
+            prop_assert!(kept.len() <= 2 * around.len() + 1);
+            for time_ms in around {
+                prop_assert_eq!(kept.range(..time_ms).next_back(), times.range(..time_ms).next_back());
+                prop_assert_eq!(kept.range(time_ms..).next(), times.range(time_ms..).next());
+            }
+        }
+    }
 }

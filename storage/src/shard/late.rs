@@ -3,6 +3,7 @@
 //! One by one, each sample would cost a seek in each table of its bucket. In the order of the chunks on disk they cost about what a query
 //! over the same series does.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::batch::{Columns, ConflictPolicy};
@@ -40,8 +41,15 @@ impl ShardState {
         Ok(count)
     }
 
-    /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins.
-    pub fn look_up(self: &Arc<Self>, late: &[(SeriesId, i64)], policy: ConflictPolicy, sealed: &mut SealedValues) -> Result<()> {
+    /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins. A histogram that is larger
+    /// than what `columns` have at its time cannot be equal to that, and gets an arbitrary marker.
+    pub fn look_up(
+        self: &Arc<Self>,
+        late: &[(SeriesId, i64)],
+        columns: &Columns,
+        policy: ConflictPolicy,
+        sealed: &mut SealedValues,
+    ) -> Result<()> {
         // These samples are not in the head, so a table that has one is in the list by now. Most backfills go where there is no table.
         let tables = self.tables.list();
         let runs = late.chunk_by(|left, right| bucket_of(left.1) == bucket_of(right.1));
@@ -53,7 +61,11 @@ impl ShardState {
         };
         late.sort_unstable();
         // Where the last write wins, a value that cannot be read is simply replaced.
-        let mut reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins).histograms_as(Histogram::marker);
+        let reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins).histograms_as(Histogram::marker);
+        let sizes = histogram_sizes(columns);
+        let mut reader = reader.outlines_as(Box::new(move |series, time_ms, outline| {
+            sizes.get(&(series, time_ms)).is_none_or(|bytes| *bytes < outline.bytes_min).then(|| histogram::mark_of_place(0))
+        }));
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         for bucket in late.chunk_by(|left, right| left.0 == right.0) {
             // The same range for all, so that the reader moves forward through each table.
@@ -74,4 +86,15 @@ impl ShardState {
         }
         Ok(())
     }
+}
+
+/// The encoded bytes of a batch's largest histogram at each (series, time).
+fn histogram_sizes(columns: &Columns) -> HashMap<(SeriesId, i64), usize> {
+    let positions = (0..columns.len()).filter(|at| histogram::is_marker(columns.values[*at].to_bits()));
+    let mut sizes = HashMap::new();
+    for (encoded, at) in columns.histograms.iter().zip(positions) {
+        let bytes = sizes.entry((columns.targets[at], columns.timestamps[at])).or_default();
+        *bytes = encoded.len().max(*bytes);
+    }
+    sizes
 }

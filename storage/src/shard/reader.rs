@@ -12,6 +12,7 @@ use model::rollup::{RollupBucket, Thinned};
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
+use crate::histogram::chunk::Outline;
 use crate::histogram::{self, EncodedSamples, Histogram};
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
@@ -36,7 +37,11 @@ struct Found {
     bytes_max: Option<usize>,
     /// If set, histograms are not kept, and this makes their values.
     as_float: Option<fn(&Histogram) -> f64>,
+    /// See [`Reader::outlines_as`].
+    of_outline: Option<Box<OutlineValue>>,
 }
+
+type OutlineValue = dyn Fn(SeriesId, i64, Outline) -> Option<f64> + Send + Sync;
 
 impl Found {
     /// The value that stands for a histogram.
@@ -141,6 +146,13 @@ impl Reader {
     /// Makes `read` return a float in place of each histogram. It holds one histogram at a time.
     pub(super) fn histograms_as(mut self, as_float: fn(&Histogram) -> f64) -> Self {
         self.found.as_float = Some(as_float);
+        self
+    }
+
+    /// Adds to [`Self::histograms_as`]: a sealed histogram is not decoded if `value_of` has a float for it. Those that do not change take
+    /// next to nothing on disk, and could take seconds to decode.
+    pub(super) fn outlines_as(mut self, value_of: Box<OutlineValue>) -> Self {
+        self.found.of_outline = Some(value_of);
         self
     }
 
@@ -345,6 +357,9 @@ impl Reader {
                 reserve_until(end_ms.min(sealed_end_ms), timestamps, values);
             }
             if !histograms.rows.is_empty() {
+                if let Some(value_of) = &self.found.of_outline {
+                    histograms.extract(|time_ms, outline| value_of(series, time_ms, outline), timestamps, values)?;
+                }
                 self.found.append(histograms, timestamps, values)?;
             }
             if !veil.is_empty() {

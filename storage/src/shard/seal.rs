@@ -13,6 +13,7 @@
 //! pairs and rollups. So the tables of an uncommitted seal are ignored after a crash. Its definitions stay, and get the numbers they had.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::chunk::{Encoder, Hint};
@@ -28,6 +29,10 @@ use crate::state_db::catalog::{self, CatalogRecord, CatalogWriter, times_max_blo
 use crate::state_db::keys::{TableKey, TimeBucket, bucket_of, bucket_start, day_of_bucket};
 use crate::state_db::sorted_table::SortedTable;
 use crate::state_db::table_writer::TableWriter;
+
+/// A pass over the head collects this many chunks, or three for each series. In a sparse backfill every sample is a chunk, which takes
+/// twenty times its memory in the head.
+const PASS_CHUNKS_MAX: usize = 1 << 20;
 
 /// Everything that a shard applied up to one log entry, ready to be written to disk.
 pub struct Frozen {
@@ -88,16 +93,21 @@ impl Frozen {
             state.db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
         }
         let mut encoder = Encoder::new();
-        let writers = self.encode(&self.head.after(last_seal), &mut sealing, &mut encoder)?;
-        sealing.uncommitted = writers.keys().map(|bucket| self.table_key(*bucket)).collect();
+        let (head, mut buckets) = (self.head.after(last_seal), TimeBucket::MIN..TimeBucket::MAX);
+        sealing.uncommitted.clear();
         let mut sealed = Sealed::default();
         let mut tables: Vec<Arc<SortedTable>> = Vec::new();
-        for writer in writers.into_values() {
-            sealed.samples += writer.samples();
-            sealed.chunk_bytes += writer.bytes() as u64;
-            sealed.files += 1;
-            let table = writer.finish(&state.db.rocks, &mut encoder, &state.db.files, &state.db.table_memory)?;
-            tables.push(Arc::new(table));
+        while !buckets.is_empty() {
+            // Only the newest chunks stay in memory.
+            tables.iter().for_each(|table| table.forget());
+            for (bucket, writer) in self.encode(&head, &mut buckets, &mut sealing, &mut encoder)? {
+                sealing.uncommitted.push(self.table_key(bucket));
+                sealed.samples += writer.samples();
+                sealed.chunk_bytes += writer.bytes() as u64;
+                sealed.files += 1;
+                tables.push(Arc::new(writer.finish(&state.db.rocks, &mut encoder, &state.db.files, &state.db.table_memory)?));
+            }
+            buckets = buckets.end..TimeBucket::MAX;
         }
         let mut days = std::mem::take(&mut *state.unsaved.lock()).days;
         days.extend(tables.iter().map(|table| day_of_bucket(table.key.bucket)));
@@ -121,15 +131,25 @@ impl Frozen {
         self.state.forget_tombstones();
     }
 
-    /// Encodes all samples, by bucket.
-    fn encode(&self, head: &FrozenHead, sealing: &mut Sealing, encoder: &mut Encoder) -> Result<BTreeMap<TimeBucket, TableWriter>> {
+    /// Encodes the samples of `buckets`, whose end is lowered if they make too many chunks.
+    fn encode(
+        &self,
+        head: &FrozenHead,
+        buckets: &mut Range<TimeBucket>,
+        sealing: &mut Sealing,
+        encoder: &mut Encoder,
+    ) -> Result<BTreeMap<TimeBucket, TableWriter>> {
         let metrics: Vec<MetricId> = self.state.series.index().metrics().to_vec();
         // A generation of an abandoned seal is written under this seal's number, which existing tombstones do not cover.
         let tombstones = self.state.tables.list().tombstones.before(head.seal);
         sealing.hints.resize(self.series.count as usize, Hint::default());
         let mut writers: BTreeMap<TimeBucket, TableWriter> = BTreeMap::new();
         let mut samples = HeadSamples::default();
-        for series in head.series(self.series.count) {
+        let chunks_max = PASS_CHUNKS_MAX.max(3 * self.series.count as usize);
+        for (number, series) in head.series(self.series.count).enumerate() {
+            while number % 64 == 0 && writers.len() > 1 && writers.values().map(TableWriter::chunks).sum::<usize>() > chunks_max {
+                buckets.end = writers.pop_last().map_or(buckets.end, |(bucket, _)| bucket);
+            }
             samples.clear();
             head.read(series, &tombstones.of_series(series), &mut samples);
             merge(&mut samples.timestamps, &mut samples.values);
@@ -138,7 +158,7 @@ impl Frozen {
                 let decoded = histograms.iter().map(|&(time, place)| Ok((time, Histogram::decode(&samples.histograms[place])?)));
                 histogram::in_batches(decoded, |batch| {
                     for (bucket, part) in by_bucket(batch, |sample| sample.0) {
-                        if !self.state.db.is_expired(bucket) {
+                        if buckets.contains(&bucket) && !self.state.db.is_expired(bucket) {
                             let writer = writers.entry(bucket).or_insert_with(|| TableWriter::new(self.table_key(bucket)));
                             writer.push_histograms(encoder, metric, series, part);
                         }
@@ -149,7 +169,7 @@ impl Frozen {
             let mut from = 0;
             for (bucket, part) in by_bucket(timestamps, |time| *time) {
                 let end = from + part.len();
-                if !self.state.db.is_expired(bucket) {
+                if buckets.contains(&bucket) && !self.state.db.is_expired(bucket) {
                     let writer = writers.entry(bucket).or_insert_with(|| TableWriter::new(self.table_key(bucket)));
                     let hint = &mut sealing.hints[series as usize];
                     let metric = metrics[series as usize];

@@ -114,6 +114,11 @@ impl TableWriter {
         self.samples
     }
 
+    /// Chunks collected and not spilled.
+    pub fn chunks(&self) -> usize {
+        self.chunks.len() + self.histograms.len()
+    }
+
     /// Bytes of chunks collected.
     pub fn bytes(&self) -> usize {
         self.bytes.len()

@@ -89,7 +89,36 @@ fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
     let mut world = World::new();
     (0..6).for_each(|batch| write(&mut world, &mut (1..=100).map(|at| batch * 100 + at)));
     assert!(peak_of(|| world.seal()) < PEAK_MAX, "a seal");
+    let mut late = BatchBuilder::new(ConflictPolicy::Reject);
+    late.push(0, time_ms(31), 1.0);
+    late.push_histogram(0, time_ms(32), &Histogram::stale().encoded());
+    assert!(peak_of(|| world.apply(late)) < 4 << 20, "smaller samples are compared without the buckets");
     assert!(read(&world, 31, 34).unwrap() == expected(&[31, 32, 33, 34]));
+}
+
+/// Every sample is a chunk, and there are more than a seal collects at once.
+#[test]
+fn a_sparse_backfill_is_sealed_whole() {
+    const SERIES: u32 = 50_000;
+    let times: Vec<i64> = (0..24).map(|at| FIRST_DAY * DAY_MS + at * DAY_MS / 12).collect();
+    let mut world = World::new();
+    for thousand in 0..SERIES / 1000 {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        for number in thousand * 1000..(thousand + 1) * 1000 {
+            let mut canonical = Vec::new();
+            labels::canonicalize(&mut vec![("__name__", "m"), ("n", &number.to_string())], &mut canonical).unwrap();
+            let series = builder.define(&canonical);
+            times.iter().for_each(|time_ms| builder.push_defined(series, *time_ms, number.into()));
+        }
+        world.apply(builder);
+    }
+    world.seal();
+    assert_eq!(world.shard.stats().tables, 24);
+    let (mut reader, mut found, mut values) = (world.shard.reader(), Vec::new(), Vec::new());
+    for series in 0..SERIES {
+        reader.read(series, times[0], times[23], &mut found, &mut values).unwrap();
+        assert!(found == times && values == [f64::from(series); 24], "series {series}");
+    }
 }
 
 /// Decoded, the samples of this day take 69 MB.
