@@ -20,6 +20,9 @@ pub fn arena_bytes_max(body_bytes: usize) -> usize {
     (32 * body_bytes).clamp(1 << 20, 64 << 20)
 }
 
+/// A request of any size gets no more exemplars once they and its metadata take this much memory.
+pub const SIDE_BYTES_MAX: usize = 64 << 20;
+
 /// Limit on the expanded exemplars, or help texts and units, of a request of `body_bytes`.
 pub fn side_bytes_max(body_bytes: usize) -> usize {
     (4 * body_bytes).max(1 << 20)

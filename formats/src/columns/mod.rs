@@ -18,6 +18,7 @@ mod kept;
 mod presumption;
 mod refusals;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use storage::{Exemplar, Histogram, Metadata, histogram};
@@ -25,7 +26,7 @@ use storage::{Exemplar, Histogram, Metadata, histogram};
 use crate::decode_error::DecodeError;
 use crate::label_forms::{self, LabelProblem};
 use crate::request_limits::side_bytes_max;
-pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_ENTRIES_MAX, arena_bytes_max};
+pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_BYTES_MAX, SIDE_ENTRIES_MAX, arena_bytes_max};
 pub use crate::staged::{KeyForm, RefusalCause, RefusedSeries, Staged};
 use crate::staged::{StagedHistogram, StagedSeries};
 pub use kept::KeptLabels;
@@ -240,6 +241,7 @@ impl SampleColumns {
             return Ok(());
         }
         let limit_bytes = arena_bytes_max(body.len()) + self.arena.len();
+        let given: BTreeSet<&str> = labels.iter().map(|(name, _)| name.as_str()).collect();
         let mut key = Vec::new();
         for series in 0..self.series.len() {
             let mut pairs = Vec::new();
@@ -247,7 +249,7 @@ impl SampleColumns {
                 continue;
             }
             key.clear();
-            for (name, value) in pairs.iter().filter(|(name, _)| labels.iter().all(|(given, _)| given != name)) {
+            for (name, value) in pairs.iter().filter(|(name, _)| !given.contains(name)) {
                 label_forms::push_pair(&mut key, name.as_bytes(), value.as_bytes());
             }
             for (name, value) in labels {
@@ -408,7 +410,7 @@ impl SampleColumns {
     /// Appends an exemplar of the series begun last. One that OpenMetrics does not allow is counted and left out.
     pub fn push_exemplar(&mut self, exemplar: &Exemplar) {
         let Some(series) = self.series.len().checked_sub(1) else { return };
-        if self.exemplars.len() < SIDE_ENTRIES_MAX && exemplar.is_valid() {
+        if self.exemplars.len() < SIDE_ENTRIES_MAX && self.side_bytes < SIDE_BYTES_MAX && exemplar.is_valid() {
             let label_bytes = exemplar.labels.iter().map(|(name, value)| size_of::<(String, String)>() + name.len() + value.len());
             self.side_bytes += size_of::<(u32, Exemplar)>() + label_bytes.sum::<usize>();
             self.exemplars.push((series as u32, exemplar.clone()));

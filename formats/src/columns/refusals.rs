@@ -42,6 +42,11 @@ impl SampleColumns {
     /// Records a malformed line or element. Fails if there are more of them than a request may have series.
     pub fn refuse_malformed(&mut self, samples: usize, reason: impl FnOnce() -> String) -> Result<(), DecodeError> {
         self.refuse(RefusalCause::Malformed, samples, reason);
+        self.check_refusals()
+    }
+
+    /// Fails if series and refusals together are more than a request may have series: refusals take no memory, but time.
+    pub(crate) fn check_refusals(&self) -> Result<(), DecodeError> {
         if self.refusal_count + self.series.len() <= SERIES_MAX { Ok(()) } else { Err(DecodeError::TooManySeries(SERIES_MAX)) }
     }
 

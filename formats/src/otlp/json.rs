@@ -21,6 +21,7 @@ use crate::decode_error::{DecodeError, excerpt};
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
+use crate::request_limits::check_decoded_bytes;
 use crate::sample_text::quote_non_finite;
 
 /// A message's length is written after its content, so it always takes this many bytes; a padded varint is still valid.
@@ -294,7 +295,9 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
         if !self.wants_list() {
             return Err(A::Error::invalid_type(serde::de::Unexpected::Seq, &self));
         }
-        while list.next_element_seed(FieldValue { field: self.field, out: &mut *self.out, in_list: true })?.is_some() {}
+        while list.next_element_seed(FieldValue { field: self.field, out: &mut *self.out, in_list: true })?.is_some() {
+            check_decoded_bytes(self.out.bytes.len()).map_err(A::Error::custom)?;
+        }
         Ok(())
     }
 

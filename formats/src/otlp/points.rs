@@ -113,8 +113,8 @@ pub fn explicit(mut point: Cursor) -> Result<ExplicitPoint, Fault> {
             FLAGS => read.moment.flag(point.varint()?),
             other => point.skip(other)?,
         }
+        check_count(read.counts.len().max(read.bounds.len()))?;
     }
-    check_count(read.counts.len().max(read.bounds.len()))?;
     if read.counts.len() > read.bounds.len() + 1 {
         let (counts, bounds) = (read.counts.len(), read.bounds.len());
         return Err(Fault::value(format!("{counts} bucket counts for {bounds} explicit bounds; send one more count than bounds")));
@@ -174,7 +174,10 @@ fn buckets(mut side: Cursor, into: &mut Buckets) -> Result<(), Fault> {
         match side.tag()? {
             OFFSET => into.offset = signed(side.varint()?),
             COUNTS => packed(side.message()?, &mut into.counts, Cursor::varint)?,
-            ONE_COUNT => into.counts.push(side.varint()?),
+            ONE_COUNT => {
+                check_count(into.counts.len() + 1)?;
+                into.counts.push(side.varint()?);
+            }
             other => side.skip(other)?,
         }
         check_count(into.counts.len())?;

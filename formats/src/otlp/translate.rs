@@ -226,7 +226,7 @@ impl<'a> Translation<'_, 'a> {
         let count = count_points(whole, depth)?.max(1);
         self.refuse(RefusalCause::Malformed, count, &String::from_utf8_lossy(problem));
         self.points += count;
-        Ok(())
+        self.writer.columns.check_refusals()
     }
 
     /// Rejects all points of the metrics under a field, or, with `inner`, of those under a field of the parts under it.
@@ -242,6 +242,7 @@ impl<'a> Translation<'_, 'a> {
                 self.refuse_parts(part, inner, 0, reason)?;
                 continue;
             }
+            self.writer.columns.check_refusals()?;
             let metric = Metric::read(part)?;
             let count = metric.point_count()?;
             self.refuse(
@@ -255,6 +256,7 @@ impl<'a> Translation<'_, 'a> {
     }
 
     fn metric(&mut self, whole: Cursor<'a>, source: &Source<'a>, scope: &Scope<'a>) -> Result<(), DecodeError> {
+        self.writer.columns.check_refusals()?;
         let metric = Metric::read(whole)?;
         if let Some(problem) = metric.problem {
             return self.refuse_malformed(whole, 0, format!("metric \"{:.200}\": {}", metric.name, excerpt(problem)).as_bytes());

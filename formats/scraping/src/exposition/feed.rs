@@ -80,13 +80,15 @@ impl<'f, S: Sink> Feed<'f, S> {
         }
         let handle = self.series(&key, Context::Composed, || Ok(labels.clone()));
         self.key = key;
-        // The exemplars of a single-line histogram are repeated with each of its buckets.
-        self.spend(sample.exemplars.iter().map(|exemplar| size_of::<ExposedExemplar>() + exemplar.labels.bytes()).sum())?;
         self.sample(handle?, sample)
     }
 
     #[inline]
     pub fn sample(&mut self, handle: S::Handle, sample: &ExposedSample<'_>) -> Result<(), Problem> {
+        // Exemplars can be repeated with each bucket or quantile.
+        if !sample.exemplars.is_empty() {
+            self.spend(sample.exemplars.iter().map(|exemplar| size_of::<ExposedExemplar>() + exemplar.labels.bytes()).sum())?;
+        }
         self.sink.sample(handle, sample).map_err(Problem::Refused)
     }
 

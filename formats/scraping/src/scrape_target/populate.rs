@@ -10,6 +10,7 @@ use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::{LabelsTooLarge, try_relabel};
 use crate::target_group::{ADDRESS, TargetGroup};
+use storage::labels::LABELS_MAX;
 
 use super::target::Target;
 use super::url::scrape_url;
@@ -24,6 +25,8 @@ const META: &str = "__meta_";
 const NATIVE: &str = "__scrape_native_histograms__";
 const CLASSIC_TOO: &str = "__always_scrape_classic_histograms__";
 const TO_CUSTOM_BUCKETS: &str = "__convert_classic_histograms_to_nhcb__";
+/// What the HTTP library accepts.
+const URL_BYTES_MAX: usize = 65_534;
 
 /// Why a discovered target cannot be scraped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +40,8 @@ pub enum TargetFailure {
     TimeoutTooLong,
     BadSwitch(&'static str, String),
     Relabelling(LabelsTooLarge),
+    /// No request could have its URL, or no series its labels.
+    TooLarge,
 }
 
 impl std::error::Error for TargetFailure {}
@@ -54,6 +59,9 @@ impl fmt::Display for TargetFailure {
             TargetFailure::ZeroDuration(label) => write!(formatter, "{label} is 0"),
             TargetFailure::TimeoutTooLong => write!(formatter, "{TIMEOUT} is longer than {INTERVAL}; relabel both"),
             TargetFailure::BadSwitch(label, value) => write!(formatter, "{label} is {value:?}, which is neither true nor false"),
+            TargetFailure::TooLarge => {
+                write!(formatter, "a target may have {} labels and a URL of {URL_BYTES_MAX} bytes; relabel it", LABELS_MAX - 1)
+            }
             TargetFailure::Relabelling(error) => error.fmt(formatter),
         }
     }
@@ -155,6 +163,9 @@ fn populate(job: &ScrapeConfig, discovered: MutableLabels) -> Result<Option<Targ
     let hash = Target::hash_of(&labels, &url);
     let unix_socket = Some(labels.get(UNIX_SOCKET).to_owned()).filter(|path| !path.is_empty());
     labels.retain(|name, _| !name.starts_with("__"));
+    if url.len() > URL_BYTES_MAX || labels.len() >= LABELS_MAX {
+        return Err(TargetFailure::TooLarge);
+    }
     let histograms = HistogramOptions { native, classic_too, classic_to_custom_buckets };
     Ok(Some(Target { labels, discovered, url, unix_socket, interval, timeout, histograms, hash }))
 }

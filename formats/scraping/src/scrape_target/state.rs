@@ -82,6 +82,7 @@ pub struct ScrapeState<S> {
     /// Counts the scrapes, from 1.
     scrape: u32,
     metadata: Vec<Metadata>,
+    metadata_bytes: usize,
     metadata_version: u64,
 }
 
@@ -94,6 +95,7 @@ impl<S: Copy> ScrapeState<S> {
             own_series: Vec::new(),
             scrape: 0,
             metadata: Vec::new(),
+            metadata_bytes: 0,
             metadata_version: 0,
         }
     }
@@ -112,6 +114,11 @@ impl<S: Copy> ScrapeState<S> {
     /// The metadata from the target's last response.
     pub fn metadata(&self) -> &[Metadata] {
         &self.metadata
+    }
+
+    /// The bytes of [`Self::metadata`] on the heap.
+    pub fn metadata_bytes(&self) -> usize {
+        self.metadata_bytes
     }
 
     /// Grows whenever [`Self::metadata`] changes.
@@ -217,6 +224,7 @@ impl<S: Copy> ScrapeState<S> {
             return None;
         }
         if let Some(metadata) = metadata {
+            self.metadata_bytes = metadata.iter().map(|it| size_of::<Metadata>() + it.metric.len() + it.help.len() + it.unit.len()).sum();
             self.metadata = metadata;
             self.metadata_version += 1;
         }

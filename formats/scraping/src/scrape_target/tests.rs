@@ -310,3 +310,15 @@ fn a_parse_that_was_given_up_leaves_no_trace() {
         }
     }
 }
+
+#[test]
+fn a_target_that_no_request_or_series_could_hold_fails() {
+    let job = Bench::new("").job;
+    let failures = |labels: Vec<(String, String)>| {
+        let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        targets_of(&job, &[TargetGroup { targets: vec![TargetGroup::target("h:1")], labels, ..TargetGroup::default() }]).failed.len()
+    };
+    let many = |count| (0..count).map(|number| (format!("l{number}"), "v".to_owned())).collect();
+    assert_eq!([failures(many(253)), failures(many(254))], [0, 1]);
+    assert_eq!(failures(vec![("__metrics_path__".into(), "/a".repeat(40_000))]), 1);
+}
