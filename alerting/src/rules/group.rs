@@ -78,6 +78,11 @@ impl Group {
         })
     }
 
+    /// Its memory in bytes, roughly.
+    pub fn memory_bytes(&self) -> usize {
+        self.rules.iter().map(Rule::memory_bytes).sum()
+    }
+
     /// When the group is evaluated.
     pub fn slots(&self) -> Slots {
         Slots::of(&self.file, &self.name, self.interval_ms)
@@ -105,6 +110,19 @@ impl Rule {
         };
         let link = table_link(&expr.to_string());
         Ok(Rule { definition, expr: expr.into(), labels, annotations, link })
+    }
+
+    fn memory_bytes(&self) -> usize {
+        /// A text, or a node of a syntax tree; there is about one node for each separator.
+        const NODE_BYTES: usize = 128;
+        let RuleDefinition { name, expr, labels, kind, .. } = &self.definition;
+        let annotations = if let RuleKind::Alert { annotations, .. } = kind { Some(annotations) } else { None };
+        let pairs = labels.iter().chain(annotations.into_iter().flatten());
+        let texts = pairs.flat_map(|(name, text)| [name, text]).chain([name, expr]);
+        let bytes =
+            |text: &String| text.len() + NODE_BYTES * text.split(|it: char| it.is_ascii() && !it.is_alphanumeric() && it != '_').count();
+        let patterns = self.expr.selectors().into_iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());
+        texts.map(bytes).chain(patterns.map(|pattern| pattern.memory_bytes())).sum()
     }
 
     /// Whether this rule may take over the other rule's state at a reload.

@@ -123,6 +123,11 @@ impl Work {
         Ok(expression)
     }
 
+    /// Charges for one replacement that reads `read` bytes and makes the text `length` bytes long.
+    pub fn replace(&self, length: usize, read: usize) -> Result<(), String> {
+        if length > self.limits.output_bytes_max { Err(self.too_long()) } else { self.spend(read / BYTES_PER_STEP) }
+    }
+
     fn compiled(&self, pattern: &str) -> Result<SearchRegex, String> {
         let mut known = self.expressions.borrow_mut();
         if let Some(expression) = known.get(pattern) {
@@ -130,7 +135,7 @@ impl Work {
         }
         self.spend(EXPRESSION_STEPS + 20 * pattern.len())?;
         let expression = SearchRegex::new(pattern).map_err(|error| error.to_string())?;
-        self.spend(expression.cost_bytes() / BYTES_PER_STEP)?;
+        self.spend(expression.cost_bytes().max(expression.search_bytes()) / BYTES_PER_STEP)?;
         if known.len() >= EXPRESSIONS_MAX {
             known.clear();
         }

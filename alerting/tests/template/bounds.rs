@@ -37,6 +37,8 @@ fn calls_patterns_and_variables_are_bounded() {
     let cases = [
         (doubling.collect::<String>() + "{{ define \"22\" }}{{ end }}" + &call(0), "steps"),
         (r"{{ range 30 }}{{ match (print `\pL{50}` .) `` }}{{ end }}".to_owned(), "steps"),
+        (format!("{{{{ reReplaceAll `a` `{}` `{}` }}}}", "$9".repeat(4000), "a".repeat(5000)), "steps"),
+        (format!("{{{{ range 30 }}}}{{{{ match (print `{}` .) `` }}}}{{{{ end }}}}", "(a?)".repeat(200)), "steps"),
         ("{{ $a := 1 }}".repeat(600), "variables"),
     ];
     for (text, why) in cases {

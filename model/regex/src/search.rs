@@ -5,7 +5,7 @@ use std::sync::Arc;
 use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
 
-use super::{RegexError, compile, syntax, template};
+use super::{RegexError, compile, search_bytes, syntax, template};
 
 /// A regular expression that matches parts of a text; the dot matches no newline unless the pattern says so, as in Go.
 #[derive(Clone)]
@@ -30,26 +30,34 @@ impl SearchRegex {
         self.compiled.memory_usage() + self.parse_steps
     }
 
+    /// The memory that it keeps after [`Self::replace_all`], at most.
+    pub fn search_bytes(&self) -> usize {
+        search_bytes(&self.compiled)
+    }
+
     /// Whether a part of `text` matches.
     pub fn is_match(&self, text: &str) -> bool {
         self.compiled.is_match(text)
     }
 
     /// `text` with every match replaced by `template`, in which `$1` and `${name}` stand for groups as in
-    /// [`AnchoredRegex::replace`](super::AnchoredRegex::replace). None when it grows beyond `bytes_max`.
-    pub fn replace_all(&self, text: &str, template: &str, bytes_max: usize) -> Option<String> {
+    /// [`AnchoredRegex::replace`](super::AnchoredRegex::replace). At each match and at the end, `charge` gets the length that
+    /// the result is about to have, and the bytes that the next step may read; its error ends the work.
+    pub fn replace_all<E>(&self, text: &str, template: &str, charge: impl Fn(usize, usize) -> Result<(), E>) -> Result<String, E> {
         let mut replaced = String::new();
         let mut end = 0;
         for groups in self.compiled.captures_iter(text) {
             let Some(found) = groups.get_match() else { continue };
             replaced.push_str(text.get(end..found.start()).unwrap_or_default());
-            let fits = |bytes: usize| if bytes.saturating_add(replaced.len()) <= bytes_max { Ok(()) } else { Err(()) };
-            let expanded = template::expand(template, text, &groups, &self.names, fits).ok()?;
+            // A search may read to the end of the text before it settles for a short match; few do.
+            let work = template.len() * (1 + self.names.len() / 16) + (text.len() - found.end()) / 256;
+            let expanded =
+                template::expand(template, text, &groups, &self.names, |bytes| charge(bytes.saturating_add(replaced.len()), work))?;
             replaced.push_str(&expanded);
             end = found.end();
         }
         replaced.push_str(text.get(end..).unwrap_or_default());
-        (replaced.len() <= bytes_max).then_some(replaced)
+        charge(replaced.len(), 0).map(|()| replaced)
     }
 }
 
@@ -59,7 +67,8 @@ mod tests {
 
     #[test]
     fn every_match_is_replaced() {
-        let replace = |pattern, text, template| SearchRegex::new(pattern).unwrap().replace_all(text, template, 100).unwrap();
+        let replace =
+            |pattern, text, template| SearchRegex::new(pattern).unwrap().replace_all(text, template, |_, _| Ok::<_, ()>(())).unwrap();
         assert_eq!(replace("(a)(?P<n>b)", "xabyab", "${n}$1"), "xbayba");
         assert_eq!(replace("a*", "baaac", "-"), "-b-c-");
         assert_eq!(replace("^.", "ab\ncd", ""), "b\ncd");
@@ -68,7 +77,10 @@ mod tests {
 
     #[test]
     fn growth_is_bounded() {
-        assert_eq!(SearchRegex::new("a").unwrap().replace_all("aaaa", "$0$0$0", 11), None);
+        assert_eq!(
+            SearchRegex::new("a").unwrap().replace_all("aaaa", "$0$0$0", |length, _| if length > 7 { Err(length) } else { Ok(()) }),
+            Err(9)
+        );
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
+use serde_json::Value;
 
 use crate::manager::alert::PostedAlert;
 use crate::manager::config::integration::Settings;
@@ -200,8 +201,7 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]
 
 /// The body of `POST /alerts`.
 pub fn read(body: &[u8]) -> Result<Vec<PostedAlert>, Reply> {
-    let body = parse("alerts", body)?;
-    let Some(elements) = body.as_array() else {
+    let Value::Array(elements) = parse("alerts", body)? else {
         return Err(Reply::malformed(
             400,
             400,
@@ -209,8 +209,9 @@ pub fn read(body: &[u8]) -> Result<Vec<PostedAlert>, Reply> {
         ));
     };
     let mut posted = Vec::with_capacity(elements.len());
-    for (index, element) in elements.iter().enumerate() {
-        let alert = Object::new("alerts", format!("{index}."), element)?;
+    // Each element is freed as soon as it is copied.
+    for (index, element) in elements.into_iter().enumerate() {
+        let alert = Object::new("alerts", format!("{index}."), &element)?;
         posted.push(PostedAlert {
             labels: alert.required_texts("labels")?,
             annotations: alert.texts("annotations")?.unwrap_or_default(),

@@ -10,6 +10,8 @@ use regex_syntax::hir::{Hir, HirKind};
 pub const PREFIX_BYTES_MAX: usize = 64;
 /// A repetition with at most this many optional repeats does not count as a loop.
 const SHORT_REPETITION: u32 = 8;
+/// More optional parts in a row count as a loop together.
+const OPTIONAL_PARTS_MAX: usize = 32;
 /// Literals up to this length, one after the other, make so few states that the automaton keeps them all.
 const SHORT_LITERAL_BYTES: usize = 128;
 
@@ -57,9 +59,9 @@ impl AnalyzedRegex {
         let infix = infix(&tree).iter().copied().take(PREFIX_BYTES_MAX).collect();
         // With n positions that can be active together, the automaton has up to 2^n states. When they outgrow its cache, the library
         // follows every position for every byte.
-        let has_loop = &mut false;
         let without_flag = case_sensitive(&regex);
         let shape = without_flag.as_ref().unwrap_or(&tree);
+        let has_loop = &mut (optional_parts(shape) > OPTIONAL_PARTS_MAX);
         let mut positions = half_positions(shape, has_loop) / 2;
         // After a loop all positions of a literal that repeats itself can be active together.
         let (longest, all) = literal_bytes(shape);
@@ -100,6 +102,21 @@ fn literal_bytes(tree: &Hir) -> (usize, usize) {
         HirKind::Literal(literal) => (literal.0.len(), literal.0.len()),
         HirKind::Alternation(_) => parts.fold((0, 0), |sum, part| (sum.0.max(part.0), sum.1 + part.1)),
         _ => parts.fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + part.1)),
+    }
+}
+
+/// How often a path through the pattern can choose between a shorter and a longer match, apart from loops.
+fn optional_parts(tree: &Hir) -> usize {
+    let parts = tree.kind().subs().iter().map(optional_parts);
+    match tree.kind() {
+        HirKind::Alternation(_) => {
+            parts.max().unwrap_or(0).saturating_add(usize::from(tree.properties().minimum_len() != tree.properties().maximum_len()))
+        }
+        HirKind::Repetition(repetition) => {
+            let rounds = repetition.max.unwrap_or(repetition.min);
+            parts.sum::<usize>().saturating_mul(rounds as usize).saturating_add((rounds - repetition.min).min(SHORT_REPETITION) as usize)
+        }
+        _ => parts.fold(0, usize::saturating_add),
     }
 }
 
@@ -183,6 +200,8 @@ mod tests {
             "[ab]*a[ab]{20}x",
             ".{0,100}a.{20}",
             "(.*a){30}",
+            "(?:[ab]?[ac]?){20}",
+            "(?:[ab]|[ac][ad]){40}",
         ] {
             assert!(pattern(costly).steps_per_byte > 100, "{costly}");
         }

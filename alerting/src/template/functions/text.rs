@@ -54,8 +54,11 @@ pub fn matches(call: &Call<'_>) -> Result<Value, String> {
 pub fn replace_all(call: &Call<'_>) -> Result<Value, String> {
     let [pattern, template, value] = call.exactly()?;
     let value = text(value)?;
-    let replaced = call.work.expression(text(pattern)?, value)?.replace_all(value, text(template)?, call.work.limits().output_bytes_max);
-    Ok(replaced.ok_or_else(|| call.work.too_long())?.into())
+    Ok(call
+        .work
+        .expression(text(pattern)?, value)?
+        .replace_all(value, text(template)?, |length, read| call.work.replace(length, read))?
+        .into())
 }
 
 pub fn safe_html(call: &Call<'_>) -> Result<Value, String> {

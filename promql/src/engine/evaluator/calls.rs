@@ -98,7 +98,7 @@ impl<'a> Evaluator<'a> {
             sort_by_value(call.function, &mut columns);
         } else {
             let labels: Vec<&Text> = labels.iter().map(text).collect::<Result<_, _>>()?;
-            sort_by_label(call.function, &mut columns, &labels);
+            sort_by_label(call.function, &mut columns, &labels, self.budget)?;
         }
         self.charged(columns)
     }
