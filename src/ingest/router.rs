@@ -76,6 +76,11 @@ impl Router {
         Ok(Topology { hash_key: HashKey(self.node.meta().hash_key), shards: map.shard_count() })
     }
 
+    /// See [`SeriesLimits::excess_bytes`].
+    pub fn series_excess_bytes(&self) -> Option<usize> {
+        self.limits.excess_bytes(&self.node)
+    }
+
     /// The timestamps that are accepted now.
     pub fn bounds(&self) -> Bounds {
         let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);

@@ -36,14 +36,13 @@ impl SeriesLimits {
     /// beyond the cluster-wide limits.
     pub fn look_up(&self, node: &Node, replica: &Shard, shards: u32, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) {
         replica.lookup(hashes, ids);
-        let SeriesLimitSettings { series_max, new_series_max, series_bytes_max, .. } = self.settings;
+        let SeriesLimitSettings { series_max, new_series_max, .. } = self.settings;
         if !ids.contains(&UNKNOWN_SERIES) {
             return;
         }
         let share = |limit| share_of(limit, shards);
         let now_ms = clock::now_ms();
-        let bytes: usize = (0..shards).filter_map(|shard| node.replica_for_lookups(shard)).map(|local| local.series_bytes()).sum();
-        let mut room = if bytes < series_bytes_max { usize::MAX } else { 0 };
+        let mut room = if self.excess_bytes(node).is_none() { usize::MAX } else { 0 };
         if series_max > 0 {
             room = room.min(share(series_max).saturating_sub(replica.count(&[], now_ms - LIVES_MS, now_ms) as usize));
         }
@@ -64,6 +63,17 @@ impl SeriesLimits {
                 *id = NO_ROOM;
             }
         }
+    }
+
+    /// `ingest.series_bytes_max`, with its default resolved.
+    pub fn bytes_max(&self) -> usize {
+        self.settings.series_bytes_max
+    }
+
+    /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while there is room.
+    pub fn excess_bytes(&self, node: &Node) -> Option<usize> {
+        let replicas = (0..node.shard_map().shard_count()).filter_map(|shard| node.replica_for_lookups(shard));
+        replicas.map(|local| local.series_bytes()).sum::<usize>().checked_sub(self.settings.series_bytes_max)
     }
 
     /// Whether there are limits by selector.

@@ -1,17 +1,16 @@
-//! Encodes one shard's part of a request as one batch, or several if it is large: a log entry should not be much larger than a megabyte,
-//! and a write must fit into the in-flight limit.
+//! Encodes one shard's part of a request as one batch, or several if it is large: other writes to the shard wait while a batch is applied.
 
 use bytes::Bytes;
 use formats::columns::Staged;
-use storage::batch::{BatchBuilder, ConflictPolicy};
+use storage::batch::{BatchBuilder, ConflictPolicy, NewSeries};
 use storage::labels::{SeriesId, ShardId};
 use storage::{Exemplar, Metadata};
 
-/// A larger part of a request becomes several batches, so that no log entry is much larger than a megabyte.
-const BATCH_SAMPLES_MAX: usize = 256 * 1024;
+/// A larger part of a request becomes several batches. A sample that replaces another takes microseconds to apply.
+const BATCH_SAMPLES_MAX: usize = 64 << 10;
 
-/// The same for label sets of new series, in bytes.
-const BATCH_LABEL_BYTES_MAX: usize = 2 << 20;
+/// The same for label sets of new series, in bytes. The index may take forty times as many.
+const BATCH_LABEL_BYTES_MAX: usize = 512 << 10;
 
 /// The same for exemplars and metadata, in bytes.
 const BATCH_EXEMPLAR_BYTES_MAX: usize = 1 << 20;
@@ -26,6 +25,13 @@ pub struct ShardBatch {
     /// How many of the samples are histograms.
     pub histograms: u64,
     pub payload: Bytes,
+}
+
+impl ShardBatch {
+    /// Whether it may take more than some milliseconds to apply. The batches of Prometheus and vmagent usually do not.
+    pub fn is_large(&self) -> bool {
+        self.samples as usize > BATCH_SAMPLES_MAX / 16 || self.payload.len() > BATCH_LABEL_BYTES_MAX / 8
+    }
 }
 
 /// Groups batches that come in the order of their shards.
@@ -82,19 +88,14 @@ impl ShardEncoder {
     pub fn push_new<'a>(&mut self, labels: &[u8], samples: impl Iterator<Item = (&'a i64, &'a f64)>) {
         let mut defined = None;
         for (&t, &v) in samples {
-            let series = *defined.get_or_insert_with(|| {
-                self.label_bytes += labels.len();
-                self.builder.define(labels)
-            });
+            let series = *defined.get_or_insert_with(|| self.define(labels));
             self.builder.push_defined(series, t, v);
             if self.builder.len() >= BATCH_SAMPLES_MAX {
                 self.flush();
                 defined = None;
             }
         }
-        if self.label_bytes >= BATCH_LABEL_BYTES_MAX {
-            self.flush();
-        }
+        self.flush_if_full();
     }
 
     /// Appends float and histogram samples of a series whose id is known.
@@ -115,10 +116,7 @@ impl ShardEncoder {
     pub fn push_new_mixed<'a>(&mut self, labels: &[u8], samples: impl Iterator<Item = (i64, Staged<'a>)>) {
         let mut defined = None;
         for (timestamp_ms, value) in samples {
-            let series = *defined.get_or_insert_with(|| {
-                self.label_bytes += labels.len();
-                self.builder.define(labels)
-            });
+            let series = *defined.get_or_insert_with(|| self.define(labels));
             match value {
                 Staged::Float(value) => self.builder.push_defined(series, timestamp_ms, value),
                 Staged::Histogram(encoded) => {
@@ -132,9 +130,15 @@ impl ShardEncoder {
         }
     }
 
+    fn define(&mut self, labels: &[u8]) -> NewSeries {
+        self.label_bytes += labels.len();
+        self.builder.define(labels)
+    }
+
     fn flush_if_full(&mut self) -> bool {
         let is_full = self.builder.len() >= BATCH_SAMPLES_MAX
             || self.builder.histogram_bytes() >= BATCH_HISTOGRAM_BYTES_MAX
+            || self.builder.record_bytes() >= BATCH_EXEMPLAR_BYTES_MAX
             || self.label_bytes >= BATCH_LABEL_BYTES_MAX;
         if is_full {
             self.flush();
@@ -146,7 +150,7 @@ impl ShardEncoder {
     pub fn push_known_exemplars<'a>(&mut self, series: SeriesId, exemplars: impl Iterator<Item = &'a Exemplar>) {
         for exemplar in exemplars {
             self.builder.push_exemplar(series, exemplar);
-            self.flush_if_exemplars_fill_it();
+            self.flush_if_full();
         }
     }
 
@@ -154,9 +158,9 @@ impl ShardEncoder {
     pub fn push_new_exemplars<'a>(&mut self, labels: &[u8], exemplars: impl Iterator<Item = &'a Exemplar>) {
         let mut defined = None;
         for exemplar in exemplars {
-            let series = *defined.get_or_insert_with(|| self.builder.define(labels));
+            let series = *defined.get_or_insert_with(|| self.define(labels));
             self.builder.push_defined_exemplar(series, exemplar);
-            if self.flush_if_exemplars_fill_it() {
+            if self.flush_if_full() {
                 defined = None;
             }
         }
@@ -165,15 +169,7 @@ impl ShardEncoder {
     /// Appends the metadata of a metric.
     pub fn push_metadata(&mut self, metadata: &Metadata) {
         self.builder.push_metadata(metadata);
-        self.flush_if_exemplars_fill_it();
-    }
-
-    fn flush_if_exemplars_fill_it(&mut self) -> bool {
-        let is_full = self.builder.record_bytes() >= BATCH_EXEMPLAR_BYTES_MAX;
-        if is_full {
-            self.flush();
-        }
-        is_full
+        self.flush_if_full();
     }
 
     fn flush(&mut self) {
@@ -212,7 +208,7 @@ mod tests {
         }
         let batches = encoder.finish();
         assert_eq!(batches.iter().map(|batch| batch.samples).sum::<u64>(), 2_000);
-        assert!((4..=6).contains(&batches.len()), "{} batches", batches.len());
+        assert!((18..=20).contains(&batches.len()), "{} batches", batches.len());
         assert!(batches.iter().all(|batch| batch.shard == 3 && batch.payload.len() < 2 * BATCH_LABEL_BYTES_MAX));
     }
 
@@ -238,5 +234,15 @@ mod tests {
         let parts = by_shard(vec![batch(0, 1), batch(0, 2), batch(2, 3)]);
         let shown: Vec<Vec<u64>> = parts.iter().map(|part| part.iter().map(|batch| batch.samples).collect()).collect();
         assert_eq!(shown, [vec![1, 2], vec![3]]);
+    }
+
+    #[test]
+    fn the_labels_of_exemplars_fill_a_batch_too() {
+        let (mut encoder, mut canonical) = (ShardEncoder::new(0, ConflictPolicy::Reject), Vec::new());
+        storage::labels::canonicalize(&mut vec![("__name__", &"m".repeat(10_000))], &mut canonical).expect("valid");
+        for timestamp_ms in 0..500 {
+            encoder.push_new_exemplars(&canonical, [Exemplar { timestamp_ms, value: 1.0, labels: Vec::new() }].iter());
+        }
+        assert!(encoder.finish().iter().all(|batch| batch.payload.len() < 2 * BATCH_LABEL_BYTES_MAX));
     }
 }

@@ -4,6 +4,7 @@
 //! requests). At most one job runs per core, so that parsing cannot starve other work. Then all shards are written in parallel, and their
 //! outcomes merged into one report.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use raft::{Node, Space, Written};
 use storage::PartOutcome;
 use storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
+use storage::labels::ShardId;
 use tokio::runtime::Handle;
 
 use crate::clock::Unconfirmed;
@@ -39,15 +41,16 @@ const POOLED_MAX: usize = 64;
 const WAITING_FACTOR: usize = 14;
 /// A request that holds more memory is encoded on a blocking thread: it would take milliseconds.
 const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
-/// How many such requests are committed at once, per core. More would only queue in the log, where a small write cannot overtake them.
-const LARGE_COMMITS_PER_CORE: usize = 2;
-/// A commit that takes longer no longer counts: it waits for a leader or the network, and must not keep samples from the other shards.
-const LARGE_COMMIT_TIME: Duration = Duration::from_millis(250);
+/// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
+const LARGE_BATCHES_MAX: usize = 2;
+/// How far writes that are under way may exceed `ingest.series_bytes_max`.
+const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
 
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
 const TIME_WAIT: Duration = Duration::from_secs(2);
 
 const NO_TIME: &str = "this node has not reached a majority and does not know the cluster's time; try again, or another node";
+const SERIES_FULL: &str = "new series have filled ingest.series_bytes_max during this write; try again to store the known series";
 const DISK_FULL: &str = "the disk of this node is nearly full (storage.free_bytes_min); try again, or another node";
 
 /// How a protocol's writes are handled. Under all rules, valid samples are stored even if others are rejected.
@@ -58,6 +61,15 @@ pub struct WriteRules {
     pub reports_conflicts: bool,
     /// Whether the sender may be one of an HA pair (`ingest.dedup_interval`).
     pub has_pairs: bool,
+}
+
+/// What all batches of one request have in common.
+struct Commit<'a> {
+    client: &'a Client,
+    rules: WriteRules,
+    deadline: Instant,
+    /// Whether there was memory for new series when the request began.
+    had_room: bool,
 }
 
 fn too_many_writes() -> WriteFailure {
@@ -79,8 +91,8 @@ pub struct Writer {
     parsers: Arc<FairSemaphore<Client>>,
     /// The same for small requests, during a `pause`.
     small_parsers: Arc<FairSemaphore<Client>>,
-    /// See [`LARGE_COMMITS_PER_CORE`].
-    large_commits: Arc<FairSemaphore<Client>>,
+    /// See [`LARGE_BATCHES_MAX`].
+    large_batches: Mutex<HashMap<ShardId, Arc<FairSemaphore<Client>>>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
     parser_runtime: Handle,
     pause: InlinePause,
@@ -97,7 +109,7 @@ impl Writer {
             // Only requests that have a slot wait here.
             parsers: FairSemaphore::new(cores, usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
-            large_commits: FairSemaphore::new(LARGE_COMMITS_PER_CORE * cores, usize::MAX),
+            large_batches: Mutex::default(),
             parser_runtime,
             pause: InlinePause::default(),
             refusals,
@@ -188,6 +200,7 @@ impl Writer {
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
+        let had_room = self.router.series_excess_bytes().is_none();
         let (mut routed, reservation) = self.decode_and_route(origins, body, claimed_bytes, rules, parse).await?;
         self.router.look_up_elsewhere(&mut routed).await;
         let rules = if routed.columns().must_not_replace { WriteRules { conflicts: ConflictPolicy::Reject, ..rules } } else { rules };
@@ -195,24 +208,12 @@ impl Writer {
         let encode = move || (writer.router.encode(&mut routed, rules.conflicts), routed, reservation);
         let (batches, mut routed, _reservation) =
             if is_large { self.aside(&self.parsers, origins.client(), encode).await? } else { encode() };
-        let commit = self.commit(&routed, batches, rules, deadline);
-        let report = if is_large { self.in_turn(origins.client(), commit).await? } else { commit.await };
+        let report = self.commit(&routed, batches, &Commit { client: origins.client(), rules, deadline, had_room }).await;
         if report.is_ok() {
             self.router.remember(&mut routed);
         }
         self.keep(routed.into_columns());
         report
-    }
-
-    /// Starts the commit of a large request when it is the client's turn.
-    async fn in_turn<T>(&self, client: &Client, commit: impl Future<Output = T>) -> Result<T, WriteFailure> {
-        let permit = self.large_commits.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
-        let mut commit = Box::pin(commit);
-        if let Ok(report) = tokio::time::timeout(LARGE_COMMIT_TIME, &mut commit).await {
-            return Ok(report);
-        }
-        drop(permit);
-        Ok(commit.await)
     }
 
     /// Runs `job` on a blocking thread once the client has one of `parsers`, which it holds until it ends, even if the client disconnects.
@@ -280,24 +281,18 @@ impl Writer {
         }
     }
 
-    async fn commit(
-        &self,
-        routed: &Routed,
-        batches: Vec<ShardBatch>,
-        rules: WriteRules,
-        deadline: Instant,
-    ) -> Result<WriteReport, WriteFailure> {
+    async fn commit(&self, routed: &Routed, batches: Vec<ShardBatch>, commit: &Commit<'_>) -> Result<WriteReport, WriteFailure> {
         let start = Instant::now();
         let histograms = batches.iter().map(|batch| batch.histograms).sum();
         let shards = by_shard(batches);
-        let outcomes = join_all(shards.into_iter().map(|part| self.commit_shard(routed, part, rules, deadline))).await;
+        let outcomes = join_all(shards.into_iter().map(|part| self.commit_shard(routed, part, commit))).await;
         self.metrics.ingest.commit.observe_since(start);
         let mut report = WriteReport { refusals: routed.refusals.clone(), histograms, ..WriteReport::default() };
         let mut failure: Option<WriteFailure> = None;
         for outcome in outcomes {
             match outcome {
                 Ok((mut outcome, entry)) => {
-                    if !rules.reports_conflicts {
+                    if !commit.rules.reports_conflicts {
                         report.unreported_conflicts += outcome.conflicts;
                         outcome.duplicates += std::mem::take(&mut outcome.conflicts);
                         outcome.first_replacing = None;
@@ -344,21 +339,20 @@ impl Writer {
         &self,
         routed: &Routed,
         batches: Vec<ShardBatch>,
-        rules: WriteRules,
-        deadline: Instant,
+        commit: &Commit<'_>,
     ) -> Result<(PartOutcome, Option<ShardEntry>), WriteFailure> {
         let (mut total, mut last) = (PartOutcome::default(), None);
         for batch in batches {
             let shard = batch.shard;
-            let Written { outcome, entry } = self.commit_batch(batch, deadline).await?;
+            let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
             if outcome.unknown_series == 0 {
                 merge(&mut total, outcome);
                 last = Some(ShardEntry { shard, entry });
                 continue;
             }
             let mut again = PartOutcome::default();
-            for batch in self.router.encode_again(routed, shard, rules.conflicts) {
-                let Written { outcome, entry } = self.commit_batch(batch, deadline).await?;
+            for batch in self.router.encode_again(routed, shard, commit.rules.conflicts) {
+                let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
                 if outcome.unknown_series > 0 {
                     return Err(unaccounted(shard, &outcome));
                 }
@@ -371,14 +365,30 @@ impl Writer {
         Ok((total, last))
     }
 
-    async fn commit_batch(&self, batch: ShardBatch, deadline: Instant) -> Result<Written, WriteFailure> {
+    async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+        let _turn = if batch.is_large() { Some(self.turn(batch.shard, commit).await?) } else { None };
         let ShardBatch { shard, samples, payload, .. } = batch;
         self.metrics.ingest.batch_bytes.add(payload.len() as u64);
-        let written = self.node.write(shard, payload, deadline.into()).await.map_err(unavailable)?;
+        let written = self.node.write(shard, payload, commit.deadline.into()).await.map_err(unavailable)?;
         match is_accounted(&written.outcome, samples) {
             true => Ok(written),
             false => Err(unaccounted(shard, &written.outcome)),
         }
+    }
+
+    /// Waits until a large batch may be committed.
+    async fn turn(&self, shard: ShardId, commit: &Commit<'_>) -> Result<Permit<Client>, WriteFailure> {
+        let turns = Arc::clone(self.large_batches.lock().entry(shard).or_insert_with(|| FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX)));
+        let Ok(Ok(turn)) = tokio::time::timeout_at(commit.deadline.into(), turns.acquire(commit.client.clone())).await else {
+            return Err(WriteFailure::Unavailable(format!(
+                "shard {shard} has not committed earlier writes in time (ingest.timeout); try again"
+            )));
+        };
+        // In the retry, new series are rejected by name and the others are stored.
+        if commit.had_room && self.router.series_excess_bytes() > Some(SERIES_EXCESS_BYTES_MAX) {
+            return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
+        }
+        Ok(turn)
     }
 
     /// Counts the stored samples in the metrics.

@@ -1,6 +1,6 @@
 //! One push or deletion: read the body, commit the changed group, write its samples.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +26,7 @@ use crate::ingest::stage::Stage;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::{WriteRules, Writer};
 use crate::system::blocking::spawn_blocking;
+use crate::system::inline_pause::InlinePause;
 
 /// Concurrent pushes. Each is an entry in the meta group's log, which alerts also depend on.
 const CONCURRENCY: usize = 16;
@@ -283,10 +284,14 @@ pub(super) async fn work<T: Send + 'static>(
     bytes: Option<usize>,
     job: impl FnOnce() -> Result<T, PushFailure> + Send + 'static,
 ) -> Result<T, PushFailure> {
-    match Stage::of(bytes) {
-        Stage::Here => job(),
-        Stage::Aside => spawn_blocking(job).await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?,
+    static PAUSE: LazyLock<InlinePause> = LazyLock::new(InlinePause::default);
+    let begun = std::time::Instant::now();
+    if Stage::of(bytes) == Stage::Aside || PAUSE.is_on(begun) {
+        return spawn_blocking(job).await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?;
     }
+    let result = job();
+    PAUSE.record(begun, std::time::Instant::now());
+    result
 }
 
 fn too_busy() -> PushFailure {

@@ -102,7 +102,8 @@ impl Proposals {
         while payload.len() > SMALL_BATCH_BYTES && self.is_seal_behind(group, payload.len()) {
             tokio::time::timeout_at(deadline, self.wait_for_seal(group)).await.map_err(|_| WriteError::Overloaded)?;
         }
-        let units = payload.len().div_ceil(BUDGET_UNIT_BYTES).max(1);
+        // The semaphore serves in order, so a request for more than it has would block all later ones.
+        let units = payload.len().div_ceil(BUDGET_UNIT_BYTES).max(1).min(self.common.settings.in_flight_bytes_max / BUDGET_UNIT_BYTES);
         let units = u32::try_from(units).map_err(|_| WriteError::Overloaded)?;
         let budget = tokio::time::timeout_at(deadline, self.budget.acquire_many(units)).await;
         let _budget = budget.map_err(|_| WriteError::Overloaded)?.map_err(|_| WriteError::ShuttingDown)?;
