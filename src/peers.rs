@@ -18,6 +18,12 @@ use tonic::Status;
 
 /// A frame holds about 256 KiB of series, but never splits one.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
+
+/// Fails if the labels that one node sends another for a shard take more than a message may.
+pub fn check_label_bytes(bytes: usize) -> Result<(), tonic::Status> {
+    let text = || format!("the labels of one shard take more than {} MiB; use a narrower match[] or a limit", MESSAGE_BYTES_MAX >> 20);
+    if bytes <= MESSAGE_BYTES_MAX { Ok(()) } else { Err(tonic::Status::invalid_argument(text())) }
+}
 /// If a node has not begun to answer after this time, the next one is asked as well.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 /// For this long afterwards, the slow node is asked last.

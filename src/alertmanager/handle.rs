@@ -336,10 +336,12 @@ async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<St
     // Silences contain regular expressions, and parsing a large list of alerts takes many times its size in memory.
     let is_silence = path == "/silences";
     let queue = (is_silence || body.len() > SMALL_BYTES).then(|| format!("{is_silence} {sender}"));
-    let _turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };
+    let turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };
     let sender = AlertSender::client(&sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
-    let mut change = match read_on_blocking_thread(queue.as_deref(), read).await.map_err(Status::internal)? {
+    // The parser keeps the turn if the call times out.
+    let (read, _turn) = read_on_blocking_thread(queue.as_deref(), move || (read(), turn)).await.map_err(Status::internal)?;
+    let mut change = match read {
         Ok(change) => change,
         Err(refusal) => return Ok(refusal),
     };

@@ -25,6 +25,7 @@ use tonic::{Request, Response, Status};
 use crate::config::QuerySettings;
 use crate::fairness::FairSemaphore;
 use crate::ingest::series_limit::SeriesLimits;
+use crate::peers::check_label_bytes;
 use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::exemplars::{metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuery, labels_of_replica};
@@ -174,16 +175,18 @@ impl Query for PeerService {
         let limit = limit_of(request.limit);
         let job = spawn_blocking(move || {
             let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-            select_until(&matchers, &deadline, |matchers| {
+            let found = select_until(&matchers, &deadline, |matchers| {
                 if request.with_counts {
                     return replica.label_value_counts(&request.name, matchers, start_ms, end_ms).into_iter().unzip();
                 }
                 let question = if request.name.is_empty() { LabelQuery::Names } else { LabelQuery::Values(request.name) };
                 (labels_of_replica(&replica, matchers, start_ms, end_ms, &question, limit), Vec::new())
-            })
+            });
+            let (texts, counts): (Vec<Arc<str>>, Vec<u64>) = found.map_err(status)?;
+            check_label_bytes(texts.iter().map(|text| text.len()).sum())?;
+            Ok(Response::new(wire::LabelsAnswer { texts: texts.iter().map(|text| text.to_string()).collect(), counts }))
         });
-        let (texts, counts): (Vec<Arc<str>>, Vec<u64>) = job.await.map_err(|error| Status::internal(error.to_string()))?.map_err(status)?;
-        Ok(Response::new(wire::LabelsAnswer { texts: texts.iter().map(|text| text.to_string()).collect(), counts }))
+        job.await.map_err(|error| Status::internal(error.to_string()))?
     }
 
     async fn count(&self, request: Request<wire::CountRequest>) -> Result<Response<wire::CountAnswer>, Status> {

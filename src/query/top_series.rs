@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::sync::Arc;
 
 use model::labels::METRIC_NAME;
 use promql::source::SourceError;
@@ -13,19 +14,22 @@ use crate::query::failure::QueryFailure;
 use crate::query::label_queries::{LabelLookup, Scope};
 use crate::query::runner::Runner;
 
+/// The name of an entry in two parts, which the index shares: ten thousand label values can take 160 MB.
+pub type Name = [Arc<str>; 2];
+
 /// Counts over a scope, each list cut to its largest entries, the largest first.
 #[derive(Debug, Default)]
 pub struct TopSeries {
     pub series: u64,
     pub label_pairs: u64,
-    pub series_by_metric: Vec<(String, u64)>,
-    pub values_by_label: Vec<(String, u64)>,
+    pub series_by_metric: Vec<(Name, u64)>,
+    pub values_by_label: Vec<(Name, u64)>,
     /// The total size of a label's distinct values. A shard stores each value once, however many series have it.
-    pub bytes_by_label: Vec<(String, u64)>,
+    pub bytes_by_label: Vec<(Name, u64)>,
     /// Entries are `name=value`.
-    pub series_by_pair: Vec<(String, u64)>,
+    pub series_by_pair: Vec<(Name, u64)>,
     /// Series counts by value of the `focusLabel`.
-    pub series_by_focus_value: Vec<(String, u64)>,
+    pub series_by_focus_value: Vec<(Name, u64)>,
 }
 
 /// Totals of the head blocks of this node's replicas.
@@ -57,16 +61,17 @@ impl TopSeries {
         let mut label_pairs = 0;
         for name in inquiry.names()? {
             let values = inquiry.value_counts(&name)?;
+            let prefix: Arc<str> = format!("{name}=").into();
             label_pairs += values.len() as u64;
-            labels.push(values.len() as u64, || name.to_string());
-            bytes.push(values.iter().map(|(value, _)| value.len() as u64).sum(), || name.to_string());
+            labels.push(values.len() as u64, || whole(&name));
+            bytes.push(values.iter().map(|(value, _)| value.len() as u64).sum(), || whole(&name));
             for (value, series) in &values {
-                pairs.push(*series, || format!("{name}={value}"));
+                pairs.push(*series, || [Arc::clone(&prefix), Arc::clone(value)]);
                 if &*name == METRIC_NAME {
-                    metrics.push(*series, || value.to_string());
+                    metrics.push(*series, || whole(value));
                 }
                 if focus == Some(&*name) {
-                    focused.push(*series, || value.to_string());
+                    focused.push(*series, || whole(value));
                 }
             }
         }
@@ -80,6 +85,10 @@ impl TopSeries {
             series_by_focus_value: focused.into_list(),
         })
     }
+}
+
+fn whole(text: &Arc<str>) -> Name {
+    [Arc::clone(text), Arc::default()]
 }
 
 impl HeadTotals {
@@ -100,7 +109,7 @@ impl HeadTotals {
 struct Largest {
     limit: usize,
     /// A min-heap.
-    heap: BinaryHeap<Reverse<(u64, Reverse<String>)>>,
+    heap: BinaryHeap<Reverse<(u64, Reverse<Name>)>>,
 }
 
 impl Largest {
@@ -109,7 +118,7 @@ impl Largest {
     }
 
     /// `name` is called only if the number can make the list.
-    fn push(&mut self, number: u64, name: impl FnOnce() -> String) {
+    fn push(&mut self, number: u64, name: impl FnOnce() -> Name) {
         if self.heap.len() >= self.limit {
             if self.heap.peek().is_none_or(|Reverse((least, _))| number < *least) {
                 return;
@@ -121,7 +130,7 @@ impl Largest {
         }
     }
 
-    fn into_list(self) -> Vec<(String, u64)> {
+    fn into_list(self) -> Vec<(Name, u64)> {
         self.heap.into_sorted_vec().into_iter().map(|Reverse((number, Reverse(name)))| (name, number)).collect()
     }
 }
@@ -134,11 +143,11 @@ mod tests {
     fn the_largest_come_first_and_equal_ones_by_name() {
         let mut largest = Largest::new(3);
         for (number, name) in [(1, "e"), (5, "d"), (2, "c"), (5, "b"), (2, "a"), (0, "f")] {
-            largest.push(number, || name.to_string());
+            largest.push(number, || whole(&name.into()));
         }
-        assert_eq!(largest.into_list(), [("b".to_string(), 5), ("d".to_string(), 5), ("a".to_string(), 2)]);
+        assert_eq!(largest.into_list(), [("b", 5), ("d", 5), ("a", 2)].map(|(name, number)| (whole(&name.into()), number)));
         let mut none = Largest::new(0);
-        none.push(1, || "a".to_string());
+        none.push(1, || whole(&"a".into()));
         assert!(none.into_list().is_empty());
     }
 }

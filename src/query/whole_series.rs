@@ -3,17 +3,19 @@
 //! It is opened in two stages. The read barrier is asynchronous and is passed once ([`Runner::whole_series`]); selecting and reading block,
 //! and happen on the thread that writes the response ([`WholeSeries::select`]).
 
-use std::sync::{Arc, OnceLock};
+use std::pin::pin;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use formats::stored_series::StoredSeries;
+use futures::FutureExt;
 use model::matcher::Matcher;
-use parking_lot::Mutex;
 use promql::source::SourceError;
 use proto::query::MatcherSet;
 use storage::labels::ShardId;
 
 use crate::config::Consistency;
+use crate::fairness::{FairSemaphore, Permit};
 use crate::query::admission::{Admitted, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
@@ -24,11 +26,9 @@ use crate::query::shards::source::ClusterSource;
 
 /// Limit on selectors for a remote shard: every series that arrives is matched against them.
 const REMOTE_SELECTORS_MAX: usize = 100;
-/// A client's reads that hold more memory take turns, [`LARGE_READS_MAX`] at a time. Other clients do not wait for them.
+/// Reads that hold more memory take turns: two at a time, and one more of another client.
 const LARGE_BYTES: usize = 48 << 20;
-const LARGE_READS_MAX: usize = 2;
-/// The client of each running large read.
-static LARGE_READS: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+static LARGE_READS: LazyLock<Arc<FairSemaphore<u64>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
 /// How often such a read checks for its turn and its deadline.
 const TURN_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -39,30 +39,7 @@ pub struct WholeSeries {
     /// Keeps the slot until the read ends.
     admitted: Admitted,
     /// See [`LARGE_BYTES`].
-    turn: OnceLock<Turn>,
-}
-
-/// An entry in [`LARGE_READS`], removed on drop.
-struct Turn(u64);
-
-impl Turn {
-    fn take(client: u64) -> Option<Turn> {
-        let mut running = LARGE_READS.lock();
-        if running.iter().filter(|other| **other == client).count() >= LARGE_READS_MAX {
-            return None;
-        }
-        running.push(client);
-        Some(Turn(client))
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        let mut running = LARGE_READS.lock();
-        if let Some(at) = running.iter().position(|client| *client == self.0) {
-            running.swap_remove(at);
-        }
-    }
+    turn: OnceLock<Permit<u64>>,
 }
 
 impl Runner {
@@ -82,10 +59,11 @@ impl Runner {
 impl WholeSeries {
     /// Reports how much memory the read holds by now. A large read blocks until it is its turn, and keeps that until it is dropped.
     pub fn hold(&self, bytes: usize, deadline: &QueryDeadline) -> Result<(), QueryFailure> {
+        let mut waiting = pin!(LARGE_READS.acquire(self.admitted.queue_id()));
         while bytes > LARGE_BYTES && self.turn.get().is_none() {
             deadline.check("waiting for other large reads of whole series")?;
-            match Turn::take(self.admitted.queue_id()) {
-                Some(turn) => drop(self.turn.set(turn)),
+            match waiting.as_mut().now_or_never() {
+                Some(turn) => drop(self.turn.set(turn.map_err(|_| QueryFailure::Unavailable("too many large reads are waiting".into()))?)),
                 None => std::thread::sleep(TURN_INTERVAL),
             }
         }
@@ -220,18 +198,5 @@ impl SeriesStream {
             Some(next) => Ok(std::mem::replace(series, next)),
             None => Ok(self.heads.swap_remove(position).0),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn large_reads_wait_only_for_their_own_client() {
-        let (first, _second) = (Turn::take(1), Turn::take(1));
-        assert!(Turn::take(1).is_none() && Turn::take(2).is_some());
-        drop(first);
-        assert!(Turn::take(1).is_some());
     }
 }

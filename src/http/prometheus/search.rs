@@ -17,6 +17,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::{Params, parse_whole};
+use crate::http::prometheus::envelope::write_array;
 use crate::http::request;
 use crate::http::transport::answer;
 use crate::query::admission::QueryDeadline;
@@ -155,12 +156,12 @@ impl Search {
         let has_more = results.len() > self.limit;
         let batches = shown.chunks(self.batch).map(Some).chain(shown.is_empty().then_some(None));
         for (at, batch) in batches.enumerate() {
-            let records: Vec<Value> = batch.unwrap_or_default().iter().map(|result| self.record(result, field)).collect();
-            let mut line = json!({"results": records});
+            out.write_all(br#"{"results":"#)?;
+            write_array(out, batch.unwrap_or_default().iter().map(|result| self.record(result, field)))?;
             if at == 0 && !warnings.is_empty() {
-                line["warnings"] = json!(warnings);
+                write!(out, r#","warnings":{}"#, json!(warnings))?;
             }
-            writeln!(out, "{line}")?;
+            out.write_all(b"}\n")?;
             out.flush()?;
         }
         writeln!(out, "{}", json!({"status": "success", "has_more": has_more}))

@@ -60,7 +60,7 @@ pub async fn tsdb(State(app): State<Arc<App>>, read: Read, params: Params) -> Re
         write!(out, r#"{{"headStats":{head_stats}"#)?;
         for (field, entries) in &lists {
             write!(out, r#","{field}":"#)?;
-            write_array(out, entries.iter().map(|(name, value)| json!({"name": name, "value": value})))?;
+            write_array(out, entries.iter().map(|(name, value)| json!({"name": name.concat(), "value": value})))?;
         }
         out.write_all(b"}")
     })

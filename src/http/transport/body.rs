@@ -20,9 +20,6 @@ use crate::http::transport::read_budget::{HeldBytes, OverReadBudget};
 use crate::ingest::budget::{OverBudget, Reservation};
 use crate::ingest::origin::Origin;
 
-/// Smaller pieces of a body are copied into one buffer: each would keep a whole connection buffer alive.
-const KEPT_PIECE_BYTES_MIN: usize = 4 << 10;
-
 /// Why a body could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
@@ -168,34 +165,27 @@ impl FromRequest<Arc<App>> for Upload {
     }
 }
 
-/// Reads a body to its end. `reserve` is called for each piece before it is kept.
+/// Reads a body to its end. `reserve` is called for each piece before it is copied: a piece would keep a whole connection buffer alive.
 async fn collect(
     body: &mut BodyDataStream,
     bytes_max: usize,
     timeout: Duration,
     mut reserve: impl FnMut(usize) -> Result<(), BodyError>,
 ) -> Result<Bytes, BodyError> {
-    let (mut pieces, mut small, mut bytes) = (Vec::<Bytes>::new(), Vec::new(), 0);
+    let mut whole = Vec::new();
     let read = async {
         while let Some(piece) = body.next().await {
             let piece = piece.map_err(|error| BodyError::of(&error))?;
-            bytes += piece.len();
-            if bytes > bytes_max {
+            if whole.len() + piece.len() > bytes_max {
                 return Err(BodyError::TooLarge(bytes_max));
             }
             reserve(piece.len())?;
-            if piece.len() < KEPT_PIECE_BYTES_MIN {
-                small.extend_from_slice(&piece);
-            } else {
-                pieces.extend((!small.is_empty()).then(|| std::mem::take(&mut small).into()));
-                pieces.push(piece);
-            }
+            whole.extend_from_slice(&piece);
         }
         Ok(())
     };
     tokio::time::timeout(timeout, read).await.map_err(|_| BodyError::Timeout(timeout))??;
-    pieces.extend((!small.is_empty()).then(|| small.into()));
-    Ok(if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() })
+    Ok(whole.into())
 }
 
 #[cfg(test)]
@@ -227,5 +217,12 @@ mod tests {
     async fn a_body_that_stalls_is_given_up() {
         let stalled = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
         assert_eq!(read(stalled, 10).await.err(), Some(Kind::SlowBody));
+    }
+
+    #[tokio::test]
+    async fn a_body_does_not_keep_the_connections_buffer() {
+        let buffer = Bytes::from(vec![0; 80_000]);
+        let _received = read(Body::from(buffer.slice(..5000)), 1 << 20).await.expect("fits");
+        assert!(buffer.is_unique());
     }
 }

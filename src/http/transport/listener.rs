@@ -33,6 +33,7 @@ use crate::http::transport::grpc;
 use crate::http::transport::long_target::{self, LongTargets, Rest};
 use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
+use crate::http::transport::streams;
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
@@ -44,7 +45,7 @@ const BACKLOG: u32 = 4096;
 /// Limit on unsent bytes in the kernel's socket buffer. By default the kernel accepts megabytes and asks for more only after a third is
 /// sent, so a slow client would look like one that does not read.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
-/// Limit on a response header value: headers are not accounted for, and some quote the request.
+/// Limit on a response header value: some quote the request.
 const HEADER_VALUE_BYTES_MAX: usize = 8 << 10;
 /// Room for the request line, which may contain a query, in addition to the headers.
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -131,13 +132,17 @@ where
     let long_targets = LongTargets::new(peer.ip());
     let stream = EscapedTargets::new(TimedStream::new(stream, Arc::clone(&activity), timeouts), long_targets.clone());
     let answering = Arc::clone(web);
-    let service = hyper::service::service_fn(move |request| {
-        let running = activity.request(request.version() == Version::HTTP_2);
+    let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
+        let has_streams = request.version() == Version::HTTP_2;
+        let running = activity.request(has_streams);
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
-        async move {
-            let response = answer(&web, peer, activity, request, rest).await;
-            Ok::<_, std::convert::Infallible>(response.map(|body| RunningBody::new(body, running)))
-        }
+        let counted_for = has_streams.then(|| PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies));
+        // Boxed, so that its memory is freed while the response waits for the client.
+        Box::pin(async move {
+            let mut response = answer(&web, peer, activity, request, rest).await;
+            let room = counted_for.map(|address| streams::count(address, response.headers_mut())).transpose();
+            room.map(|room| response.map(|body| RunningBody::new(body, (running, room))))
+        })
     });
     watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned()).await
 }

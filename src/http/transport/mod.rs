@@ -13,5 +13,6 @@ pub mod body;
 pub mod timeouts;
 pub mod long_target;
 pub mod raw_target;
+pub mod streams;
 pub mod connections;
 pub mod listener;

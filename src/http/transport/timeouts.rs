@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
 use crate::http::transport::activity::{Activity, Phase, Running};
+use crate::ingest::budget::Reservation;
 
 /// The minimum interval between checks of a connection while a request runs.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -45,14 +46,14 @@ impl Timeouts {
     }
 }
 
-/// A response body that marks its request as running until it is sent or dropped.
+/// A response body that marks its request as running, and keeps the room for its stream, until it is sent or dropped.
 pub struct RunningBody<B> {
     body: B,
-    _running: Running,
+    _running: (Running, Option<Reservation>),
 }
 
 impl<B> RunningBody<B> {
-    pub fn new(body: B, running: Running) -> RunningBody<B> {
+    pub fn new(body: B, running: (Running, Option<Reservation>)) -> RunningBody<B> {
         RunningBody { body, _running: running }
     }
 }

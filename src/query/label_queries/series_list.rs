@@ -15,6 +15,7 @@ use storage::{LabelTable, Shard};
 use tonic::Status;
 
 use super::{LabelLookup, wire_limit};
+use crate::peers::check_label_bytes;
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::cut_short;
 
@@ -176,6 +177,7 @@ impl LabelLookup<'_> {
                 async move { collect_series(client.series(request).await?.into_inner()).await }
             })?;
             unite_sorted(&mut united, series);
+            check_label_bytes(united.iter().map(Bytes::len).sum()).map_err(|status| SourceError::Failed(status.message().to_owned()))?;
         }
         Ok(united)
     }
@@ -210,8 +212,10 @@ fn table_of(series: &[Bytes]) -> LabelTable {
 
 /// Collects a peer's whole response. Fails if the last frame is missing.
 async fn collect_series(mut frames: impl Stream<Item = Result<wire::SeriesFrame, Status>> + Unpin) -> Result<Vec<Bytes>, Status> {
-    let mut series = Vec::new();
+    let (mut series, mut bytes) = (Vec::new(), 0);
     while let Some(frame) = frames.try_next().await? {
+        bytes += frame.labels.iter().map(Bytes::len).sum::<usize>();
+        check_label_bytes(bytes)?;
         series.extend(frame.labels);
         if frame.is_last {
             return Ok(series);
