@@ -1,7 +1,7 @@
 //! Starts and stops one node.
 //!
-//! Start: settings → logging → HTTP answers "not ready" → disk → Raft → HTTP serves everything. Raft, HTTP and scraping run on separate
-//! tokio runtimes, so that parsing never delays a heartbeat, nor a scrape a request.
+//! Start: settings → logging → HTTP answers "not ready" → disk → Raft → HTTP serves everything. Raft, HTTP, scraping and rules run on
+//! separate tokio runtimes, so that parsing never delays a heartbeat, nor a scrape or a rule a request.
 //!
 //! Shutdown, on SIGTERM or SIGINT: not ready → running requests finish → leaderships are transferred → groups stop.
 
@@ -66,7 +66,9 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     let http_runtime = service_runtime("tern-http", settings.web.threads)?;
     // Every further worker is woken in vain most of the time, and large responses are parsed on blocking threads.
     let scrape_runtime = service_runtime("tern-scrape", settings.web.threads.div_ceil(2))?;
-    http_runtime.block_on(serve(layers, settings, files, raft_runtime.handle(), scrape_runtime.handle()))?;
+    let rules_runtime = service_runtime("tern-rules", settings.web.threads)?;
+    http_runtime.block_on(serve(layers, settings, files, [&raft_runtime, &scrape_runtime, &rules_runtime].map(Runtime::handle)))?;
+    rules_runtime.shutdown_background();
     scrape_runtime.shutdown_background();
     // Blocking queries that nobody waits for any more must not hold up the exit.
     http_runtime.shutdown_timeout(Duration::from_secs(1));
@@ -96,7 +98,8 @@ fn service_runtime(name: &'static str, threads: usize) -> anyhow::Result<Runtime
     runtime.context("start the worker threads")
 }
 
-async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtime: &Handle, scrape_runtime: &Handle) -> anyhow::Result<()> {
+async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [&Handle; 3]) -> anyhow::Result<()> {
+    let [raft_runtime, scrape_runtime, rules_runtime] = runtimes;
     let mut signals = Signals::new()?;
     // From now on SIGHUP no longer ends the process.
     let mut hangup = signal(SignalKind::hangup()).context("listen for signals")?;
@@ -106,8 +109,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     let stop = CancellationToken::new();
     let web =
         Web { router: Arc::clone(&router), settings: settings.web.clone(), tls: trust.web.clone(), evictions: RateLimitedLog::default() };
-    let (folder, space) = (settings.data_dir.clone(), settings.storage.space);
-    let scrub = settings.storage.scrub;
+    let (folder, space, scrub) = (settings.data_dir.clone(), settings.storage.space, settings.storage.scrub);
     let serving = tokio::spawn(http::serve(listener, web, stop.clone()));
     tracing::info!(version = version::TERN, http = %settings.http, grpc = %settings.grpc, data = %settings.data_dir.display(), "tern starts");
     if let Some(dialled) = settings.dialled_at_another_port() {
@@ -132,7 +134,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, raft_runtim
     // Outlives the others: a stopping leader must still hand its own work over.
     let listing = tokio::spawn(members::run(Arc::clone(&app.node)));
     let notifying = tokio::spawn(app.alertmanager.clone().run(stop.clone()));
-    let evaluating = tokio::spawn(Arc::clone(&app.rules).run(rule_sources(&app.settings), stop.clone()));
+    let evaluating = rules_runtime.spawn(Arc::clone(&app.rules).run(rule_sources(&app.settings), stop.clone()));
     let telling = tokio::spawn(Arc::clone(&app.notifier).run(stop.clone()));
     let forwarding = tokio::spawn(Arc::clone(&app.forwarder).run(stop.clone()));
     let scraping = scrape_runtime.spawn(Arc::clone(&app.scraper).run(stop.clone()));
@@ -186,6 +188,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let (engine, log_db) = disk::open(&settings, files, trust.node.as_ref()).await?;
     let metrics = Arc::new(SelfMetrics::default());
     let series_limits = Arc::new(SeriesLimits::new(settings.ingest.series_limits.clone()));
+    let series_bytes_max = series_limits.bytes_max();
     let peer_service = PeerService::new(&settings.query, Arc::clone(&series_limits), Arc::clone(&metrics));
     let config = node_config(&settings, files, trust, &log_db).await?;
     let alerting_service = AlertingService::new(Handle::current());
@@ -206,7 +209,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let router =
         Router::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), series_limits, retention, Arc::clone(refusals.metrics()));
     let writer = Arc::new(Writer::new(Arc::clone(&node), router, &settings.ingest, refusals, raft_runtime.clone()));
-    let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping);
+    let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping, series_bytes_max);
     scrape_service.attach(Arc::clone(&scraper));
     // Nothing below waits, so scraping and rule evaluation begin in a moment.
     node.probes().work_status(|work| work.started = true);

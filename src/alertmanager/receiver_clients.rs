@@ -34,7 +34,7 @@ pub struct ReceiverClients {
 
 impl ReceiverClients {
     pub fn new(destinations: Destinations) -> ReceiverClients {
-        let limits = Limits { destinations, connect_timeout: TCP_TIMEOUT, silence_timeout: TCP_TIMEOUT };
+        let limits = Limits { destinations, connect_timeout: TCP_TIMEOUT, silence_timeout: TCP_TIMEOUT, ..Limits::default() };
         ReceiverClients { limits, clients: Mutex::default() }
     }
 

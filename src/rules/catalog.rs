@@ -21,6 +21,8 @@ pub struct RuleGroup {
     /// The definition as YAML.
     pub text: String,
     pub group: Group,
+    /// See [`Group::memory_bytes`].
+    bytes: usize,
     /// The original request, for a rule of the native API.
     pub native: Option<NativeRule>,
 }
@@ -31,12 +33,14 @@ type Known = HashMap<String, (u64, Option<Arc<RuleGroup>>)>;
 /// A cache of parsed groups.
 pub struct Catalog {
     defaults: GroupDefaults,
+    /// Limit on all parsed groups, for changes through the API.
+    bytes_max: usize,
     known: Mutex<Known>,
 }
 
 impl Catalog {
-    pub fn new(defaults: GroupDefaults) -> Catalog {
-        Catalog { defaults, known: Mutex::default() }
+    pub fn new(defaults: GroupDefaults, bytes_max: usize) -> Catalog {
+        Catalog { defaults, bytes_max, known: Mutex::default() }
     }
 
     /// The parser options of this node.
@@ -59,6 +63,14 @@ impl Catalog {
         }
         *known = now;
         groups
+    }
+
+    /// Whether the group with this stored text fits beside the others, or is no larger than the one that it replaces. Blocks.
+    pub fn has_room(&self, meta: &MetaState, id: &RuleGroupId, text: &str) -> Result<bool, String> {
+        let bytes = Group::new(&id.namespace, &self.parse(id, text)?.0, &self.defaults)?.memory_bytes();
+        let groups = self.groups(meta);
+        let growth = bytes.saturating_sub(groups.iter().find(|group| group.id == *id).map_or(0, |group| group.bytes));
+        Ok(growth == 0 || groups.iter().map(|group| group.bytes).sum::<usize>() + growth <= self.bytes_max)
     }
 
     /// The writer has validated the group, but possibly with other feature flags.
@@ -89,7 +101,7 @@ impl Catalog {
         let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string());
         let group = text.and_then(|text| Ok((text, Group::new(file, &definition, &self.defaults)?)));
         match group {
-            Ok((text, group)) => Some(Arc::new(RuleGroup { id, version, definition, text, group, native })),
+            Ok((text, group)) => Some(Arc::new(RuleGroup { id, version, definition, text, bytes: group.memory_bytes(), group, native })),
             Err(error) => {
                 tracing::error!(group = id.name, %error, "this node cannot ready a rule group");
                 None

@@ -38,6 +38,8 @@ use crate::system::blocking::spawn_blocking;
 const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum time between two checks, which also restart tasks that have ended.
 const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// Groups that are stored at once. They do not see each other when they check for room.
+const EDITS_MAX: usize = 4;
 
 /// The rule manager. Each node has one.
 pub struct RuleDriver {
@@ -45,6 +47,8 @@ pub struct RuleDriver {
     publisher: Publisher,
     alertmanager: AlertManager,
     catalog: Arc<Catalog>,
+    /// See [`EDITS_MAX`].
+    pub(super) edits: Semaphore,
     /// An async lock, so that waiting requests hold no thread.
     views: Arc<Mutex<Views>>,
     metrics: Arc<RuleMetrics>,
@@ -113,14 +117,15 @@ impl RuleDriver {
             publisher: Publisher::new(Arc::clone(&evaluator.node), "rules"),
             evaluator: Arc::new(evaluator),
             alertmanager,
-            catalog: Arc::new(Catalog::new(defaults)),
+            catalog: Arc::new(Catalog::new(defaults, rules.memory_bytes)),
+            edits: Semaphore::new(EDITS_MAX),
             views: Arc::default(),
             metrics,
         })
     }
 
     /// The parsed groups.
-    pub fn catalog(&self) -> &Catalog {
+    pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 

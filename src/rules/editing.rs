@@ -1,5 +1,6 @@
 //! Changes to rules through the HTTP API. Groups from rule files are read-only here.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use alerting::rules::{GroupDefinition, read_group};
@@ -62,7 +63,7 @@ impl RuleDriver {
         let id = RuleGroupId { source: Source::Ruler, namespace: namespace.to_owned(), name: definition.name };
         id.check().and_then(|()| keys::check_size(text.len())).map_err(EditError::invalid)?;
         self.refuse_foreign(&id).await?;
-        self.change(vec![KvChange::Put { key: id.rules_key(), value: text.into_bytes() }], Vec::new()).await
+        self.put(id, text, Vec::new()).await
     }
 
     pub async fn delete_group(&self, namespace: &str, name: &str) -> Result<(), EditError> {
@@ -122,7 +123,7 @@ impl RuleDriver {
         if causes.is_empty() { Ok(()) } else { Err(EditError::Invalid(InvalidRule::new(causes.join(", "), hint))) }
     }
 
-    fn expression(&self, rule: &NativeRule) -> Result<std::sync::Arc<Expr>, EditError> {
+    fn expression(&self, rule: &NativeRule) -> Result<Arc<Expr>, EditError> {
         let hint = "expr is PromQL, e.g. sum(rate(http_errors_total[5m])) by (service)";
         self.queries().parse(&rule.expr).map_err(|failure| EditError::Invalid(InvalidRule::new(format!("expr: {failure}"), hint)))
     }
@@ -133,9 +134,9 @@ impl RuleDriver {
             let hint = "notify is a webhook's address, a mail address, or a receiver's name from the alert manager's configuration";
             self.alertmanager().check_notify(notify.trim()).map_err(|cause| EditError::Invalid(InvalidRule::new(cause, hint)))?;
         }
-        let value = serde_json::to_vec(rule).map_err(|error| EditError::invalid(error.to_string()))?;
+        let text = serde_json::to_string(rule).map_err(|error| EditError::invalid(error.to_string()))?;
         let key = native_id(id).rules_key();
-        self.change(vec![KvChange::Put { key: key.clone(), value }], vec![KvCondition { key, expect }]).await
+        self.put(native_id(id), text, vec![KvCondition { key, expect }]).await
     }
 
     async fn delete(&self, id: &RuleGroupId) -> Result<(), EditError> {
@@ -168,12 +169,21 @@ impl RuleDriver {
         Ok(())
     }
 
-    async fn change(&self, changes: Vec<KvChange>, conditions: Vec<KvCondition>) -> Result<(), EditError> {
-        let bytes = |change: &KvChange| if let KvChange::Put { value, .. } = change { value.len() } else { 0 };
-        let growth: usize = changes.iter().map(bytes).sum();
-        if growth > 0 && self.node().meta().kv.bytes() + growth > STORE_BYTES_MAX {
+    async fn put(&self, id: RuleGroupId, text: String, conditions: Vec<KvCondition>) -> Result<(), EditError> {
+        let _turn = self.edits.acquire().await;
+        let (catalog, meta) = (Arc::clone(self.catalog()), self.node().meta());
+        if meta.kv.bytes() + text.len() > STORE_BYTES_MAX {
             return Err(EditError::invalid("the cluster has no room for more rules; delete some"));
         }
+        let put = KvChange::Put { key: id.rules_key(), value: text.clone().into_bytes() };
+        let has_room = spawn_blocking(move || catalog.has_room(&meta, &id, &text)).await.unwrap_or_else(|error| Err(error.to_string()));
+        if !has_room.map_err(EditError::invalid)? {
+            return Err(EditError::invalid("the parsed rules would take more than rules.memory_bytes; delete some, or raise it"));
+        }
+        self.change(vec![put], conditions).await
+    }
+
+    async fn change(&self, changes: Vec<KvChange>, conditions: Vec<KvCondition>) -> Result<(), EditError> {
         store::write(self.node(), conditions, changes, Instant::now() + TIMEOUT).await?;
         Ok(())
     }

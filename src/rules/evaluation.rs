@@ -436,7 +436,9 @@ impl Unwritten {
 
     fn may_be_read_by(&self, rule: &Rule) -> bool {
         let selects = |selector: &&VectorSelector, name: &str| {
-            selector.matchers.iter().filter(|matcher| &*matcher.name == METRIC_NAME).all(|matcher| matcher.matches(name))
+            // A regular expression may be slow, and to assume a match costs only an earlier write.
+            let mut of_name = selector.matchers.iter().filter(|matcher| &*matcher.name == METRIC_NAME);
+            of_name.all(|matcher| matcher.regex().is_some() || matcher.matches(name))
         };
         let selectors = rule.expr.selectors();
         !self.names.is_empty()

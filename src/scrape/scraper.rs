@@ -67,13 +67,14 @@ struct Inputs {
 }
 
 impl Scraper {
-    pub fn new(node: Arc<Node>, writer: Arc<Writer>, settings: &ScrapeSettings) -> Arc<Scraper> {
+    pub fn new(node: Arc<Node>, writer: Arc<Writer>, settings: &ScrapeSettings, series_bytes_max: usize) -> Arc<Scraper> {
         let metrics = Arc::<ScrapeMetrics>::default();
         let budget = FairBudget::new(settings.bytes_in_flight_max, "scraping.bytes_in_flight_max");
         let outbox = Arc::new(Outbox::new(writer, Arc::clone(&budget), Arc::clone(&metrics)));
         let reachability = Arc::new(Reachability::new(Arc::clone(&node), budget));
+        let caches = FairBudget::new((series_bytes_max / 2).max(settings.bytes_in_flight_max), "half of ingest.series_bytes_max");
         let context =
-            Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause: Default::default() });
+            Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause: Default::default(), caches });
         Arc::new(Scraper {
             publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,

@@ -3,6 +3,9 @@
 //! A process without free descriptors cannot sync its log or reach its peers, so incoming connections may never take the last ones. The
 //! hard limit is usually far above the 1 024 that a process starts with.
 
+use std::os::fd::AsRawFd;
+use std::sync::LazyLock;
+
 /// The shares of the limit, as divisors: the state's tables, the log's, user connections, peer connections. The remaining quarter is for
 /// everything else: outgoing connections, files that are being written, certificates.
 const STATE_SHARE: u64 = 4;
@@ -11,6 +14,13 @@ const WEB_SHARE: u64 = 4;
 const PEERS_SHARE: u64 = 8;
 /// More open tables of a database take memory and save little.
 const TABLES_MAX: i32 = 512;
+
+/// Whether a new descriptor is in the last quarter of the limit. The kernel hands out the lowest free number, so whoever gives such
+/// descriptors back leaves that quarter to others.
+pub fn is_in_reserve(descriptor: &impl AsRawFd) -> bool {
+    static LIMIT: LazyLock<u64> = LazyLock::new(|| OpenFiles::raise().limit);
+    descriptor.as_raw_fd() as u64 >= *LIMIT / 4 * 3
+}
 
 /// The limit that holds for this process.
 #[derive(Clone, Copy, Debug)]

@@ -14,7 +14,7 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use socket2::{SockRef, TcpKeepalive};
 use tls::ClientTls;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
 use super::address::Origin;
 use super::answer::{Provenance, Response, described};
@@ -23,6 +23,7 @@ use super::first_bytes::FirstBytes;
 use super::proxy::Proxy;
 use super::request::{Request, header_value};
 use super::tunnel::{self, Stream};
+use crate::system::open_files;
 use crate::{auth, version};
 
 /// How long one address of a host may take before the next is tried beside it (RFC 8305).
@@ -42,11 +43,18 @@ pub struct Limits {
     pub connect_timeout: Duration,
     /// A connection ends when the other machine acknowledges nothing for this long.
     pub silence_timeout: Duration,
+    /// Whether connections must leave the last open files to others. For scrapes, whose number service discovery decides.
+    pub spares_files: bool,
 }
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { destinations: Destinations::Any, connect_timeout: Duration::from_secs(30), silence_timeout: Duration::from_secs(30) }
+        Limits {
+            destinations: Destinations::Any,
+            connect_timeout: Duration::from_secs(30),
+            silence_timeout: Duration::from_secs(30),
+            spares_files: false,
+        }
     }
 }
 
@@ -179,6 +187,7 @@ impl Connection {
             Sender::Http1(sender) => sender.try_send_request(message).await,
             Sender::Http2(sender) => sender.try_send_request(message).await,
         };
+        self.first_bytes.end_head();
         let mut response = sent.map_err(|mut error| match error.take_message() {
             Some(_) => Broken { progress: Progress::NotSent, cause: described(&error.into_error()) },
             None => self.broken(&error.into_error()),
@@ -252,7 +261,7 @@ async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Re
     let host = server.zone.as_ref().filter(|_| is_link_local).map_or_else(|| server.host.clone(), |zone| format!("{}%{zone}", server.host));
     let dialing = async {
         let addresses = destinations.resolve(&host, server.port()).await?;
-        let connected = first_to_answer(addresses).await.and_then(|stream| {
+        let connected = first_to_answer(addresses, limits).await.and_then(|stream| {
             let probes = TcpKeepalive::new().with_time(limits.silence_timeout / 2).with_interval(limits.silence_timeout / 2);
             let socket = SockRef::from(&stream);
             socket.set_tcp_keepalive(&probes)?;
@@ -267,8 +276,16 @@ async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Re
     tokio::time::timeout(timeout, dialing).await.map_err(|_| format!("connect: no answer within {timeout:?}"))?
 }
 
+async fn connect(address: SocketAddr, limits: Limits) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if limits.spares_files && open_files::is_in_reserve(&socket) {
+        return Err(io::Error::other("this node has too many open files; raise their limit (LimitNOFILE= in a systemd unit, ulimit -n)"));
+    }
+    socket.connect(address).await
+}
+
 /// Tries IPv6 and IPv4 in turns: a network that drops one of them then costs a moment, not the request.
-async fn first_to_answer(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+async fn first_to_answer(addresses: Vec<SocketAddr>, limits: Limits) -> io::Result<TcpStream> {
     let preferred = addresses.first().map(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|address| Some(address.is_ipv6()) == preferred);
     let in_turns: Vec<SocketAddr> = (0..ADDRESSES_MAX).flat_map(|place| [first.get(place), second.get(place)]).flatten().copied().collect();
@@ -276,7 +293,7 @@ async fn first_to_answer(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut attempts = FuturesUnordered::new();
     let mut failure = None;
     loop {
-        attempts.extend(waiting.next().map(TcpStream::connect));
+        attempts.extend(waiting.next().map(|address| connect(address, limits)));
         match tokio::time::timeout(HEAD_START, attempts.next()).await {
             Ok(Some(Ok(stream))) => return Ok(stream),
             Ok(Some(Err(error))) => failure = failure.or(Some(error)),

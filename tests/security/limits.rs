@@ -209,6 +209,96 @@ async fn streams_that_are_opened_and_reset_at_once_end_the_connection() -> TestR
     Ok(())
 }
 
+#[tokio::test]
+async fn streams_are_reset_when_thousands_of_responses_are_unread() -> TestResult {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    let cluster = one_node().await?;
+    // An initial window of 0, and GET /x on a hundred streams.
+    let mut requests = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[0, 4, 0, 0, 0, 0])].concat();
+    requests.extend((0..100).flat_map(|number| frame(HEADERS, 5, 2 * number + 1, b"\x82\x86\x04\x02/x\x01\x01x")));
+    let (mut open, mut resets) = (Vec::new(), Vec::new());
+    for _ in 0..45 {
+        let (mut stream, mut heard, mut buffer) = (connect(&cluster)?, Vec::new(), [0; 4096]);
+        stream.write_all(&requests)?;
+        let count = |heard: &[u8], kind| kinds(heard).into_iter().filter(|other| *other == kind).count();
+        while count(&heard, HEADERS) + count(&heard, RESET) < 100 {
+            let length = stream.read(&mut buffer)?;
+            anyhow::ensure!(length > 0, "the connection was closed");
+            heard.extend(&buffer[..length]);
+        }
+        resets.push(count(&heard, RESET));
+        open.push(stream);
+    }
+    assert_eq!((resets[20], resets[44]), (0, 100));
+    let other = reqwest::Client::builder().local_address(Some([127, 0, 0, 2].into())).http2_prior_knowledge().no_proxy().build()?;
+    assert_eq!(other.get(format!("http://{}/-/healthy", cluster.node(1)?.http.address())).send().await?.status(), 200);
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn one_write_cannot_exceed_the_memory_for_series_by_much() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "4MiB", "--ingest-timeout", "5m"]).await?;
+    let client = cluster.client(1);
+    let names = |series| (0..20).map(|name| format!("a{series}_{name}=\"1\",")).collect::<String>();
+    let lines: String = (0..30_000).map(|series| format!("m{{{}}} 1\n", names(series))).collect();
+    for status in [503, 400] {
+        let refused = client.post("/api/v1/import/prometheus", &[], lines.clone()).await?;
+        assert!(
+            refused.status == status && refused.text().contains("ingest.series_bytes_max"),
+            "{} {:.500}",
+            refused.status,
+            refused.text()
+        );
+    }
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_batch_larger_than_the_bytes_in_flight_is_committed() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--raft-in-flight-bytes", "64KiB"]).await?;
+    let lines: String = (0..100).map(|number| format!("m{{a=\"{number:010000}\"}} 1\n")).collect();
+    expect_status(&cluster.client(1).post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn parsed_rule_groups_are_limited_together() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "3MiB"]).await?;
+    // Each rule gets a copy of the group's label: a little over 1 MiB a group.
+    let rules: Vec<_> = (0..110).map(|number| serde_json::json!({"record": format!("r{number}"), "expr": "x"})).collect();
+    for (name, status) in [("a", 202), ("b", 202), ("c", 400), ("b", 202)] {
+        let group = serde_json::json!({"name": name, "labels": {"long": "x".repeat(10_000)}, "rules": rules});
+        expect_status(&cluster.client(1).post("/config/v1/rules/n", &[], group.to_string()).await?, status);
+    }
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn silent_targets_never_take_the_last_open_files() -> TestResult {
+    let (folder, silent) = (tempfile::tempdir()?, std::net::TcpListener::bind("127.0.0.1:0")?);
+    let (limited, config, address) = (folder.path().join("tern"), folder.path().join("prometheus.yml"), silent.local_addr()?.to_string());
+    std::fs::write(&limited, format!("#!/bin/sh\nexec prlimit --nofile=256:256 {TERN} \"$@\"\n"))?;
+    std::fs::set_permissions(&limited, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+    let targets: Vec<_> = (0..400).map(|number| serde_json::json!({"targets": [address], "labels": {"n": number.to_string()}})).collect();
+    let job = serde_json::json!({"job_name": "j", "scrape_interval": "3s", "scrape_timeout": "3s", "static_configs": targets});
+    std::fs::write(&config, serde_json::json!({"scrape_configs": [job]}).to_string())?;
+    let cluster = Cluster::start_with(limited, 1, &["--prometheus-config", &config.display().to_string()]).await?;
+    wait::until("a scrape to be refused", Duration::from_secs(60), || async {
+        let targets = cluster.client(1).get("/api/v1/targets", &[]).await.map_err(|error| error.to_string())?.text();
+        if targets.contains("LimitNOFILE") { Ok(()) } else { Err(format!("{targets:.500}")) }
+    })
+    .await?;
+    expect_status(&cluster.client(1).post("/api/v1/import/prometheus", &[], "m 1\n").await?, 204);
+    assert!(cluster.client(1).post("/debug/flush", &[], "").await?.status < 300);
+    cluster.finish()?;
+    Ok(())
+}
+
 /// Kinds of the frames that were heard.
 fn kinds(mut bytes: &[u8]) -> Vec<u8> {
     let mut kinds = Vec::new();

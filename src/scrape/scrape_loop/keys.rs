@@ -39,6 +39,10 @@ impl SeriesKeys {
         columns.begin_kept_series(&self.labels, series)
     }
 
+    pub fn bytes(&self) -> usize {
+        self.labels.bytes()
+    }
+
     /// Drops unused series if there are many. This invalidates all indexes except those in `state`.
     pub fn tidy(&mut self, state: &mut ScrapeState<u32>) {
         // A few long keys can outweigh all others, so bytes count as well.

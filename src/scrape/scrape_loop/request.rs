@@ -13,8 +13,8 @@ use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::{Failure, Target};
 
 use crate::fairness::{Lease, NoRoom};
-use crate::web_client::WebClient;
 use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
+use crate::web_client::{Limits, WebClient};
 
 /// See [`Job::unpack_if_small`].
 const SMALL_BYTES: usize = 512 << 10;
@@ -73,7 +73,8 @@ impl From<Failure> for ScrapeError {
 
 impl Job {
     pub fn new(config: ScrapeConfig) -> Job {
-        Job { client: WebClient::new(&config.http_config), accept: config.accept_header(), config }
+        let client = WebClient::with_limits(&config.http_config, Limits { spares_files: true, ..Limits::default() });
+        Job { client, accept: config.accept_header(), config }
     }
 
     /// Requests the target's metrics. The response is accounted in `held`.

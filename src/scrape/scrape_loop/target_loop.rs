@@ -20,8 +20,9 @@ use super::restart::restart_after_panics;
 use super::staging;
 use crate::clock;
 use crate::coordination::contact::Contact;
-use crate::fairness::{Client, Lease, NoRoom, Share};
+use crate::fairness::{Client, FairBudget, Lease, NoRoom, Share};
 use crate::ingest::origin::{Origin, Protocol};
+use crate::ingest::refusals::RefusalCause;
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::blocking::spawn_blocking;
 use crate::system::inline_pause::InlinePause;
@@ -51,6 +52,8 @@ pub struct LoopContext {
     pub contact: Contact,
     pub metrics: Arc<ScrapeMetrics>,
     pub inline_pause: InlinePause,
+    /// The memory of all scrape caches.
+    pub caches: Arc<FairBudget>,
 }
 
 /// What a loop should do. A closed channel means that the target has moved or the node is stopping: the loop ends without stale markers.
@@ -89,6 +92,7 @@ pub struct TargetLoop {
     share: Arc<Share>,
     outcome: Mutex<Option<Outcome>>,
     cache: Mutex<ScrapeCache>,
+    cache_room: Mutex<Lease>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
     /// the series.
     withheld: Mutex<Vec<Vec<SampleColumns>>>,
@@ -132,11 +136,12 @@ struct ParsedScrape {
 
 impl TargetLoop {
     pub fn new(context: Arc<LoopContext>, first: &Assignment) -> TargetLoop {
-        let name = format!("{} of job {}", first.target.url, first.job.config.job_name);
+        let name = format!("{:.1000} of job {}", first.target.url, first.job.config.job_name);
         TargetLoop {
             origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
             warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
             share: context.outbox.budget().share(),
+            cache_room: Mutex::new(context.caches.share().lease()),
             context,
             outcome: Mutex::default(),
             cache: Mutex::new(ScrapeCache::new(first)),
@@ -405,6 +410,12 @@ impl TargetLoop {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
+        let mut room = self.cache_room.lock();
+        if let Err(refusal) = room.resize(keys.bytes() + state.heap_bytes() + state.metadata_bytes()) {
+            (*cache, *room) = (ScrapeCache::new(assignment), self.context.caches.share().lease());
+            let warning = format!("the scrape cache is not kept, so series that disappear get no stale markers: {}", too_large(&refusal));
+            self.context.outbox.refusals().record_request(&self.origin, RefusalCause::Warning, &warning);
+        }
         let held = std::mem::replace(held, self.share.lease());
         let pending =
             PendingScrape { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };
