@@ -188,6 +188,11 @@ impl Node {
         }
     }
 
+    /// Returns the error of [`Self::write`] once the shard's quorum counts as lost. For writes that are queued elsewhere.
+    pub async fn quorum_lost(&self, shard: ShardId) -> WriteError {
+        self.context.proposals.quorum_lost(group_of(shard)).await
+    }
+
     /// Replicates a command of the meta group.
     pub async fn meta_write(&self, command: &MetaCommand, deadline: Instant) -> Result<MetaAnswer, WriteError> {
         let unreadable = || WriteError::UnreadableAnswer { what: "the meta group".into() };

@@ -379,7 +379,13 @@ impl Writer {
     /// Waits until a large batch may be committed.
     async fn turn(&self, shard: ShardId, commit: &Commit<'_>) -> Result<Permit<Client>, WriteFailure> {
         let turns = Arc::clone(self.large_batches.lock().entry(shard).or_insert_with(|| FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX)));
-        let Ok(Ok(turn)) = tokio::time::timeout_at(commit.deadline.into(), turns.acquire(commit.client.clone())).await else {
+        let waited = tokio::select! {
+            biased;
+            waited = tokio::time::timeout_at(commit.deadline.into(), turns.acquire(commit.client.clone())) => waited,
+            // If they failed in turn, they would keep the write slots from the other shards.
+            error = Box::pin(self.node.quorum_lost(shard)) => return Err(unavailable(error)),
+        };
+        let Ok(Ok(turn)) = waited else {
             return Err(WriteFailure::Unavailable(format!(
                 "shard {shard} has not committed earlier writes in time (ingest.timeout); try again"
             )));

@@ -170,7 +170,8 @@ impl RuleDriver {
     }
 
     async fn put(&self, id: RuleGroupId, text: String, conditions: Vec<KvCondition>) -> Result<(), EditError> {
-        let _turn = self.edits.acquire().await;
+        let busy = |_| EditError::Unavailable("too many changes of rules are waiting; try again".to_owned());
+        let _turn = tokio::time::timeout(TIMEOUT, self.edits.acquire()).await.map_err(busy)?;
         let (catalog, meta) = (Arc::clone(self.catalog()), self.node().meta());
         if meta.kv.bytes() + text.len() > STORE_BYTES_MAX {
             return Err(EditError::invalid("the cluster has no room for more rules; delete some"));

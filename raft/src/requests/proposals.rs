@@ -93,8 +93,14 @@ impl Proposals {
     pub async fn propose(&self, group: GroupId, payload: Bytes, deadline: Instant) -> Result<Applied, WriteError> {
         tokio::select! {
             proposed = self.propose_until(group, payload, deadline) => proposed,
-            () = self.leaders.quorum_missing(group) => Err(self.no_quorum(group)),
+            error = self.quorum_lost(group) => Err(error),
         }
+    }
+
+    /// Returns once the group's quorum counts as lost.
+    pub async fn quorum_lost(&self, group: GroupId) -> WriteError {
+        self.leaders.quorum_missing(group).await;
+        self.no_quorum(group)
     }
 
     async fn propose_until(&self, group: GroupId, payload: Bytes, deadline: Instant) -> Result<Applied, WriteError> {
