@@ -121,6 +121,7 @@ fn check_v1(body: &[u8]) {
     };
     match outcome {
         Err(DecodeError::Protobuf { reason: "unsupported wire type", .. }) => {}
+        Err(DecodeError::OtherVersion(_)) if expected.timeseries.is_empty() => {}
         Err(error) => panic!("prost reads what we refuse: {error}"),
         Ok(()) => {
             let series = expected.timeseries.iter();
@@ -180,6 +181,7 @@ fn check_v2(body: &[u8]) {
     };
     match outcome {
         Err(DecodeError::Protobuf { reason: "unsupported wire type", .. }) => {}
+        Err(DecodeError::OtherVersion(_)) if expected.timeseries.is_empty() => {}
         Err(error) => panic!("prost reads what we refuse: {error}"),
         Ok(()) => {
             let symbols = &expected.symbols;
@@ -324,6 +326,12 @@ proptest! {
         check_v1(&body);
         check_v2(&body);
     }
+}
+
+#[test]
+fn prost_finds_no_series_in_a_message_that_is_refused_for_its_version() {
+    check_v1(&[0x2a, 0]);
+    check_v2(&[0x0a, 0]);
 }
 
 #[test]
