@@ -15,6 +15,7 @@ pub struct LogBatch {
     scratch: Vec<u8>,
     pub(super) marks: Vec<(u64, MarkChange)>,
     pub(super) purges: bool,
+    pub(super) removes: bool,
 }
 
 /// How a batch changes the high-water mark of one group.
@@ -51,13 +52,13 @@ impl LogBatch {
 
     /// Removes the entries from `from` on (a follower whose tail conflicts with the leader's).
     pub fn truncate_entries(&mut self, group: u64, from: u64) {
-        self.inner.delete_range_default(&entry_key(group, from), &group_end(KIND_ENTRY, group));
+        self.remove(&entry_key(group, from), &group_end(KIND_ENTRY, group));
         self.marks.push((group, MarkChange::CutFrom(from)));
     }
 
     /// Removes the entries up to and including `upto`, and records that they were purged.
     pub fn purge_entries(&mut self, group: u64, upto: u64) {
-        self.inner.delete_range_default(&entry_key(group, 0), &entry_key(group, upto + 1));
+        self.remove(&entry_key(group, 0), &entry_key(group, upto + 1));
         self.inner.put_default(&group_key(KIND_PURGED, group), &upto.to_be_bytes());
         self.purges = true;
     }
@@ -74,8 +75,13 @@ impl LogBatch {
 
     /// Removes all parts of a group except these.
     pub fn keep_parts(&mut self, group: u64, kept: Range<u64>) {
-        self.inner.delete_range_default(&group_key(KIND_PART, group), &part_key(group, kept.start));
-        self.inner.delete_range_default(&part_key(group, kept.end), &group_end(KIND_PART, group));
+        self.remove(&group_key(KIND_PART, group), &part_key(group, kept.start));
+        self.remove(&part_key(group, kept.end), &group_end(KIND_PART, group));
+    }
+
+    fn remove(&mut self, from: &[u8], to: &[u8]) {
+        self.inner.delete_range_default(from, to);
+        self.removes = true;
     }
 
     fn put_checked(&mut self, key: &[u8], value: &[u8]) {
@@ -89,7 +95,7 @@ impl LogBatch {
     /// Removes the entries, metadata, purged index and high-water mark of a group, but not its parts.
     pub fn drop_group(&mut self, group: u64) {
         for kind in [KIND_META, KIND_PURGED, KIND_ENTRY] {
-            self.inner.delete_range_default(&group_key(kind, group), &group_end(kind, group));
+            self.remove(&group_key(kind, group), &group_end(kind, group));
         }
         self.marks.push((group, MarkChange::Forgotten));
     }

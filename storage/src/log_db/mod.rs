@@ -106,6 +106,8 @@ pub struct LogDb {
     /// Bytes written since `reclaim` last flushed, and how many these were at the last purge.
     unflushed_bytes: AtomicU64,
     purgeable_bytes: AtomicU64,
+    /// The size of the tables when `reclaim` last found too little to free; 0 after anything was removed.
+    checked_bytes: AtomicU64,
     /// None in memory.
     directory: Option<PathBuf>,
 }
@@ -149,8 +151,8 @@ impl LogDb {
         }
         let written = file.durable().marks.clone();
         let water = Mutex::new(Water { file, written, shortenings: 0, saved_at: Instant::now() });
-        let (unflushed_bytes, purgeable_bytes) = Default::default();
-        Ok(Self { rocks, options, poison: OnceLock::new(), water, unflushed_bytes, purgeable_bytes, directory: None })
+        let (unflushed_bytes, purgeable_bytes, checked_bytes) = Default::default();
+        Ok(Self { rocks, options, poison: OnceLock::new(), water, unflushed_bytes, purgeable_bytes, checked_bytes, directory: None })
     }
 
     /// Applies a batch: readable when it returns, durable after the next `sync`.
@@ -161,6 +163,9 @@ impl LogDb {
         let bytes = batch.bytes() as u64;
         self.poisoning(self.rocks.write(batch.inner, Durability::Logged))?;
         let unflushed = self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if batch.removes {
+            self.checked_bytes.store(0, Ordering::Release);
+        }
         if batch.purges {
             self.purgeable_bytes.store(unflushed, Ordering::Relaxed);
         }
@@ -325,9 +330,24 @@ impl LogDb {
             self.rocks.flush(FAMILY_DEFAULT)?;
         }
         let all = self.table_bytes()?;
-        if all < self.options.reclaim_bytes_min {
+        // The check reads from every table.
+        let is_checked = self.checked_bytes.swap(all, Ordering::AcqRel) == all && !is_scarce;
+        if is_checked || all < self.options.reclaim_bytes_min {
             return Ok(());
         }
+        let kept_bytes = self.kept_bytes().inspect_err(|_| self.checked_bytes.store(0, Ordering::Release))?;
+        let worth = if is_scarce { 0 } else { 2 * kept_bytes };
+        if all.saturating_sub(kept_bytes) < worth.max(self.options.reclaim_bytes_min) {
+            return Ok(());
+        }
+        self.checked_bytes.store(0, Ordering::Release);
+        if free_bytes / 2 < kept_bytes {
+            return Ok(());
+        }
+        self.rocks.compact(FAMILY_DEFAULT, &[KIND_ENTRY], &[KIND_PART + 1])
+    }
+
+    fn kept_bytes(&self) -> Result<u64> {
         let mut kept = Vec::new();
         for group in self.groups()? {
             let first = self.purged(group)?.map_or(0, |purged| purged + 1);
@@ -337,12 +357,7 @@ impl LogDb {
             let parts = self.rocks.scan(FAMILY_DEFAULT, &part_key(group, 0), Some(&end), Caching::Bypass)?;
             kept.extend(parts.item()?.map(|(first, _)| first.to_vec()..end.to_vec()));
         }
-        let kept_bytes = self.rocks.range_bytes(FAMILY_DEFAULT, &kept)?;
-        let worth = if is_scarce { 0 } else { 2 * kept_bytes };
-        if all.saturating_sub(kept_bytes) < worth.max(self.options.reclaim_bytes_min) || free_bytes / 2 < kept_bytes {
-            return Ok(());
-        }
-        self.rocks.compact(FAMILY_DEFAULT, &[KIND_ENTRY], &[KIND_PART + 1])
+        self.rocks.range_bytes(FAMILY_DEFAULT, &kept)
     }
 
     /// Bytes of SST files (the write-ahead log, at most `wal_bytes_max`, comes on top).

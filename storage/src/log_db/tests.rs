@@ -231,6 +231,8 @@ fn parts_are_not_rewritten_until_they_are_removed() {
     log.reclaim(u64::MAX, false).unwrap();
     assert_eq!(log.rocks.tables("").unwrap(), tables);
     write(&|batch| batch.keep_parts(1, 90..92));
+    log.reclaim(0, false).unwrap();
+    assert_eq!(log.rocks.tables("").unwrap(), tables, "there is no room for a copy");
     log.reclaim(u64::MAX, false).unwrap();
     assert!(log.table_bytes().unwrap() < 1 << 20, "{} bytes left", log.table_bytes().unwrap());
     assert_eq!([89, 90, 91, 92].map(|number| log.get_part(1, number).unwrap().is_some()), [false, true, true, false]);

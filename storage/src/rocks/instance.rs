@@ -65,7 +65,10 @@ impl Instance {
         // RocksDB also compacts when the level-0 files are larger than this.
         options.set_max_bytes_for_level_base(LOG_FILES_UNMERGED as u64 * tuning.memtable_bytes as u64);
         options.set_compression_type(DBCompressionType::None);
-        options.set_block_based_table_factory(&table_options(64 << 10, &Cache::new_lru_cache(8 * MIB)));
+        let mut tables = table_options(64 << 10, &Cache::new_lru_cache(8 * MIB));
+        // Without a filter, reading a value that has not changed lately reads a large entry from every unmerged file.
+        tables.set_bloom_filter(10.0, false);
+        options.set_block_based_table_factory(&tables);
         let small = options.clone();
         Self::open(path, options, small.clone(), small)
     }
