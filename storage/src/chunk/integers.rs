@@ -88,8 +88,11 @@ impl Encoder {
         self.differences.extend(elements.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])));
         let divisor = common_divisor(&self.differences);
         if divisor > 1 {
-            for difference in &mut self.differences {
-                *difference /= divisor as i64;
+            // Usually a page size or another power of two, which needs no division.
+            let (shift, odd) = (divisor.trailing_zeros(), (divisor >> divisor.trailing_zeros()) as i64);
+            self.differences.iter_mut().for_each(|difference| *difference >>= shift);
+            if odd > 1 {
+                self.differences.iter_mut().for_each(|difference| *difference /= odd);
             }
         }
         divisor
@@ -141,9 +144,10 @@ impl Encoder {
 
 /// The greatest common divisor of all `differences`; 0 when all are 0, 1 where dividing would not pay.
 fn common_divisor(differences: &[i64]) -> u64 {
+    let shift = differences.iter().fold(0, |all, difference| all | difference).trailing_zeros() % i64::BITS;
     let mut divisor = 0u64;
     for difference in differences {
-        let size = difference.unsigned_abs();
+        let size = difference.unsigned_abs() >> shift;
         if divisor == 0 || !size.is_multiple_of(divisor) {
             divisor = gcd(divisor, size);
             if divisor == 1 {
@@ -151,7 +155,7 @@ fn common_divisor(differences: &[i64]) -> u64 {
             }
         }
     }
-    if divisor > i64::MAX as u64 { 1 } else { divisor }
+    if divisor << shift > i64::MAX as u64 { 1 } else { divisor << shift }
 }
 
 fn gcd(mut left: u64, mut right: u64) -> u64 {

@@ -275,14 +275,27 @@ fn the_format_is_what_it_was() {
             encoded(0, &regular, &values, &mut Hint::default()),
             "044680897a0f0200451905c228f7961e8064065b2a4118e5ded20390cc604b2508a3dc5b7a0092196ca90461947b4b0f4032832d952000832d",
         ),
-        (
-            encoded(900_000, &late, &vec![1.5; 70], &mut Hint::default()),
-            "0c46c29a0cf9953f99aeea010003093309d3dddddddddddddddd07005f000000000000f83f53",
-        ),
         (encoded(0, &regular[..5], &with_patches, &mut Hint::default()), "040580897a0f20020502000000000000f0ff024102aa39"),
     ];
     for (bytes, expected) in golden {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, expected);
+    }
+    // 0.1.0 stored this value by its bits, in the nine bytes before the checksum.
+    let hex = "0c46c29a0cf9953f99aeea010003093309d3dddddddddddddddd07005f000000000000f83f53";
+    let old: Vec<u8> = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+    let mut read = (vec![], vec![]);
+    ChunkView::parse(&old, 900_000).unwrap().decode_into(&mut read.0, &mut read.1).unwrap();
+    assert_eq!(read, (late, vec![1.5; 70]));
+    assert_eq!(encoded(900_000, &read.0, &read.1, &mut Hint::default()), sealed(&[&old[..old.len() - 10], &[0x41, 0x1e]].concat()));
+}
+
+#[test]
+fn values_that_all_have_the_same_number_of_decimals_are_stored_as_decimals() {
+    let timestamps: Vec<i64> = (0..60).collect();
+    for last in [59.1, f64::from_bits(STALE_MARKER_BITS)] {
+        let values: Vec<f64> = (0..59).map(|at| f64::from(10 * at + 1) / 10.0).chain([last]).collect();
+        let bytes = encoded(0, &timestamps, &values, &mut Hint::default()).len();
+        assert!(bytes < 20, "{bytes}");
     }
 }

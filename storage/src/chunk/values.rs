@@ -84,6 +84,12 @@ impl Encoder {
         if hint.0 <= decimal::EXPONENT_MAX && self.all_at(values, hint.0) {
             return Some(hint.0);
         }
+        // A new series has no hint. The median of three values is not misled by one that is round, or has more digits.
+        let mut some = [0, values.len() / 2, values.len() - 1].map(|at| decimal::smallest(values[at]).map(|(exponent, _)| exponent));
+        some.sort_unstable();
+        if let Some(exponent) = some[1].filter(|exponent| self.all_at(values, *exponent)) {
+            return Some(exponent);
+        }
         let exponent = self.choose_exponent(values)?;
         self.fill_at(values, exponent);
         Some(exponent)
@@ -127,8 +133,7 @@ impl Encoder {
         }
         // A patch costs nine bytes, a digit about half a byte per value: lower the exponent while that saves space.
         let mut exponent = counts.iter().rposition(|&count| count > 0)?;
-        while exponent > 0 {
-            let lower = counts[..exponent].iter().rposition(|&count| count > 0)?;
+        while let Some(lower) = counts[..exponent].iter().rposition(|&count| count > 0) {
             let moved = counts[exponent];
             if misses + moved > allowed || moved * 72 > (exponent - lower) * 3 * values.len() {
                 break;
