@@ -31,7 +31,7 @@ pub(super) struct Arena {
     used: usize,
     /// Blocks below `used` that belong to no chain.
     free: Vec<u32>,
-    /// By the last block of a long chain: its earlier blocks in the order of time, but for the first few and those that `replace` adds.
+    /// By the last block of a long chain: its earlier blocks in the order of time, but for the first few.
     directories: HashMap<u32, Vec<u32>>,
 }
 
@@ -68,12 +68,6 @@ impl Arena {
         let directory = self.directories.get(&chain.last).map_or(&[][..], Vec::as_slice);
         let at = directory.partition_point(|number| self.block(*number).last_ms() < timestamp_ms);
         directory.get(at).copied().unwrap_or(chain.last)
-    }
-
-    /// Appends a sample to a block, or to a new one after it. Returns the block that was used.
-    #[inline(always)]
-    fn push_after(&mut self, number: u32, timestamp_ms: i64, bits: u64) -> u32 {
-        if self.block_mut(number).push(timestamp_ms, bits) { number } else { self.push_to_new_block(number, timestamp_ms, bits) }
     }
 
     #[cold]
@@ -113,8 +107,8 @@ impl Arena {
         block.first_ms
     }
 
-    /// Finds the sample at exactly this time.
-    pub fn find(&self, chain: &Chain, timestamp_ms: i64) -> Option<Found> {
+    /// The bits of the value at exactly this time.
+    pub fn find(&self, chain: &Chain, timestamp_ms: i64) -> Option<u64> {
         let mut number = self.seek(chain, timestamp_ms);
         while number != NONE && self.block(number).first_ms > timestamp_ms {
             number = self.block(number).previous;
@@ -122,21 +116,7 @@ impl Arena {
         if number == NONE || self.block(number).last_ms() < timestamp_ms {
             return None;
         }
-        let found = self.block(number).samples().find(|(time, _)| *time == timestamp_ms);
-        found.map(|(_, bits)| Found { block: number, timestamp_ms, bits })
-    }
-
-    /// Replaces the value of a sample that `find` found.
-    pub fn replace(&mut self, found: Found, bits: u64) {
-        let block = *self.block(found.block);
-        let mut last = self.allocate(block.first_exponent());
-        self.block_mut(last).previous = block.previous;
-        for (time, old) in block.samples() {
-            last = self.push_after(last, time, if time == found.timestamp_ms { bits } else { old });
-        }
-        // The next block, or the chain, refers to this number.
-        *self.block_mut(found.block) = *self.block(last);
-        self.free.push(last);
+        self.block(number).samples().find(|(time, _)| *time == timestamp_ms).map(|(_, bits)| bits)
     }
 
     /// Removes the samples of `start_ms..=end_ms` from a chain; returns how many there were.
@@ -241,15 +221,6 @@ impl Arena {
     }
 }
 
-/// A sample in an arena.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Found {
-    block: u32,
-    timestamp_ms: i64,
-    /// Its value's bits.
-    pub bits: u64,
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -284,7 +255,7 @@ mod tests {
         fn every_sample_comes_back(
             samples in prop::collection::vec((distance(), value(), 1..300usize), 1..60),
             start_ms in prop_oneof![Just(i64::MIN), Just(i64::MIN + 1), -(1i64 << 45)..1 << 45],
-            replaced in prop::collection::vec((any::<prop::sample::Index>(), value()), 0..20),
+            searched in prop::collection::vec(any::<prop::sample::Index>(), 0..20),
             removed in (any::<prop::sample::Index>(), 0..50usize),
         ) {
             let (mut arena, mut chain, mut time) = (Arena::default(), Chain::EMPTY, start_ms);
@@ -302,13 +273,9 @@ mod tests {
             let all = |expected: &BTreeMap<i64, u64>| expected.iter().map(|(time, bits)| (*time, *bits)).collect::<Vec<_>>();
             prop_assert_eq!(read(&arena, &chain, i64::MIN, i64::MAX), all(&expected));
             let times: Vec<i64> = expected.keys().copied().collect();
-            for (at, value) in replaced {
-                let time = *at.get(&times);
-                let found = arena.find(&chain, time).unwrap();
-                prop_assert_eq!(Some(found.bits), expected.insert(time, value.to_bits()));
-                arena.replace(found, value.to_bits());
+            for time in searched.iter().map(|at| at.get(&times)) {
+                prop_assert_eq!(arena.find(&chain, *time), Some(expected[time]));
             }
-            prop_assert_eq!(read(&arena, &chain, i64::MIN, i64::MAX), all(&expected));
             prop_assert!(arena.find(&chain, times[0] - 1).is_none());
             let from = removed.0.index(times.len());
             let to = (from + removed.1).min(times.len() - 1);
@@ -343,11 +310,7 @@ mod tests {
         let (mut arena, mut chain) = (Arena::default(), Chain::EMPTY);
         (0..100_000).for_each(|number| arena.push(&mut chain, number * 10, (number as f64).to_bits()));
         arena.remove(&mut chain, 0, 0);
-        // These values need more room, so blocks are split.
-        let bits = |time: i64| (time as f64).sin().to_bits();
-        for time in (10..1_000_000).step_by(70) {
-            arena.replace(arena.find(&chain, time).unwrap(), bits(time));
-        }
+        let bits = |time: i64| ((time / 10) as f64).to_bits();
         for time in (10..1_000_000).step_by(70) {
             let blocks = std::iter::successors(Some(arena.seek(&chain, time)), |number| Some(arena.block(*number).previous));
             assert!(blocks.take_while(|number| arena.block(*number).first_ms > time).count() < 200, "{time}");

@@ -77,11 +77,6 @@ impl Block {
         self.first_ms.wrapping_add(i64::from(self.length_ms))
     }
 
-    /// The exponent that it began with.
-    pub fn first_exponent(&self) -> u8 {
-        self.bytes[0]
-    }
-
     /// Prefetches both cache lines.
     #[inline]
     pub fn prefetch(&self) {

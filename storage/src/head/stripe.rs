@@ -213,17 +213,15 @@ impl Stripe {
         context: &mut AppendContext<'_>,
     ) -> AppendOutcome {
         let chain = &self.entries[place as usize].chain;
-        if self.open.arena.ends_with(chain, timestamp_ms, bits) {
-            return AppendOutcome::Duplicate;
-        }
-        if let Some(found) = self.open.arena.find(chain, timestamp_ms) {
-            let outcome = judge(found.bits, bits, policy);
-            if outcome == AppendOutcome::Replaced {
-                self.open.arena.replace(found, bits);
+        // A value that replaces one of the chain is kept with the out-of-order samples: encoding its block again takes too long.
+        let mut in_head = self.open.out_of_order.get(place, timestamp_ms);
+        if in_head.is_none() {
+            let arena = &self.open.arena;
+            in_head = if arena.ends_with(chain, timestamp_ms, bits) { Some(bits) } else { arena.find(chain, timestamp_ms) };
+            if in_head == Some(bits) {
+                return AppendOutcome::Duplicate;
             }
-            return outcome;
         }
-        let in_head = self.open.out_of_order.get(place, timestamp_ms);
         let older = match in_head.or_else(|| self.find_frozen(place, timestamp_ms, context.hidden)) {
             Some(older) => Some(older),
             None => match (context.sealed)(context.position, place, timestamp_ms) {
@@ -256,9 +254,8 @@ impl Stripe {
         if timestamp_ms > entry.time_max {
             return Lateness::Newest;
         }
-        let is_here = self.open.arena.find(&entry.chain, timestamp_ms).is_some()
-            || self.open.out_of_order.get(place, timestamp_ms).is_some()
-            || self.find_frozen(place, timestamp_ms, hidden).is_some();
+        let is_here =
+            self.open.find(place, &entry.chain, timestamp_ms).is_some() || self.find_frozen(place, timestamp_ms, hidden).is_some();
         if is_here { Lateness::Here } else { Lateness::Late }
     }
 
@@ -403,6 +400,10 @@ impl FrozenStripe {
 
     /// Appends a series' samples of the range; out-of-order samples come after the others.
     pub fn read(&self, place: u32, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) {
+        // Seals read series after series.
+        if let Some(next) = self.entries.get(place as usize + 1) {
+            self.generation.arena.prefetch(&next.chain);
+        }
         if let Some(entry) = self.entries.get(place as usize) {
             self.generation.read(place, &entry.chain, start_ms, end_ms, samples);
         }
@@ -410,8 +411,7 @@ impl FrozenStripe {
 
     fn find(&self, place: u32, timestamp_ms: i64) -> Option<u64> {
         let entry = self.entries.get(place as usize)?;
-        let found = self.generation.arena.find(&entry.chain, timestamp_ms).map(|found| found.bits);
-        found.or_else(|| self.generation.out_of_order.get(place, timestamp_ms))
+        self.generation.find(place, &entry.chain, timestamp_ms)
     }
 
     fn memory_bytes(&self) -> usize {
@@ -420,6 +420,10 @@ impl FrozenStripe {
 }
 
 impl Generation {
+    fn find(&self, place: u32, chain: &Chain, timestamp_ms: i64) -> Option<u64> {
+        self.out_of_order.get(place, timestamp_ms).or_else(|| self.arena.find(chain, timestamp_ms))
+    }
+
     fn read(&self, place: u32, chain: &Chain, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) {
         let (from, samples_max) = (samples.values.len(), samples.samples_max.unwrap_or(usize::MAX));
         self.arena.read(chain, (start_ms, end_ms), samples_max, &mut samples.blocks, &mut samples.timestamps, &mut samples.values);

@@ -198,7 +198,7 @@ fn late_samples_meet_what_is_in_any_block() {
             assert_eq!(append(at * 2, at as f64 + 0.5, ConflictPolicy::LastWriteWins).accepted, 1, "{at} of {count}");
             assert_eq!(append(at * 2 - 1, 7.0, ConflictPolicy::Reject).accepted, 1, "between, {at} of {count}");
         }
-        assert_eq!(head.open_samples(), 2 * count as u64);
+        assert_eq!(head.open_samples(), 3 * count as u64, "replaced samples stay until they are sealed");
         let mut samples = HeadSamples::default();
         head.read(0, 0, i64::MAX, &mut samples);
         let even = merged(&samples.timestamps, &samples.values).into_iter().filter(|(time, _)| time % 2 == 0);
