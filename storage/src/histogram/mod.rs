@@ -191,6 +191,17 @@ pub fn marker_of(encoded: &[u8]) -> u64 {
     MARKER_PREFIX << 48 | xxh3_64(encoded) >> 16
 }
 
+/// The marker by which `apply` compares histograms. Its highest bits are the [`size_class`], so a sealed histogram of a larger class differs
+/// without being decoded, and a replica that still has it in the head decides the same, even if the hashes were made to collide.
+pub(crate) fn sized_marker_of(encoded: &[u8]) -> f64 {
+    f64::from_bits(MARKER_PREFIX << 48 | size_class(encoded.len()) << 44 | xxh3_64(encoded) >> 20)
+}
+
+/// From 1 to 15, growing with the bytes of an encoded histogram.
+pub(crate) fn size_class(bytes: usize) -> u64 {
+    u64::from((bytes >> 8).max(2).ilog2().min(15))
+}
+
 /// A float that stands for the histogram at this position of a list, within one read.
 pub(crate) fn mark_of_place(place: usize) -> f64 {
     f64::from_bits(MARKER_PREFIX << 48 | place as u64)

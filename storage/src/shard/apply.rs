@@ -150,7 +150,8 @@ impl ShardState {
             return malformed(error);
         }
         let deleted = reader.deletions().iter().map(|deletion| deletion.start_ms);
-        let first_ms = scratch.columns.timestamps.iter().copied().min();
+        let earliest_ms = model::vectorized!(scratch.columns.timestamps.iter().fold(i64::MAX, |earliest, time| earliest.min(*time)));
+        let first_ms = (!scratch.columns.is_empty()).then_some(earliest_ms);
         scratch.first_ms = first_ms.into_iter().chain(deleted).chain(scratch.first_ms).min();
         let new_series = self.series.define(reader.definitions(), key, &mut scratch.numbers, |count| self.head.reserve(count));
         for target in &mut scratch.columns.targets[..reader.new_samples()] {
@@ -206,6 +207,8 @@ impl ShardState {
         };
         let filtered = kept.as_ref().map_or(0, |kept| scratch.columns.retain(kept));
         scratch.looked_up |= filtered > 0;
+        let markers = scratch.columns.values.iter_mut().filter(|value| histogram::is_marker(value.to_bits()));
+        scratch.columns.histograms.iter().zip(markers).for_each(|(encoded, marker)| *marker = histogram::sized_marker_of(encoded));
         scratch.marks.clear();
         let count = self.series.count();
         let tables = self.tables.list();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::batch::{Columns, ConflictPolicy};
 use crate::fault::Result;
 use crate::head::SealedValues;
-use crate::histogram::{self, Histogram};
+use crate::histogram::{self, size_class};
 use crate::index::day_of;
 use crate::labels::SeriesId;
 use crate::rollup::Resolution;
@@ -41,8 +41,8 @@ impl ShardState {
         Ok(count)
     }
 
-    /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins. A histogram that is larger
-    /// than what `columns` have at its time cannot be equal to that, and gets an arbitrary marker.
+    /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins. A histogram of a larger size
+    /// class than what `columns` have at its time cannot be equal to that, and gets a marker that no histogram has.
     pub fn look_up(
         self: &Arc<Self>,
         late: &[(SeriesId, i64)],
@@ -61,10 +61,14 @@ impl ShardState {
         };
         late.sort_unstable();
         // Where the last write wins, a value that cannot be read is simply replaced.
-        let reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins).histograms_as(Histogram::marker);
+        let reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins)
+            .histograms_as(|stored| histogram::sized_marker_of(&stored.encoded()));
         let sizes = histogram_sizes(columns);
         let mut reader = reader.outlines_as(Box::new(move |series, time_ms, outline| {
-            sizes.get(&(series, time_ms)).is_none_or(|bytes| *bytes < outline.bytes_min).then(|| histogram::mark_of_place(0))
+            sizes
+                .get(&(series, time_ms))
+                .is_none_or(|bytes| size_class(*bytes) < size_class(outline.bytes_min))
+                .then(|| histogram::mark_of_place(0))
         }));
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         for bucket in late.chunk_by(|left, right| left.0 == right.0) {
