@@ -136,8 +136,8 @@ impl Default for Settings {
 
 impl Settings {
     /// The size from which this shard's head is sealed. With millions of series the first samples alone take more than `seal_bytes`, and a
-    /// seal for each scrape would be most of all work.
+    /// seal for each scrape would be most of all work. Twice as much usually lasts for 60 samples of each.
     pub(crate) fn seal_bytes_of(&self, shard: &storage::Shard) -> u64 {
-        (shard.head_bytes_min() / 4 * 5).clamp(self.seal_bytes, 4 * self.seal_bytes)
+        (shard.head_bytes_min() * 2).clamp(self.seal_bytes, 4 * self.seal_bytes)
     }
 }

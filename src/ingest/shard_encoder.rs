@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use formats::columns::Staged;
+use parking_lot::Mutex;
 use storage::batch::{BatchBuilder, ConflictPolicy, NewSeries};
 use storage::labels::{SeriesId, ShardId};
 use storage::{Exemplar, Metadata};
@@ -17,6 +18,10 @@ const BATCH_EXEMPLAR_BYTES_MAX: usize = 1 << 20;
 
 /// The same for histograms, in bytes.
 const BATCH_HISTOGRAM_BYTES_MAX: usize = 1 << 20;
+
+/// Builders for reuse, of up to 5 MiB each. Fresh memory is faulted in page by page, which takes as long as filling it.
+static SPARE_BUILDERS: Mutex<Vec<BatchBuilder>> = Mutex::new(Vec::new());
+const SPARE_BUILDERS_MAX: usize = 6;
 
 /// One shard's part, encoded.
 pub struct ShardBatch {
@@ -57,7 +62,9 @@ pub struct ShardEncoder {
 
 impl ShardEncoder {
     pub fn new(shard: ShardId, policy: ConflictPolicy) -> ShardEncoder {
-        ShardEncoder { shard, builder: BatchBuilder::new(policy), label_bytes: 0, histograms: 0, done: Vec::new() }
+        let mut builder = SPARE_BUILDERS.lock().pop().unwrap_or_else(|| BatchBuilder::new(policy));
+        builder.restart(policy);
+        ShardEncoder { shard, builder, label_bytes: 0, histograms: 0, done: Vec::new() }
     }
 
     /// See [`BatchBuilder::set_ha_replica`].
@@ -188,6 +195,10 @@ impl ShardEncoder {
 
     pub fn finish(mut self) -> Vec<ShardBatch> {
         self.flush();
+        let mut spare = SPARE_BUILDERS.lock();
+        if spare.len() < SPARE_BUILDERS_MAX && !self.builder.has_held_more_than_floats() {
+            spare.push(self.builder);
+        }
         self.done
     }
 }

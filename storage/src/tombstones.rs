@@ -156,6 +156,9 @@ impl Veil {
 
     /// Removes hidden samples from the part `range` of the columns, which this seal wrote. Returns how many.
     pub fn cut(&self, seal: u64, range: Range<usize>, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> usize {
+        if self.is_empty() {
+            return 0;
+        }
         let hides = |time: i64| self.0.iter().any(|(start, end, bound)| *bound >= seal && (*start..=*end).contains(&time));
         let mut kept = range.start;
         for at in range.clone() {

@@ -95,10 +95,16 @@ impl BatchBuilder {
         self.ha_runs = self.ha_runs.last().map(|&(.., replica)| (0, 0, replica)).into_iter().collect();
     }
 
-    /// Starts the next batch in the same memory, under another policy.
+    /// Starts the next batch in the same memory, as a new builder would.
     pub fn restart(&mut self, policy: ConflictPolicy) {
         self.clear();
+        self.ha_runs.clear();
         self.policy = policy;
+    }
+
+    /// Whether it has ever held anything but floats of known series, which takes memory beyond that for the samples.
+    pub fn has_held_more_than_floats(&self) -> bool {
+        [&self.definitions, &self.known_histograms, &self.exemplars.bytes, &self.metadata.bytes].iter().any(|bytes| bytes.capacity() > 0)
     }
 
     /// Makes room for so many more samples of known series.

@@ -46,8 +46,7 @@ impl Encoder {
         self.exponents.reserve(values.len() / 2);
         self.codes.clear();
         self.codes.resize(values.len() + 1, 0);
-        self.mantissas.clear();
-        self.mantissas.resize(values.len() * 8 + 8, 0);
+        self.mantissas.resize(self.mantissas.len().max(values.len() * 8 + 8), 0);
         let written = model::vectorized!(self.write_values(values));
         varint::put(out, self.exponents.len() as u64);
         out.extend_from_slice(&self.exponents);
@@ -62,13 +61,14 @@ impl Encoder {
         let mut exponent = 0;
         let mut power = 1.0;
         let mut run_start = 0;
-        for (index, &value) in values.iter().enumerate() {
+        let (exponents, mantissas) = (&mut self.exponents, &mut self.mantissas[..]);
+        for (index, (&value, slot)) in values.iter().zip(&mut self.codes).enumerate() {
             let mut found = at_exponent(value, exponent, power);
             let leave = found.is_none() || (exponent > 0 && integers_follow(&values[index..]));
             if leave && let Some((better, mantissa)) = decimal::smallest(value).filter(|(_, mantissa)| fits(*mantissa)) {
                 found = Some(mantissa);
                 if better != exponent {
-                    self.end_run(exponent, index - run_start);
+                    end_run(exponents, exponent, index - run_start);
                     (exponent, power, run_start) = (better, decimal::power(better), index);
                 }
             }
@@ -76,19 +76,19 @@ impl Encoder {
                 Some(mantissa) => code_of(mantissa),
                 None => (CODE_RAW, value.to_bits()),
             };
-            self.codes[index] = code;
-            self.mantissas[position..position + 8].copy_from_slice(&payload.to_le_bytes());
-            position += usize::from(LENGTHS[usize::from(code)]);
+            *slot = code;
+            mantissas[position..position + 8].copy_from_slice(&payload.to_le_bytes());
+            position += usize::from(LENGTHS[usize::from(code & 15)]);
         }
-        self.end_run(exponent, values.len() - run_start);
+        end_run(exponents, exponent, values.len() - run_start);
         position
     }
+}
 
-    fn end_run(&mut self, exponent: u8, length: usize) {
-        if length > 0 {
-            self.exponents.push(exponent);
-            varint::put(&mut self.exponents, length as u64);
-        }
+fn end_run(exponents: &mut Vec<u8>, exponent: u8, length: usize) {
+    if length > 0 {
+        exponents.push(exponent);
+        varint::put(exponents, length as u64);
     }
 }
 
@@ -130,8 +130,12 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, count: usize, values: &mut Vec<f64
     if usize::from(codes.iter().fold(0u8, |most, pair| most.max(pair & 15).max(pair >> 4))) >= CODES {
         return Err(cursor.corrupt("a value has an unknown length"));
     }
-    let mut reader = MantissaReader { bytes: cursor.rest(), position: 0 };
-    values.reserve(count);
+    let first = values.len();
+    values.resize(first + 2 * codes.len(), 0.0);
+    let length = read_mantissas(codes, cursor.rest(), &mut values[first..]);
+    values.truncate(first + count);
+    // The nibble after an odd count belongs to no value.
+    cursor.take(length - if count % 2 == 1 { usize::from(LENGTHS[usize::from(codes[count / 2] >> 4)]) } else { 0 })?;
     let mut done = 0;
     while done < count {
         let exponent = exponents.byte()?;
@@ -139,51 +143,41 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, count: usize, values: &mut Vec<f64
         if exponent > decimal::EXPONENT_MAX || length == 0 {
             return Err(cursor.corrupt("an exponent run is out of range"));
         }
-        let run = done..done + length;
-        if exponent == 0 {
-            reader.read_run(codes, run, values, |mantissa| mantissa as f64);
-        } else {
+        if exponent > 0 {
             let power = decimal::power(exponent);
-            reader.read_run(codes, run, values, |mantissa| mantissa as f64 / power);
+            for (index, value) in (done..).zip(&mut values[first + done..][..length]) {
+                if codes[index / 2] >> (index % 2 * 4) & 15 != CODE_RAW {
+                    *value /= power;
+                }
+            }
         }
         done += length;
     }
-    cursor.take(reader.position)?;
     if exponents.is_empty() { Ok(()) } else { Err(cursor.corrupt("a column has exponents left over")) }
 }
 
-/// Walks the mantissas. Reading past the end gives zeros and is noticed by the caller from `position`.
-struct MantissaReader<'a> {
-    bytes: &'a [u8],
-    position: usize,
+/// Reads two mantissas or raw doubles for each byte of `codes`. Returns their length, which exceeds that of `bytes` if some are missing.
+fn read_mantissas(codes: &[u8], bytes: &[u8], values: &mut [f64]) -> usize {
+    let mut position = 0;
+    let mut next = |code: u8| {
+        let word = match bytes.get(position..).and_then(|rest| rest.first_chunk()) {
+            Some(word) => u64::from_le_bytes(*word),
+            None => last_word(bytes, position),
+        };
+        let at = usize::from(code);
+        position += usize::from(LENGTHS[at]);
+        if code == CODE_RAW { f64::from_bits(word) } else { varint::unzigzag(word & MASKS[at] | IMPLIED[at]) as f64 }
+    };
+    for (pair, values) in codes.iter().zip(values.as_chunks_mut().0) {
+        *values = [next(pair & 15), next(pair >> 4)];
+    }
+    position
 }
 
-impl MantissaReader<'_> {
-    #[inline]
-    fn read_run(&mut self, codes: &[u8], run: std::ops::Range<usize>, values: &mut Vec<f64>, convert: impl Fn(i64) -> f64) {
-        values.extend(run.map(|index| {
-            let code = codes[index / 2] >> (index % 2 * 4) & 15;
-            let word = self.next(code);
-            let mantissa = varint::unzigzag(word | IMPLIED[usize::from(code)]);
-            if code == CODE_RAW { f64::from_bits(word) } else { convert(mantissa) }
-        }));
-    }
-
-    #[inline]
-    fn next(&mut self, code: u8) -> u64 {
-        let word = match self.bytes.get(self.position..).and_then(|rest| rest.first_chunk::<8>()) {
-            Some(bytes) => u64::from_le_bytes(*bytes),
-            None => self.last_word(),
-        };
-        self.position += usize::from(LENGTHS[usize::from(code)]);
-        word & MASKS[usize::from(code)]
-    }
-
-    #[cold]
-    fn last_word(&self) -> u64 {
-        let rest = self.bytes.get(self.position..).unwrap_or_default();
-        let mut padded = [0; 8];
-        padded[..rest.len()].copy_from_slice(rest);
-        u64::from_le_bytes(padded)
-    }
+#[cold]
+fn last_word(bytes: &[u8], position: usize) -> u64 {
+    let rest = bytes.get(position..).unwrap_or_default();
+    let mut padded = [0; 8];
+    padded[..rest.len()].copy_from_slice(rest);
+    u64::from_le_bytes(padded)
 }

@@ -115,5 +115,10 @@ fn push_run<T: Element>(start: i64, step: i64, length: usize, column: &mut Vec<T
     if length == 1 {
         return column.push(T::narrow(start));
     }
-    column.extend((0..length as i64).map(|position| T::narrow(start.wrapping_add(step.wrapping_mul(position)))));
+    // By additions in the element's width, which compile to vector instructions.
+    let mut next = T::narrow(start);
+    column.extend((0..length).map(move |_| {
+        let after = T::narrow(next.widen().wrapping_add(step));
+        std::mem::replace(&mut next, after)
+    }));
 }

@@ -286,3 +286,17 @@ fn markers_and_payloads_that_do_not_agree_are_refused() {
         "a payload without a marker"
     );
 }
+
+#[test]
+fn a_restarted_builder_writes_what_a_new_one_does() {
+    let mut used = BatchBuilder::new(ConflictPolicy::LastWriteWins);
+    used.set_ha_replica(7, 15_000);
+    (0..1000).for_each(|series| used.push(series, 1, f64::from(series).sqrt()));
+    used.encode();
+    used.restart(ConflictPolicy::Reject);
+    let [again, new] = [used, BatchBuilder::new(ConflictPolicy::Reject)].map(|mut builder| {
+        (0..3).for_each(|series| builder.push(series, 2, f64::from(series) / 4.0));
+        builder.encode()
+    });
+    assert_eq!(again, new);
+}

@@ -417,7 +417,8 @@ fn skip_damage(read: Result<()>) -> Result<()> {
 
 /// No branch per sample, because times nearly always increase.
 fn rises(timestamps: &[i64]) -> bool {
-    timestamps.iter().zip(timestamps.iter().skip(1)).fold(true, |rise, (left, right)| rise & (left < right))
+    let later = timestamps.get(1..).unwrap_or_default();
+    model::vectorized!(timestamps.iter().zip(later).fold(0u64, |falls, (left, right)| falls + u64::from(left >= right))) == 0
 }
 
 /// Makes times rise strictly: sorts if needed, and of equal times keeps the last, which is the newest.

@@ -95,6 +95,11 @@ impl TableWriter {
             return None;
         }
         let next = self.blocks.len() as u32;
+        // The series of a target follow each other.
+        if self.blocks.last().is_some_and(|last| last == timestamps) {
+            self.shared_uses += 1;
+            return Some(next - 1);
+        }
         let hash = times_hash(timestamps);
         if let Some(&id) = self.times.get(&hash) {
             self.shared_uses += 1;
