@@ -5,9 +5,13 @@
 
 use std::io::Read;
 use std::ops::RangeInclusive;
+use std::ptr::NonNull;
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use libdeflate_sys::{
+    libdeflate_alloc_decompressor, libdeflate_free_decompressor, libdeflate_gzip_decompress_ex, libdeflate_result_LIBDEFLATE_SUCCESS,
+};
 
 use crate::decode_error::DecodeError;
 
@@ -112,14 +116,23 @@ pub fn decompress_counted<E: From<DecodeError>>(
 
 /// Decompresses one gzip member in one step, into a buffer of the size that its trailer declares. `None` if that or `raw` exceeds
 /// `bytes_max`, and for any other input, which [`gunzip_counted`] then reads or rejects.
+///
+/// libdeflate takes half the time of a streaming decoder. Its safe wrapper does not tell whether further members follow the first.
 pub fn gunzip_small(raw: &[u8], bytes_max: usize) -> Option<Bytes> {
     let declared = u32::from_le_bytes(*raw.last_chunk()?) as usize;
     if declared.max(raw.len()) > bytes_max {
         return None;
     }
-    let (mut body, mut stream) = (ReusedBuffer::of_length(declared), flate2::Decompress::new_gzip(15));
-    let status = stream.decompress(raw, &mut body.buffer[..declared], flate2::FlushDecompress::Finish).ok()?;
-    let is_whole = status == flate2::Status::StreamEnd && (stream.total_in(), stream.total_out()) == (raw.len() as u64, declared as u64);
+    let (mut body, mut read, mut written) = (ReusedBuffer::of_length(declared), 0, 0);
+    let (input, output) = (raw.as_ptr().cast(), body.buffer[..declared].as_mut_ptr().cast());
+    // SAFETY: both buffers have the given lengths, and the decompressor is used only between its allocation and its release.
+    let result = unsafe {
+        let decompressor = NonNull::new(libdeflate_alloc_decompressor())?.as_ptr();
+        let result = libdeflate_gzip_decompress_ex(decompressor, input, raw.len(), output, declared, &mut read, &mut written);
+        libdeflate_free_decompressor(decompressor);
+        result
+    };
+    let is_whole = result == libdeflate_result_LIBDEFLATE_SUCCESS && (read, written) == (raw.len(), declared);
     is_whole.then(|| Bytes::from_owner(body))
 }
 

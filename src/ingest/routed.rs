@@ -183,7 +183,12 @@ impl Routed {
         let count = self.columns.series_count();
         self.locations.reserve_exact(count);
         let mut keys = [0; FETCHED_AT_ONCE];
-        for first in (0..count).step_by(FETCHED_AT_ONCE) {
+        while self.locations.len() < count {
+            let first = self.locations.len();
+            self.locations.extend(self.columns.references(first).map_while(|reference| view.get_reference(reference)));
+            if self.locations.len() > first {
+                continue;
+            }
             let keys = &mut keys[..FETCHED_AT_ONCE.min(count - first)];
             for (series, key) in (first..).zip(keys.iter_mut()).filter(|(series, _)| self.columns.reference(*series).is_none()) {
                 let seed = secret ^ self.columns.key_seed(series);

@@ -6,4 +6,5 @@ pub mod disk_space;
 pub mod service_manager;
 pub mod priority;
 pub mod blocking;
+pub mod cpu_time;
 pub mod inline_pause;

@@ -115,6 +115,9 @@ fn read_host(text: &str) -> Option<(String, Option<String>)> {
         let zone = zone.map(|zone| zone.strip_prefix("25").filter(|rest| !rest.is_empty()).unwrap_or(zone).to_owned());
         return Some((address.parse::<Ipv6Addr>().ok()?.to_string(), zone));
     }
+    if text.parse::<Ipv4Addr>().is_ok() {
+        return Some((text.to_owned(), None));
+    }
     let is_plain_name = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     let host = Host::parse(text).ok().map(|host| host.to_string());
     Some((host.or_else(|| is_plain_name.then(|| text.to_ascii_lowercase()))?, None))

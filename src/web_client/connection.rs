@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -44,7 +45,7 @@ pub struct Limits {
     /// A connection ends when the other machine acknowledges nothing for this long.
     pub silence_timeout: Duration,
     /// Whether connections must leave the last open files to others. For scrapes, whose number service discovery decides.
-    pub spares_files: bool,
+    pub leaves_file_reserve: bool,
 }
 
 impl Default for Limits {
@@ -53,8 +54,19 @@ impl Default for Limits {
             destinations: Destinations::Any,
             connect_timeout: Duration::from_secs(30),
             silence_timeout: Duration::from_secs(30),
-            spares_files: false,
+            leaves_file_reserve: false,
         }
+    }
+}
+
+impl Limits {
+    fn admit<S: AsRawFd>(&self, socket: S) -> io::Result<S> {
+        if self.leaves_file_reserve && open_files::is_in_reserve(&socket) {
+            return Err(io::Error::other(
+                "this node has too many open files; raise their limit (LimitNOFILE= in a systemd unit, ulimit -n)",
+            ));
+        }
+        Ok(socket)
     }
 }
 
@@ -108,7 +120,8 @@ impl Route<'_> {
     /// A stream to the server or its forwarding proxy, and the server's address if that is known.
     async fn reach(&self) -> Result<(Box<dyn Stream>, Option<IpAddr>), Failure> {
         if let Some(path) = self.unix_socket {
-            return Ok((Box::new(UnixStream::connect(path).await.map_err(|error| format!("connect to {path}: {error}"))?), None));
+            let stream = UnixStream::connect(path).await.and_then(|stream| self.limits.admit(stream));
+            return Ok((Box::new(stream.map_err(|error| format!("connect to {path}: {error}"))?), None));
         }
         let literal = self.server.literal();
         literal.map_or(Ok(()), |address| self.destinations.check(address))?;
@@ -278,10 +291,7 @@ async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Re
 
 async fn connect(address: SocketAddr, limits: Limits) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    if limits.spares_files && open_files::is_in_reserve(&socket) {
-        return Err(io::Error::other("this node has too many open files; raise their limit (LimitNOFILE= in a systemd unit, ulimit -n)"));
-    }
-    socket.connect(address).await
+    limits.admit(socket)?.connect(address).await
 }
 
 /// Tries IPv6 and IPv4 in turns: a network that drops one of them then costs a moment, not the request.

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use storage::histogram;
+
 use super::SampleColumns;
 use crate::decode_error::DecodeError;
 use crate::label_forms::push_pair;
@@ -70,6 +72,13 @@ impl KeptLabels {
         self.common.len() + self.own.len() + size_of_val(&self.series[..])
     }
 
+    #[inline]
+    fn label_bytes(&self, series: u32) -> usize {
+        let start = self.series.get((series as usize).wrapping_sub(1)).map_or(0, |before| before.end);
+        let KeptSeries { end, has_common, .. } = self.series[series as usize];
+        (end - start) as usize + usize::from(has_common) * self.common.len()
+    }
+
     /// The own labels of a series, and the common ones if it has them.
     #[inline]
     pub(super) fn labels(&self, series: u32) -> [&[u8]; 2] {
@@ -81,17 +90,62 @@ impl KeptLabels {
 
 impl SampleColumns {
     /// Opens the series with this index in `kept`.
-    #[inline(always)]
     pub fn begin_kept_series(&mut self, kept: &Arc<KeptLabels>, series: u32) -> Result<(), DecodeError> {
         self.check_series_count()?;
+        let keeper = self.keeper(kept)?;
+        let first_sample = self.timestamps.len() as u32;
+        self.spelled_kept_bytes += kept.label_bytes(series);
+        self.series.push(StagedSeries { key_start: series, key_end: series, first_sample, form: KeyForm::Kept, keeper });
+        Ok(())
+    }
+
+    /// Stages a series for each of the first (index in `kept`, milliseconds, value), and returns their number: at least one, and no more
+    /// once their labels have `label_bytes_max`.
+    pub fn push_kept_floats(
+        &mut self,
+        kept: &Arc<KeptLabels>,
+        floats: &[(u32, i64, f64)],
+        label_bytes_max: usize,
+    ) -> Result<usize, DecodeError> {
+        let (keeper, mut bytes) = (self.keeper(kept)?, 0);
+        let last = floats.iter().position(|(series, ..)| {
+            bytes += kept.label_bytes(*series);
+            bytes >= label_bytes_max
+        });
+        let floats = last.map_or(floats, |last| &floats[..=last]);
+        if self.series.len() + floats.len() > SERIES_MAX {
+            return Err(DecodeError::TooManySeries(SERIES_MAX));
+        }
+        self.spelled_kept_bytes += bytes;
+        let (first, form) = (self.timestamps.len() as u32, KeyForm::Kept);
+        let staged = |(at, &(key, ..)): (usize, &(u32, i64, f64))| StagedSeries {
+            key_start: key,
+            key_end: key,
+            first_sample: first + at as u32,
+            form,
+            keeper,
+        };
+        self.series.extend(floats.iter().enumerate().map(staged));
+        self.timestamps.extend(floats.iter().map(|(_, time_ms, _)| *time_ms));
+        self.values.extend(floats.iter().map(|(.., value)| histogram::ordinary(*value)));
+        Ok(floats.len())
+    }
+
+    /// The position of `kept` among the lists of this request.
+    fn keeper(&mut self, kept: &Arc<KeptLabels>) -> Result<u16, DecodeError> {
         if self.kept.last().is_none_or(|last| !Arc::ptr_eq(last, kept)) {
             self.kept.push(Arc::clone(kept));
         }
-        let keeper = u16::try_from(self.kept.len() - 1).map_err(|_| DecodeError::TooManySeries(SERIES_MAX))?;
-        let ([own, common], first_sample) = (kept.labels(series), self.timestamps.len() as u32);
-        self.spelled_kept_bytes += own.len() + common.len();
-        self.series.push(StagedSeries { key_start: series, key_end: series, first_sample, form: KeyForm::Kept, keeper });
-        Ok(())
+        u16::try_from(self.kept.len() - 1).map_err(|_| DecodeError::TooManySeries(SERIES_MAX))
+    }
+
+    /// The [`Self::reference`] of the series from `first` on, as long as they are of one list.
+    #[inline]
+    pub fn references(&self, first: usize) -> impl Iterator<Item = &AtomicU64> {
+        let keeper = self.series[first].keeper;
+        let kept = self.kept.get(usize::from(keeper)).map_or(&[][..], |kept| &kept.series);
+        let entries = self.series[first..].iter().take_while(move |entry| entry.form == KeyForm::Kept && entry.keeper == keeper);
+        entries.map(|entry| &kept[entry.key_start as usize].reference)
     }
 
     /// Where the writer notes the location of a series of [`KeptLabels`]; 0 at first. Other series are found by their keys.

@@ -291,3 +291,23 @@ fn references_of_scraped_series_outlive_a_compaction_but_not_a_cleared_cache() {
     cache.clear();
     assert_eq!([ids(&swapped, 30), ids(&swapped, 40)], [[31, 30], [31, 30]]);
 }
+
+#[test]
+fn joined_scrapes_keep_their_own_references() {
+    let cache = SeriesCache::new(1024);
+    let (mut columns, mut expected) = (SampleColumns::new(), Vec::new());
+    for shard in 0..2 {
+        let mut kept = KeptLabels::default();
+        let floats: Vec<_> = (0..300).map(|_| (kept.add([("__name__", "a")].into_iter(), false), 1, 1.0)).collect();
+        let mut scrape = SampleColumns::new();
+        assert_eq!(scrape.push_kept_floats(&Arc::new(kept), &floats, usize::MAX).expect("few"), 300);
+        for series in 0..300 {
+            let location = (series % 200 != 3).then_some(SeriesLocation { shard, series });
+            location.inspect(|location| cache.view().set_reference(scrape.reference(series as usize).expect("kept"), *location));
+            expected.push(location.unwrap_or(REFUSED));
+        }
+        columns.append(&scrape).expect("few");
+    }
+    let routed = Routed::new(columns, Bytes::new(), TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
+    assert_eq!((routed.locations, routed.resolved.series), (expected, vec![3, 203, 303, 503]));
+}

@@ -34,9 +34,12 @@ impl SeriesKeys {
     }
 
     /// Begins a series in the columns.
-    #[inline(always)]
     pub fn begin(&self, series: u32, columns: &mut SampleColumns) -> Result<(), DecodeError> {
         columns.begin_kept_series(&self.labels, series)
+    }
+
+    pub fn labels(&self) -> &Arc<KeptLabels> {
+        &self.labels
     }
 
     pub fn bytes(&self) -> usize {

@@ -73,7 +73,7 @@ impl From<Failure> for ScrapeError {
 
 impl Job {
     pub fn new(config: ScrapeConfig) -> Job {
-        let client = WebClient::with_limits(&config.http_config, Limits { spares_files: true, ..Limits::default() });
+        let client = WebClient::with_limits(&config.http_config, Limits { leaves_file_reserve: true, ..Limits::default() });
         Job { client, accept: config.accept_header(), config }
     }
 
@@ -125,7 +125,8 @@ impl Job {
     }
 
     /// Decompresses the body and accounts it in `held`. Slow for large bodies.
-    pub fn unpack(&self, packed: RawResponse, held: &mut Lease) -> Result<(Format, Bytes), ScrapeError> {
+    pub fn unpack(&self, mut packed: RawResponse, held: &mut Lease) -> Result<(Format, Bytes), ScrapeError> {
+        self.unpack_if_small(&mut packed, held);
         if !packed.is_gzip {
             return Ok((packed.format, packed.body));
         }

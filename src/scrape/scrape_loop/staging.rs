@@ -18,6 +18,10 @@ pub const WRITE_WEIGHT: usize = 4 << 20;
 /// Room for so many series is made in advance; more may need several writes.
 const RESERVED_SERIES_MAX: usize = 1 << 13;
 
+/// How much is staged before the weight is checked again.
+const STEP_SERIES_MAX: usize = 512;
+const STEP_LABEL_BYTES_MAX: usize = 64 << 10;
+
 /// Estimates the writer's cost for these columns, in bytes. Labels count less, because they are copied only for new series.
 pub fn weight(columns: &SampleColumns) -> usize {
     columns.bytes() + columns.spelled_kept_bytes() / 8
@@ -77,16 +81,18 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
         }
     };
     let (exposed, own) = batch.floats.split_at(batch.floats.len() - batch.own_floats);
-    for (floats, is_own) in [(own, true), (exposed, false)] {
+    for (mut floats, is_own) in [(own, true), (exposed, false)] {
         writes.close();
         writes.open.reserve(floats.len().min(RESERVED_SERIES_MAX));
-        for &(series, time_ms, value) in floats {
+        // Exemptions and exemplars refer to the last series.
+        let step = if is_own || !batch.exemplars.is_empty() { 1 } else { STEP_SERIES_MAX };
+        while let Some(&(series, time_ms, _)) = floats.first() {
             let columns = writes.next();
-            keys.begin(series, columns)?;
+            let staged = columns.push_kept_floats(keys.labels(), &floats[..step.min(floats.len())], STEP_LABEL_BYTES_MAX)?;
+            floats = &floats[staged..];
             if is_own {
                 columns.exempt_from_limits();
             }
-            columns.push_sample(time_ms, value);
             if !batch.exemplars.is_empty() {
                 take_exemplars(series, time_ms, columns);
             }

@@ -25,6 +25,7 @@ use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusals::RefusalCause;
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::blocking::spawn_blocking;
+use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
 use formats::columns::SampleColumns;
 
@@ -42,7 +43,7 @@ const EARLY_MS_MAX: i64 = 1000;
 
 /// A scrape costs time in proportion to the cache too, for example for stale markers. Up to this size that is negligible.
 const SMALL_CACHE_BYTES: usize = 256 << 10;
-/// How long an inline parse may take: enough for some thousand cached series.
+/// The CPU time that an inline parse may take: enough for some thousand cached series.
 const QUICK_PARSE: Duration = Duration::from_millis(2);
 
 /// What all loops of a node share.
@@ -342,15 +343,17 @@ impl TargetLoop {
         mut answer: Result<RawResponse, ScrapeError>,
         mut held: Lease,
     ) -> Result<ParsedScrape, String> {
-        let (pause, start) = (&self.context.inline_pause, Instant::now());
-        let is_inline = self.cache.lock().expects_quick_parse(&assignment.job, answer.is_ok())
-            && !pause.is_on(start)
-            && answer.as_mut().ok().is_none_or(|response| assignment.job.unpack_if_small(response, &mut held));
-        if is_inline {
-            let parsed = self.parse(assignment, (time_ms, began), answer.clone(), &mut held, QUICK_PARSE);
-            pause.record(start, Instant::now());
-            if let Some(parsed) = parsed? {
-                return Ok(parsed);
+        {
+            let (pause, start, timer) = (&self.context.inline_pause, Instant::now(), CpuTimer::start());
+            let is_inline = self.cache.lock().expects_quick_parse(&assignment.job, answer.is_ok())
+                && !pause.is_on(start)
+                && answer.as_mut().ok().is_none_or(|response| assignment.job.unpack_if_small(response, &mut held));
+            if is_inline {
+                let parsed = self.parse(assignment, (time_ms, began), answer.clone(), &mut held, QUICK_PARSE);
+                pause.record(start, start + timer.elapsed());
+                if let Some(parsed) = parsed? {
+                    return Ok(parsed);
+                }
             }
         }
         let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));
@@ -367,7 +370,7 @@ impl TargetLoop {
         held: &mut Lease,
         time_max: Duration,
     ) -> Result<Option<ParsedScrape>, String> {
-        let (Assignment { job, target, .. }, start) = (assignment, Instant::now());
+        let (Assignment { job, target, .. }, timer) = (assignment, CpuTimer::start());
         let is_private = answer.as_ref().is_ok_and(RawResponse::is_private);
         let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
         let unpacked = answer.and_then(|packed| job.unpack(packed, held));
@@ -387,7 +390,7 @@ impl TargetLoop {
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed() };
         let mut batch = Batch::default();
         let store = &mut |labels: &MutableLabels| keys.add(&target.labels, labels);
-        let Some(mut report) = state.try_apply(&scrape, answer, store, &mut batch, &|| start.elapsed() > time_max) else { return Ok(None) };
+        let Some(mut report) = state.try_apply(&scrape, answer, store, &mut batch, &|| timer.exceeds(time_max)) else { return Ok(None) };
         let has_secret = |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| String::from_utf8_lossy(body).contains(secret));
         if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
             report.failure = report.failure.map(Failure::without_quotes);
@@ -397,7 +400,7 @@ impl TargetLoop {
             // The failure is shown instead, until a scrape succeeds.
             self.origin.forget_refusal();
         }
-        *was_quick = report.failure.is_none() && report.scraped > 0 && start.elapsed() <= QUICK_PARSE;
+        *was_quick = report.failure.is_none() && report.scraped > 0 && !timer.exceeds(QUICK_PARSE);
         *scrapes_since += 1;
         let is_metadata_current = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
         let metadata = if is_metadata_current { &[][..] } else { state.metadata() };

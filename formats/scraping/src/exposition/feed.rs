@@ -19,6 +19,7 @@ pub struct Feed<'f, S: Sink> {
     pub recall: Recall<'f, S::Handle>,
     sink: &'f mut S,
     key: Vec<u8>,
+    run: Vec<(S::Handle, f64)>,
     /// How many bytes of labels further series may still have.
     labels_left: usize,
 }
@@ -26,7 +27,7 @@ pub struct Feed<'f, S: Sink> {
 impl<'f, S: Sink> Feed<'f, S> {
     pub fn new(memory: &'f mut SeriesMemory<S::Handle>, sink: &'f mut S, body_bytes: usize) -> Self {
         let labels_left = body_bytes.saturating_mul(LABELS_FACTOR).clamp(LABELS_BYTES_MIN, LABELS_BYTES_MAX);
-        Feed { recall: Recall::new(memory), sink, key: Vec::new(), labels_left }
+        Feed { recall: Recall::new(memory), sink, key: Vec::new(), run: Vec::new(), labels_left }
     }
 
     /// The handle of a series whose key is known, or a new one for the labels that `labels` then reads.
@@ -90,6 +91,12 @@ impl<'f, S: Sink> Feed<'f, S> {
             self.spend(sample.exemplars.iter().map(|exemplar| size_of::<ExposedExemplar>() + exemplar.labels.bytes()).sum())?;
         }
         self.sink.sample(handle, sample).map_err(Problem::Refused)
+    }
+
+    /// Passes on the samples of [`Recall::expected_run`], and returns their bytes.
+    pub fn expected_run(&mut self, text: &[u8], context: Context) -> Result<usize, Problem> {
+        let length = self.recall.expected_run(text, context as u64, &mut self.run);
+        self.sink.floats(&self.run).map(|()| length).map_err(Problem::Refused)
     }
 
     /// See [`Sink::skip_malformed`]. Exceeded limits are never skipped.

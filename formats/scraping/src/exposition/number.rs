@@ -14,32 +14,61 @@ pub fn parse_value(bytes: &[u8]) -> Option<f64> {
 #[inline(always)]
 pub fn parse_plain_decimal(bytes: &[u8]) -> Option<(f64, usize)> {
     const POWERS: [f64; 16] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
-    let word = u128::from_le_bytes(*bytes.first_chunk()?) ^ every_byte(b'0');
-    // The highest bit of each byte that is no digit.
-    let others = (((word & every_byte(0x7f)) + every_byte(0x80 - 10)) | word) & every_byte(0x80);
-    let whole = others.trailing_zeros() as usize / 8;
-    let has_point = *bytes.get(whole)? == b'.';
-    let length = std::hint::select_unpredictable(has_point, (others & others.wrapping_sub(1)).trailing_zeros() as usize / 8, whole);
-    if whole == 0 || length >= 16 || !matches!(bytes[length], b'\n' | b' ') {
-        return None;
-    }
-    // Close the gap of the point, and move the digits to the end.
-    let (count, before_point) = (length - usize::from(has_point), (1 << (8 * whole)) - 1);
-    let digits = (word & before_point | (word >> 8) & !before_point) << (8 * (16 - count));
-    let number = eight_digits(digits as u64) * 100_000_000 + eight_digits((digits >> 64) as u64);
-    Some((number as i64 as f64 / POWERS[count - whole], length))
+    let (number, whole) = append_digits(0, bytes)?;
+    let (value, length) = match bytes.get(whole)? {
+        b'.' => {
+            let (number, decimals) = append_digits(number, &bytes[whole + 1..])?;
+            (number as i64 as f64 / POWERS.get(decimals)?, whole + 1 + decimals)
+        }
+        _ => (number as i64 as f64, whole),
+    };
+    (whole > 0 && length < 16 && matches!(bytes.get(length)?, b'\n' | b' ')).then_some((value, length))
 }
 
-const fn every_byte(byte: u8) -> u128 {
-    u128::from_le_bytes([byte; 16])
+/// The value in the rest of a line that has only a space and a number, and the bytes up to the next line.
+#[inline(always)]
+pub fn parse_lone_value(bytes: &[u8]) -> Option<(f64, usize)> {
+    /// Enough for the shortest form of any float.
+    const LENGTH_MAX: usize = 32;
+    let bytes = bytes.strip_prefix(b" ")?;
+    let (value, length) = parse_plain_decimal(bytes).or_else(|| {
+        let length = memchr::memchr(b'\n', &bytes[..bytes.len().min(LENGTH_MAX)])?;
+        Some((parse_value(&bytes[..length])?, length))
+    })?;
+    (bytes[length] == b'\n').then_some((value, length + 2))
+}
+
+/// Appends up to 16 digits at the start of `bytes` to a number, which may wrap, and counts them. `None` near the end of `bytes`.
+#[inline(always)]
+fn append_digits(mut number: u64, bytes: &[u8]) -> Option<(u64, usize)> {
+    const POWERS: [u64; 9] = [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
+    let mut length = 0;
+    for word in bytes.first_chunk::<16>()?.as_chunks().0 {
+        let word = u64::from_le_bytes(*word) ^ every_byte(b'0');
+        // The highest bit of the first byte that is no digit; carries disturb only later ones.
+        let others = (word.wrapping_add(every_byte(0x80 - 10)) | word) & every_byte(0x80);
+        let count = others.trailing_zeros() as usize / 8;
+        if count > 0 {
+            number = number.wrapping_mul(POWERS[count]).wrapping_add(eight_digits(word << (64 - 8 * count)));
+        }
+        length += count;
+        if count < 8 {
+            break;
+        }
+    }
+    Some((number, length))
+}
+
+const fn every_byte(byte: u8) -> u64 {
+    u64::from_le_bytes([byte; 8])
 }
 
 /// The number whose digits are these bytes, the most significant in the lowest. Neighbours are joined three times.
 #[inline(always)]
 fn eight_digits(digits: u64) -> u64 {
-    let twos = (digits * 10 + (digits >> 8)) & 0x00ff_00ff_00ff_00ff;
-    let fours = (twos * 100 + (twos >> 16)) & 0x0000_ffff_0000_ffff;
-    (fours * 10_000 + (fours >> 32)) & 0xffff_ffff
+    let twos = (digits.wrapping_mul(10 << 8 | 1) >> 8) & 0x00ff_00ff_00ff_00ff;
+    let fours = (twos.wrapping_mul(100 << 16 | 1) >> 16) & 0x0000_ffff_0000_ffff;
+    fours.wrapping_mul(10_000 << 32 | 1) >> 32
 }
 
 /// Converts fractional seconds to milliseconds. NaN and infinity are rejected; a value beyond 64 bits becomes the largest timestamp, which

@@ -82,6 +82,11 @@ pub trait Sink {
     /// Called for every sample in the body, in order. An error stops parsing.
     fn sample(&mut self, series: Self::Handle, sample: &ExposedSample<'_>) -> Result<(), String>;
 
+    /// Like [`Self::sample`], for several floats without timestamps and exemplars.
+    fn floats(&mut self, samples: &[(Self::Handle, f64)]) -> Result<(), String> {
+        samples.iter().try_for_each(|(series, value)| self.sample(*series, &ExposedSample::float(*value, None)))
+    }
+
     /// Reports a malformed line or protobuf metric. Its series may already be registered. Returns whether to continue with the next one;
     /// otherwise parsing stops with this error. `error` is costly, and should be called for the first few only.
     fn skip_malformed(&mut self, _error: &dyn Fn() -> ReadError) -> bool {

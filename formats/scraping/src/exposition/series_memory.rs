@@ -9,6 +9,8 @@
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::number;
+
 /// One per target. Takes 16 bytes per sample with a four-byte handle.
 #[derive(Clone, Debug, Default)]
 pub struct SeriesMemory<H> {
@@ -84,6 +86,9 @@ pub(super) struct Recall<'m, H> {
 /// After this many bytes hashed in vain, no line is expected any more: each of many short lines could cost the length of a long one.
 const MISSED_BYTES_MAX: usize = 64 << 20;
 
+/// How many samples go to the sink at once, which counts their memory and time afterwards.
+const RUN_MAX: usize = 128;
+
 /// How many lines are tried before the hash table, to skip a few vanished series cheaply.
 const LOOK_AHEAD: usize = 4;
 
@@ -111,8 +116,28 @@ impl<'m, H: Copy> Recall<'m, H> {
             self.missed_bytes += text.len();
             return None;
         }
-        self.record(self.next);
+        self.record(self.next, 1);
         Some((line.handle, text.len()))
+    }
+
+    /// Reads lines into `samples` as long as each has the expected series and only a value; at most [`RUN_MAX`]. Returns their bytes.
+    #[inline(never)]
+    pub fn expected_run(&mut self, body: &[u8], context: u64, samples: &mut Vec<(H, f64)>) -> usize {
+        samples.clear();
+        let lines = self.memory.lines.get(self.next..).filter(|_| self.missed_bytes <= MISSED_BYTES_MAX).unwrap_or_default();
+        let mut rest = body;
+        for line in lines.iter().take(RUN_MAX) {
+            let Some((text, after)) = rest.split_at_checked(line.length as usize) else { break };
+            let Some((value, length)) = number::parse_lone_value(after) else { break };
+            if self.hash(text, context) != line.hash {
+                self.missed_bytes += text.len();
+                break;
+            }
+            samples.push((line.handle, value));
+            rest = &after[length..];
+        }
+        self.record(self.next, samples.len());
+        body.len() - rest.len()
     }
 
     /// Looks for a series anywhere in the last body.
@@ -120,18 +145,18 @@ impl<'m, H: Copy> Recall<'m, H> {
         let is_it = |line: &Line<H>| line.hash == hash && line.length as usize == length;
         let near = self.memory.lines.iter().skip(self.next).take(LOOK_AHEAD).position(is_it).map(|ahead| self.next + ahead);
         let place = near.or_else(|| self.find_far(hash, length))?;
-        self.record(place);
+        self.record(place, 1);
         Some(self.memory.lines[place].handle)
     }
 
-    /// Adds a line of the last body to the new one.
+    /// Adds consecutive lines of the last body to the new one.
     #[inline]
-    fn record(&mut self, place: usize) {
-        self.next = place + 1;
+    fn record(&mut self, place: usize, count: usize) {
+        self.next = place + count;
         if place == self.unchanged && self.read.is_empty() {
-            self.unchanged += 1;
+            self.unchanged += count;
         } else {
-            self.read.push(self.memory.lines[place]);
+            self.read.extend_from_slice(&self.memory.lines[place..self.next]);
         }
     }
 

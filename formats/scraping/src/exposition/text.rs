@@ -142,6 +142,14 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             return self.convertible_sample();
         }
         let rest = &self.body[self.at..];
+        // After a line with a timestamp, the next one probably has one too.
+        if S::IS_SCRAPE
+            && self.attached.timestamp_ms.is_none()
+            && let length @ 1.. = self.feed.expected_run(rest, self.context)?
+        {
+            self.at += length;
+            return Ok(());
+        }
         // Prometheus applies a `TYPE` to whatever names follow; the Pushgateway only to its family.
         let is_of_family = S::IS_SCRAPE || rest.starts_with(b"{") || rest.starts_with(self.histograms.family.as_bytes());
         let context = if is_of_family { self.context } else { Context::Plain };

@@ -23,6 +23,7 @@ mod sample_labels;
 mod series_table;
 mod outcome;
 mod resolution;
+mod budget;
 mod state;
 
 pub use outcome::{Batch, Failure, Report};

@@ -72,6 +72,17 @@ impl<S: Copy> SeriesTable<S> {
         self.series.get_mut(place as usize)
     }
 
+    /// Marks the series of floats without timestamps as seen, up to the first that is new, dropped or seen already. Yields their references.
+    #[inline]
+    pub fn continue_floats(&mut self, scrape: u32, samples: &[(u32, f64)]) -> impl Iterator<Item = (S, f64)> {
+        let all = &mut self.series[..];
+        samples.iter().map_while(move |&(place, value)| {
+            let series = all.get_mut(place as usize).filter(|series| series.is_known && series.seen != scrape)?;
+            (series.seen, series.is_tracked, series.is_histogram) = (scrape, true, false);
+            Some((series.stored, value))
+        })
+    }
+
     /// Records a successful scrape: its series become the known ones. The others are forgotten, and passed to `ended` if they were live.
     pub fn succeed(&mut self, scrape: u32, mut ended: impl FnMut(&ScrapedSeries<S>)) {
         let mut seen = 0;

@@ -6,13 +6,14 @@
 use std::time::Duration;
 
 use model::labels::METRIC_NAME;
+use storage::Metadata;
 use storage::exemplar::LABEL_CHARS_MAX;
-use storage::{Histogram, Metadata};
 
 use crate::exposition::{self, ExposedSample, Format, ReadError, SeriesMemory, Sink, Value};
 use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 
+use super::budget::{Budget, DROPPED_BYTES, SAMPLE_BYTES, histogram_bytes, new_series_bytes};
 use super::outcome::{Batch, Failure, Report};
 use super::resolution;
 use super::sample_labels::{LabelError, stored_labels};
@@ -37,19 +38,8 @@ const MALFORMED_MAX: usize = 100_000;
 /// The index of a series that relabelling drops.
 const DROPPED: u32 = u32::MAX;
 
-/// Memory of one sample until it is written: in the scrape cache, in the batch, and in the caller's own form.
-const SAMPLE_BYTES: usize = 72;
 /// Few lines are shorter. Room is made in advance for no more samples than the body has of these.
 const SAMPLE_LINE_BYTES: usize = 24;
-/// Memory of a sample that relabelling drops.
-const DROPPED_BYTES: usize = 16;
-/// Memory of a new series, apart from the text of its labels.
-const SERIES_BYTES: usize = 48;
-/// Target labels up to this size count as shared by its series. Longer ones are charged to each new series, which is stored with all of
-/// them.
-const SHARED_LABEL_BYTES: usize = 1 << 10;
-/// Memory is reserved in steps of this size; the first step is free.
-const RESERVED_BYTES: usize = 16 << 10;
 /// The metadata of one target is kept up to this size: about 20 000 ordinary metric families.
 const METADATA_BYTES_MAX: usize = 4 << 20;
 
@@ -216,7 +206,7 @@ impl<S: Copy> ScrapeState<S> {
         let report = Report::default();
         batch.floats.reserve(self.series.len().min(answer.body.len() / SAMPLE_LINE_BYTES) + OWN_SERIES.len());
         let (series, exposed_times) = (&mut self.series, Vec::new());
-        let budget = Budget { reserve: answer.reserve, left: RESERVED_BYTES, refusal: None, is_late, has_given_up: false };
+        let budget = Budget::new(answer.reserve, is_late);
         let mut reading = Reading { scrape, series, exposed_times, store, batch, report, budget, number: self.scrape, metadata: None };
         let read = exposition::read(answer.format, answer.body, scrape.target.histograms, &mut self.texts, &mut reading);
         let Reading { mut report, metadata, budget, .. } = reading;
@@ -290,48 +280,6 @@ fn accept_time(scrape: &Scrape<'_>, newest: &mut i64, time_ms: i64, is_repeated:
     };
     *left_out += 1;
     false
-}
-
-/// The memory and time for parsing one body.
-struct Budget<'a> {
-    reserve: &'a mut dyn FnMut(usize) -> Result<(), String>,
-    /// Bytes that were granted and are not used yet.
-    left: usize,
-    refusal: Option<String>,
-    is_late: &'a dyn Fn() -> bool,
-    has_given_up: bool,
-}
-
-impl Budget<'_> {
-    fn check_time(&mut self) -> Result<(), String> {
-        self.has_given_up |= (self.is_late)();
-        if self.has_given_up { Err(String::new()) } else { Ok(()) }
-    }
-
-    #[inline]
-    fn take(&mut self, bytes: usize) -> Result<(), String> {
-        if bytes > self.left {
-            self.check_time()?;
-            let more = bytes.max(RESERVED_BYTES);
-            (self.reserve)(more).inspect_err(|refusal| self.refusal = Some(refusal.clone()))?;
-            self.left += more;
-        }
-        self.left -= bytes;
-        Ok(())
-    }
-}
-
-fn new_series_bytes(labels: &MutableLabels, target: &MutableLabels) -> usize {
-    let text_bytes = |labels: &MutableLabels| labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
-    let has_all = target.iter().all(|(name, value)| labels.get(name) == value);
-    let shared = if has_all { text_bytes(target).min(SHARED_LABEL_BYTES) } else { 0 };
-    SERIES_BYTES + text_bytes(labels).saturating_sub(shared)
-}
-
-/// A histogram's memory: once in the batch, and once encoded.
-fn histogram_bytes(histogram: &Histogram) -> usize {
-    let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
-    size_of::<Histogram>() + 2 * size_of::<f64>() * (histogram.bucket_count() + histogram.custom_values.len() + spans)
 }
 
 /// One body while it is read.
@@ -428,6 +376,21 @@ impl<S: Copy> Sink for Reading<'_, S> {
             self.exemplars(stored, sample)?;
         }
         Ok(())
+    }
+
+    fn floats(&mut self, mut samples: &[(u32, f64)]) -> Result<(), String> {
+        loop {
+            let (before, time_ms) = (self.batch.floats.len(), self.scrape.time_ms);
+            let continued = self.series.continue_floats(self.number, samples);
+            self.batch.floats.extend(continued.map(|(stored, value)| (stored, time_ms, value)));
+            let count = self.batch.floats.len() - before;
+            self.report.scraped += count;
+            self.report.after_relabeling += count;
+            self.budget.take(count * SAMPLE_BYTES)?;
+            let [(place, value), rest @ ..] = &samples[count..] else { return Ok(()) };
+            self.sample(*place, &ExposedSample::float(*value, None))?;
+            samples = rest;
+        }
     }
 
     fn skip_exemplar(&mut self) {

@@ -322,3 +322,25 @@ fn a_target_that_no_request_or_series_could_hold_fails() {
     assert_eq!([failures(many(253)), failures(many(254))], [0, 1]);
     assert_eq!(failures(vec![("__metrics_path__".into(), "/a".repeat(40_000))]), 1);
 }
+
+proptest! {
+    /// A blank at the end of a line keeps it from being read in a run.
+    #[test]
+    fn runs_of_cached_series_are_read_like_single_lines(scrapes in prop::collection::vec(prop::collection::vec((0..300usize, 0..10usize), 0..5), 2..6)) {
+        let config = "sample_limit: 299\nmetric_relabel_configs: [{source_labels: [__name__], regex: m7|m128, action: drop}]";
+        let (mut in_runs, mut singly) = (Bench::new(config), Bench::new(config));
+        for (scrape, changes) in scrapes.into_iter().enumerate() {
+            let mut lines: Vec<String> = (0..300).map(|at| format!("m{at} {}", (at * at * scrape) as f64 / 8.0)).collect();
+            for (at, change) in changes {
+                let ends = [" NaN", " -1e3", " 1 1000000", "0 1", "{a=\"b\"} 1", " 1x", " 1\nm3 2", " 1\n# TYPE m summary", " 0.12345678901234567"];
+                lines[at] = ends.get(change).map_or_else(String::new, |end| format!("m{at}{end}"));
+            }
+            let body = lines.join("\n") + "\n";
+            let read = |bench: &mut Bench, body: &str| {
+                let mut report = bench.apply(Ok(body));
+                (report.failure.take().is_some(), report, format!("{:?}", bench.batch))
+            };
+            prop_assert_eq!(read(&mut in_runs, &body), read(&mut singly, &body.replace('\n', " \n")));
+        }
+    }
+}
