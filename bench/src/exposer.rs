@@ -1,6 +1,8 @@
 //! Cheap scrape targets: all serve the same responses, which are generated and compressed before the measurement starts.
 
+use std::collections::HashMap;
 use std::io::Write;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,6 +10,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+
+/// Each target has a loopback address of its own.
+const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 
 /// Complete responses with headers, one per scrape, served in a cycle.
 pub struct Answers {
@@ -33,19 +38,22 @@ fn answer(encoding: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// Serves one target until the process ends; returns its address.
-pub async fn expose(answers: &Arc<Answers>) -> std::io::Result<String> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?.to_string();
-    let (answers, scrapes) = (Arc::clone(answers), Arc::new(AtomicUsize::new(0)));
+/// Serves targets until the process ends, and returns their addresses. They share a listener, so that each needs only one open file.
+pub async fn expose(answers: Answers, targets: usize) -> std::io::Result<Vec<SocketAddr>> {
+    let listener = TcpListener::bind("0.0.0.0:0").await?;
+    let port = listener.local_addr()?.port();
+    let addresses: Vec<SocketAddr> = (FIRST_ADDRESS.to_bits()..).take(targets).map(|ip| (Ipv4Addr::from(ip), port).into()).collect();
+    let scrapes: HashMap<SocketAddr, Arc<AtomicUsize>> = addresses.iter().map(|address| (*address, Arc::default())).collect();
+    let answers = Arc::new(answers);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (answers, scrapes) = (Arc::clone(&answers), Arc::clone(&scrapes));
+            let Some(scrapes) = stream.local_addr().ok().and_then(|address| scrapes.get(&address)).cloned() else { continue };
+            let answers = Arc::clone(&answers);
             // Connection errors are left to the scraper.
             tokio::spawn(async move { serve(stream, &answers, &scrapes).await });
         }
     });
-    Ok(address)
+    Ok(addresses)
 }
 
 async fn serve(mut stream: TcpStream, answers: &Answers, scrapes: &AtomicUsize) -> std::io::Result<()> {

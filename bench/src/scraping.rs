@@ -3,7 +3,6 @@
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -100,11 +99,8 @@ pub async fn run(options: &Options) -> anyhow::Result<String> {
 
 /// Starts the targets; returns a Prometheus configuration that scrapes them.
 async fn expose_targets(options: &Options) -> anyhow::Result<String> {
-    let answers = Arc::new(Answers::of(&load::texts(options.samples, TEXTS))?);
-    let mut addresses = Vec::new();
-    for _ in 0..options.targets {
-        addresses.push(format!("'{}'", expose(&answers).await?));
-    }
+    let answers = Answers::of(&load::texts(options.samples, TEXTS))?;
+    let addresses: Vec<String> = expose(answers, options.targets).await?.iter().map(|address| format!("'{address}'")).collect();
     Ok(format!(
         "scrape_configs:\n- job_name: bench\n  scrape_interval: {}s\n  static_configs: [{{targets: [{}]}}]\n  {}\n",
         options.interval,
