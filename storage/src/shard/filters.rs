@@ -7,7 +7,7 @@
 //! and a wrong clock could silence the pair.
 
 use std::collections::BTreeSet;
-use std::ops::{RangeBounds, RangeInclusive};
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use model::sample::STALE_MARKER_BITS;
@@ -22,29 +22,42 @@ use crate::shard::state::ShardState;
 
 /// How far from a sample of an HA pair its neighbours are looked for, in milliseconds.
 pub(super) const HA_REACH_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
-/// The neighbours of many samples are read at once, so that a backfill reads little twice: up to a gap of ten minutes, and for two hours.
-const READ_GAP_MS: u64 = 600_000;
-const READ_SPAN_MS: i64 = 7_200_000;
+/// Two hours of a series can have millions of samples, and most searches end at the first. So its first read is short, and each further
+/// one is twice as long.
+const READ_SPAN_MS_MIN: i64 = 1 << 17;
+const READ_SPAN_MS_MAX: i64 = 7_200_000;
 
-/// The times of the current series' samples, stored or kept of this batch.
+/// The samples of a series that are near those of the batch. Stored ones are read when a search needs them, and only once.
 #[derive(Default)]
-struct Neighbours {
+struct Neighbours<'a> {
+    series: SeriesId,
+    /// Positions of the batch's samples from the current one on, sorted by time.
+    coming: &'a [usize],
+    /// The times of the samples that are kept of this batch, and of the stored ones in `read_ms` that are nearest to `coming`.
     values: BTreeSet<i64>,
     stale_markers: BTreeSet<i64>,
+    read_ms: Range<i64>,
+    /// The length of the last read, and the time up to which searches are expected.
+    span_ms: i64,
+    horizon_ms: i64,
 }
 
-impl Neighbours {
+impl Neighbours<'_> {
     fn of_kind(&mut self, is_stale: bool) -> &mut BTreeSet<i64> {
         if is_stale { &mut self.stale_markers } else { &mut self.values }
     }
 
-    fn has_any(&self, range_ms: impl RangeBounds<i64> + Clone) -> bool {
-        self.values.range(range_ms.clone()).chain(self.stale_markers.range(range_ms)).next().is_some()
+    fn has(&self, wanted: Wanted, range_ms: &RangeInclusive<i64>) -> bool {
+        let is_in = |times: &BTreeSet<i64>| times.range(range_ms.clone()).next().is_some();
+        is_in(&self.values) || (wanted == Wanted::Any && is_in(&self.stale_markers))
     }
+}
 
-    fn forget_before(&mut self, time_ms: i64) {
-        *self = Self { values: self.values.split_off(&time_ms), stale_markers: self.stale_markers.split_off(&time_ms) };
-    }
+/// Whether stale markers count in a search.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    Value,
+    Any,
 }
 
 /// Filters the samples of one batch.
@@ -52,27 +65,26 @@ pub(super) struct Filter<'a> {
     state: &'a ShardState,
     columns: &'a Columns,
     reader: Reader,
-    neighbours: Neighbours,
+    /// Buffers for reads.
     timestamps: Vec<i64>,
     values: Vec<f64>,
 }
 
 impl<'a> Filter<'a> {
     pub fn new(state: &'a Arc<ShardState>, columns: &'a Columns) -> Self {
-        let (neighbours, timestamps, values) = Default::default();
+        let (timestamps, values) = Default::default();
         // The sum of a stale histogram is the stale marker of floats.
         let reader = Reader::new(Arc::clone(state), false).histograms_as(|histogram| histogram.sum);
         let reader = reader.outlines_as(Box::new(|_, _, outline| Some(outline.sum)));
-        Self { state, columns, reader, neighbours, timestamps, values }
+        Self { state, columns, reader, timestamps, values }
     }
 
     /// For each sample, whether it is newer than all stored ones of its series.
     pub fn only_newest(mut self) -> Result<Vec<bool>> {
         let mut kept = vec![true; self.columns.len()];
         for at in self.by_series(|_| true) {
-            self.neighbours = Neighbours::default();
-            self.add_stored(self.columns.targets[at], self.columns.timestamps[at]..=i64::MAX, None)?;
-            kept[at] = !self.neighbours.has_any(..);
+            self.read(self.columns.targets[at], self.columns.timestamps[at]..=i64::MAX)?;
+            kept[at] = self.timestamps.is_empty();
         }
         Ok(kept)
     }
@@ -84,17 +96,18 @@ impl<'a> Filter<'a> {
         let mut kept = vec![true; targets.len()];
         for samples in self.by_series(|at| replica_of[at] != 0).chunk_by(|left, right| targets[*left] == targets[*right]) {
             let (series, last_ms) = (targets[samples[0]], timestamps[samples[samples.len() - 1]]);
-            // Neighbours are known for intervals up to `loaded_ms`, and for samples up to `loaded_until_ms`.
-            let (mut loaded_ms, mut loaded_until_ms, mut searched_ms) = (0, i64::MIN, i64::MIN);
-            self.neighbours = Neighbours::default();
+            let mut neighbours = Neighbours { series, ..Neighbours::default() };
+            // At least the longest interval so far.
+            let mut reach_ms = 0;
             for (number, &at) in samples.iter().enumerate() {
                 let (time_ms, replica) = (timestamps[at], replica_of[at]);
+                neighbours.coming = &samples[number..];
                 let senders = tracker.senders(series, time_ms);
                 if senders.is_new() {
-                    let batch_ms = if loaded_ms > 0 { last_ms.saturating_add(2 * loaded_ms) } else { time_ms };
+                    let batch_ms = if reach_ms > 0 { last_ms.saturating_add(2 * reach_ms) } else { time_ms };
                     let until_ms = batch_ms.max(time_ms.saturating_add(INTERVAL_MS_MAX.into()));
                     // Later samples exist: this is an import from the second server, long after that of the first.
-                    if self.has_later(series, time_ms..=until_ms, &mut searched_ms)? {
+                    if self.search(&mut neighbours, Wanted::Any, time_ms..=until_ms)? {
                         senders.assume_peer();
                     }
                 }
@@ -106,29 +119,24 @@ impl<'a> Filter<'a> {
                     interval_ms if is_marker[at] && senders.is_elected(replica) => interval_ms.min(replicas.interval_ms.into()),
                     interval_ms => interval_ms,
                 };
-                if interval_ms > loaded_ms {
-                    loaded_ms = if samples.len() > 2 { (2 * interval_ms).min(INTERVAL_MS_MAX.into()) } else { interval_ms };
-                    loaded_until_ms = i64::MIN;
+                if interval_ms > reach_ms {
+                    reach_ms = if samples.len() > 2 { (2 * interval_ms).min(INTERVAL_MS_MAX.into()) } else { interval_ms };
+                    neighbours.horizon_ms = last_ms.saturating_add(2 * reach_ms);
                 }
-                if time_ms > loaded_until_ms {
-                    loaded_until_ms = end_of_run(time_ms, samples[number..].iter().map(|at| timestamps[*at]));
-                    self.neighbours.forget_before(time_ms.saturating_sub(INTERVAL_MS_MAX.into()));
-                    let from_ms = time_ms.saturating_sub(takeover_ms(loaded_ms));
-                    self.add_stored(series, from_ms..=loaded_until_ms.saturating_add(2 * loaded_ms), Some(&samples[number..]))?;
-                }
-                // Within a gap both neighbours are there, and the sample only has to fit between them.
-                let fills_gap = self.neighbours.has_any(time_ms..=time_ms.saturating_add(2 * interval_ms));
-                let before_ms =
-                    if senders.is_elected(replica) || fills_gap { same_scrape_ms(interval_ms) } else { takeover_ms(interval_ms) };
-                let near = time_ms.saturating_sub(before_ms)..=time_ms.saturating_add(same_scrape_ms(interval_ms));
+                let mut has = |wanted, before_ms: i64, after_ms: i64| {
+                    self.search(&mut neighbours, wanted, time_ms.saturating_sub(before_ms)..=time_ms.saturating_add(after_ms))
+                };
                 // A stale marker does not suppress a sample: one server has lost the target, and the other still has it.
-                let of_any_kind = if is_marker[at] { near.clone() } else { time_ms..=time_ms };
-                kept[at] = self.neighbours.values.range(near).next().is_none() && !self.neighbours.has_any(of_any_kind);
+                let (wanted, same_ms) = (if is_marker[at] { Wanted::Any } else { Wanted::Value }, same_scrape_ms(interval_ms));
+                let is_new_scrape = !has(wanted, same_ms, same_ms)? && !has(Wanted::Any, 0, 0)?;
+                // Within a gap both neighbours are there, and the sample only has to fit between them.
+                kept[at] = is_new_scrape
+                    && (senders.is_elected(replica) || has(Wanted::Any, 0, 2 * interval_ms)? || !has(wanted, takeover_ms(interval_ms), 0)?);
                 if kept[at] {
-                    let previous = self.neighbours.values.range(..=time_ms).next_back();
-                    let is_apart = previous.is_none_or(|previous_ms| time_ms.saturating_sub(*previous_ms) > same_scrape_ms(interval_ms));
+                    let previous = neighbours.values.range(..=time_ms).next_back();
+                    let is_apart = previous.is_none_or(|previous_ms| time_ms.saturating_sub(*previous_ms) > same_ms);
                     assert!(is_apart, "invariant: series {series} keeps two samples of one scrape: {previous:?} and {time_ms}");
-                    self.neighbours.of_kind(is_marker[at]).insert(time_ms);
+                    neighbours.of_kind(is_marker[at]).insert(time_ms);
                     if !is_marker[at] {
                         senders.elect(replica);
                     }
@@ -148,36 +156,44 @@ impl<'a> Filter<'a> {
         order
     }
 
-    /// Whether the range has a sample. `searched_ms` is where the last search without a result has ended.
-    fn has_later(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>, searched_ms: &mut i64) -> Result<bool> {
-        let (start_ms, end_ms) = (*range_ms.start(), self.state.head.time_max(series).min(*range_ms.end()));
-        let is_found = |neighbours: &Neighbours| neighbours.has_any(start_ms..);
-        while !is_found(&self.neighbours) && start_ms <= end_ms && *searched_ms < end_ms {
-            let from_ms = start_ms.max(*searched_ms);
-            let until_ms = end_ms.min(from_ms.saturating_add(READ_SPAN_MS));
-            self.add_stored(series, from_ms..=until_ms, None)?;
-            if !is_found(&self.neighbours) {
-                *searched_ms = until_ms;
+    /// Whether there is a wanted sample in a range around the current one.
+    fn search(&mut self, neighbours: &mut Neighbours, wanted: Wanted, range_ms: RangeInclusive<i64>) -> Result<bool> {
+        let newest_ms = self.state.head.time_max(neighbours.series);
+        let (start_ms, end_ms) = (*range_ms.start(), newest_ms.min(*range_ms.end()).min(i64::MAX - 1));
+        if neighbours.read_ms.is_empty() || neighbours.read_ms.end < start_ms {
+            neighbours.read_ms = start_ms..start_ms;
+        }
+        while start_ms <= end_ms && !neighbours.has(wanted, &range_ms) {
+            let read_ms = neighbours.read_ms.clone();
+            let next_ms = if start_ms < read_ms.start {
+                neighbours.read_ms.start = start_ms;
+                start_ms..=read_ms.start - 1
+            } else if read_ms.end <= end_ms {
+                neighbours.span_ms = (2 * neighbours.span_ms).clamp(READ_SPAN_MS_MIN, READ_SPAN_MS_MAX);
+                let until_ms = read_ms.end.saturating_add(neighbours.span_ms).min(neighbours.horizon_ms.max(*range_ms.end()));
+                neighbours.read_ms.end = until_ms.saturating_add(1);
+                read_ms.end..=until_ms
+            } else {
+                break;
+            };
+            self.read(neighbours.series, next_ms)?;
+            for is_stale in [false, true] {
+                let stored = self.timestamps.iter().zip(&self.values);
+                let of_kind = stored.filter(|(_, value)| (value.to_bits() == STALE_MARKER_BITS) == is_stale).map(|(time_ms, _)| *time_ms);
+                let around = neighbours.coming.iter().map(|at| self.columns.timestamps[*at]);
+                add_nearest(of_kind, around, neighbours.of_kind(is_stale));
             }
         }
-        Ok(is_found(&self.neighbours))
+        Ok(neighbours.has(wanted, &range_ms))
     }
 
-    /// Adds stored samples of the range to the neighbours: those of each kind that are nearest to the batch's samples `around`, which are
-    /// sorted by time, or else only the first. A range can have millions.
-    fn add_stored(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>, around: Option<&[usize]>) -> Result<()> {
+    /// Replaces the buffers by the stored samples of the range.
+    fn read(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>) -> Result<()> {
+        self.timestamps.clear();
         if self.state.head.time_max(series) < *range_ms.start() {
             return Ok(());
         }
-        self.reader.read(series, *range_ms.start(), *range_ms.end(), &mut self.timestamps, &mut self.values)?;
-        let count = if around.is_some() { usize::MAX } else { 1 };
-        for is_stale in [false, true] {
-            let stored = self.timestamps.iter().zip(&self.values).take(count);
-            let of_kind = stored.filter(|(_, value)| (value.to_bits() == STALE_MARKER_BITS) == is_stale).map(|(time_ms, _)| *time_ms);
-            let around = around.unwrap_or_default().iter().map(|at| self.columns.timestamps[*at]);
-            add_nearest(of_kind, around, self.neighbours.of_kind(is_stale));
-        }
-        Ok(())
+        self.reader.read(series, *range_ms.start(), *range_ms.end(), &mut self.timestamps, &mut self.values)
     }
 }
 
@@ -191,18 +207,6 @@ fn add_nearest(times: impl Iterator<Item = i64>, around: impl Iterator<Item = i6
         previous = Some(time_ms);
     }
     nearest.extend(previous);
-}
-
-/// The last of the sorted `times` whose neighbours are read together with those of `first_ms`.
-fn end_of_run(first_ms: i64, times: impl Iterator<Item = i64>) -> i64 {
-    let mut last_ms = first_ms;
-    for time_ms in times {
-        if time_ms.abs_diff(last_ms) > READ_GAP_MS || time_ms > first_ms.saturating_add(READ_SPAN_MS) {
-            break;
-        }
-        last_ms = time_ms;
-    }
-    last_ms
 }
 
 /// Samples at most this far apart count as one scrape. Those of one server are never this close; with two servers, some always are.

@@ -1,4 +1,4 @@
-//! The memory that it takes to roll up, seal and compact large series.
+//! The memory that it takes to roll up, seal, compact and deduplicate large series.
 
 use std::sync::Arc;
 
@@ -176,5 +176,22 @@ fn the_floats_of_a_dense_series_are_never_decoded_all_at_once() {
         rollup::fold(&times, &values, resolution.width_ms(), &mut buckets);
         assert!(read(&world.shard, 1, FIRST_DAY..FIRST_DAY + 1, resolution) == (buckets, 3), "{resolution:?}");
         assert_eq!([0, 2].map(|series| count(&read(&world.shard, series, FIRST_DAY..FIRST_DAY + 1, resolution).0)), [1, 1]);
+    }
+}
+
+/// Decoded, this series takes 48 MiB.
+#[test]
+fn samples_of_an_ha_pair_read_little_of_a_dense_series() {
+    let (mut world, first_ms) = (World::new(), FIRST_DAY * DAY_MS);
+    world.write((0..3 << 20).map(|at| (0, first_ms + at, 1.0)));
+    for _ in ["in the head", "sealed"] {
+        for (replica, time_ms) in [(1, first_ms), (2, first_ms + 1_000), (1, first_ms + 3_000_000)] {
+            let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+            builder.set_ha_replica(replica, 15_000);
+            builder.push(0, time_ms, 2.0);
+            let peak = peak_of(|| world.apply(builder));
+            assert!(peak < 12 << 20, "{peak} bytes at {time_ms}");
+        }
+        world.seal();
     }
 }
