@@ -47,6 +47,7 @@ impl Instance {
             options = options.get_options_from_string("avoid_flush_during_recovery=true").map_err(|e| failed("set options", e))?;
         }
         options.set_max_open_files(tuning.open_files_max);
+        // `allow_fallocate` stays on: if another program fills the disk, the log is written into that space until the reserve is freed.
         options.set_manual_wal_flush(true);
         options.set_max_total_wal_size(tuning.wal_bytes_max);
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
