@@ -38,7 +38,7 @@ use crate::version;
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// Requests up to this size are parsed without queueing, unless they have regular expressions.
 const SMALL_BYTES: usize = 64 << 10;
-/// Larger requests take turns from parsing to commit: parsed alerts take twenty times their text.
+/// Larger requests take turns from parsing to commit: each keeps a copy of its text, and has many parts.
 const LARGE_BYTES: usize = 512 << 10;
 /// How long a call waits for a leader. A failover takes one to two seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -333,7 +333,7 @@ impl AlertManager {
 async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<String>>, call: wire::ApiCall) -> Result<Reply, Status> {
     let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
-    // Silences contain regular expressions, and parsing a large list of alerts takes many times its size in memory.
+    // Silences contain regular expressions, and a large list of alerts takes long to parse.
     let is_silence = path == "/silences";
     let queue = (is_silence || body.len() > SMALL_BYTES).then(|| format!("{is_silence} {sender}"));
     let turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };

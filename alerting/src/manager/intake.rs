@@ -12,6 +12,8 @@ use super::state::Manager;
 const PART_STEPS: u64 = 16_000_000;
 /// What it costs to route, keep and store one byte of an alert, in steps.
 const STEPS_PER_BYTE: u64 = 8;
+/// The same to parse one byte of its text.
+const STEPS_PER_TEXT_BYTE: u64 = 16;
 /// How many errors of one batch are reported individually.
 const ERRORS_MAX: usize = 100;
 
@@ -22,14 +24,19 @@ const TOO_MUCH_WORK: &str =
 /// A batch of alerts from one sender.
 pub struct Batch {
     sender: Sender,
-    alerts: std::vec::IntoIter<PostedAlert>,
+    alerts: Box<dyn ExactSizeIterator<Item = (PostedAlert, usize)> + Send>,
     errors: Vec<String>,
     refused: usize,
 }
 
 impl Batch {
     pub fn new(sender: Sender, alerts: Vec<PostedAlert>) -> Batch {
-        Batch { sender, alerts: alerts.into_iter(), errors: Vec::new(), refused: 0 }
+        Batch::of_texts(sender, alerts.into_iter().map(|alert| (alert, 0)))
+    }
+
+    /// For alerts that are parsed as they are taken, each with the length of its text.
+    pub(super) fn of_texts(sender: Sender, alerts: impl ExactSizeIterator<Item = (PostedAlert, usize)> + Send + 'static) -> Batch {
+        Batch { sender, alerts: Box::new(alerts), errors: Vec::new(), refused: 0 }
     }
 
     pub fn is_done(&self) -> bool {
@@ -58,8 +65,9 @@ impl Manager {
     pub fn take_part(&mut self, batch: &mut Batch, now_ms: i64) {
         let until = self.steps + PART_STEPS;
         while self.steps < until
-            && let Some(posted) = batch.alerts.next()
+            && let Some((posted, text_bytes)) = batch.alerts.next()
         {
+            self.steps += text_bytes as u64 * STEPS_PER_TEXT_BYTE;
             if let Err(error) = self.take_one(batch.sender, posted, now_ms) {
                 self.figures.invalid += 1;
                 batch.refused += 1;

@@ -1,12 +1,14 @@
 //! Limits on what one sender can use: room, matching work, and the size of responses and notifications. Other senders must not be affected.
 
 use alerting::manager::alert::PostedAlert;
+use alerting::manager::api::Write;
 use alerting::manager::labels::LabelSet;
 use alerting::manager::matcher::{all_match, parse_matchers};
 use alerting::manager::{Batch, Sender};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
+use crate::allocator::peak_of;
 use crate::world::{START_MS, World};
 
 const CONFIG: &str = "
@@ -238,4 +240,22 @@ receivers: [{name: slow, webhook_configs: [{url: '${sink}/a'}]}, {name: other, w
     let waiting = 601 - started.len();
     drop(started);
     assert_eq!(world.manager.tick(world.manager.next_wakeup()).len(), waiting);
+}
+
+#[test]
+fn a_parsed_call_takes_little_more_memory_than_its_body() {
+    let labels = |count: usize| Vec::from_iter((0..count).map(|name| format!(r#""{name}":"1""#))).join(",");
+    let alerts = |count: usize, alert: String| format!("[{}]", vec![alert; count].join(","));
+    for (path, body, is_accepted) in [
+        ("/alerts", alerts(100_000, r#"{"labels":{"a":"1"}}"#.to_owned()), true),
+        ("/alerts", alerts(200, format!(r#"{{"labels":{{{}}}}}"#, labels(1000))), true),
+        ("/alerts", alerts(1, format!(r#"{{"labels":{{"a":"1"}},"annotations":{{"a":"{}"}}}}"#, ",[".repeat(500_000))), true),
+        ("/alerts", alerts(1, format!(r#"{{"labels":{{{}}}}}"#, labels(200_000))), false),
+        ("/silences", format!("{{{}}}", labels(200_000)), false),
+    ] {
+        let call = Write { method: "POST", path, content_type: None, body: body.as_bytes(), sender: Sender::client("a") };
+        let peak = peak_of(|| call.read());
+        assert!(peak < 4 * body.len(), "{peak} bytes for {} bytes of {body:.40}", body.len());
+        assert_eq!(call.read().is_ok(), is_accepted, "{body:.40}");
+    }
 }

@@ -2,6 +2,8 @@
 //!
 //! They are read by path and skipped with a note where they are absent.
 
+#[path = "../../../promql/tests/peak_memory/allocator.rs"]
+mod allocator;
 mod has;
 mod scenario_file;
 mod world;

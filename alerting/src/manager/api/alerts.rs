@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
-use serde_json::Value;
 
 use crate::manager::alert::PostedAlert;
 use crate::manager::config::integration::Settings;
@@ -13,6 +12,7 @@ use crate::manager::intake::Batch;
 use crate::manager::labels::{LabelSet, label_set_order, notification_order};
 use crate::manager::matcher::all_match_within;
 use crate::manager::notification::{Notification, NotificationId, TemplateContext, notified_alerts};
+use crate::manager::room::Sender;
 use crate::manager::routing::{NOTIFY_LABEL, Node};
 use crate::manager::silence::Slots;
 use crate::manager::snapshot::Snapshot;
@@ -20,7 +20,7 @@ use crate::manager::state::Manager;
 use crate::manager::told::Reason;
 
 use super::reply::{Parameters, Reply, filter_work};
-use super::schema::{Object, parse, time_text};
+use super::schema::{Elements, Object, parse, time_text};
 
 /// Limit on the silences and inhibiting alerts listed per alert. Thousands of them may mute each of thousands of alerts.
 const MUTING_MAX: usize = 20;
@@ -199,29 +199,30 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]
     notification.rendered_route_labels()
 }
 
-/// The body of `POST /alerts`.
-pub fn read(body: &[u8]) -> Result<Vec<PostedAlert>, Reply> {
-    let Value::Array(elements) = parse("alerts", body)? else {
-        return Err(Reply::malformed(
-            400,
-            400,
-            "parsing alerts body from \"\" failed, because json: cannot unmarshal this into an array of alerts",
-        ));
-    };
-    let mut posted = Vec::with_capacity(elements.len());
-    // Each element is freed as soon as it is copied.
-    for (index, element) in elements.into_iter().enumerate() {
-        let alert = Object::new("alerts", format!("{index}."), &element)?;
-        posted.push(PostedAlert {
-            labels: alert.required_texts("labels")?,
-            annotations: alert.texts("annotations")?.unwrap_or_default(),
-            starts_ms: alert.time("startsAt")?,
-            ends_ms: alert.time("endsAt")?,
-            generator_url: alert.link("generatorURL")?.to_owned(),
-            evaluated_ms: None,
-        });
+/// The body of `POST /alerts`. Parsed alerts take up to forty times their text, so they are only checked here, and each is parsed again
+/// when the manager takes it.
+pub fn read(body: &[u8], sender: Sender) -> Result<Batch, Reply> {
+    let mut elements = Elements::of("alerts", body)?;
+    let (mut checked, mut count) = (elements.clone(), 0);
+    while let Some(text) = checked.next_text() {
+        read_one(count, text)?;
+        count += 1;
     }
-    Ok(posted)
+    let alert = move |index| elements.next_text().and_then(|text| Some((read_one(index, text).ok()?, text.len()))).unwrap_or_default();
+    Ok(Batch::of_texts(sender, (0..count).map(alert)))
+}
+
+fn read_one(index: usize, text: &str) -> Result<PostedAlert, Reply> {
+    let element = parse("alerts", text.as_bytes())?;
+    let alert = Object::new("alerts", format!("{index}."), &element)?;
+    Ok(PostedAlert {
+        labels: alert.required_texts("labels")?,
+        annotations: alert.texts("annotations")?.unwrap_or_default(),
+        starts_ms: alert.time("startsAt")?,
+        ends_ms: alert.time("endsAt")?,
+        generator_url: alert.link("generatorURL")?.to_owned(),
+        evaluated_ms: None,
+    })
 }
 
 /// Processes one part of `POST /alerts`; the last part returns the reply. Valid alerts are accepted even if others are rejected.

@@ -76,9 +76,7 @@ impl Write<'_> {
     /// Parses the call; the error is the reply to send.
     pub fn read(&self) -> Result<Change, Reply> {
         match (self.method, self.path) {
-            ("POST", "/alerts") => {
-                check_type(self).and_then(|()| alerts::read(self.body)).map(|alerts| Change::Alerts(Batch::new(self.sender, alerts)))
-            }
+            ("POST", "/alerts") => check_type(self).and_then(|()| alerts::read(self.body, self.sender)).map(Change::Alerts),
             ("POST", "/silences") => {
                 check_type(self).and_then(|()| silences::read(self.body, self.sender)).map(|silence| Change::Silence(silence.into()))
             }

@@ -1,10 +1,13 @@
 //! Validates request bodies against the API's schema, with the error codes of Alertmanager's OpenAPI library.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::reply::Reply;
@@ -16,19 +19,63 @@ const FORM: u16 = 601;
 /// A list has too few elements.
 const TOO_FEW: u16 = 612;
 
-/// Limit on the objects in one body: even an empty one takes a few hundred bytes of memory.
+/// Limit on the objects in a list of alerts.
 const OBJECTS_MAX: usize = 300_000;
-/// Limit on the values in one body: each takes at least 32 bytes of memory.
-const VALUES_MAX: usize = 2_000_000;
+/// Limit on the values of one alert or silence: each can take hundreds of bytes of memory.
+const VALUES_MAX: usize = 50_000;
 
-/// Reads a body as JSON. `name` is what the schema calls it.
-pub fn parse(name: &str, body: &[u8]) -> Result<Value, Reply> {
-    let count = |wanted: &[u8; 2]| body.iter().filter(|byte| **byte == wanted[0] || **byte == wanted[1]).count();
-    if count(b"{{") > OBJECTS_MAX || count(b",[") > VALUES_MAX {
-        return Err(wrong_type(name, &format!("it has more than {OBJECTS_MAX} objects or {VALUES_MAX} values; send fewer at a time")));
+/// Reads one alert or silence as JSON. `name` is what the schema calls the body.
+pub fn parse(name: &str, text: &[u8]) -> Result<Value, Reply> {
+    if count_outside_strings(text, b",[{") > VALUES_MAX {
+        return Err(wrong_type(name, &format!("it has more than {VALUES_MAX} values in one object; send fewer labels or matchers")));
     }
-    let parsed = serde_json::from_slice(body).or_else(|_| serde_json::from_slice(&with_whole_characters(body)));
+    read_leniently(name, text)
+}
+
+fn read_leniently<T: DeserializeOwned>(name: &str, text: &[u8]) -> Result<T, Reply> {
+    let parsed = serde_json::from_slice(text).or_else(|_| serde_json::from_slice(&with_whole_characters(text)));
     parsed.map_err(|error| wrong_type(name, &error.to_string()))
+}
+
+fn count_outside_strings(text: &[u8], wanted: &[u8]) -> usize {
+    let (mut bytes, mut is_inside, mut count) = (text.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_inside = !is_inside,
+            _ => count += usize::from(!is_inside && wanted.contains(byte)),
+        }
+    }
+    count
+}
+
+/// The texts of the elements of a body that is a list.
+#[derive(Clone)]
+pub struct Elements {
+    list: Arc<str>,
+    /// The position after the last element that was returned.
+    at: usize,
+}
+
+impl Elements {
+    pub fn of(name: &str, body: &[u8]) -> Result<Elements, Reply> {
+        if count_outside_strings(body, b"{") > OBJECTS_MAX {
+            return Err(wrong_type(name, &format!("it has more than {OBJECTS_MAX} objects; send fewer at a time")));
+        }
+        match read_leniently::<Box<RawValue>>(name, body)?.get() {
+            list if list.starts_with('[') => Ok(Elements { list: list.into(), at: 0 }),
+            _ => Err(wrong_type(name, &format!("json: cannot unmarshal this into an array of {name}"))),
+        }
+    }
+
+    pub fn next_text(&mut self) -> Option<&str> {
+        // Skips the bracket or comma.
+        let rest = self.list.get(self.at..)?.trim_start().get(1..)?;
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>();
+        let text = values.next()?.ok()?.get();
+        self.at = self.list.len() - rest.len() + values.byte_offset();
+        Some(text)
+    }
 }
 
 /// Replaces what is left of a character that a sender has cut in two, as Go does: invalid UTF-8 by `?`, and the escape of a lone surrogate
@@ -220,5 +267,17 @@ mod tests {
             assert_eq!(parse_time(text), expected, "{text}");
         }
         assert_eq!(time_text(1_797_508_800_005), "2026-12-17T12:00:00.005Z");
+    }
+
+    #[test]
+    fn a_list_is_split_into_its_elements() {
+        for (list, expected) in
+            [(" [ ] ", &[][..]), ("[1]", &["1"]), ("[ {\"],\": [2]} ,\n3 ,null,[] ]", &["{\"],\": [2]}", "3", "null", "[]"])]
+        {
+            let mut elements = Elements::of("alerts", list.as_bytes()).unwrap();
+            assert_eq!(Vec::from_iter(std::iter::from_fn(|| elements.next_text().map(str::to_owned))), expected);
+        }
+        assert!(["{}", "[1,]", "[1] 2"].iter().all(|wrong| Elements::of("alerts", wrong.as_bytes()).is_err()));
+        assert_eq!(count_outside_strings(br#"["\",", "\\", ","]"#, b","), 2);
     }
 }
