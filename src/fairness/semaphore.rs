@@ -2,10 +2,14 @@
 //!
 //! A free permit goes to the waiting client that holds the fewest, and among equals to each in turn. Work that holds a permit may run for
 //! minutes, so a quarter more permits are reserved for clients that hold none: they need not wait for another client's work to end.
+//!
+//! Where work is usually short, the holder reports the time that it took ([`Permit::charge`]). After long work a client gives way for a
+//! multiple of that time, and gets no reserved permit. So clients with long work cannot take all permits, however many they are.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -14,6 +18,10 @@ use tokio::sync::oneshot;
 const PERMITS_PER_RESERVED: usize = 4;
 /// A client may have this many times as many requests in the queue as there is room left in it, and always one.
 const QUEUE_MULTIPLE: usize = 3;
+/// After work that took longer, its client gives way,
+const TURN: Duration = Duration::from_millis(100);
+/// for this many times as long as the work.
+const GIVE_WAY_FACTOR: u32 = 20;
 
 /// Bounds how much work runs at once. `K` tells clients apart.
 pub struct FairSemaphore<K> {
@@ -36,6 +44,14 @@ struct State<K> {
     /// Grows with every arrival and every grant.
     sequence: u64,
     clients: HashMap<K, Queue>,
+    /// Until when clients give way. It outlasts their requests.
+    giving_way: HashMap<K, Instant>,
+}
+
+impl<K: Hash + Eq> State<K> {
+    fn forget_past(&mut self) {
+        self.giving_way.retain(|_, until| *until > Instant::now());
+    }
 }
 
 #[derive(Default)]
@@ -70,7 +86,7 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
     }
 
     fn with_order(permits: usize, queue_max: usize, order: Order) -> Arc<Self> {
-        let state = State { held: 0, waiting: 0, sequence: 0, clients: HashMap::new() };
+        let state = State { held: 0, waiting: 0, sequence: 0, clients: HashMap::new(), giving_way: HashMap::new() };
         Arc::new(FairSemaphore { permits, queue_max, order, state: Mutex::new(state) })
     }
 
@@ -88,8 +104,9 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
     /// Takes a permit or joins the queue. It overtakes no waiter, because `release` has served all that could take a permit.
     fn arrive(&self, client: &K) -> Result<(u64, Option<oneshot::Receiver<()>>), QueueFull> {
         let state = &mut *self.state.lock();
+        state.forget_past();
         let (own_held, own_waiting) = state.clients.get(client).map_or((0, 0), |queue| (queue.held, queue.waiters.len()));
-        let is_free = self.has_permit(state.held, own_held);
+        let is_free = self.has_permit(state.held, own_held == 0 && !state.giving_way.contains_key(client));
         let own_max = self.queue_max.saturating_sub(state.waiting).saturating_mul(QUEUE_MULTIPLE).max(self.queue_max.min(1));
         if !is_free && own_waiting >= own_max {
             return Err(QueueFull);
@@ -110,8 +127,8 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
 }
 
 impl<K: Hash + Eq> FairSemaphore<K> {
-    fn has_permit(&self, held: usize, own_held: usize) -> bool {
-        let reserved = if own_held == 0 { self.permits.div_ceil(PERMITS_PER_RESERVED) } else { 0 };
+    fn has_permit(&self, held: usize, is_light: bool) -> bool {
+        let reserved = if is_light { self.permits.div_ceil(PERMITS_PER_RESERVED) } else { 0 };
         held < self.permits + reserved
     }
 
@@ -132,8 +149,11 @@ impl<K: Hash + Eq> FairSemaphore<K> {
 
     /// Serves one waiter; false when none can be served.
     fn grant(&self, state: &mut State<K>) -> bool {
-        let ready = state.clients.values_mut().filter(|queue| !queue.waiters.is_empty() && self.has_permit(state.held, queue.held));
-        let Some(queue) = ready.min_by_key(|queue| (queue.held, queue.turn)) else { return false };
+        state.forget_past();
+        let waiting = state.clients.iter_mut().filter(|(_, queue)| !queue.waiters.is_empty());
+        let waiting = waiting.map(|(client, queue)| (queue, state.giving_way.get(client)));
+        let ready = waiting.filter(|(queue, until)| self.has_permit(state.held, queue.held == 0 && until.is_none()));
+        let Some((queue, _)) = ready.min_by_key(|(queue, until)| (queue.held, *until, queue.turn)) else { return false };
         let next = match self.order {
             Order::OldestFirst => queue.waiters.pop_first(),
             Order::NewestFirst => queue.waiters.pop_last(),
@@ -147,6 +167,17 @@ impl<K: Hash + Eq> FairSemaphore<K> {
         // A waiter that has just left gives the permit back when it is dropped.
         let _ = waiter.send(());
         true
+    }
+}
+
+impl<K: Hash + Eq + Clone> Permit<K> {
+    /// Gives the permit back after work that `took` so long.
+    pub fn charge(self, took: Duration) {
+        if took > TURN {
+            let until = Instant::now() + took * GIVE_WAY_FACTOR;
+            let mut state = self.semaphore.state.lock();
+            state.giving_way.entry(self.client.clone()).and_modify(|earlier| *earlier = until.max(*earlier)).or_insert(until);
+        }
     }
 }
 
@@ -218,6 +249,22 @@ mod tests {
             assert!((&mut waiters[1 - first]).now_or_never().is_none());
             assert!((&mut waiters[first]).now_or_never().is_some());
         }
+    }
+
+    #[test]
+    fn clients_whose_work_took_long_give_way() {
+        let semaphore = FairSemaphore::new(1, 100);
+        for (client, minutes) in [(1, 1), (2, 3), (3, 2)] {
+            take(&semaphore, client).charge(Duration::from_secs(60 * minutes));
+        }
+        let held = take(&semaphore, 1);
+        let (mut longest, mut long) = (queue(&semaphore, 2), queue(&semaphore, 3));
+        take(&semaphore, 4).charge(TURN);
+        let (reserved, short) = (take(&semaphore, 4), queue(&semaphore, 5));
+        drop((held, reserved));
+        assert!((&mut long).now_or_never().is_none());
+        drop(short.now_or_never().expect("served first"));
+        assert!((&mut longest).now_or_never().is_none() && long.now_or_never().is_some());
     }
 
     proptest! {

@@ -31,6 +31,7 @@ use crate::ingest::shard_encoder::{ShardBatch, by_shard};
 use crate::ingest::stage::Stage;
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
+use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
 
 /// Limit on the bytes of all `SampleColumns` that are pooled for reuse.
@@ -217,6 +218,7 @@ impl Writer {
     }
 
     /// Runs `job` on a blocking thread once the client has one of `parsers`, which it holds until it ends, even if the client disconnects.
+    /// The size of a body says little about its work, so the client is charged for the time that it took.
     async fn aside<T: Send + 'static>(
         &self,
         parsers: &Arc<FairSemaphore<Client>>,
@@ -225,8 +227,10 @@ impl Writer {
     ) -> Result<T, WriteFailure> {
         let parser = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
         let job = self.parser_runtime.spawn_blocking(move || {
-            let _parser = parser;
-            job()
+            let timer = CpuTimer::start();
+            let done = job();
+            parser.charge(timer.elapsed());
+            done
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("parse or encode a write: {error}")))
     }
