@@ -3,7 +3,7 @@
 
 use std::error::Error;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,12 +19,13 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use raft::RateLimitedLog;
 use tls::WebTls;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 use crate::config::WebSettings;
+use crate::fairness::FairSemaphore;
 use crate::http::failure::plain::PlainFailure;
 use crate::http::transport::activity::Activity;
 pub use crate::http::transport::client::PeerAddress;
@@ -33,7 +34,7 @@ use crate::http::transport::grpc;
 use crate::http::transport::long_target::{self, LongTargets, Rest};
 use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
-use crate::http::transport::streams;
+use crate::http::transport::streams::{self, TURNS, Turn};
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
@@ -49,6 +50,8 @@ const UNSENT_BYTES_MAX: u32 = 128 << 10;
 const HEADER_VALUE_BYTES_MAX: usize = 8 << 10;
 /// Room for the request line, which may contain a query, in addition to the headers.
 const LINE_BYTES_MAX: usize = 64 << 10;
+/// The first bytes of every HTTP/2 connection.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The state that all connections share.
 pub struct Web {
@@ -58,6 +61,14 @@ pub struct Web {
     pub tls: Option<Arc<WebTls>>,
     /// Rate-limits the log line about evicted connections.
     pub evictions: RateLimitedLog,
+}
+
+/// What a connection gets from the listener.
+struct Accepted {
+    peer: SocketAddr,
+    watcher: Watcher,
+    stop: CancellationToken,
+    turns: Arc<FairSemaphore<IpAddr>>,
 }
 
 /// Listens with a long backlog: if it overflows, a health check is delayed by a second.
@@ -73,13 +84,17 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let web = Arc::new(web);
     let graceful = GracefulShutdown::new();
     let connections = Connections::new(web.settings.connections);
+    let turns = FairSemaphore::new(TURNS, usize::MAX);
     loop {
         let accepted = tokio::select! {
             accepted = accept(&listener, &connections) => accepted,
             () = stop.cancelled() => break,
         };
         match accepted {
-            Ok((stream, peer, place)) => start(stream, peer, place, Arc::clone(&web), graceful.watcher()),
+            Ok((stream, peer, place)) => {
+                let accepted = Accepted { peer, watcher: graceful.watcher(), stop: stop.clone(), turns: Arc::clone(&turns) };
+                start(stream, accepted, place, Arc::clone(&web));
+            }
             Err(error) => {
                 tracing::warn!(%error, "accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -99,12 +114,13 @@ async fn accept(listener: &TcpListener, connections: &Arc<Connections>) -> io::R
     Ok((stream, peer, connections.enter(peer.ip()).await?))
 }
 
-fn start(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot, web: Arc<Web>, watcher: Watcher) {
+fn start(stream: TcpStream, accepted: Accepted, place: ConnectionSlot, web: Arc<Web>) {
+    let peer = accepted.peer;
     tokio::spawn(async move {
         let serving = async {
-            let Some(tls) = &web.tls else { return converse(stream, peer, &place, &web, watcher).await };
+            let Some(tls) = &web.tls else { return converse(stream, accepted, &place, &web).await };
             let stream = tokio::time::timeout(web.settings.header_timeout, tls.accept(stream)).await??;
-            converse(stream, peer, &place, &web, watcher).await
+            converse(stream, accepted, &place, &web).await
         };
         match place.evicted.run_until_cancelled(serving).await {
             Some(Ok(())) => {}
@@ -116,35 +132,37 @@ fn start(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot, web: Arc<We
 }
 
 /// Serves all requests of one connection.
-async fn converse<S>(
-    stream: S,
-    peer: SocketAddr,
-    place: &ConnectionSlot,
-    web: &Arc<Web>,
-    watcher: Watcher,
-) -> Result<(), Box<dyn Error + Send + Sync>>
+async fn converse<S>(stream: S, accepted: Accepted, place: &ConnectionSlot, web: &Arc<Web>) -> Result<(), Box<dyn Error + Send + Sync>>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    let Accepted { peer, watcher, stop, turns } = accepted;
     let settings = &web.settings;
     let activity = Arc::clone(&place.activity);
     let timeouts = Timeouts { head: settings.header_timeout, idle: settings.idle_timeout, write: settings.write_timeout };
     let long_targets = LongTargets::new(peer.ip());
-    let stream = EscapedTargets::new(TimedStream::new(stream, Arc::clone(&activity), timeouts), long_targets.clone());
-    let answering = Arc::clone(web);
+    let mut stream = BufReader::with_capacity(PREFACE.len(), TimedStream::new(stream, Arc::clone(&activity), timeouts));
+    let Some(first_bytes) = stop.run_until_cancelled(stream.fill_buf()).await else { return Ok(()) };
+    let may_have_streams = PREFACE.starts_with(first_bytes?);
+    let stream = EscapedTargets::new(stream, long_targets.clone());
+    let turn = Arc::new(Turn::default());
+    let (answering, current_turn) = (Arc::clone(web), Arc::clone(&turn));
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
         let has_streams = request.version() == Version::HTTP_2;
         let running = activity.request(has_streams);
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
         let counted_for = has_streams.then(|| PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies));
+        let turn = current_turn.lock().clone();
         // Boxed, so that its memory is freed while the response waits for the client.
         Box::pin(async move {
+            drop(turn);
             let mut response = answer(&web, peer, activity, request, rest).await;
             let room = counted_for.map(|address| streams::count(address, response.headers_mut())).transpose();
             room.map(|room| response.map(|body| RunningBody::new(body, (running, room))))
         })
     });
-    watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned()).await
+    let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());
+    if may_have_streams { streams::take_turns(&turns, peer.ip(), &turn, connection).await } else { connection.await }
 }
 
 async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: hyper::Request<Incoming>, rest: Option<Rest>) -> Response {
@@ -200,4 +218,41 @@ fn builder(settings: &WebSettings) -> Builder<TokioExecutor> {
         .max_concurrent_streams(settings.http2_streams)
         .max_pending_accept_reset_streams(settings.http2_resets);
     builder
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use axum::routing::get;
+
+    use super::*;
+    use crate::config::{Layers, Manual, Settings};
+
+    /// All requests have arrived before the only thread begins to serve.
+    #[tokio::test]
+    async fn a_request_does_not_wait_for_the_streams_of_all_other_connections() {
+        const CONNECTIONS: usize = 100;
+        let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let send = |bytes: &[u8]| {
+            let mut stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            stream.write_all(bytes).unwrap();
+            stream
+        };
+        // Empty settings, and GET /x on a hundred streams.
+        let stream = |number: u8| [&[0, 0, 9, 1, 5, 0, 0, 0, 2 * number + 1][..], b"\x82\x86\x04\x02/x\x01\x01x"].concat();
+        let streams = [PREFACE, &[0, 0, 0, 4, 0, 0, 0, 0, 0], &(0..100).flat_map(stream).collect::<Vec<_>>()].concat();
+        let _open = (Vec::from_iter((0..CONNECTIONS).map(|_| send(&streams))), send(b"GET /last HTTP/1.1\r\nhost: x\r\n\r\n"));
+
+        static SERVED: AtomicUsize = AtomicUsize::new(0);
+        let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
+        let last = move || std::future::ready(report.send(SERVED.load(Ordering::Relaxed)).unwrap());
+        let other = || std::future::ready(SERVED.fetch_add(1, Ordering::Relaxed).to_string());
+        let router = Arc::new(ArcSwap::from_pointee(Router::new().route("/last", get(last)).route("/x", get(other))));
+        let settings = Settings::read(&Layers::defaults(Manual::read())).unwrap().web;
+        tokio::spawn(serve(listener, Web { router, settings, tls: None, evictions: RateLimitedLog::default() }, CancellationToken::new()));
+        let before = reports.recv().await.unwrap();
+        assert!(before <= CONNECTIONS * 100 / 2, "{before} streams were served first");
+    }
 }

@@ -1,15 +1,20 @@
-//! Limits the unsent responses on HTTP/2 streams.
+//! Limits what HTTP/2 streams take: an HTTP/1 connection has one request and one response at a time, an HTTP/2 connection a hundred.
 //!
-//! An HTTP/1 connection holds one response, an HTTP/2 connection a hundred. The read budget cannot bound them: a refusal is a response too.
-//! So a client that has too many gets its next stream reset.
+//! Each stream is a task, and tasks run in the order in which they became ready. So connections take turns to start theirs, or a health
+//! check would wait behind the streams of all of them.
+//!
+//! The read budget cannot bound unsent responses: a refusal is a response too. So a client that has too many gets its next stream reset.
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
+use std::task::Poll;
 
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
-use crate::fairness::Client;
+use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::http::transport::read_budget::REQUEST_BYTES;
 use crate::ingest::budget::{ByteBudget, OverBudget, Reservation};
 
@@ -17,6 +22,27 @@ use crate::ingest::budget::{ByteBudget, OverBudget, Reservation};
 static BUDGET: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(32 << 20));
 /// Longer header values are counted by themselves.
 const SHORT_BYTES_MAX: usize = 512;
+
+/// How many connections may have streams that have not begun to run.
+pub const TURNS: usize = 16;
+
+/// The turn of a connection while it is polled. Each new stream keeps a clone until it begins to run.
+pub type Turn = Mutex<Option<Arc<Permit<IpAddr>>>>;
+
+/// Polls `connection` only in its turns.
+pub async fn take_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, address: IpAddr, turn: &Turn, connection: F) -> F::Output {
+    let mut connection = pin!(connection);
+    loop {
+        let permit = turns.acquire(address).await;
+        *turn.lock() = permit.ok().map(Arc::new);
+        let polled = futures::poll!(&mut connection);
+        *turn.lock() = None;
+        match polled {
+            Poll::Ready(output) => return output,
+            Poll::Pending => futures::pending!(),
+        }
+    }
+}
 
 /// Reserves room for a response; its body has to keep the result. Fails if the address has used up its share.
 pub fn count(address: IpAddr, headers: &mut HeaderMap) -> Result<Reservation, OverBudget> {
