@@ -8,19 +8,29 @@
 pub fn dispatch<R>(work: impl FnOnce() -> R) -> R {
     #[cfg(target_arch = "x86_64")]
     {
-        use std::arch::is_x86_feature_detected as has;
-
-        #[target_feature(enable = "avx2,bmi1,bmi2,lzcnt")]
+        #[target_feature(enable = "avx2,bmi1,bmi2,lzcnt,fma")]
         fn with_avx2<R>(work: impl FnOnce() -> R) -> R {
             work()
         }
 
-        if has!("avx2") && has!("bmi1") && has!("bmi2") && has!("lzcnt") {
+        if has_fma() {
             // SAFETY: the processor has every feature that the function is compiled for.
             return unsafe { with_avx2(work) };
         }
     }
     work()
+}
+
+/// Whether `f64::mul_add` is one instruction within [`dispatch`]. Otherwise it is a slow call.
+#[inline(always)]
+pub fn has_fma() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::is_x86_feature_detected as has;
+        has!("avx2") && has!("bmi1") && has!("bmi2") && has!("lzcnt") && has!("fma")
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    cfg!(target_arch = "aarch64")
 }
 
 /// Whether `is_it` holds for any value. It looks at all without a branch, which is faster where the answer is nearly always no.

@@ -16,7 +16,7 @@
 use std::ops::Range;
 
 use model::sample::STALE_MARKER_BITS;
-use model::vectorized;
+use model::{simd, vectorized};
 
 use super::integers;
 use super::sequence::Sequence;
@@ -242,7 +242,13 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, count: usize, positions: Range<usi
         exponent if exponent <= decimal::EXPONENT_MAX => {
             let first = cursor.signed()?;
             let power = decimal::power(exponent);
-            column.decode(cursor, first, values, move |number| decimal::small_to_double(number) / power)?;
+            let inverse = 1.0 / power;
+            match simd::has_fma() {
+                true => {
+                    column.decode(cursor, first, values, move |it| decimal::divide_by_fma(decimal::small_to_double(it), power, inverse))?
+                }
+                false => column.decode(cursor, first, values, move |it| decimal::small_to_double(it) / power)?,
+            }
         }
         _ => return Err(cursor.corrupt("unknown exponent")),
     }
